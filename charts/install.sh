@@ -43,11 +43,13 @@ check_builder() {
     if docker_works; then builder=docker
     elif have podman; then builder=podman
     elif have buildah; then builder=buildah
-    else fail 'nothing can build the images: start Docker, or install Podman or buildah'; fi
+    elif have docker; then builder=docker # The checks below show Docker's own error.
+    else fail 'nothing can build the images: install Docker, or install Podman or buildah'; fi
   fi
   case $builder in
     docker)
-      docker buildx version >/dev/null 2>&1 || fail 'Docker has no buildx: install Docker 23 or newer with its buildx plugin'
+      docker info >/dev/null || fail 'cannot use Docker: see its error above. If permission is denied, add your user to the group docker and log in again'
+      docker buildx version >/dev/null || fail 'Docker has no buildx: install Docker 23 or newer with its buildx plugin'
       # An attestation would give an unchanged image a new id.
       build=(docker buildx build --provenance=false) load=yes
       field=.Architecture
@@ -122,12 +124,22 @@ find_releases() {
   crds_release=${crds_release:-mycelium-crds} crds_namespace=${crds_namespace:-$namespace}
 }
 
+# Prints the last revision that the cluster did not reject. A revision that only failed while Helm waited for its pods is in effect.
+accepted_revision() {
+  helm history "$release" --kube-context "$context" --namespace "$namespace" | awk -F '\t' '
+    $1 + 0 && ($3 !~ /failed/ || /context deadline exceeded|context canceled|timed out waiting|not ready/) { last = $1 + 0 }
+    END { print last }'
+}
+
 # chart COMMAND...: runs Helm on the chart `mycelium` with the earlier values, the new ones, and the images.
 # `--reuse-values` would also keep the defaults of the earlier chart, and `helm template` does not have it.
 chart() {
-  local earlier=
+  local earlier='' revision=''
   if [ -n "$action" ]; then
-    earlier=$(helm get values "$release" --kube-context "$context" --namespace "$namespace" --output=yaml) || return
+    revision=$(accepted_revision) || return
+  fi
+  if [ -n "$revision" ]; then
+    earlier=$(helm get values "$release" --revision "$revision" --kube-context "$context" --namespace "$namespace" --output=yaml) || return
   fi
   helm "$@" "$release" "$root/charts/mycelium" --kube-context "$context" --namespace "$namespace" \
     --values - ${VALUES:+--values "$VALUES"} ${SET:+--set "$SET"} "${images[@]}" <<<"$earlier"
@@ -213,7 +225,7 @@ hand_over() {
 publish() {
   build_image "$1"
   if [ "$registry" = kind ]; then
-    kind load docker-image --name "${context#kind-}" "$name:$id" >&2
+    TMPDIR=$scratch kind load docker-image --name "${context#kind-}" "$name:$id" >&2
   elif [ "$registry" = k3s ]; then
     load_into_k3s "$name:$id" "mycelium-$1-$id.tar" >&2 ||
       fail "cannot give $name:$id to k3s: see the output above, and repeat the command, which keeps the build"
@@ -226,7 +238,9 @@ publish() {
 
 check_registry
 check_builder
-scratch=$(mktemp -d)
+# Docker's snap package has its own /tmp.
+mkdir -p "$root/target"
+scratch=$(mktemp -d "$root/target/install.XXXXXX")
 trap 'rm -rf "$scratch"' EXIT
 [ "$registry" != k3s ] || hand_over
 check_cluster

@@ -37,6 +37,8 @@ const SCRATCH_BYTES: u64 = disk::GIB;
 ///
 /// The command checks everything, shows its plan, and asks once. It keeps the values of an earlier installation, and restarts none
 /// of your programs. Before kubectl exists, run it as `kubectl-mycelium install`.
+///
+/// To change a setting later, pass `--endpoint`, `--set` or `--values`. That keeps the installed images, and needs no build.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   kubectl mycelium install --check
@@ -79,6 +81,17 @@ pub(crate) struct Args {
     timeout: Timeout,
 }
 
+impl Args {
+    /// Whether to look for new images even if the installed ones would work.
+    fn wants_new_images(&self) -> bool {
+        if !self.images.is_empty() || self.from.is_some() || self.registry.is_some() {
+            return true;
+        }
+        let changes_values = !self.endpoint.is_empty() || !self.set.is_empty() || !self.values.is_empty();
+        !changes_values && release::recorded("url").is_some()
+    }
+}
+
 /// What exists, and what the user asks for.
 struct Plan {
     /// `None` if k3s has to be installed.
@@ -89,7 +102,8 @@ struct Plan {
     helm: Helm,
     crds: Release,
     main: Release,
-    images: Images,
+    /// `None` keeps the installed images.
+    images: Option<Images>,
     values: Values,
 }
 
@@ -143,11 +157,17 @@ impl Plan {
         }
         check::report(&checks)?;
 
-        let images = Images::get(args, cluster.as_ref(), scratch)?;
         let helm = Helm::get(scratch)?;
         let (mut crds, mut main) = helm.releases(cluster.as_ref())?;
+        let keeps_images = match &cluster {
+            Some(cluster) if !args.wants_new_images() => {
+                helm.has_chart_of(cluster, &crds)? && helm.has_chart_of(cluster, &main)?
+            }
+            _ => false,
+        };
+        let images = if keeps_images { None } else { Some(Images::get(args, cluster.as_ref(), scratch)?) };
         let is_k3s = cluster.as_ref().is_none_or(Cluster::is_k3s);
-        let values = Values::merge(&helm, args, &main, &images, is_k3s)?;
+        let values = Values::merge(&helm, args, &main, images.as_ref(), is_k3s)?;
         let kubernetes = cluster.as_ref().map_or(k3s::VERSION, |cluster| &cluster.version);
         helm.compare(cluster.as_ref(), &mut crds, &Values::default(), kubernetes)?;
         helm.compare(cluster.as_ref(), &mut main, &values, kubernetes)
@@ -155,7 +175,7 @@ impl Plan {
 
         let mut checks = vec![main.version_check(args.allow_downgrade)];
         checks.extend(values.endpoint_checks());
-        if images.needs_root() && !main.is_current {
+        if images.as_ref().is_some_and(Images::needs_root) && !main.is_current {
             checks.push(server::root_check());
         }
         check::report(&checks)?;
@@ -173,7 +193,7 @@ impl Plan {
             steps.push(format!("Keep Helm {} as {}", helm::VERSION, path.display()));
         }
         if !self.main.is_current {
-            steps.push(self.images.describe());
+            steps.push(self.images.as_ref().map_or_else(|| "Keep the installed images".into(), Images::describe));
         }
         steps.extend([&self.crds, &self.main].into_iter().filter(|release| !release.is_current).map(Release::describe));
         steps.extend(self.k3s_config.as_ref().map(k3s::Config::describe));
@@ -182,7 +202,7 @@ impl Plan {
 
     /// A copy of Helm alone is no reason to ask for a password.
     fn keeps_helm_as_root(&self) -> bool {
-        self.images.needs_root() && !self.main.is_current
+        self.images.as_ref().is_some_and(Images::needs_root) && !self.main.is_current
     }
 
     fn run(self, kubectl: &Kubectl, args: &Args, scratch: &Path) -> Result<()> {
@@ -201,15 +221,22 @@ impl Plan {
             k3s::copy_kubeconfig()?;
         }
         self.helm.keep(is_root_needed)?;
-        if !self.main.is_current {
-            self.images.load()?;
+        if let Some(images) = &self.images
+            && !self.main.is_current
+        {
+            images.load()?;
         }
         if !self.crds.is_current {
             self.helm.upgrade(&cluster, &self.crds, &Values::default(), &args.description)?;
         }
         if !self.main.is_current {
             cluster.until_crds()?;
-            self.helm.upgrade(&cluster, &self.main, &self.values, &args.description)?;
+            let upgraded = self.helm.upgrade(&cluster, &self.main, &self.values, &args.description);
+            // With new images, a rollback could start an old operator on newer data.
+            if upgraded.is_err() && self.images.is_none() {
+                self.helm.roll_back(&cluster, &self.main);
+            }
+            upgraded?;
         }
         // This comes after the charts, so that a user without root can still change a value.
         if let Some(config) = &self.k3s_config {

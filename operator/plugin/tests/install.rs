@@ -9,15 +9,17 @@ use anyhow::{Result, ensure};
 const KUBECTL: &str = r#"
     'config view'*) echo '{"contexts":[{"name":"prod"}],"clusters":[{"cluster":{"server":"https://a.example"}}]}';;
     *--raw=/version*) echo '{"gitVersion":"v1.33.2-eks-1"}';;
-    *can-i*) ;;
+    *can-i* | *--ignore-not-found*) ;;
     *) exit 1;;"#;
 
-/// `answers` are cases that come before those of [`KUBECTL`]. The machine has no other program.
+/// `answers` are cases that come before those of [`KUBECTL`]. Helm finds no release.
 fn refusal(answers: &str, args: &[&str]) -> Result<String> {
     let home = tempfile::tempdir()?;
-    let kubectl = home.path().join("kubectl");
-    fs::write(&kubectl, format!("#!/bin/sh\ncase \"$*\" in {answers} {KUBECTL} esac\n"))?;
-    fs::set_permissions(&kubectl, fs::Permissions::from_mode(0o755))?;
+    let kubectl = format!("case \"$*\" in {answers} {KUBECTL} esac");
+    for (name, script) in [("kubectl", &*kubectl), ("helm", "echo 'Error: release: not found' >&2; exit 1")] {
+        fs::write(home.path().join(name), format!("#!/bin/sh\n{script}\n"))?;
+        fs::set_permissions(home.path().join(name), fs::Permissions::from_mode(0o755))?;
+    }
     let mut plugin = Command::new(env!("CARGO_BIN_EXE_kubectl-mycelium"));
     let output = plugin.args(["install", "--yes"]).args(args).env_clear().env("PATH", home.path()).output()?;
     let text = String::from_utf8([output.stdout, output.stderr].concat())?;

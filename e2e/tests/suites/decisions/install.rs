@@ -17,6 +17,9 @@ const KUBECTL: &str = r#"
 const BUILDER: &str = r#"case $1 in --version) echo 'Docker version 28.2.2';; info) echo amd64;; esac
     while [ $# -gt 0 ]; do [ "$1" != --iidfile ] || printf sha256:0123456789abcdef >"$2"; shift; done"#;
 
+/// Revision 2 is in effect although its pods were slow, and the cluster rejected revision 3.
+const HISTORY: &str = r"REVISION\tUPDATED\tSTATUS\n1 \tMon\tdeployed\n2 \tTue\tfailed \tcontext deadline exceeded\n3 \tWed\tfailed \tnamespaces typo not found\n";
+
 /// A machine without Rust. `answers` are cases that come before those of [`KUBECTL`].
 fn laptop(answers: &str) -> Machine {
     let machine = Machine::bare();
@@ -30,7 +33,7 @@ fn laptop(answers: &str) -> Machine {
     machine.record(
         "helm",
         &format!(
-            "case $1 in template) exec {helm} \"$@\";; get) cat {folder}/earlier;; esac
+            "case $1 in template) exec {helm} \"$@\";; get) cat {folder}/earlier;; history) printf '{HISTORY}';; esac
              case \"$*\" in *'--values -'*) cat >{folder}/passed;; esac"
         ),
     );
@@ -112,6 +115,13 @@ fn podman_builds_if_docker_has_no_engine() {
 }
 
 #[test]
+fn error_of_docker_is_shown() {
+    let machine = laptop("");
+    machine.record("docker", "echo 'permission denied on docker.sock' >&2; exit 1");
+    assert_refused(&machine, &[REGISTRY, ENDPOINTS], "permission denied on docker.sock");
+}
+
+#[test]
 fn refused_push_leaves_the_cluster_alone() {
     let machine = laptop("");
     machine.record("docker", &format!("[ $1 != push ] || exit 1\n{BUILDER}"));
@@ -128,13 +138,14 @@ fn upgrade_keeps_the_names_and_values_of_the_release() {
     let (ok, text) = install(&machine, &[REGISTRY]);
     assert!(ok && text.contains("upgrade tao in the namespace bittensor"), "{text}");
     assert_eq!(fs::read_to_string(machine.folder.path().join("passed")).unwrap(), earlier);
+    assert_eq!(calls_with(&machine, "helm get values tao --revision 2 ").len(), 2);
     let upgrades = calls_with(&machine, "helm upgrade");
     assert!(upgrades[0].contains(" crds ") && upgrades[0].ends_with("--namespace default"), "{upgrades:?}");
     assert!(upgrades[1].contains("devchain.image.tag=0123456789ab"), "{upgrades:?}");
 
     // Values that cannot be read are not replaced by none.
     let machine = laptop("*clusterrole/*) printf 'tao bittensor';;");
-    machine.record("helm", "[ $1 != get ]");
+    machine.record("helm", "echo 1; [ $1 != get ]");
     assert_refused(&machine, &[REGISTRY, ENDPOINTS], "error: ");
 }
 

@@ -101,6 +101,28 @@ fn k3s_settings_are_in_a_file(server: &Server) -> Result<()> {
     server.prints(&format!("cat {file}"), "secrets-encryption: true\nnode-name: \"old\"")
 }
 
+/// After `make install`, the plugin knows no release from which it could get images.
+fn settings_change_without_images(server: &Server) -> Result<()> {
+    server.run("rm -r ~/.local/share/mycelium")?;
+    let install = "kubectl mycelium install --yes";
+    let policies = "--set 'networkPolicy.enabled=true,networkPolicy.namespaces={default,typo}'";
+    server.refuses(&format!("{install} {policies}"), "\"typo\" not found")?;
+    server.prints("kubectl get networkpolicies --all-namespaces", "No resources found")?;
+    server.prints(install, "Nothing has to change")?;
+
+    // Earlier releases left a rejected revision in the history.
+    let helm = "helm upgrade mycelium charts/mycelium --namespace mycelium-system --reuse-values --cleanup-on-fail";
+    server.refuses(&format!("{helm} {policies}"), "\"typo\" not found")?;
+    server.prints(&format!("{install} --set operator.log=debug"), "1. Keep the installed images")?;
+    let values = server.run("helm get values mycelium --namespace mycelium-system")?;
+    ensure!(values.contains("log: debug") && values.contains("replicas: 1") && !values.contains("typo"), "{values}");
+
+    // The chart of another commit may not fit the installed images.
+    server
+        .edit_release("release['manifest'] = release['manifest'].replace('pods/ephemeralcontainers', 'pods/newer')")?;
+    server.refuses(&format!("{install} --set operator.log=info"), "no images that match this plugin")
+}
+
 #[test]
 #[ignore = "starts a cluster"]
 fn two_commands_install_and_later_runs_restart_no_program() -> Result<()> {
@@ -148,6 +170,8 @@ fn two_commands_install_and_later_runs_restart_no_program() -> Result<()> {
     server
         .run("helm get values mycelium --namespace mycelium-system --kubeconfig ~/.kube/k3s.yaml | grep 'genesis:'")?;
 
+    settings_change_without_images(&server)?;
+
     let after = server.pod("validator-first")?;
     let program = |pod: &Value| pod["status"]["containerStatuses"][0]["containerID"].clone();
     ensure!(program(&before).is_string() && program(&before) == program(&after), "the program was restarted");
@@ -176,5 +200,10 @@ fn registry_serves_a_cluster_on_another_machine() -> Result<()> {
     ensure!(output.contains("ws://my-node.example:9944 accepts connections"), "{output}");
     let values = run("helm get values mycelium --namespace mycelium-system")?;
     ensure!(!values.contains("priorityClassName") && !values.contains("opentensor"), "{values}");
+
+    let output = run(&format!("{install}/second"))?;
+    ensure!(output.contains("Keep the installed images"), "{output}");
+    let gateway = run("kubectl get deployment mycelium-gateway --namespace mycelium-system --output=yaml")?;
+    ensure!(gateway.contains("9944/second") && gateway.contains("registry.example/m/sidecar"), "{gateway}");
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! Helm, the charts inside this program, and their releases. Rust has no library for Helm, so this runs the program.
 
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -41,7 +42,9 @@ pub(super) struct Release {
     pub(super) name: String,
     pub(super) namespace: String,
     last: Option<Revision>,
-    /// The values that the user has set in the last revision.
+    /// The number of the last revision that the cluster did not reject.
+    accepted: Option<u32>,
+    /// The values that the user has set in that revision.
     pub(super) values: Value,
     /// Whether an upgrade would change nothing.
     pub(super) is_current: bool,
@@ -54,6 +57,15 @@ struct Revision {
     number: u32,
     status: String,
     app_version: String,
+    description: String,
+}
+
+impl Revision {
+    /// A revision that only failed while Helm waited for its pods is in effect. `charts/install.sh` has the same rule.
+    fn was_rejected(&self) -> bool {
+        let waits = ["context deadline exceeded", "context canceled", "timed out waiting", "not ready"];
+        self.status == "failed" && !waits.iter().any(|text| self.description.contains(text))
+    }
 }
 
 impl Helm {
@@ -119,17 +131,54 @@ impl Helm {
         chart: &'static str,
         (name, namespace): (String, String),
     ) -> Result<Release> {
-        let mut release = Release { chart, name, namespace, last: None, values: Value::Null, is_current: false };
+        let mut release =
+            Release { chart, name, namespace, last: None, accepted: None, values: Value::Null, is_current: false };
         let Some(cluster) = cluster else { return Ok(release) };
-        let history = match host::run(self.on(cluster, &release, &["history"]).args(["--max=1", "--output=json"])) {
+        let history = match host::run(self.on(cluster, &release, &["history"]).arg("--output=json")) {
             Err(error) if error.to_string().ends_with("release: not found") => return Ok(release),
             history => history?,
         };
-        release.last = serde_json::from_str::<Vec<Revision>>(&history)?.pop();
+        let mut history: Vec<Revision> = serde_json::from_str(&history)?;
+        release.accepted = history.iter().rfind(|revision| !revision.was_rejected()).map(|revision| revision.number);
+        release.last = history.pop();
+        let Some(number) = release.accepted else { return Ok(release) };
         // `--reuse-values` would also keep the defaults of the earlier chart.
-        let values = host::run(self.on(cluster, &release, &["get", "values"]).arg("--output=json"))?;
+        let words = ["get", "values", "--output=json", &format!("--revision={number}")];
+        let values = host::run(&mut self.on(cluster, &release, &words))?;
         release.values = serde_json::from_str(&values)?;
         Ok(release)
+    }
+
+    fn render(&self, release: &Release, flags: &[OsString], kubernetes: &str) -> Result<Vec<Value>> {
+        let mut helm = self.template(&release.name, release.chart);
+        helm.args(["--namespace", &release.namespace, "--kube-version", kubernetes]).args(flags);
+        objects(&host::run(&mut helm)?)
+    }
+
+    /// Whether the release was installed from the chart inside this program. Only then do its images fit that chart.
+    pub(super) fn has_chart_of(&self, cluster: &Cluster, release: &Release) -> Result<bool> {
+        let Some(number) = release.accepted else { return Ok(false) };
+        let installed =
+            host::run(&mut self.on(cluster, release, &["get", "manifest", &format!("--revision={number}")]))?;
+        let installed = objects(&installed)?;
+        let flags = self.values_file("installed.json", &release.values)?;
+        Ok(self.render(release, &flags, &cluster.version).is_ok_and(|own| own == installed))
+    }
+
+    /// Writes values to a temporary file, and returns the flag that passes them to Helm.
+    pub(super) fn values_file(&self, name: &str, values: &Value) -> Result<[OsString; 2]> {
+        let path = self.scratch.join(name);
+        fs::write(&path, if values.is_null() { String::new() } else { values.to_string() })?;
+        Ok(["--values".into(), path.into()])
+    }
+
+    /// Undoes the part of a rejected upgrade that Helm had already applied.
+    pub(super) fn roll_back(&self, cluster: &Cluster, release: &Release) {
+        let Some(number) = release.accepted else { return };
+        match host::run(self.on(cluster, release, &["rollback"]).arg(number.to_string())) {
+            Ok(_) => output::note("restored the previous values"),
+            Err(error) => output::note(&format!("warning: some of the new values may be in effect: {error:#}")),
+        }
     }
 
     /// Renders the chart, which finds wrong values, and compares the result with the cluster.
@@ -140,9 +189,7 @@ impl Helm {
         values: &Values,
         kubernetes: &str,
     ) -> Result<()> {
-        let mut helm = self.template(&release.name, release.chart);
-        helm.args(["--namespace", &release.namespace, "--kube-version", kubernetes]).args(&values.flags);
-        let wanted = objects(&host::run(&mut helm)?)?;
+        let wanted = self.render(release, &values.flags, kubernetes)?;
         let is_deployed = release.last.as_ref().is_some_and(|last| last.status == "deployed");
         let Some(cluster) = cluster.filter(|_| is_deployed) else { return Ok(()) };
         let installed = objects(&host::run(&mut self.on(cluster, release, &["get", "manifest"]))?)?;
@@ -176,7 +223,7 @@ impl Helm {
 
 impl Release {
     pub(super) fn is_new(&self) -> bool {
-        self.last.is_none()
+        self.accepted.is_none()
     }
 
     fn unfinished(&self) -> Option<&Revision> {
@@ -263,6 +310,18 @@ mod tests {
         ] {
             assert_eq!(compare_versions(Some(&installed.parse().unwrap()), &own, flag).level, level, "{installed}");
         }
+    }
+
+    #[test]
+    fn slow_pods_do_not_count_as_rejected_values() {
+        let failed = |text: &str| Revision {
+            number: 2,
+            status: "failed".into(),
+            app_version: String::new(),
+            description: text.into(),
+        };
+        assert!(failed(r#"Upgrade "mycelium" failed: namespaces "typo" not found"#).was_rejected());
+        assert!(!failed(r#"Upgrade "mycelium" failed: context deadline exceeded"#).was_rejected());
     }
 
     #[test]

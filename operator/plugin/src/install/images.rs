@@ -69,7 +69,8 @@ impl Images {
         let mut files = args.images.clone();
         if files.is_empty() {
             let from = args.from.clone().or_else(|| release::recorded("url")).context(
-                "this program is from no release: name the files of `make dist` with --from, or run `make install` in a checkout",
+                "the cluster has no images that match this plugin: run `make install` in a checkout, or pass the files of a release with --from. \
+                 To change only a setting, use the plugin that was built with the installed images",
             )?;
             let architecture = cluster.and_then(Cluster::architecture).unwrap_or(release::architecture());
             files.push(release::fetch(
@@ -162,7 +163,8 @@ fn way(args: &Args, cluster: Option<&Cluster>) -> Result<Way> {
         Some(registry) if args.images.is_empty() && args.from.is_none() => Ok(Way::Registry(registry)),
         _ => bail!(
             "the cluster `{}` needs a registry, because it is neither kind nor k3s on this machine alone: \
-             name the one with version {VERSION} with --registry, or run `make install REGISTRY=...` in a checkout",
+             name the one with version {VERSION} with --registry, or run `make install REGISTRY=...` in a checkout. \
+             To change only a setting, use the plugin that was built with the installed images",
             cluster.context
         ),
     }

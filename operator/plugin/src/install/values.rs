@@ -32,13 +32,14 @@ pub(super) struct Values {
 }
 
 impl Values {
-    pub(super) fn merge(helm: &Helm, args: &Args, release: &Release, images: &Images, is_k3s: bool) -> Result<Self> {
-        let file = |name: &str, values: &Value| -> Result<[OsString; 2]> {
-            let path = helm.scratch.join(name);
-            fs::write(&path, if values.is_null() { String::new() } else { values.to_string() })?;
-            Ok(["--values".into(), path.into()])
-        };
-        let mut flags = Vec::from(file("installed.json", &release.values)?);
+    pub(super) fn merge(
+        helm: &Helm,
+        args: &Args,
+        release: &Release,
+        images: Option<&Images>,
+        is_k3s: bool,
+    ) -> Result<Self> {
+        let mut flags = Vec::from(helm.values_file("installed.json", &release.values)?);
         flags.extend(args.values.iter().flat_map(|path| ["--values".into(), path.into()]));
         flags.extend(args.set.iter().map(|text| format!("--set={text}").into()));
         let own = merged(helm, &flags)?;
@@ -49,13 +50,13 @@ impl Values {
         }
         let has_devchain = own["devchain"]["enabled"] == true;
         ensure!(
-            !has_devchain || images.names.contains_key("devchain"),
+            !has_devchain || images.is_none_or(|images| images.names.contains_key("devchain")),
             "--images: devchain.enabled needs an image `devchain`: add its archive"
         );
-        for (part, (repository, tag)) in &images.names {
+        for (part, (repository, tag)) in images.iter().flat_map(|images| &images.names) {
             flags.push(format!("--set-string={part}.image.repository={repository},{part}.image.tag={tag}").into());
         }
-        flags.splice(..0, file("defaults.json", &defaults(&own, release.is_new(), is_k3s))?);
+        flags.splice(..0, helm.values_file("defaults.json", &defaults(&own, release.is_new(), is_k3s))?);
         Ok(Self { merged: merged(helm, &flags)?, flags })
     }
 
