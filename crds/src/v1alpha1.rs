@@ -58,7 +58,7 @@ pub use validator::{Validator, ValidatorSpec};
 pub use wallet::{PYTHON_PREFIXES, WalletLibrary, WalletMode, WalletRefusal, WalletSpec, WalletStatus};
 pub use watchdog::{DeadlineRule, Proof, WatchdogSpec, WatchdogStatus};
 
-use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{CustomResourceDefinition, JSON};
 use kube::CustomResourceExt as _;
 
 /// The API group of all resources, and the prefix of Mycelium's labels and annotations.
@@ -66,5 +66,18 @@ pub const GROUP: &str = "mycelium.network";
 
 /// Returns all CRDs in the order of installation.
 pub fn crds() -> Vec<CustomResourceDefinition> {
-    vec![Network::crd(), Validator::crd(), Miner::crd(), HotkeyReservation::crd()]
+    vec![
+        Network::crd(),
+        unobserved_by_default(Validator::crd()),
+        unobserved_by_default(Miner::crd()),
+        HotkeyReservation::crd(),
+    ]
+}
+
+/// Flux and Helm consider a resource without a status healthy. With this default, they wait for the operator.
+fn unobserved_by_default(mut crd: CustomResourceDefinition) -> CustomResourceDefinition {
+    let schema = crd.spec.versions[0].schema.as_mut().and_then(|schema| schema.open_api_v3_schema.as_mut());
+    let status = schema.and_then(|schema| schema.properties.as_mut()?.get_mut("status"));
+    status.expect("the resource has a status").default = Some(JSON(serde_json::json!({ "observedGeneration": -1 })));
+    crd
 }

@@ -4851,6 +4851,8 @@ spec:
             - message: "wallet.mode Mounted excludes failoverAfterSeconds, because the program on a silent Kubernetes node can still sign: remove failoverAfterSeconds, or use mode Sidecar"
               rule: "!has(self.wallet) || self.wallet.mode != 'Mounted' || !has(self.failoverAfterSeconds)"
           status:
+            default:
+              observedGeneration: -1
             description: >-
               Observed state of the Validator or Miner. The chain's values are updated even
               while the pod is stopped.

@@ -4875,6 +4875,8 @@ spec:
             - message: "replicas needs the hotkey, because standbys are members of the group: add signer.remote, or set replicas to 1"
               rule: "!has(self.replicas) || self.replicas == 1 || !has(self.signer) || !has(self.signer.delegate) || has(self.signer.remote)"
           status:
+            default:
+              observedGeneration: -1
             description: >-
               Observed state of the Validator or Miner. The chain's values are updated even
               while the pod is stopped.

@@ -2,7 +2,7 @@
 //!
 //! The test starts a cluster and removes it again.
 
-use std::{process::Command, time::Duration};
+use std::{fs, process::Command, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use e2e::{command, kubectl::Kubectl, layout::Layout, wait::wait_until};
@@ -35,6 +35,27 @@ fn helm(variable: &str, words: &str) -> Result<String> {
     command::run(helm.env("KUBECONFIG", layout.kubeconfig()).current_dir(CHECKOUT))
 }
 
+fn helm_waits_for_a_new_validator() -> Result<()> {
+    let chart = tempfile::tempdir()?;
+    fs::write(chart.path().join("Chart.yaml"), "apiVersion: v2\nname: subnet\nversion: 1.0.0\n")?;
+    fs::create_dir(chart.path().join("templates"))?;
+    fs::copy(format!("{CHECKOUT}/crds/examples/validator-git.yaml"), chart.path().join("templates/validator.yaml"))?;
+    let result = helm("HELM_4", &format!("install subnet {} --wait --timeout=10s", chart.path().display()));
+    let error = format!("{:#}", result.err().context("a Validator without a hotkey counts as healthy")?);
+    ensure!(error.contains("val-git") && error.contains("InProgress"), "{error}");
+    helm("HELM_4", "uninstall subnet --wait").map(drop)
+}
+
+fn built_in_roles_only_read(kubectl: &Kubectl) -> Result<()> {
+    for role in ["view", "edit"] {
+        kubectl.run(&["create", "rolebinding", role, "--clusterrole", role, "--user", role])?;
+        wait_until(PATIENCE, "the permission to read", || kubectl.run(&["get", "validators,miners", "--as", role]))?;
+        ensure!(kubectl.run(&["auth", "can-i", "create", "validators", "--as", role]).is_err(), "{role} can write");
+        kubectl.run(&["delete", "rolebinding", role])?;
+    }
+    Ok(())
+}
+
 /// Installs with one Helm, and upgrades with the others in turn. The release does not have the usual name.
 fn install_and_upgrade(first: &str, later: &[&str]) -> Result<()> {
     let kubectl = Kubectl::of_running_cluster()?;
@@ -49,9 +70,12 @@ fn install_and_upgrade(first: &str, later: &[&str]) -> Result<()> {
         })
     };
     helm(first, "install crds charts/mycelium-crds --create-namespace --wait")?;
+    helm_waits_for_a_new_validator().context("without an operator")?;
     let values = format!("{} --set=devchain.enabled=true,networkPolicy.namespaces={{default}}", image_flags()?);
     helm(first, &format!("install tao charts/mycelium --wait {values}"))?;
     until_applied("1000")?;
+    helm_waits_for_a_new_validator().context("with an operator")?;
+    built_in_roles_only_read(&kubectl)?;
     let own_finalizers = |finalizers: &[&str]| {
         let metadata = json!({ "name": "default", "finalizers": finalizers });
         let network = json!({ "apiVersion": "mycelium.network/v1alpha1", "kind": "Network", "metadata": metadata });
