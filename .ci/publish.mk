@@ -1,7 +1,6 @@
 # The targets that only the workflows in .github need. docs/contributing/release.md describes a release.
 
 ACTIONLINT := $(TOOLS)/actionlint/1.7.12/bin/actionlint
-# conda-forge has crane only for amd64, so that processor publishes first.
 export CRANE := $(TOOLS)/crane/0.21.6/bin/crane
 export DOCKER_REGISTRY := $(MYCELIUM_HOME)/docker-registry/usr/bin/docker-registry
 # The files of a release on GitHub: folders `programs` and `python`.
@@ -47,6 +46,10 @@ test-runner: runner test-packages
 	@$(APT_INSTALL) kmod
 	@$(MAKE) --no-print-directory $(RUNNER_TOOLS)
 	@printf '%s\n' $(dir $(RUNNER_TOOLS)) | tee -a "$${GITHUB_PATH:-/dev/null}"
+
+.PHONY: test-matrix
+test-matrix:
+	@.ci/test --matrix "$$GROUP" | tee -a "$${GITHUB_OUTPUT:-/dev/null}"
 
 # ---- a release on GitHub -------------------------------------------------------------------------------
 
@@ -101,17 +104,19 @@ wheel-assets:
 source-asset: sdist ## Add the source package for Python to target/assets
 	@mkdir -p $(ASSETS)/python && cp $(CARGO_TARGET_DIR)/sdist/*.tar.gz $(ASSETS)/python
 
-.PHONY: publish-images
-publish-images: $(CRANE) $(DOCKER_REGISTRY) ## Publish the images of the first processor, without the charts (GIT_TAG, and REGISTRY or GITHUB_REPOSITORY)
+.PHONY: publish-images publish-charts
+publish-images: ## Publish the charts, and the images for this architecture (GIT_TAG, and REGISTRY or GITHUB_REPOSITORY)
 	@.ci/publish images
-
-.PHONY: publish-charts
-publish-charts: ## Publish the images of the last processor, and then the charts (the same variables)
-	@.ci/publish charts
+publish-charts: publish-images
 
 .PHONY: publish-assets
 publish-assets: ## Create the release on GitHub from target/assets, with checksums (GIT_TAG, needs gh)
 	@.ci/publish assets
+
+# Add the files in target/assets that the release on GitHub does not have yet.
+.PHONY: publish-more-assets
+publish-more-assets:
+	@.ci/publish more-assets
 
 .PHONY: test-publish
 test-publish: $(CRANE) $(DOCKER_REGISTRY) $(VENV)/.test

@@ -95,8 +95,17 @@ MINUTES_MAX = dict.fromkeys(ALL, 15) | dict.fromkeys(LONG, 90)
 # Each of its two chains goes through 666 epochs, which mostly wait for the end of a fault.
 MINUTES_MAX["soak"] = 120
 
+# The groups that the workflow long.yml runs. `kind` has a job of its own there, because it cannot run in a container.
+SCHEDULED = {
+    "weekly": [*ALL, "upgrade", "backup", "server", "dockerfile-long"],
+    "scenarios": ["cluster-long", "clients-long", "failover-long", "failover-releases"],
+    "simulations": ["simulate-signer", "simulate-fleet", "simulate-lifecycle"],
+    "before-tag": ["soak", "python-long", "packages", "wheels", "fuzz", "store-long", "simulate-raft"],
+}
+
 # Further names for `ONLY`, which stand for several parts or steps.
 GROUPS = {
+    **SCHEDULED,
     "all": [*ALL],
     "long": [*PARTS],
     "rest": [name for name in ALL if name != "quick"],

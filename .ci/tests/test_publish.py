@@ -32,7 +32,7 @@ def publish(tmp_path):
     return run
 
 
-@pytest.mark.parametrize("step", ["images", "charts", "assets"])
+@pytest.mark.parametrize("step", ["images", "assets", "more-assets"])
 @pytest.mark.parametrize(
     ("fault", "error"),
     [
@@ -60,7 +60,7 @@ def test_version_includes_the_commit(program):
 
 
 def test_registry_is_that_of_the_repository_in_lower_case(publish):
-    assert publish("charts").stdout.split()[-3:] == ["release", "REGISTRY=ghcr.io/owner/mycelium", "TAG=1.2.3"]
+    assert publish("images").stdout.split()[-3:] == ["release", "REGISTRY=ghcr.io/owner/mycelium", "TAG=1.2.3"]
 
 
 @pytest.mark.parametrize("version", ["1.2.3", "1.3.0-rc.1"])
@@ -70,6 +70,7 @@ def test_release_has_all_files_and_their_checksums(publish, tmp_path, version):
     assert "not version 0.0.1" in publish("pack", tmp_path / "tool.whl", version="0.0.1").stderr
     assert publish("pack", tmp_path / "tool.whl", version=version).returncode == 0
     (tmp_path / "assets/python/package.whl").write_text("wheel")
+    (tmp_path / "assets/programs/SHA256SUMS").write_text("the sums of `make dist`")
 
     arguments = publish("assets", version=version).stdout.splitlines()
     assert arguments[:4] == ["gh", "release", "create", f"v{version}"]
@@ -82,3 +83,20 @@ def test_release_has_all_files_and_their_checksums(publish, tmp_path, version):
     assert checked.count(": OK") == 2
     with tarfile.open(next(downloads.glob(f"tool-{version}-linux-a*64.tar.gz"))) as archive:
         assert {entry.name: entry.mode for entry in archive} == {"tool": 0o755, "LICENSE": 0o644}
+
+
+def test_later_files_extend_the_checksums_and_replace_nothing(publish, tmp_path):
+    release = tmp_path / "release"
+    release.mkdir()
+    (release / "first.tar.gz").write_text("tested")
+    (release / "SHA256SUMS").write_bytes(subprocess.check_output(["sha256sum", "first.tar.gz"], cwd=release))
+    gh = 'case $2 in download) cat SHA256SUMS;; upload) shift 4; cp "$@" .;; esac'
+    (tmp_path / "bin/gh").write_text(f"#!/bin/sh\ncd {release}\n{gh}\n")
+    for name in ["first.tar.gz", "later.whl"]:
+        (tmp_path / "assets/python" / name).write_text("built later")
+
+    for _ in range(2):
+        assert publish("more-assets").returncode == 0
+        checked = subprocess.check_output(["sha256sum", "--check", "SHA256SUMS"], cwd=release, text=True)
+        assert checked == "first.tar.gz: OK\nlater.whl: OK\n"
+    assert (release / "first.tar.gz").read_text() == "tested"

@@ -1,6 +1,8 @@
 """The workflows only call targets of the Makefile, so that all their steps also run on a developer's machine."""
 
+import json
 import re
+import subprocess
 
 import pytest
 import yaml
@@ -35,13 +37,22 @@ def test_jobs_have_a_timeout_and_only_read_by_default():
     assert all("timeout-minutes" in job for job in JOBS if "steps" in job)
 
 
-@pytest.mark.parametrize(
-    ("workflow", "target", "names"), [("checks.yml", "test-all", parts.ALL), ("long.yml", "test-long", parts.PARTS)]
-)
-def test_workflow_runs_each_part_as_a_job(workflow, target, names):
-    job = WORKFLOWS[workflow]["jobs"]["test"]
-    assert job["strategy"]["matrix"]["part"] == [name for name in names if name != "kind"]
-    assert {"run": f"make {target}", "env": {"ONLY": "${{ matrix.part }}"}} in job["steps"]
+def test_push_runs_the_steps_of_ci_run():
+    steps = [step for step in WORKFLOWS["checks.yml"]["jobs"]["test"]["steps"] if "run" in step]
+    commands = [step["run"] + (f" ONLY='{step['env']['ONLY']}'" if "env" in step else "") for step in steps]
+    expected = re.findall(r"(?m)^step (.*)", (ROOT / ".ci/run").read_text())
+    # The action `prepare-tests` installs the packages.
+    assert ["make test-packages", *commands] == [f"make {step}" for step in expected]
+
+
+def test_each_part_is_in_one_group_of_the_long_workflow():
+    # YAML reads the key `on` as a boolean.
+    groups = WORKFLOWS["long.yml"][True]["workflow_dispatch"]["inputs"]["group"]["options"]
+    found = ["kind"]
+    for group in groups:
+        line = subprocess.check_output([ROOT / ".ci/test", "--matrix", group], text=True)
+        found += json.loads(line.removeprefix("parts="))
+    assert sorted(found) == sorted(parts.PARTS)
 
 
 def test_kind_runs_outside_a_container():
@@ -54,8 +65,15 @@ def earlier(job):
     return {name for direct in ([needs] if isinstance(needs, str) else needs) for name in {direct, *earlier(direct)}}
 
 
-def test_release_publishes_only_after_all_checks_and_builds():
-    publishing = {name for name, job in RELEASE.items() if "write" in job.get("permissions", {}).values()}
-    assert all(earlier(name) >= RELEASE.keys() - publishing for name in publishing)
-    assert "images" in earlier("charts")
-    assert all("charts" in earlier(name) for name in publishing - {"images", "charts"})
+def test_release_depends_only_on_quick_tests_and_the_installation():
+    gates = {"version", "quick", "install"}
+    assert earlier("github") == earlier("images") == gates
+    publishing = [name for name, job in RELEASE.items() if "write" in job.get("permissions", {}).values()]
+    assert all(earlier(name) >= gates for name in publishing)
+
+
+def test_release_publishes_the_files_that_were_installed():
+    install = WORKFLOWS["install.yml"]["jobs"]
+    for job in [install["dist"], install["k3s"], RELEASE["github"]]:
+        assert [step["with"]["name"] for step in job["steps"] if "-artifact@" in step.get("uses", "")] == ["dist"]
+    assert {"run": "make dist"} in install["dist"]["steps"]

@@ -1,9 +1,11 @@
-# Follows the install page on a bare machine, with the real k3s, up to weights on the development chain. It gates no release.
+# Follows the install page on a bare machine, with the real k3s, up to weights on the development chain.
+# A release publishes exactly the files that this workflow has installed.
 name: Install
 
 on:
-  push:
-    branches: [main]
+  schedule:
+    - cron: 23 2 * * 3
+  workflow_call:
   workflow_dispatch:
 
 permissions:
@@ -12,24 +14,25 @@ permissions:
 concurrency:
   group: install-${{ github.ref }}
 
+env:
+  GIT_TAG: ${{ github.ref_type == 'tag' && github.ref_name || '' }}
+
 jobs:
   dist:
     runs-on: ubuntu-24.04
     container: rust:1-bookworm
-    timeout-minutes: 90
+    timeout-minutes: 240
     steps:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - uses: ./.github/actions/prepare-tests
-        with:
-          build: test
-      - run: make dist PROFILE=dev
+      - run: make runner
+      - run: make dist
       - uses: actions/upload-artifact@v7
         with:
           name: dist
           path: target/dist
-          retention-days: 1
+          retention-days: 7
           if-no-files-found: error
 
   k3s:

@@ -4,59 +4,45 @@ on:
   schedule:
     - cron: 23 2 * * 6
   workflow_dispatch:
+    inputs:
+      group:
+        description: The parts to run. CONTRIBUTING.md describes the groups.
+        type: choice
+        options: [weekly, scenarios, simulations, before-tag]
 
 permissions:
   contents: read
 
 concurrency:
-  group: long-${{ github.ref }}
+  group: long-${{ github.ref }}-${{ inputs.group }}
 
 jobs:
+  parts:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    outputs:
+      parts: ${{ steps.list.outputs.parts }}
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: make test-matrix
+        id: list
+        env:
+          GROUP: ${{ inputs.group || 'weekly' }}
+
   test:
+    needs: parts
     strategy:
       fail-fast: false
       matrix:
-        # The parts of `make test-long`. Those of `make test-all` get a new seed here.
-        part:
-          - quick
-          - runner
-          - weights
-          - day
-          - slow
-          - clients
-          - store
-          - docs
-          - operator
-          - plugin
-          - adopt
-          - machines
-          - release
-          - install
-          - images
-          - fuzz
-          - simulate-signer
-          - simulate-fleet
-          - simulate-lifecycle
-          - simulate-raft
-          - store-long
-          - clients-long
-          - python-long
-          - soak
-          - wheels
-          - packages
-          - upgrade
-          - backup
-          - cluster-long
-          - failover-long
-          - failover-releases
-          - dockerfile-long
-          - server
+        part: ${{ fromJSON(needs.parts.outputs.parts) }}
     runs-on: ${{ vars.TEST_RUNNER || 'ubuntu-24.04' }}
     # As in checks.yml.
     container:
       image: rust:1-bookworm
       options: --privileged --cgroupns=host --init
-      volumes: ["/lib/modules:/lib/modules:ro"]
+      volumes: ["/lib/modules:/lib/modules:ro", /tmp]
     timeout-minutes: 180
     steps:
       - uses: actions/checkout@v6
@@ -65,8 +51,6 @@ jobs:
           # The test of upgrades builds an earlier commit.
           fetch-depth: 0
       - uses: ./.github/actions/prepare-tests
-        with:
-          build: test
       - run: make test-long
         env:
           ONLY: ${{ matrix.part }}
@@ -79,6 +63,7 @@ jobs:
 
   # The runner has Docker and kind, which a container has not.
   kind:
+    if: (inputs.group || 'weekly') == 'weekly'
     runs-on: ${{ vars.TEST_RUNNER || 'ubuntu-24.04' }}
     timeout-minutes: 180
     steps:

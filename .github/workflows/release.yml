@@ -1,4 +1,5 @@
 # A tag publishes a release. A run by hand only tests and builds. docs/contributing/release.md describes both.
+# The release only depends on the jobs `quick` and `install`. The other builds add their files if they succeed.
 # No job that builds something for users restores a cache.
 name: Release
 
@@ -26,11 +27,48 @@ jobs:
           persist-credentials: false
       - run: make check-tag
 
-  checks:
+  quick:
     needs: version
-    uses: ./.github/workflows/checks.yml
+    runs-on: ${{ vars.TEST_RUNNER || 'ubuntu-24.04' }}
+    container:
+      image: rust:1-bookworm
+      options: --privileged --init
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/prepare-tests
+      - run: make test
 
-  assets:
+  install:
+    needs: version
+    uses: ./.github/workflows/install.yml
+
+  other-platforms:
+    needs: version
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { runner: ubuntu-24.04-arm, container: "rust:1-bookworm" }
+          - { runner: macos-15, container: "" }
+    runs-on: ${{ matrix.runner }}
+    container: ${{ matrix.container }}
+    timeout-minutes: 240
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: make runner
+      - run: make dist
+      - uses: actions/upload-artifact@v7
+        with:
+          name: assets-programs-${{ matrix.runner }}
+          path: target/dist/*.tar.gz
+          if-no-files-found: error
+
+  wheels:
     needs: version
     strategy:
       fail-fast: false
@@ -47,13 +85,13 @@ jobs:
         with:
           persist-credentials: false
       - run: make runner
-      - run: make assets
+      - run: make wheel-assets
       - run: make source-asset
         if: matrix.runner == 'ubuntu-24.04'
       - uses: actions/upload-artifact@v7
         with:
-          name: assets-${{ matrix.runner }}
-          path: target/assets
+          name: assets-python-${{ matrix.runner }}
+          path: target/assets/python
           if-no-files-found: error
 
   book:
@@ -74,7 +112,7 @@ jobs:
 
   # Each processor adds itself to the index of an image, so the two jobs must not run at the same time.
   images:
-    needs: [checks, assets, book]
+    needs: [quick, install]
     if: github.event_name == 'push'
     runs-on: ubuntu-24.04
     container: rust:1-bookworm
@@ -92,7 +130,7 @@ jobs:
           REGISTRY_USER: ${{ github.actor }}
           REGISTRY_TOKEN: ${{ github.token }}
 
-  charts:
+  arm64-images:
     needs: images
     runs-on: ubuntu-24.04-arm
     container: rust:1-bookworm
@@ -105,13 +143,33 @@ jobs:
         with:
           persist-credentials: false
       - run: make runner
-      - run: make publish-charts
+      - run: make publish-images
         env:
           REGISTRY_USER: ${{ github.actor }}
           REGISTRY_TOKEN: ${{ github.token }}
 
   github:
-    needs: charts
+    needs: [quick, install]
+    if: github.event_name == 'push'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v8
+        with:
+          name: dist
+          path: target/assets/programs
+      - run: make publish-assets
+        env:
+          GH_TOKEN: ${{ github.token }}
+
+  more-files:
+    needs: [github, other-platforms, wheels]
+    if: ${{ !cancelled() && needs.github.result == 'success' }}
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
@@ -124,13 +182,13 @@ jobs:
         with:
           pattern: assets-*
           merge-multiple: true
-          path: target/assets
-      - run: make publish-assets
+          path: target/assets/more
+      - run: make publish-more-assets
         env:
           GH_TOKEN: ${{ github.token }}
 
   pages:
-    needs: github
+    needs: [github, book]
     if: ${{ !contains(github.ref_name, '-') }}
     runs-on: ubuntu-24.04
     timeout-minutes: 15
@@ -146,8 +204,8 @@ jobs:
         id: deploy
 
   pypi:
-    needs: github
-    if: vars.PUBLISH_TO_PYPI == 'true'
+    needs: [github, wheels]
+    if: ${{ !cancelled() && needs.github.result == 'success' && vars.PUBLISH_TO_PYPI == 'true' }}
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
@@ -156,9 +214,10 @@ jobs:
     steps:
       - uses: actions/download-artifact@v8
         with:
-          pattern: assets-*
+          pattern: assets-python-*
           merge-multiple: true
-          path: assets
+          path: assets/python
       - uses: pypa/gh-action-pypi-publish@v1.14.2
         with:
           packages-dir: assets/python
+          skip-existing: true
