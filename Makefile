@@ -125,6 +125,8 @@ endif
 
 .PHONY: wheel
 wheel: $(VENV)/.build ## Build the wheels of the Python package, the development chain and the sidecar for users, in target/wheels
+	@# pip cannot install `*.whl` if an earlier version is still there.
+	@rm -f $(CARGO_TARGET_DIR)/wheels/*.whl
 	@$(REPRODUCIBLE) $(MATURIN) python/Cargo.toml $(PORTABLE)
 	@$(REPRODUCIBLE) $(MATURIN) e2e/devchain/Cargo.toml $(PORTABLE)
 	@$(REPRODUCIBLE) $(MATURIN) sidecar/Cargo.toml $(PORTABLE)

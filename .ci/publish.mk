@@ -96,7 +96,6 @@ program-assets: $(VENV)/.build
 
 .PHONY: wheel-assets
 wheel-assets:
-	@rm -f $(CARGO_TARGET_DIR)/wheels/*.whl
 	@$(MAKE) --no-print-directory wheel free-threaded-wheel
 	@mkdir -p $(ASSETS)/python && cp $(CARGO_TARGET_DIR)/wheels/*.whl $(ASSETS)/python
 
