@@ -52,6 +52,7 @@ fn new_subnet_with_the_netuid_is_not_used_until_it_is_accepted() {
     let block = error.split("of the Network to ").nth(1).unwrap().split(' ').next().unwrap();
     pod.configure(&NetworkConfig { subnet_registered_at: Some(block.parse().unwrap()), ..network(&chain) });
     until("the neurons of the new subnet", || knows_stranger(&pod).then_some(()));
+    until("the signer", || (state(&pod) == Some(SignerState::Held)).then_some(()));
     assert_eq!(set_weights(&pod, "a").body["reason"], json!("HotKeyNotRegisteredInSubNet"));
 
     // The sidecar remembers the accepted subnet.
