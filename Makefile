@@ -57,13 +57,16 @@ demo: preflight-build package ## Show keyless validators, elections and the stor
 
 # ---- the local cluster ---------------------------------------------------------------------------
 
-# kind runs only on request, or if its cluster exists. Docker then compiles the programs of the images, and this machine only the tools.
+# kind runs only on request, or if its cluster exists. Docker then compiles everything, so those recipes must not need Rust.
 KIND_KUBECONFIG := $(MYCELIUM_HOME)/kind.kubeconfig$(addprefix -,$(filter-out mycelium,$(MYCELIUM_CLUSTER_NAME)))
 CHOSEN_CLUSTER := $(or $(CLUSTER),$(if $(wildcard $(KIND_KUBECONFIG)),kind,local))
 STARTED := $(shell date +%s 2>/dev/null)
 
 .PHONY: up
-up: preflight $(if $(filter kind,$(CHOSEN_CLUSTER)),build-tools $(VENV)/.build,build package) ## Start Kubernetes, a chain, the operator and three subnets, and wait for revealed weights (NODES=3, CLUSTER=local|kind, STORE=mycelium)
+up: $(if $(filter kind,$(CHOSEN_CLUSTER)),,preflight build package) ## Start Kubernetes, a chain, the operator and three subnets, and wait for revealed weights (NODES=3, CLUSTER=local|kind, STORE=mycelium)
+ifeq ($(CHOSEN_CLUSTER),kind)
+	@e2e/kind.sh up
+else
 	@# The processes of a cluster outlive make. So Ctrl-C removes a new cluster, but never one that has data.
 	@if $(BIN)/mycelium-cluster kubeconfig >/dev/null 2>&1; then \
 	  trap 'echo; echo "Interrupted. The cluster keeps running: make up continues, and make down removes it."' INT; \
@@ -71,18 +74,22 @@ up: preflight $(if $(filter kind,$(CHOSEN_CLUSTER)),build-tools $(VENV)/.build,b
 	  trap 'echo; echo "Interrupted. Removing the unfinished cluster."; $(BIN)/mycelium-cluster down' INT; \
 	fi; \
 	$(BIN)/mycelium-cluster up $(addprefix --build-started=,$(STARTED))
+endif
 
 .PHONY: down
 down: ## Remove the cluster
-	@if [ -x $(BIN)/mycelium-cluster ]; then $(BIN)/mycelium-cluster down; else cargo run --quiet --profile $(PROFILE) -p e2e --bin mycelium-cluster -- down; fi
+	@if [ -e '$(KIND_KUBECONFIG)' ] || [ '$(CLUSTER)' = kind ]; then e2e/kind.sh down; \
+	elif [ -x $(BIN)/mycelium-cluster ]; then $(BIN)/mycelium-cluster down; \
+	elif command -v cargo >/dev/null; then cargo run --quiet --profile $(PROFILE) -p e2e --bin mycelium-cluster -- down; \
+	else echo 'There is no kind cluster. Removing a cluster of CLUSTER=local needs Rust.'; fi
 
 .PHONY: kubeconfig
 kubeconfig: ## Print the path of the cluster's kubeconfig
-	@$(BIN)/mycelium-cluster kubeconfig
+	@if [ -e '$(KIND_KUBECONFIG)' ]; then echo '$(KIND_KUBECONFIG)'; else $(BIN)/mycelium-cluster kubeconfig; fi
 
 .PHONY: preflight preflight-build preflight-tests
 preflight:
-	@[ "$$(uname -s)" = Linux ] || { echo 'error: `make up` needs Linux: use `make install` with kind, as docs/reference/install.md shows, or try `make demo`' >&2; exit 1; }
+	@[ "$$(uname -s)" = Linux ] || { echo 'error: a cluster without Docker needs Linux: run `make up CLUSTER=kind`' >&2; exit 1; }
 	@CLUSTER=$(CHOSEN_CLUSTER) e2e/preflight.sh
 preflight-build:
 	@e2e/preflight.sh build
@@ -104,10 +111,6 @@ PORTABLE := --release --out $(CARGO_TARGET_DIR)/wheels $(if $(filter Linux,$(she
 .PHONY: build
 build: ## Build the programs
 	@$(BUILD) --bin kubectl-mycelium --bin mycelium-cluster --bin mycelium-devchain --bin mycelium-operator --bin mycelium-sidecar
-
-.PHONY: build-tools
-build-tools:
-	@$(BUILD) --bin kubectl-mycelium --bin mycelium-cluster
 
 # `maturin build` selects the features of one crate, and would compile 200 dependencies again. So maturin only writes the metadata.
 .PHONY: package

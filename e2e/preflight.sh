@@ -70,14 +70,8 @@ else
 fi
 
 # ---- runtime ---------------------------------------------------------------------------------------
-if [ "$kind" = kind ]; then
-  if ! have docker; then
-    miss 'Docker is not installed, and CLUSTER=kind needs it' 'install Docker, or use CLUSTER=local'
-  elif ! docker info >/dev/null 2>&1; then
-    miss 'Docker is not running, and CLUSTER=kind needs it' 'start Docker, or use CLUSTER=local'
-  fi
-  have kind || miss 'kind is not installed' 'go install sigs.k8s.io/kind@v0.33.0, or use CLUSTER=local'
-elif [ "$kind" = local ]; then
+# kind.sh checks the requirements of CLUSTER=kind.
+if [ "$kind" = local ]; then
   if [ "$(id -u)" -ne 0 ] && [ "${1:-}" = tests ]; then
     miss 'the tests with a cluster need root' 'run them as root, or run make test'
   elif [ "$(id -u)" -ne 0 ]; then

@@ -5,6 +5,7 @@ network:
     - { name: gold, minimumStake: "40000", weight: 100 }
     - { name: silver, minimumStake: "10000", weight: 10 }
     - { name: bronze, minimumStake: "1000", weight: 1 }
+# This section must be the last one, because kind.sh appends the genesis to it.
 devchain:
   enabled: true
   blockTime: 250ms

@@ -54,8 +54,8 @@ STEPS = {
         Batch(["install::", "local_cluster::", "monitoring::", "python::", "repair::", "schedules::"]),
         Batch(["updates::income"]),
         Batch(["gateway::identity::"]),
-        # The tutorial leaves a fourth subnet on the chain.
-        Batch(["tour::tutorial"]),
+        # These leave a fourth subnet and another validator on the chain.
+        Batch(["tour::tutorial", "tour::local_example"]),
     ],
     "plugin": [
         # Tests with a chain of their own run beside those that stop the quickstart's chain or change its nodes.
@@ -144,5 +144,6 @@ def kind(step: Step) -> None:
     step.run(CLUSTER, "down")
     try:
         step.check("up", "CLUSTER=kind")
+        check_first_table(step)
     finally:
         step.run(CLUSTER, "down")

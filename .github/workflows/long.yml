@@ -70,7 +70,7 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - run: make test-long ONLY=kind-up
+      - run: make up CLUSTER=kind
 
   dependencies:
     runs-on: ubuntu-24.04

@@ -7,7 +7,6 @@ pub mod addresses;
 pub mod choice;
 mod control_plane;
 pub mod daemon;
-pub mod kind;
 pub mod machine;
 mod network;
 mod node;

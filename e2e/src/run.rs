@@ -8,18 +8,17 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::{
     args::{Args, ClusterArgs, Command, DistArgs, ReleaseArgs},
-    cluster::choice::{Facts, Kind, choose, docker_answers},
-    cluster::kind::KindCluster,
+    cluster::choice::{Facts, Kind, choose},
     cluster::programs::{self, Programs},
     cluster::provisioner,
     cluster::{Cluster, Wanted, status_table},
+    command,
     deploy::{Deployment, References, how_to_use},
     image::{self, Image, SubnetImage, Workspace},
-    kubectl::Kubectl,
     layout::{Layout, NAME_VARIABLE},
     packages,
     progress::Progress,
@@ -96,12 +95,12 @@ impl Session {
                 self.finish(&deployment, &weights)
             }
             Kind::Kind => {
-                let kubectl = self.tools_for_kind()?;
-                let kind = KindCluster::new(self.workspace.root.clone(), self.layout.clone());
-                let images = kind.up(&self.progress, args.nodes.unwrap_or(1), args.kind_image.as_deref(), &kubectl)?;
-                let deployment = self.deployment(kubectl, self.layout.kind_kubeconfig(), images);
-                let weights = deployment.run(&self.progress)?;
-                self.finish(&deployment, &weights)
+                let mut script = self.kind_script("up");
+                script.envs(args.nodes.map(|nodes| ("NODES", nodes.to_string())));
+                script.envs(args.kind_image.as_ref().map(|image| ("KIND_IMAGE", image)));
+                let status = script.status().context("cannot run e2e/kind.sh")?;
+                ensure!(status.success(), "cannot start the kind cluster: see the error above");
+                Ok(())
             }
         }
     }
@@ -162,7 +161,11 @@ impl Session {
     fn down(&self) -> Result<()> {
         let _lock = self.lock()?;
         if self.layout.kind_kubeconfig().exists() {
-            KindCluster::new(self.workspace.root.clone(), self.layout.clone()).down(&self.progress)?;
+            self.progress.step("kind cluster", |step| {
+                command::run(&mut self.kind_script("down"))?;
+                step.changed("deleted");
+                Ok(())
+            })?;
         }
         if self.layout.cluster().exists() {
             continue_as_root(&self.layout)?;
@@ -179,7 +182,9 @@ impl Session {
 
     fn tool(&self, name: &str, arguments: &[String]) -> Result<()> {
         use std::os::unix::process::CommandExt as _;
-        let path = self.layout.bin().join(name);
+        let own = self.layout.bin().join(name);
+        // A kind cluster uses the tools in PATH.
+        let path = if own.exists() { own } else { PathBuf::from(name) };
         let error = Process::new(&path).args(arguments).env("KUBECONFIG", self.kubeconfig()?).exec();
         Err(error).with_context(|| format!("cannot run `{}`: run `make up` first", path.display()))
     }
@@ -226,7 +231,11 @@ impl Session {
     fn quickstart_images(&self, cluster: &Cluster) -> Result<Vec<Image>> {
         let images = self.progress.step("images", |step| {
             let subnet = SubnetImage::Bittensor11.create(step, &self.layout, &self.workspace)?;
-            let mut images = image::workspace(step, &self.layout, &self.workspace)?;
+            let mut images = Vec::new();
+            for image in image::workspace(step, &self.layout, &self.workspace)? {
+                // crds/examples/local-cluster.yaml needs a fixed tag.
+                images.push(if image.name == "mycelium/devchain" { image.with_alias("dev") } else { image });
+            }
             images.push(subnet);
             Ok(images)
         })?;
@@ -256,34 +265,20 @@ impl Session {
             example: reference(image::EXAMPLE.0)?,
             subnet: reference(image::SUBNET.0)?,
         };
-        Ok(self.deployment(cluster.kubectl(), self.layout.kubeconfig(), images))
-    }
-
-    fn deployment(&self, kubectl: Kubectl, kubeconfig: PathBuf, images: References) -> Deployment {
-        Deployment {
-            kubectl,
+        Ok(Deployment {
+            kubectl: cluster.kubectl(),
             helm: self.layout.bin().join("helm"),
-            kubeconfig,
+            kubeconfig: self.layout.kubeconfig(),
             root: self.workspace.root.clone(),
             images,
-        }
+        })
     }
 
-    /// Uses the installed kubectl and helm for a kind cluster. Compiles them only if one of them is not installed.
-    fn tools_for_kind(&self) -> Result<Kubectl> {
-        match (packages::find("kubectl"), packages::find("helm")) {
-            (Some(kubectl), Some(helm)) => {
-                let bin = fs::canonicalize(self.layout.bin()).ok();
-                for (name, found) in [("kubectl", kubectl), ("helm", helm)] {
-                    // With the PATH that `up` prints, the search finds the link of the last run.
-                    if found.parent().and_then(|folder| fs::canonicalize(folder).ok()) != bin {
-                        programs::point(&self.layout.bin().join(name), &found)?;
-                    }
-                }
-            }
-            _ => drop(self.programs()?),
-        }
-        Ok(Kubectl::new(self.layout.bin().join("kubectl"), self.layout.kind_kubeconfig()))
+    /// The script that manages a kind cluster. make calls it directly, so that kind needs no Rust.
+    fn kind_script(&self, command: &str) -> Process {
+        let mut script = Process::new(self.workspace.root.join("e2e/kind.sh"));
+        script.arg(command).env("MYCELIUM_HOME", self.layout.home());
+        script
     }
 
     fn choose(&self, wanted: Option<Kind>) -> Result<Kind> {
@@ -291,7 +286,6 @@ impl Session {
             wanted,
             local_exists: self.layout.state_file().exists(),
             kind_exists: self.layout.kind_kubeconfig().exists(),
-            docker_answers: wanted != Some(Kind::Local) && docker_answers(),
         })
     }
 

@@ -56,6 +56,8 @@ fn examples_use_existing_fields_only() {
     let (manifest, _) = readme.split_once("```yaml\n").unwrap().1.split_once("```").unwrap();
     manifests.push(("README.md".into(), manifest.into()));
     for (name, text) in manifests {
+        // Further documents in a file are objects of Kubernetes itself.
+        let text = text.split("\n---\n").next().unwrap().to_owned();
         let written: Value = serde_saphyr::from_str(&text).unwrap();
         let object = match written["kind"].as_str() {
             Some("Network") => read::<Network>(&name, &text),

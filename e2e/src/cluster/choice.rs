@@ -1,10 +1,8 @@
 //! Chooses the kind of cluster that `up` starts: processes on this machine, or kind in Docker.
 
-use std::{fmt, process::Command, str::FromStr};
+use std::{fmt, str::FromStr};
 
 use anyhow::{Result, bail};
-
-use crate::command;
 
 /// Kind of cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,8 +43,6 @@ pub struct Facts {
     pub local_exists: bool,
     /// A kind cluster exists.
     pub kind_exists: bool,
-    /// Docker is running.
-    pub docker_answers: bool,
 }
 
 /// Keeps an existing cluster. A new one is local by default, because only that kind runs in the tests.
@@ -63,44 +59,28 @@ pub fn choose(facts: Facts) -> Result<Kind> {
         None if facts.kind_exists => Kind::Kind,
         None => Kind::Local,
     };
-    if kind == Kind::Kind && !facts.docker_answers {
-        bail!("CLUSTER=kind needs Docker, but `docker info` failed: start Docker, or use CLUSTER=local");
-    }
     Ok(kind)
-}
-
-/// Whether Docker is running. An installed `docker` command is not enough.
-pub fn docker_answers() -> bool {
-    command::succeeds(Command::new("docker").args(["info", "--format", "{{.ServerVersion}}"])).unwrap_or(false)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn decide(wanted: Option<Kind>, local_exists: bool, kind_exists: bool, docker_answers: bool) -> Result<Kind> {
-        choose(Facts { wanted, local_exists, kind_exists, docker_answers })
+    fn decide(wanted: Option<Kind>, local_exists: bool, kind_exists: bool) -> Result<Kind> {
+        choose(Facts { wanted, local_exists, kind_exists })
     }
 
     #[test]
     fn kind_is_used_only_on_request_or_if_its_cluster_exists() {
-        assert_eq!(decide(Some(Kind::Kind), false, false, true).unwrap(), Kind::Kind);
-        assert_eq!(decide(None, false, true, true).unwrap(), Kind::Kind);
-        assert_eq!(decide(None, false, false, true).unwrap(), Kind::Local);
-        assert_eq!(decide(None, false, false, false).unwrap(), Kind::Local);
+        assert_eq!(decide(Some(Kind::Kind), false, false).unwrap(), Kind::Kind);
+        assert_eq!(decide(None, false, true).unwrap(), Kind::Kind);
+        assert_eq!(decide(None, false, false).unwrap(), Kind::Local);
     }
 
     #[test]
-    fn existing_cluster_is_kept_when_docker_starts() {
-        assert_eq!(decide(None, true, false, true).unwrap(), Kind::Local);
-        assert!(decide(Some(Kind::Kind), true, false, true).unwrap_err().to_string().contains("make down"));
-        assert!(decide(Some(Kind::Local), false, true, true).unwrap_err().to_string().contains("make down"));
-    }
-
-    #[test]
-    fn kind_without_docker_is_rejected_with_the_fix() {
-        assert!(decide(Some(Kind::Kind), false, false, false).unwrap_err().to_string().contains("CLUSTER=local"));
-        assert!(decide(None, false, true, false).is_err(), "a kind cluster needs Docker");
-        assert!("docker".parse::<Kind>().unwrap_err().contains("local or kind"));
+    fn existing_cluster_is_kept() {
+        assert_eq!(decide(None, true, false).unwrap(), Kind::Local);
+        assert!(decide(Some(Kind::Kind), true, false).unwrap_err().to_string().contains("make down"));
+        assert!(decide(Some(Kind::Local), false, true).unwrap_err().to_string().contains("make down"));
     }
 }

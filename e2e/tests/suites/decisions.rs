@@ -4,6 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "a failed helper fails the test")]
 
 mod install;
+mod kind;
 
 use std::{
     fs,
@@ -86,28 +87,6 @@ fn checkout() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").canonicalize().unwrap()
 }
 
-/// A machine with Docker and kind. Its cluster is ready immediately.
-fn docker_machine() -> Machine {
-    let machine = Machine::bare();
-    let built = machine.folder.path().join(if cfg!(debug_assertions) { "target/debug" } else { "target/release" });
-    fs::create_dir_all(&built).unwrap();
-    fs::write(built.join("kubectl-mycelium"), "the plugin").unwrap();
-    machine.record("docker", "case \"$*\" in *inspect*) echo sha256:0123456789abcdef0123;; esac");
-    machine.record("kind", "case \"$*\" in 'get kubeconfig'*) echo '{}';; *kubeconfig=*) for w; do case $w in --kubeconfig=*) echo '{}' >${w#*=};; esac; done;; esac");
-    machine.record("helm", "case \"$*\" in 'get manifest'*) exit 1;; esac");
-    machine.record(
-        "kubectl",
-        r#"case "$*" in
-        diff*) cat >/dev/null; exit 1;;
-        apply*) cat >/dev/null;;
-        'get deployments'*) echo '{"items":[]}';;
-        'get --filename'*) cat >/dev/null; echo '{"items":[{"kind":"Validator","metadata":{"name":"val-1","generation":1},"status":{"observedGeneration":1,"group":{"role":"leader"},"conditions":[{"type":"Ready","status":"True"}]}}]}';;
-        'mycelium status --all-namespaces') echo 'THE TABLE';;
-        esac"#,
-    );
-    machine
-}
-
 #[test]
 fn preflight_reports_all_missing_requirements() {
     let machine = Machine::bare();
@@ -152,111 +131,10 @@ fn preflight_reports_old_versions_with_the_fix() {
 }
 
 #[test]
-fn docker_needs_neither_root_nor_debian() {
-    let machine = docker_machine();
-    machine.record("id", "echo 1000");
-    let (_, text) = machine.preflight(&[("CLUSTER", "kind")]);
-    assert!(!text.contains("root is required") && !text.contains("not Debian"), "{text}");
-}
-
-#[test]
-fn kind_without_docker_is_rejected_with_the_fix() {
-    let machine = docker_machine();
-    machine.record("docker", "exit 1");
-    let (ok, text) = machine.preflight(&[("CLUSTER", "kind")]);
-    assert!(!ok && text.contains("Docker is not running") && text.contains("CLUSTER=local"), "{text}");
-    let (ok, text) = machine.cluster(&["up"], &[("CLUSTER", "kind")]);
-    assert!(!ok && text.contains("`docker info` failed") && text.contains("CLUSTER=local"), "{text}");
-}
-
-#[test]
 fn unknown_cluster_is_rejected() {
     let machine = Machine::bare();
     let (ok, text) = machine.preflight(&[("CLUSTER", "minikube")]);
     assert!(!ok && text.contains("CLUSTER=local"), "{text}");
     let (ok, text) = machine.cluster(&["up"], &[("CLUSTER", "minikube")]);
     assert!(!ok && text.contains("choose local or kind"), "{text}");
-}
-
-#[test]
-fn up_creates_a_kind_cluster() {
-    let machine = docker_machine();
-    let (ok, text) = machine.cluster(&["up"], &[("CLUSTER", "kind"), ("NODES", "3")]);
-    assert!(ok, "{text}");
-    assert!(text.contains("THE TABLE") && text.contains("KUBECONFIG="), "{text}");
-    assert!(text.contains("kubectl mycelium status"), "{text}");
-    assert_eq!(fs::read_to_string(machine.home().join("bin/kubectl-mycelium")).unwrap(), "the plugin");
-    let calls = machine.calls();
-    let position = |start: &str| {
-        let found = calls.iter().position(|call| call.starts_with(start));
-        found.unwrap_or_else(|| panic!("{start} not in {calls:#?}"))
-    };
-    let order = [
-        "docker info",
-        "kind create cluster --name mycelium",
-        "docker build --target operator --tag localhost/mycelium/operator:dev --provenance=false",
-        "docker build --target sidecar",
-        "docker build --target devchain",
-        "docker build --target example",
-        "docker build --target bittensor-11",
-        "kind load docker-image --name mycelium localhost/mycelium/operator:0123456789ab",
-        "helm upgrade --install --create-namespace mycelium-crds",
-        "helm upgrade --install --create-namespace mycelium ",
-        "kubectl apply --server-side",
-    ];
-    let positions: Vec<usize> = order.iter().map(|start| position(start)).collect();
-    assert!(positions.is_sorted(), "{positions:?} {calls:#?}");
-    assert!(calls[positions[9]].contains("operator.image.tag=0123456789ab"), "{}", calls[positions[9]]);
-    let config = fs::read_to_string(machine.home().join("kind-config.yaml")).unwrap();
-    assert_eq!(config.matches("role: worker").count(), 2, "{config}");
-}
-
-#[test]
-fn kind_cluster_is_reused_and_deleted_without_root() {
-    let machine = docker_machine();
-    assert!(machine.cluster(&["up"], &[("CLUSTER", "kind")]).0);
-    machine.record("kind", "case \"$*\" in 'get clusters') echo mycelium;; 'get kubeconfig'*) echo '{}';; esac");
-    let before = machine.calls().len();
-    let (ok, text) = machine.cluster(&["up"], &[]);
-    assert!(ok, "{text}");
-    assert!(!machine.calls()[before..].iter().any(|call| call.starts_with("kind create")), "{:#?}", machine.calls());
-    let (ok, text) = machine.cluster(&["up"], &[("CLUSTER", "local")]);
-    assert!(!ok && text.contains("a kind cluster is running"), "{text}");
-    let (ok, text) = machine.cluster(&["down"], &[]);
-    assert!(ok, "{text}");
-    assert!(machine.calls().iter().any(|call| call == "kind delete cluster --name mycelium"));
-    let (ok, text) = machine.cluster(&["down"], &[]);
-    assert!(ok && text.contains("There was no cluster"), "{text}");
-}
-
-#[test]
-fn up_works_again_with_the_path_that_it_prints() {
-    let machine = docker_machine();
-    assert!(machine.cluster(&["up"], &[("CLUSTER", "kind")]).0);
-    let path = format!("{}:{}", machine.home().join("bin").display(), machine.bin().display());
-    let (ok, text) = machine.cluster(&["up"], &[("PATH", &path)]);
-    assert!(ok, "{text}");
-    assert_eq!(fs::read_link(machine.home().join("bin/helm")).unwrap(), machine.bin().join("helm"));
-}
-
-#[test]
-fn make_up_compiles_only_the_tools_for_kind() {
-    let machine = docker_machine();
-    let compiles_sidecar = |args: &[&str]| {
-        let (ok, text) = machine.make(&[&["--dry-run", "up"], args].concat());
-        assert!(ok && text.contains("--bin kubectl-mycelium"), "{text}");
-        text.contains("--bin mycelium-sidecar")
-    };
-    assert!(compiles_sidecar(&[]), "a running Docker does not choose kind");
-    assert!(!compiles_sidecar(&["CLUSTER=kind"]));
-    assert!(machine.cluster(&["up"], &[("CLUSTER", "kind")]).0);
-    assert!(!compiles_sidecar(&[]), "the cluster exists");
-}
-
-#[test]
-fn make_up_on_a_mac_stops_before_the_build_with_the_fix() {
-    let machine = docker_machine();
-    machine.record("uname", "echo Darwin");
-    let (ok, text) = machine.make(&["up", "CLUSTER=kind"]);
-    assert!(!ok && text.contains("needs Linux") && text.contains("make install"), "{text}");
 }

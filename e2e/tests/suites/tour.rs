@@ -65,6 +65,21 @@ fn tutorial_ends_with_revealed_weights() -> Result<()> {
     Ok(())
 }
 
+#[test]
+#[ignore = "needs a cluster"]
+fn local_example_sets_weights_without_changes() -> Result<()> {
+    const FILE: &str = concat!("--filename=", env!("CARGO_MANIFEST_DIR"), "/../crds/examples/local-cluster.yaml");
+    let world = World::at_rest()?;
+    world.run(&["apply", FILE])?;
+    wait_until(PATIENCE, "the revealed weights of the example", || {
+        let status = &world.kubectl.json(&["get", "validator", "example"])?["status"];
+        ensure!(status["watchdog"]["proof"] == "Weights" && status["problems"][0].is_null(), "{status}");
+        Ok(())
+    })?;
+    world.run(&["delete", FILE])?;
+    Ok(())
+}
+
 /// Restores the state in which `make up` leaves a cluster: other suites change the leader, and stake grows with every epoch.
 fn restore_initial_state(world: &World) -> Result<()> {
     let leader = || -> Result<String> {

@@ -21,7 +21,7 @@ const BUILDER: &str = r#"case $1 in --version) echo 'Docker version 28.2.2';; in
 const HISTORY: &str = r"REVISION\tUPDATED\tSTATUS\n1 \tMon\tdeployed\n2 \tTue\tfailed \tcontext deadline exceeded\n3 \tWed\tfailed \tnamespaces typo not found\n";
 
 /// A machine without Rust. `answers` are cases that come before those of [`KUBECTL`].
-fn laptop(answers: &str) -> Machine {
+pub(super) fn laptop(answers: &str) -> Machine {
     let machine = Machine::bare();
     for tool in ["bash", "cut", "mktemp", "rm", "xargs", "echo"] {
         machine.link(tool);
@@ -44,7 +44,7 @@ fn install(machine: &Machine, variables: &[&str]) -> (bool, String) {
     machine.make(&[&["install"], variables].concat())
 }
 
-fn calls_with(machine: &Machine, part: &str) -> Vec<String> {
+pub(super) fn calls_with(machine: &Machine, part: &str) -> Vec<String> {
     machine.calls().into_iter().filter(|call| call.contains(part)).collect()
 }
 
