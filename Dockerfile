@@ -15,8 +15,8 @@ COPY e2e/compile.sh /usr/local/bin/compile
 RUN compile prepare
 
 FROM tools AS source
-# `dev` optimises less.
-ARG PROFILE=release
+# A profile of Cargo.toml. `release` optimises more and takes longer, and `dev` is the quickest to build.
+ARG PROFILE=release-lite
 # The git commit that `--version` prints.
 ARG COMMIT=
 ENV PROFILE=${PROFILE} MYCELIUM_COMMIT=${COMMIT}
