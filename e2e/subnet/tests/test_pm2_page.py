@@ -1,4 +1,4 @@
-"""A user follows docs/pm2.md for two subnets of one hotkey. A shell function runs the unit in systemd's place."""
+"""A user follows docs/without-kubernetes.md for two subnets of one hotkey. A shell function replaces systemd."""
 
 import json
 import os
@@ -10,7 +10,7 @@ import pytest
 
 from world import ROOT, SIDECAR, SUBNET, python, until
 
-PAGE = (ROOT / "docs/pm2.md").read_text()
+PAGE = (ROOT / "docs/without-kubernetes.md").read_text()
 PRELUDE = """
 sudo() { "$@"; }
 useradd() { :; }

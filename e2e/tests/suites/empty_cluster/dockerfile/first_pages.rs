@@ -172,15 +172,15 @@ fn pm2_validator_moves_with_its_scores_through_an_update_and_back() -> Result<()
     let second_subnet = reader.run("pm2 pid sn8")?;
 
     reader.follow("docs/install.md", "# Install", "")?;
-    reader.follow("docs/import.md", "# Move a validator", "## Updates")?;
-    reader.follow("docs/daily.md", "# The daily look", "")?;
+    reader.follow("docs/migrate-from-pm2.md", "# Move a validator", "## Updates")?;
+    reader.follow("docs/status.md", "# The daily look", "")?;
     reader.follow("README.md", "# Mycelium", "")?;
     let moved = reader.saved_points(7)?;
     ensure!(moved > POINTS && reader.points_at_start()? == moved, "the pod has started without the {moved} points");
     let second_points = reader.saved_points(8)?;
 
     reader.run("release")?;
-    reader.follow("docs/import.md", "## Updates", "## Go back")?;
+    reader.follow("docs/migrate-from-pm2.md", "## Updates", "## Go back")?;
     reader.run("kubectl logs validator-sn7-owner-hot | grep 'second release'")?;
     let updated = reader.points_at_start()?;
     ensure!(updated > moved, "after the update, the program has found {updated} points");
@@ -191,8 +191,8 @@ fn pm2_validator_moves_with_its_scores_through_an_update_and_back() -> Result<()
 
     // A script starts the old program again.
     reader.run("(cd ~/subnet-7 && start_app 7)")?;
-    reader.follow("docs/plugin.md", "# No weights", "")?;
-    reader.follow("docs/import.md", "## Go back", "")?;
+    reader.follow("docs/troubleshooting.md", "# No weights", "")?;
+    reader.follow("docs/migrate-from-pm2.md", "## Go back", "")?;
     ensure!(reader.saved_points(7)? >= updated, "pm2 has not got the newer scores");
     reader.until_weights("sn7")?;
 
