@@ -210,8 +210,8 @@ def hidden_flags(source: str) -> set[str]:
 
 
 def subcommands(text: str) -> list[str]:
-    """Returns the subcommands in a help text."""
-    listed = text.partition("\nCommands:\n")[2].partition("\n\n")[0]
+    """Returns the subcommands in a help text, under `Commands:` or under group headings such as `Setup Commands:`."""
+    listed = "".join(re.findall(r"^(?:\w+ )*Commands:\n((?: .*\n)+)", text, re.MULTILINE))
     return re.findall(r"^  (?!help\b)([\w-]+)", listed, re.MULTILINE)
 
 

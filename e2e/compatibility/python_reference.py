@@ -91,11 +91,11 @@ def page() -> Iterator[str]:
     package = names.package_at(names.ROOT / names.PACKAGES["mycelium"], "mycelium")
     shown: dict[str, str] = {}
     yield "# Python reference"
-    yield "Names that begin with `_` can change at any time."
-    yield "New code needs only the modules before [Fiber's interface](#fibers-interface)."
+    yield "This page lists the `mycelium` package's public API. Names that begin with `_` are private and may change."
+    yield "For new code, use the modules listed before [Fiber's interface](#fibers-interface)."
     for name in OWN:
         yield from module_entry(package[name] if name else package, shown)
     yield "## Fiber's interface"
-    yield "The modules below are for code that was written for Fiber. [From Fiber](../from-fiber.md) describes them."
+    yield "These modules provide compatibility with code written for Fiber. See the [Fiber guide](../from-fiber.md)."
     for name in FIBER:
         yield from module_entry(package[name], shown)

@@ -85,7 +85,7 @@ def resource_tables(kinds: dict[str, Json]) -> Iterator[str]:
     for part in ("spec", "status"):
         if paths := [path for path in rows if path.startswith(f"{part}.")]:
             yield f"### `{part}` of a {' or '.join(kinds)}"
-            yield table(["field", "type", "description"], map(row, paths))
+            yield table(["Field", "Type", "Description"], map(row, paths))
 
 
 def resources() -> Iterator[str]:
@@ -94,7 +94,11 @@ def resources() -> Iterator[str]:
     schemas = {kind: spec["versions"][-1]["schema"]["openAPIV3Schema"] for kind, spec in specs.items()}
     nodes = ["Validator", "Miner"]
     yield "# Resources"
-    yield "`kubectl explain validator.spec.wallet` shows the same texts, and also the fields of Kubernetes' own types."
+    yield (
+        "This page lists the fields of Mycelium's custom resources. You can also look up a field in your cluster,\n"
+        "for example with `kubectl explain validator.spec.wallet`. Use that command for the fields of embedded\n"
+        "Kubernetes types, such as the pod template, which are omitted here."
+    )
     for group in [nodes, *([kind] for kind in sorted(specs, reverse=True) if kind not in nodes)]:
         yield f"## {' and '.join(group)}"
         for kind in group:
@@ -126,8 +130,11 @@ def values() -> Iterator[str]:
         elif "properties" not in field and (default or description):
             rows.append([f"`{path}`", kind_of(field), default, description])
     yield "# Chart values"
-    yield "These are the values of the chart `mycelium`. Helm refuses all others."
-    yield table(["value", "type", "default", "description"], rows)
+    yield (
+        "These values configure the `mycelium` Helm chart. Pass them to `kubectl mycelium install` or to Helm\n"
+        "with `--set` or `--values`. Unknown values are rejected."
+    )
+    yield table(["Value", "Type", "Default", "Description"], rows)
 
 
 def command(program: str, title: str, words: tuple[str, ...] = (), inherited: Iterable[str] = ()) -> Iterator[str]:
@@ -146,7 +153,12 @@ def command(program: str, title: str, words: tuple[str, ...] = (), inherited: It
                 if name not in ("-h, --help", "-V, --version") and key not in described:
                     described.add(key)
                     rows.append([f"`{name}`", meaning])
-            yield table([heading.rstrip(":").lower(), "description"], rows) if rows else ""
+            yield table([heading.rstrip(":"), "Description"], rows) if rows else ""
+        elif heading.endswith(" Commands:"):
+            anchor = "-".join((*title.split(), *words))
+            entries = (line.split(maxsplit=1) for line in body.splitlines())
+            rows = [[f"[`{name}`](#{anchor}-{name})", about] for name, about in entries]
+            yield table([heading.rstrip(":").capitalize(), "Description"], rows)
         elif heading.startswith("Usage:") or (body.startswith(" ") and heading != "Commands:"):
             yield f"```text\n{block}\n```"
         elif heading != "Commands:":
@@ -158,7 +170,11 @@ def command(program: str, title: str, words: tuple[str, ...] = (), inherited: It
 def commands() -> Iterator[str]:
     """Yields the page of the programs."""
     yield "# Commands"
-    yield "`--help` prints the same texts. Options that a subcommand shares with its command are listed once."
+    yield (
+        "This page contains the `--help` text of the [kubectl plugin](#kubectl-mycelium),\n"
+        "the [sidecar](#mycelium-sidecar) and the [operator](#mycelium-operator).\n"
+        "Options that a subcommand shares with its parent command are listed only under the parent."
+    )
     yield from command(os.environ["MYCELIUM_PLUGIN"], "kubectl mycelium")
     yield from command(os.environ["MYCELIUM_SIDECAR"], "mycelium-sidecar")
     yield from command(os.environ["MYCELIUM_OPERATOR"], "mycelium-operator")
@@ -173,9 +189,13 @@ def conditions() -> Iterator[str]:
 
     types, _, reasons = (ROOT / "crds/src/v1alpha1/conditions.rs").read_text().partition("pub mod reason")
     yield "# Conditions and reasons"
-    yield "`kubectl describe` shows the conditions of a Validator, Miner or Network. Messages have the cause and fix."
-    yield from ("## Conditions", table(["type", "meaning of `True`"], constants(types)))
-    yield from ("## Reasons of the operator", table(["reason", "meaning"], sorted(constants(reasons))))
+    yield (
+        "Validators, Miners and Networks report their state as conditions, which `kubectl describe` shows.\n"
+        "Each condition includes a reason from this page. If something is wrong, the condition's message\n"
+        "explains the cause and how to fix it."
+    )
+    yield from ("## Conditions", table(["Type", "Meaning when `True`"], constants(types)))
+    yield from ("## Reasons of the operator", table(["Reason", "Meaning"], sorted(constants(reasons))))
     yield WRITTEN + (DIRECTORY / "conditions.md").read_text().partition(WRITTEN)[2].rstrip()
 
 

@@ -37,39 +37,44 @@ use clap::ValueEnum;
 use self::app::App;
 use self::deadline::Deadline;
 use self::record::{Move, Stage};
+use crate::help::heading;
 use crate::kubectl::Kubectl;
 use crate::{host, import, output, wait};
 
 /// A check whose question the user can overrule.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Check {
-    /// The chain accepts weights of this hotkey.
+    /// The chain accepts weights from this hotkey.
     Doctor,
-    /// The new environment loads the program's libraries, and the hook.
+    /// The subnet's libraries and the signing hook load in the new environment.
     Libraries,
-    /// The pod gets the same packages.
+    /// The pod installs the same package versions as the host.
     Packages,
-    /// The program's files are among the copied ones. With --back: the pod's files return.
+    /// All required files are copied to the pod or, with --back, to the host.
     Files,
-    /// Nothing that stays can start the old program again.
+    /// No updater left on the host can restart the old process.
     Updaters,
-    /// Nothing that stays is needed by the program, or needs what moves.
+    /// There are no dependencies between the migrated services and those left on the host.
     Neighbours,
-    /// The public endpoint does not replace your own subtensor node.
+    /// The migration does not switch from your own subtensor node to the public endpoint.
     Endpoint,
-    /// With --back: the machine has the code that last ran in the pod.
+    /// With --back, the host has the same code version that the pod last ran.
     Code,
 }
 
-/// Move a validator or miner that pm2 or Compose runs on this machine into the cluster, with its scores.
+/// Migrate a running validator or miner from pm2 or Docker Compose.
 ///
-/// Shows a plan, and asks once. The first pod runs the same code with the same packages. If it crashes or stays silent, the
-/// migration is reverted. The command fails if the pod's first weights match neither the old validator's nor the consensus.
-/// The same command continues an interrupted migration. Without NAME, it lists what it could adopt.
+/// Run this command on the machine where the validator or miner runs. It shows a plan, asks for confirmation, and
+/// migrates the process into the cluster together with its scores. The first pod runs the same code with the same
+/// packages.
+///
+/// If the pod keeps crashing or misses the --revert-after deadline, the migration is reverted automatically. The
+/// command also fails if the pod's first weights match neither the old validator's weights nor the consensus. To resume
+/// an interrupted migration, run the same command again.
 #[derive(clap::Args)]
 #[group(skip)]
 #[command(
-    mut_arg("input", |arg| arg.required(false).value_name("NAME").help("An app of pm2, or a service of Compose as SERVICE or PROJECT/SERVICE")),
+    mut_arg("input", |arg| arg.required(false).value_name("NAME").help("pm2 app, or Compose service as SERVICE or PROJECT/SERVICE. Omit NAME to list the candidates")),
     mut_arg("profile", |arg| arg.hide(true)),
     mut_arg("project_name", |arg| arg.hide(true)),
     mut_arg("git", |arg| arg.hide(true)),
@@ -77,48 +82,57 @@ enum Check {
     mut_arg("wait_for_state", |arg| arg.hide(true)),
     mut_arg("output", |arg| arg.hide(true)),
     after_help = "Examples:
+  # List the pm2 apps and Compose services that can be migrated
   kubectl mycelium adopt
+
+  # Review the plan for the app sn7
   kubectl mycelium adopt sn7 --dry-run
+
+  # Migrate it
   kubectl mycelium adopt sn7
+
+  # Revert the migration
   kubectl mycelium adopt sn7 --back"
 )]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct Args {
-    /// Show the plan, and change nothing.
+    /// Show the plan without changing anything.
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
-    /// Stop the pod, return the files that it has written, and start the old program.
-    #[arg(long)]
+    /// Revert the migration: stop the pod, copy the files that it wrote back to the host, and restart the old process.
+    #[arg(long, help_heading = heading::MIGRATION)]
     back: bool,
-    /// Stop this app of pm2 or this container too, such as an updater. --back starts it again.
-    #[arg(long, value_name = "NAME")]
+    /// Also stop this pm2 app or container, such as an auto-updater. --back restarts it.
+    #[arg(long, value_name = "NAME", help_heading = heading::MIGRATION)]
     stop: Vec<String>,
-    /// For a pm2 app: also copy this directory of your home, or the target of this symlink in a copied directory.
-    #[arg(long, value_name = "PATH")]
+    /// Also copy this directory from your home directory, or the target of this symlink in a copied directory. For pm2
+    /// apps only.
+    #[arg(long, value_name = "PATH", help_heading = heading::DATA)]
     copy: Vec<PathBuf>,
-    /// Do not copy this file or directory, such as the models of another subnet. For a path in a container, write SERVICE:PATH.
-    #[arg(long, value_name = "PATH")]
+    /// Do not copy this file or directory, for example another subnet's models. For a path inside a container, use
+    /// SERVICE:PATH.
+    #[arg(long, value_name = "PATH", help_heading = heading::DATA)]
     leave_out: Vec<PathBuf>,
-    /// The hotkey's file, if it is not in the program's wallet on this machine.
-    #[arg(long, value_name = "FILE")]
+    /// Path to the hotkey file, if it is not in the validator's or miner's wallet on this machine.
+    #[arg(long, value_name = "FILE", help_heading = heading::WALLET)]
     hotkey_file: Option<PathBuf>,
-    /// Revert if the pod has not set weights this long after the stop, such as `3h`. 0 turns the deadline off. Default: half of
-    /// the time until the old weights expire, or one hour for a miner.
-    #[arg(long, value_name = "DURATION", value_parser = wait::parse)]
+    /// Revert the migration if the pod has not set weights this long after the old process stopped, for example `3h`. 0
+    /// disables the deadline. Default: half the time until the old weights expire, or one hour for a miner.
+    #[arg(long, value_name = "DURATION", value_parser = wait::parse, help_heading = heading::MIGRATION)]
     revert_after: Option<Duration>,
-    /// Delete the volumes of an earlier attempt, even if they contain data that was not returned to this machine.
-    #[arg(long)]
+    /// Delete volumes left by an earlier attempt, even if they contain data that was never copied back to this machine.
+    #[arg(long, help_heading = heading::DATA)]
     delete_volumes: bool,
-    /// Continue although this preflight check fails.
-    #[arg(long, value_name = "CHECK", value_delimiter = ',')]
+    /// Continue even if this preflight check fails.
+    #[arg(long, value_name = "CHECK", value_delimiter = ',', help_heading = heading::MIGRATION)]
     skip_check: Vec<Check>,
     /// Be the process that outlives the terminal.
     #[arg(long, hide = true)]
     worker: bool,
-    #[command(flatten, next_help_heading = "Options of import")]
+    #[command(flatten)]
     import: import::Args,
 }
 

@@ -20,25 +20,25 @@ use crate::output;
 use cluster::Cluster;
 use sidecar_util::random;
 
-/// Open a read-only page with all validators and miners in the browser.
+/// Open a read-only dashboard of your validators and miners in the browser.
 ///
-/// The page is served on 127.0.0.1 until you press Ctrl-C. It reads the cluster with your credentials, and only for a browser that
-/// has opened the printed address.
+/// The dashboard is served on 127.0.0.1 until you press Ctrl-C. It reads the cluster with your credentials, and is only
+/// accessible from a browser that has opened the printed URL.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
-  # Show the nodes of all namespaces
+  # Show validators and miners in all namespaces
   kubectl mycelium dashboard -A
 
-  # Use a fixed port, for bookmarks or an SSH tunnel, and only print the address
+  # Use a fixed port, for bookmarks or an SSH tunnel, and only print the URL
   kubectl mycelium dashboard --port 8480 --no-browser")]
 pub(crate) struct Args {
-    /// Show the nodes of all namespaces.
+    /// Show validators and miners in all namespaces.
     #[arg(short = 'A', long)]
     all_namespaces: bool,
-    /// Port on 127.0.0.1. Default: a free one.
+    /// Port to listen on at 127.0.0.1. Default: any free port.
     #[arg(long)]
     port: Option<u16>,
-    /// Print the address, and do not open a browser.
+    /// Print the URL without opening a browser.
     #[arg(long)]
     no_browser: bool,
 }

@@ -20,26 +20,30 @@ const SHARED_FLAGS: [&str; 7] =
 /// The directory of the sidecar's socket, in both containers.
 const SOCKET_DIR: &str = "/run/mycelium";
 
-/// Check endpoint, hotkey and weights from inside a pod, without changing the chain.
+/// Check the chain endpoint, the hotkey and weight setting from inside a pod.
 ///
-/// The pod keeps signing. The exit code is 2 if a check fails or cannot run.
+/// The checks do not change anything on the chain, and the pod keeps signing while they run. Exits with code 2 if a
+/// check fails or cannot run.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
+  # Check that a validator can set weights
   kubectl mycelium doctor val-1
+
+  # Also test its Bittensor library, and print JSON for a bug report
   kubectl mycelium doctor val-1 --python python3 -o json")]
 pub(crate) struct Args {
-    /// NAME, validator/NAME or miner/NAME.
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME.
     name: String,
-    /// Also send weights through the library of this Python, in the program's container.
+    /// Also test weight setting through the Bittensor library of this Python interpreter in your container.
     #[arg(long, value_name = "PATH")]
     python: Option<String>,
-    /// Container of --python. Default: the first one with the sidecar's socket.
+    /// Container to run --python in. Default: the first container that mounts the sidecar socket.
     #[arg(short, long, requires = "python")]
     container: Option<String>,
-    /// Decrypt an encrypted hotkey. The sidecar's container must have 512 MiB of memory to spare.
+    /// Decrypt an encrypted hotkey for the checks. Requires 512 MiB of free memory in the sidecar container.
     #[arg(long)]
     decrypt: bool,
-    /// Maximum number of calls a second to the chain.
+    /// Maximum number of chain calls per second.
     #[arg(long, default_value_t = 1.0)]
     rate: f64,
     /// Output format.

@@ -17,18 +17,22 @@ use crate::last_lines;
 use crate::node::Node;
 use crate::output::{self, Format};
 
-/// List the last revisions of a node, each with its result, its cause and the last lines of a pod that has failed. A star marks the one that runs.
+/// Show the revision history of a validator or miner.
 ///
-/// After an update, it also lists the sets of files that were saved for rollbacks. A temporary pod reads them from the volume.
+/// Each recent revision is listed with its cause, its result and, if the pod failed, its last log lines. An asterisk
+/// marks the running revision.
+///
+/// After an update, the command also lists the file sets saved for rollbacks. It starts a temporary pod to read them
+/// from the volume.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  kubectl mycelium history val-1\n  kubectl mycelium history miner/gpu-3 -o json")]
 pub(crate) struct Args {
-    /// NAME, validator/NAME or miner/NAME.
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME.
     name: String,
-    /// List only the saved sets of files. `restore state --from` restores one.
+    /// List only the saved file sets. Use `restore state --from` to restore a set.
     #[arg(long)]
     files: bool,
-    /// Format for programs.
+    /// Machine-readable output format.
     #[arg(short, long)]
     output: Option<Format>,
 }

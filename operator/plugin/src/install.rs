@@ -33,48 +33,56 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The images, packed and unpacked, and Helm.
 const SCRATCH_BYTES: u64 = disk::GIB;
 
-/// Install or upgrade Mycelium. Without a cluster, install k3s on this machine first.
+/// Install or upgrade Mycelium.
 ///
-/// The command checks everything, shows its plan, and asks once. It keeps the values of an earlier installation, and restarts none
-/// of your programs. Before kubectl exists, run it as `kubectl-mycelium install`.
+/// The command runs preflight checks, shows a plan, and asks for confirmation. If there is no cluster, it first
+/// installs k3s on this machine. If kubectl is not installed yet, run the command as `kubectl-mycelium install`.
 ///
-/// To change a setting later, pass `--endpoint`, `--set` or `--values`. That keeps the installed images, and needs no build.
+/// An upgrade preserves your chart values, and does not restart your validators or miners. To change a setting later,
+/// run the command again with `--endpoint`, `--set` or `--values`. This reuses the installed images, so you do not need
+/// to build anything.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
+  # Run the preflight checks only
   kubectl mycelium install --check
+
+  # Install with your own subtensor node, without a confirmation prompt
   kubectl mycelium install --endpoint wss://my-node.example --yes")]
 pub(crate) struct Args {
-    /// Show the checks and the plan, and change nothing.
+    /// Run the preflight checks and show the plan without changing anything.
     #[arg(long)]
     check: bool,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
-    /// Chain endpoint that all subnets share. Repeat it for fallbacks. Default: the installed ones, or the public ones.
+    /// Chain endpoint shared by all subnets. Repeat to add fallbacks. Default: the endpoints already configured, or
+    /// else the public endpoints.
     #[arg(long, value_name = "URL")]
     endpoint: Vec<String>,
-    /// Values of the chart, as for `helm --set`.
+    /// Set chart values, in the syntax of Helm's `--set`.
     #[arg(long, value_name = "NAME=VALUE")]
     set: Vec<String>,
-    /// File with values of the chart.
+    /// Read chart values from this file.
     #[arg(long, value_name = "FILE")]
     values: Vec<PathBuf>,
-    /// Address or directory of the files of this release. Default: where `install.sh` got this program.
+    /// URL or directory that contains the release files. Default: the location that `install.sh` downloaded this plugin
+    /// from.
     #[arg(long, value_name = "URL|DIRECTORY")]
     from: Option<String>,
-    /// Archive with images that you have built, in place of those of the release.
+    /// Image archive that you built yourself, to use instead of the release images.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["from", "registry"])]
     images: Vec<PathBuf>,
-    /// Pull the images of this release from a registry. Default: the release's registry, unless the cluster is kind or k3s on this machine.
+    /// Registry to pull the release images from. Default: the release's registry, unless the cluster is kind or k3s on
+    /// this machine.
     #[arg(long, value_name = "HOST/PATH")]
     registry: Option<String>,
-    /// Private /15 network for the pods and Services of a new k3s.
+    /// Private /15 address range for pods and Services, used when installing k3s.
     #[arg(long, value_name = "CIDR", default_value = k3s::POD_NETWORK)]
     pod_network: PodNetwork,
-    /// Install this version over a newer one, whose data it may not be able to read.
+    /// Allow installing over a newer version. This version may be unable to read data written by the newer one.
     #[arg(long)]
     allow_downgrade: bool,
-    /// What `helm history` shows for this installation. Default: the version and commit of this plugin.
+    /// Description to show in `helm history`. Default: the plugin's version and git commit.
     #[arg(long, value_name = "TEXT", default_value = sidecar_util::version::text(), hide_default_value = true)]
     description: String,
     #[command(flatten)]

@@ -15,21 +15,21 @@ use crate::launch;
 
 /// The flags that select cluster, user and namespace. They are passed on to kubectl.
 #[derive(Debug, Clone, Default, clap::Args)]
-#[command(next_help_heading = "Options of kubectl")]
+#[command(next_help_heading = "Global options")]
 pub(crate) struct Kubectl {
-    /// Namespace of the validators and miners. Default: that of the context.
+    /// Namespace of the validators and miners. Default: the current context's namespace.
     #[arg(short, long, global = true)]
     pub(crate) namespace: Option<String>,
-    /// Context of the kubeconfig.
+    /// Name of the kubeconfig context to use.
     #[arg(long, global = true)]
     context: Option<String>,
-    /// Path of the kubeconfig.
+    /// Path to the kubeconfig file.
     #[arg(long, global = true, value_name = "FILE")]
     kubeconfig: Option<String>,
     /// User to impersonate.
     #[arg(long = "as", global = true, value_name = "USER")]
     pub(crate) impersonate: Option<String>,
-    /// Time after which a request fails, such as `5s`. 0 waits for ever.
+    /// Timeout for a single Kubernetes API request, such as `5s`. 0 disables the timeout.
     #[arg(long, global = true, value_name = "DURATION")]
     request_timeout: Option<String>,
     /// Time at which kubectl is stopped. Its own timeout does not end an `exec` on a machine that is frozen.

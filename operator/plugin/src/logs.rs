@@ -24,34 +24,36 @@ const LINE_BYTES_MAX: u64 = 64 << 10;
 /// Time between two looks for the next run of a program.
 const PAUSE: Duration = Duration::from_secs(3);
 
-/// Print the log of a node's program. Without a name, print that of each node.
+/// Print validator and miner logs.
+///
+/// Without NAME, prints the logs of every validator and miner in the namespace.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
-  # Follow all nodes, also across restarts and updates
+  # Follow all validators and miners, across restarts and updates
   kubectl mycelium logs -A -f
 
   # See why the last update was rolled back
   kubectl mycelium logs val-1 --failed")]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(crate) struct Args {
-    /// NAME, validator/NAME or miner/NAME.
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME.
     name: Option<String>,
-    /// Print the nodes of all namespaces.
+    /// Print the logs of validators and miners in all namespaces.
     #[arg(short = 'A', long, conflicts_with = "name")]
     all_namespaces: bool,
-    /// Print new lines until Ctrl-C, for up to 50 nodes.
+    /// Stream new lines until you press Ctrl-C. Follows up to 50 validators and miners.
     #[arg(short, long)]
     follow: bool,
-    /// Number of earlier lines. Default: 100 for one node, and 10 for each of several.
+    /// Number of recent lines to show. Default: 100 for a single validator or miner, otherwise 10 each.
     #[arg(long, value_name = "LINES")]
     tail: Option<u32>,
-    /// Another container than the program, such as `sidecar`.
+    /// Print the logs of a different container, such as `sidecar`.
     #[arg(short, long)]
     container: Option<String>,
-    /// Print the run before the container's last restart.
+    /// Print the logs from before the container's last restart.
     #[arg(short, long, conflicts_with = "follow")]
     previous: bool,
-    /// Print the last lines of the last pod that the operator has removed because it failed.
+    /// Print the final log lines of the most recent failed pod that the operator removed.
     #[arg(long, conflicts_with_all = ["follow", "previous", "container"])]
     failed: bool,
 }

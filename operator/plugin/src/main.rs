@@ -7,6 +7,7 @@ mod complete;
 mod dashboard;
 mod disk;
 mod doctor;
+mod help;
 mod history;
 mod host;
 mod import;
@@ -34,11 +35,11 @@ use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use anyhow::Result;
-use clap::{CommandFactory as _, Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use crate::kubectl::Kubectl;
 
-/// Install Mycelium, and import, inspect and repair its validators and miners.
+/// Install Mycelium and manage Bittensor validators and miners on Kubernetes.
 #[derive(Parser)]
 #[command(bin_name = "kubectl mycelium", version = sidecar_util::version::text())]
 struct Args {
@@ -81,7 +82,8 @@ fn run(Args { kubectl, command }: Args) -> Result<ExitCode> {
 }
 
 fn parse() -> Args {
-    Args::try_parse().unwrap_or_else(|error| {
+    let matches = help::with_command_groups(Args::command()).try_get_matches();
+    matches.and_then(|matches| Args::from_arg_matches(&matches)).unwrap_or_else(|error| {
         // As in kubectl, wrong usage has the exit code 1.
         error.print().ok();
         std::process::exit(error.use_stderr().into())

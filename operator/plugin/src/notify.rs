@@ -8,7 +8,9 @@ use k8s_openapi::api::core::v1::Pod;
 use crate::kubectl::{Kubectl, List};
 use crate::output;
 
-/// Send a test message and a heartbeat to the URLs in the operator's Secret `mycelium-notifications`.
+/// Send a test notification and a heartbeat.
+///
+/// Both are sent to the URLs configured in the operator's `mycelium-notifications` Secret.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  kubectl mycelium notify")]
 pub(crate) struct Args {}

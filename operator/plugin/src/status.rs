@@ -17,16 +17,22 @@ use crate::operator;
 use crate::output::{self, Format};
 use crate::summary::Summary;
 
-/// Show all validators and miners with their earnings, the worst first.
+/// Show the health and earnings of validators and miners, worst first.
 #[derive(clap::Args)]
-#[command(
-    after_help = "Examples:\n  kubectl mycelium status -A\n  kubectl mycelium status -o wide\n  kubectl mycelium status -o json"
-)]
+#[command(after_help = "Examples:
+  # Show validators and miners in all namespaces
+  kubectl mycelium status -A
+
+  # Show all columns
+  kubectl mycelium status -o wide
+
+  # Print JSON for a script
+  kubectl mycelium status -o json")]
 pub(crate) struct Args {
-    /// Show the nodes of all namespaces.
+    /// Show validators and miners in all namespaces.
     #[arg(short = 'A', long)]
     all_namespaces: bool,
-    /// A format for programs, or `wide` for all columns.
+    /// Output format. `wide` shows the table with all columns.
     #[arg(short, long)]
     output: Option<Output>,
 }

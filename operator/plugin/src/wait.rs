@@ -21,7 +21,7 @@ pub(crate) enum Progress<T> {
 /// The flags of a command whose work continues in the cluster.
 #[derive(clap::Args)]
 pub(crate) struct Wait {
-    /// Wait for the result. With --wait=false, the command ends after its request.
+    /// Wait for the operation to finish. With --wait=false, return as soon as it has been requested.
     #[arg(long = "wait", value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) is_on: bool,
@@ -31,7 +31,7 @@ pub(crate) struct Wait {
 
 #[derive(clap::Args)]
 pub(crate) struct Timeout {
-    /// Time after which a wait fails, such as `90s` or `1h30m`. 0 waits for ever.
+    /// How long to wait before failing, such as `90s` or `1h30m`. 0 disables the timeout.
     #[arg(id = "timeout", long, value_name = "DURATION", default_value = "10m", value_parser = parse)]
     limit: Duration,
 }

@@ -32,13 +32,20 @@ const DIFFERENCES: usize = 5;
 /// Time for all requests to the pod. Its machine may be frozen, and the status alone has an answer.
 const EVIDENCE_MAX: Duration = Duration::from_secs(7);
 
-/// Explain why a node earns nothing, and print the command that fixes it. The exit code is 2 if the node is failing.
+/// Explain why a validator or miner is not earning, and how to fix it.
+///
+/// Exits with code 2 if the validator or miner is failing.
 #[derive(clap::Args)]
-#[command(after_help = "Examples:\n  kubectl mycelium why my-validator\n  kubectl mycelium why miner/my-miner -o json")]
+#[command(after_help = "Examples:
+  # Diagnose a validator
+  kubectl mycelium why my-validator
+
+  # Diagnose a miner, and print the result as JSON
+  kubectl mycelium why miner/my-miner -o json")]
 pub(crate) struct Args {
-    /// NAME, validator/NAME or miner/NAME.
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME.
     name: String,
-    /// Format for programs.
+    /// Machine-readable output format.
     #[arg(short, long)]
     output: Option<Format>,
 }

@@ -10,14 +10,15 @@ use crate::kubectl::Kubectl;
 use crate::output;
 use crate::wait::{Progress, Wait};
 
-/// Continue to sign after another process has signed with the hotkey on the same subnet.
+/// Resume signing after a second signer was detected.
 ///
-/// Stop the other process first. Its next signature stops the sidecar again.
+/// The sidecar stops signing when another process uses the same hotkey on the same subnet. Stop that process before you
+/// run this command, or its next signature will stop the sidecar again.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   kubectl mycelium acknowledge val-1")]
 pub(crate) struct Args {
-    /// NAME, validator/NAME or miner/NAME.
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME.
     name: String,
     #[command(flatten)]
     wait: Wait,

@@ -13,20 +13,22 @@ use crate::wait::{Progress, Wait};
 /// An update waits for its download, which can have gigabytes.
 pub(super) const TIMEOUT: &str = "2h";
 
-/// Approve the image that waits because of spec.updates.requireApproval.
+/// Approve a pending auto-update.
 ///
-/// This sets spec.updates.approvedDigest. The update then waits for its delay, its download and its window.
+/// With spec.updates.requireApproval, each new release waits for your approval. This command approves the pending
+/// release by setting spec.updates.approvedDigest. The update is installed once its delay has passed, its download has
+/// finished and the update window is open.
 #[derive(clap::Args)]
 #[command(mut_arg("timeout", |arg| arg.default_value(TIMEOUT)), after_help = "Examples:
   kubectl mycelium approve val-1 --dry-run
   kubectl mycelium approve val-1 --digest sha256:3f1c… --wait=false")]
 pub(crate) struct Args {
-    /// NAME, validator/NAME or miner/NAME.
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME.
     name: String,
-    /// The digest that you have checked. The command fails if another one waits.
+    /// Digest of the release that you reviewed. The command fails if a different release is pending.
     #[arg(long)]
     digest: Option<String>,
-    /// Show the image that waits, and approve nothing.
+    /// Show the pending release without approving it.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]

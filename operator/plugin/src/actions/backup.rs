@@ -19,25 +19,35 @@ use crate::kubectl::Kubectl;
 use crate::output;
 use crate::wait::Timeout;
 
-/// Back up the whole fleet, the data of one validator or miner, or a store. Validators keep running.
+/// Back up the whole fleet, one validator's or miner's data, or a store.
 ///
-/// `backup all` saves the data, resources, revisions, Secrets, stores and chart values of all namespaces, or of the one that you pass with -n. It leaves out
-/// hotkeys. Run it again with the same directory to update the backup. It exits with 1 if anything is incomplete, and keeps the last complete copy.
+/// Validators and miners keep running during a backup, unless you pass --stop.
 ///
-/// `backup state` and `backup store` write one file with the mode 0600, which gets its name only when it is whole.
+/// `backup all` saves data, resources, revisions, Secrets, stores and chart values, but not hotkeys. It covers all
+/// namespaces unless you select one with -n. To update a backup, run the command again with the same directory. If any
+/// part is incomplete, the command keeps the last complete copy and exits with code 1.
+///
+/// `backup state` and `backup store` write a single file with mode 0600. The file only appears under its final name
+/// once it is complete.
 #[derive(clap::Args)]
 #[command(override_usage = "kubectl mycelium backup all [OPTIONS] <DIRECTORY>
        kubectl mycelium backup state|store [OPTIONS] <NAME> <FILE>")]
 #[command(after_help = "Examples:
+  # Back up everything except hotkeys, stopping validators where necessary
   kubectl mycelium backup all ~/mycelium-backup --stop
+
+  # Back up one validator's files
   kubectl mycelium backup state val-1 scores.tar.gz
+
+  # Save a store snapshot, overwriting the previous file
   kubectl mycelium backup store val-1 store.db --force")]
 pub(crate) struct Args {
     #[command(flatten)]
     transfer: Transfer,
-    /// The local file, for `state` and `store`.
+    /// Local file to write, for `state` and `store`.
     file: Option<PathBuf>,
-    /// Replace the file if it exists. With `all`: accept that a validator's data has disappeared since the last backup.
+    /// Overwrite an existing file. With `all`, continue even if a validator's data has disappeared since the last
+    /// backup.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -47,11 +57,12 @@ pub(crate) struct Args {
 /// What `backup` and `restore` have in common.
 #[derive(clap::Args)]
 pub(super) struct Transfer {
-    /// The data to copy.
+    /// What to back up or restore.
     pub(super) data: Data,
-    /// NAME, validator/NAME or miner/NAME. With `all`: the backup directory.
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME. With `all`, the backup directory.
     pub(super) name: String,
-    /// Size limit for `state` in MiB, up to 4096. The files in state.path must fit, and a backup reports other data that does not.
+    /// Size limit for `state` in MiB, up to 4096. The files in state.path must fit within the limit. A backup reports
+    /// any other data that does not fit.
     #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub(super) max_mib: u32,
     #[command(flatten)]
@@ -66,11 +77,11 @@ impl Transfer {
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Data {
-    /// Everything that is needed to rebuild the fleet, except hotkeys.
+    /// Everything needed to rebuild the fleet, except hotkeys.
     All,
-    /// The files in state.path, the git checkout and the home directory, as .tar.gz.
+    /// The files in state.path, the git checkout and the home directory, as a .tar.gz archive.
     State,
-    /// The keys of the store of the validator's Network, as a snapshot.
+    /// A snapshot of the key-value store of the validator's Network.
     Store,
 }
 

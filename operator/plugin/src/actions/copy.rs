@@ -35,38 +35,42 @@ use crate::kubectl::Kubectl;
 use crate::output::{self, shell};
 use crate::wait::Timeout;
 
-/// Copy a directory of the old program to an imported node, before its first start. `import --with-data` prints these commands.
+/// Copy data to an imported validator or miner before its first start.
 ///
-/// Only the free space limits the size of a copy. It leaves out wallets, files with keys and virtual environments, and lists them. Of a clone, it takes
-/// only the files that git does not track or that differ from the commit.
+/// `import --with-data` prints the `copy` commands that you need. The size of a copy is limited only by free disk
+/// space.
+///
+/// Wallets, files that contain keys, and virtual environments are skipped and listed in the output. From a git clone,
+/// only untracked and modified files are copied.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   kubectl mycelium copy val-1 ./data /app/data
   docker cp subnet-db-1:/data/. - | kubectl mycelium copy val-1 - db:/data")]
 pub(crate) struct Args {
-    /// NAME, validator/NAME or miner/NAME.
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME.
     name: String,
-    /// A local directory or file, or `-` for a tar archive on standard input.
+    /// Local directory or file to copy, or `-` to read a tar archive from standard input.
     from: PathBuf,
-    /// Its path in the pod. It starts with `/` or `~/`. Default container: the first one.
+    /// Destination in the pod, starting with `/` or `~/`. CONTAINER defaults to the first container.
     #[arg(value_name = "[CONTAINER:]PATH")]
     to: String,
-    /// Leave out this path, which is relative to FROM.
+    /// Exclude this path, relative to FROM.
     #[arg(long, value_name = "PATH", value_delimiter = ',')]
     exclude: Vec<PathBuf>,
-    /// Keep a file or directory that the command mistakes for a wallet or its key.
+    /// Copy a file or directory that was wrongly detected as a wallet or a wallet key.
     #[arg(long, value_name = "PATH", value_delimiter = ',')]
     not_a_key: Vec<PathBuf>,
-    /// Succeed without a copy if FROM does not exist.
+    /// Do not fail if FROM does not exist.
     #[arg(long)]
     optional: bool,
-    /// Write into the volumes of an earlier node with this name. Files with other names stay, which can damage a database.
+    /// Copy into volumes left by an earlier validator or miner of the same name. Old files remain unless they are
+    /// overwritten, which can corrupt a database.
     #[arg(long)]
     merge: bool,
-    /// Accept files that change during the copy, because other programs use FROM too.
+    /// Allow files to change during the copy. Use this if other processes also use FROM.
     #[arg(long)]
     in_use: bool,
-    /// Take only the files that were written at this Unix time or later, to complete an earlier copy.
+    /// Copy only files modified at or after this Unix time, to bring an earlier copy up to date.
     #[arg(long, value_name = "SECONDS")]
     since: Option<i64>,
     #[command(flatten)]

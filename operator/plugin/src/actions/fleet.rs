@@ -44,13 +44,15 @@ const AWAITS_START: &str = "mycelium.network/awaits-start";
 #[derive(clap::Args, Default, PartialEq)]
 #[command(next_help_heading = "Options for `all`")]
 pub(super) struct BackupFlags {
-    /// Stop a validator during its copy if its data cannot be copied while in use, as with Postgres. It also restarts after an error or Ctrl-C.
+    /// Stop a validator during its backup if its data cannot be copied while in use, as with Postgres. The validator is
+    /// restarted afterwards, even after an error or Ctrl-C.
     #[arg(long)]
     stop: bool,
     /// Delete the backups of validators and miners that are no longer in the cluster.
     #[arg(long)]
     prune: bool,
-    /// Succeed although a validator can write to a hostPath volume. The backup never contains those, so copy them yourself.
+    /// Do not fail if a validator has a writable hostPath volume. These volumes are never backed up, so copy them
+    /// yourself.
     #[arg(long)]
     skip_host_paths: bool,
 }
@@ -59,19 +61,20 @@ pub(super) struct BackupFlags {
 #[command(next_help_heading = "Options for `all`")]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(super) struct RestoreFlags {
-    /// Start the restored validators and miners. Two copies of one validator would stop its weights, so make sure that the old one cannot run.
+    /// Confirm that the old server is off, and start the restored validators and miners. Make sure that the old ones
+    /// cannot run: a validator stops setting weights if a second copy is running.
     #[arg(long)]
     old_server_is_off: bool,
-    /// Directory in which to search for the hotkeys. Default: ~/.bittensor/wallets.
+    /// Directory to search for hotkeys. Default: ~/.bittensor/wallets.
     #[arg(long, value_name = "DIRECTORY")]
     wallets: Option<PathBuf>,
-    /// Start with the newest commit or image, instead of the one that wrote the data.
+    /// Start with the newest git commit or image, instead of the version that wrote the data.
     #[arg(long)]
     newest: bool,
-    /// Restore the latest backup of each validator even if it is incomplete, instead of the last complete one.
+    /// Restore each validator's latest backup even if it is incomplete, instead of the last complete backup.
     #[arg(long)]
     incomplete: bool,
-    /// Verify the backup and show the plan, and change nothing.
+    /// Verify the backup and show the plan without changing anything.
     #[arg(long)]
     dry_run: bool,
     /// Do not ask for confirmation.

@@ -13,13 +13,13 @@ const SCRIPT: &str = include_str!("load_check.py");
 
 #[derive(clap::Args)]
 pub(crate) struct Flags {
-    /// Do not load the libraries, such as one that needs the GPU.
+    /// Skip the check that the libraries load, for example if a library needs the GPU.
     #[arg(long)]
     pub(crate) skip_libraries: bool,
-    /// A module of the program that git does not track, and that `copy` will bring.
+    /// Python module that is not tracked by git, and that you will add later with `copy`.
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub(crate) copied_module: Vec<String>,
-    /// Fail if a package has another version than in source.initialRequirements.
+    /// Fail if an installed package version differs from source.initialRequirements.
     #[arg(long)]
     pub(crate) same_packages: bool,
 }

@@ -20,15 +20,16 @@ const INSTALLATION: [&str; 2] = [source::FETCH, source::INSTALL];
 /// The pod of a command that was killed stops after a week, which no copy takes.
 pub(super) const LIFETIME_SECONDS: i64 = 7 * 86400;
 
-/// Download the images of an imported node, and install its repository, while the old program still runs.
+/// Pull the images and install the code of an imported validator or miner.
 ///
-/// The node must come from `import --with-data`. It stays stopped, uses no hotkey, and opens no port. The command fails if the
-/// libraries that the program imports do not load. It never starts the program.
+/// Run this after `import --with-data`, while the old process is still running, to shorten the downtime. The command
+/// does not start the validator or miner, use the hotkey or open any port. It fails if the libraries that the subnet's
+/// code imports cannot be loaded.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   kubectl mycelium prepare val-1 --timeout=2h")]
 pub(crate) struct Args {
-    /// NAME, validator/NAME or miner/NAME.
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME.
     name: String,
     #[command(flatten)]
     check: load_check::Flags,

@@ -13,21 +13,28 @@ use super::target::{Target, machine};
 use crate::kubectl::{Kubectl, List};
 use crate::wait::Wait;
 
-/// Move the program to a standby, or its pod to another Kubernetes node.
+/// Switch over to a standby or to another Kubernetes node.
 ///
-/// With spec.replicas, a standby takes over with the last checkpoint. Without standbys, the pod restarts on another Kubernetes node
-/// that can mount all its volumes. The command refuses a move that would leave data behind.
+/// If spec.replicas configures standbys, a standby takes over from the latest checkpoint. Otherwise, the pod restarts
+/// on another Kubernetes node that can mount all of its volumes. The command refuses a switchover that would leave data
+/// behind.
+///
+/// To migrate a validator or miner from pm2 or Docker Compose, use `adopt` instead.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
+  # Switch over to the first eligible standby or Kubernetes node
   kubectl mycelium move val-1
+
+  # Switch over to the Kubernetes node worker-2
   kubectl mycelium move val-1 --to worker-2")]
 pub(crate) struct Args {
-    /// NAME, validator/NAME or miner/NAME.
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME.
     name: String,
-    /// Name of a Kubernetes node, or number of a replica. Default: the first one that can take the program.
+    /// Kubernetes node name or replica number to switch over to. Default: the first eligible one.
     #[arg(long, value_name = "MACHINE|REPLICA")]
     to: Option<String>,
-    /// Switch to a standby even if its checkpoint lacks data, or lacks the files that a rollback of the current trial would need.
+    /// Switch over even if the standby's checkpoint is incomplete, or lacks the files needed to roll back an update
+    /// that is still on trial.
     #[arg(long)]
     force: bool,
     #[command(flatten)]

@@ -24,31 +24,34 @@ const OWN_CONTAINERS: [&str; 3] = ["sidecar", "mycelium-restore", "mycelium-chec
 const SYSTEM_PODS: &str =
     "--selector=app.kubernetes.io/name=mycelium,app.kubernetes.io/component in (operator,gateway)";
 
-/// Write a support bundle without secrets, as one .tar.gz.
+/// Create a support bundle for a bug report.
 ///
-/// It has the resources, pods, claims and events, the status, submissions and log of each sidecar, the logs of operator and gateway,
-/// and the versions. Values of variables, arguments of programs, and the paths and logins of URLs are left out. What you may not read
-/// is listed in its file `missing.txt`.
+/// The bundle is a .tar.gz archive. It contains resources, pods, PVCs, events, version information, the operator and
+/// gateway logs, and each sidecar's status, submissions and log.
+///
+/// To keep secrets out, the bundle omits environment variable values, command-line arguments, and the paths and
+/// credentials in URLs. Anything that you lack permission to read is listed in `missing.txt` inside the bundle.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   kubectl mycelium report val-1
   kubectl mycelium report -A --file fleet.tar.gz")]
 pub(crate) struct Args {
-    /// NAME, validator/NAME or miner/NAME. Default: all nodes of the namespace.
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME. Default: all validators and miners in the namespace.
     name: Option<String>,
-    /// Report the nodes of all namespaces.
+    /// Include validators and miners in all namespaces.
     #[arg(short = 'A', long, conflicts_with = "name")]
     all_namespaces: bool,
-    /// Name of the bundle. Default: mycelium-report-TIME.tar.gz.
+    /// File to write the bundle to. Default: mycelium-report-TIME.tar.gz.
     #[arg(short, long)]
     file: Option<PathBuf>,
-    /// Replace the file if it exists.
+    /// Overwrite an existing file.
     #[arg(long)]
     force: bool,
-    /// Add the output of your programs. It can contain secrets that the plugin does not know.
+    /// Include the logs of your validator and miner containers. These can contain secrets that the plugin cannot
+    /// recognise.
     #[arg(long)]
     program_logs: bool,
-    /// Namespace of operator and gateway. Default: they are searched in all namespaces.
+    /// Namespace of the operator and the gateway. Default: search all namespaces.
     #[arg(long, value_name = "NAMESPACE")]
     operator_namespace: Option<String>,
 }

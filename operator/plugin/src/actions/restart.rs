@@ -9,20 +9,22 @@ use super::target::Target;
 use crate::kubectl::Kubectl;
 use crate::wait::Wait;
 
-/// Replace the pod of a validator or miner, as soon as that does no harm.
+/// Restart a validator or miner as soon as it is safe.
 ///
-/// The validators of a group restart one after the other, and the group keeps its quorum.
+/// The operator replaces the pod. Validators in the same group restart one at a time, so that the group keeps its
+/// quorum.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   kubectl mycelium restart val-1
   kubectl mycelium restart miner/gpu-3 --now")]
 pub(crate) struct Args {
-    /// NAME, validator/NAME or miner/NAME.
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME.
     name: String,
-    /// Do not wait for other nodes.
+    /// Delete the pod immediately, without waiting for other validators or miners.
     #[arg(long)]
     now: bool,
-    /// Install the commit anew, keep only state.path, and move all other files aside. Nothing is deleted.
+    /// Reinstall the current git commit from scratch. Only state.path stays in place. All other files are moved aside,
+    /// not deleted.
     #[arg(long, conflicts_with = "now")]
     clean: bool,
     #[command(flatten)]

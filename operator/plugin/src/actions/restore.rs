@@ -15,38 +15,52 @@ use super::{first_start, fleet};
 use crate::kubectl::Kubectl;
 use crate::{output, state_gate};
 
-/// Restore the whole fleet, the data of one validator or miner, or a store. A damaged backup changes nothing.
+/// Restore the whole fleet, one validator's or miner's data, or a store.
 ///
-/// `restore all` verifies the backup, shows a plan, and rebuilds all validators and miners, or those that you name. They stay suspended until you repeat the
-/// command with --old-server-is-off. Each one then starts with the commit or image that wrote its data.
+/// If the backup is corrupt, the command fails without changing anything.
 ///
-/// `restore state` stops the validator, replaces the directories that the archive covers, and starts it again. The file can be any .tar.gz of a directory.
-/// After `import --wait-for-state`, this is the validator's first start, and the archive must not contain a wallet key.
+/// `restore all` verifies the backup, shows a plan, and recreates all validators and miners, or only those that you
+/// name. They remain suspended until you run the command again with --old-server-is-off. Each then starts with the git
+/// commit or image that wrote its data.
 ///
-/// During `restore store`, all validators keep running.
+/// `restore state` stops the validator or miner, replaces the directories contained in the archive, and starts it
+/// again. FILE can be any .tar.gz archive of a directory. After `import --wait-for-state`, the restore triggers the
+/// first start, and the archive must not contain a wallet key.
+///
+/// `restore store` restores a snapshot while all validators keep running.
 #[derive(clap::Args)]
 #[command(override_usage = "kubectl mycelium restore all [OPTIONS] <DIRECTORY> [NAME]...
        kubectl mycelium restore state|store [OPTIONS] <NAME> <FILE>
        kubectl mycelium restore state [OPTIONS] <NAME> --from <SET>")]
 #[command(after_help = "Examples:
+  # Recreate all validators and miners without starting them
   kubectl mycelium restore all ~/mycelium-backup
+
+  # Start them once the old server is off
   kubectl mycelium restore all ~/mycelium-backup --old-server-is-off
+
+  # Replace one validator's files from an archive
   kubectl mycelium restore state val-1 scores.tar.gz --replace
+
+  # Restore the files that a rollback moved aside
   kubectl mycelium restore state val-1 --from aside
+
+  # Restore a snapshot into an empty store
   kubectl mycelium restore store val-1 store.db")]
 pub(crate) struct Args {
     #[command(flatten)]
     transfer: Transfer,
-    /// The local file. With `all`: the validators and miners to restore, by default all of them.
+    /// Local file to restore from. With `all`, the validators and miners to restore (default: all of them).
     #[arg(value_name = "FILE")]
     operands: Vec<PathBuf>,
-    /// With `state`: restore this saved set of files instead of an archive, after saving the current files. `history` lists the sets.
+    /// With `state`, restore this saved file set instead of an archive. The current files are saved first.
+    /// `history --files` lists the sets.
     #[arg(long, value_name = "SET")]
     from: Option<String>,
-    /// Replace the files or keys that exist. Without this flag, there must be none.
+    /// Overwrite existing files or store keys. Without this flag, the destination must be empty.
     #[arg(long)]
     replace: bool,
-    /// Keep a file or directory of the archive that the command mistakes for the key of a wallet.
+    /// Restore a file or directory that was wrongly detected as a wallet key.
     #[arg(long, value_name = "PATH", value_delimiter = ',')]
     not_a_key: Vec<String>,
     #[command(flatten)]

@@ -9,14 +9,15 @@ use super::target::{Target, fingerprint, images};
 use crate::kubectl::Kubectl;
 use crate::wait::Wait;
 
-/// Try a change again that was rolled back: an edit, a moved tag, or an image of spec.updates.
+/// Retry an update or edit that was rolled back.
 ///
-/// The new pod is on trial again. An update first waits for its delay, its download and its window.
+/// The change can be a spec edit, an image tag that points to a new image, or an auto-update. The new pod goes on trial
+/// again, and is rolled back if it fails. An auto-update still waits for its delay, its download and the update window.
 #[derive(clap::Args)]
 #[command(mut_arg("timeout", |arg| arg.default_value(approve::TIMEOUT)), after_help = "Examples:
   kubectl mycelium retry val-1")]
 pub(crate) struct Args {
-    /// NAME, validator/NAME or miner/NAME.
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME.
     name: String,
     #[command(flatten)]
     wait: Wait,

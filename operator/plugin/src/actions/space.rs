@@ -13,7 +13,7 @@ const DOWNLOAD: u64 = GIB;
 
 #[derive(clap::Args, Clone, Copy, Default)]
 pub(crate) struct Space {
-    /// Continue although the machine's disk seems too full.
+    /// Continue even if there does not appear to be enough free disk space.
     #[arg(long)]
     skip_disk_check: bool,
 }

@@ -15,14 +15,17 @@ use crate::kubectl::Kubectl;
 use crate::state_gate;
 use crate::wait::Wait;
 
-/// Start an imported node for the first time. Stop the old program and copy its data first.
+/// Start an imported validator or miner for the first time.
+///
+/// Before you run this command, stop the old process and transfer its data with `copy`.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   kubectl mycelium start val-1")]
 pub(crate) struct Args {
-    /// NAME, validator/NAME or miner/NAME.
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME.
     name: String,
-    /// Start although a copy is incomplete, there was none, or another program answers on a port of the pod.
+    /// Start even if no data was copied, a copy is incomplete, or another process is listening on one of the pod's
+    /// ports.
     #[arg(long)]
     force: bool,
     #[command(flatten)]

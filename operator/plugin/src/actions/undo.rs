@@ -12,21 +12,28 @@ use crate::kubectl::Kubectl;
 use crate::output;
 use crate::wait::{Progress, Wait};
 
-/// Return to the pod that worked before the last edit or image update.
+/// Roll back the last update or edit.
 ///
-/// The change then counts as failed, also if it has passed its trial: spec.updates does not install that image again, and an edit
-/// has no effect until the next one. The spec stays as it is, and by default so do the files. `retry` does the opposite.
+/// The operator restores the previous working revision, and marks the change as failed even if it passed its trial.
+/// Auto-update will not install that release again, and a rolled-back edit has no effect until you edit the spec again.
+///
+/// The command does not modify the spec, and by default does not restore any files. Use `retry` to apply the change
+/// again.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
+  # Roll back, keeping the current files
   kubectl mycelium undo val-1
+
+  # Roll back, and restore the files from before the change
   kubectl mycelium undo val-1 --restore-files")]
 pub(crate) struct Args {
-    /// NAME, validator/NAME or miner/NAME.
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME.
     name: String,
-    /// Also bring back the program's files from before the change, however old they are. The newer ones are put aside.
+    /// Also restore the files saved before the change, however old they are. The current files are moved aside.
     #[arg(long)]
     restore_files: bool,
-    /// After a hostile commit: install anew, keep only state.path, and move all other files aside. Nothing is deleted.
+    /// Reinstall from scratch, for example after a malicious git commit. Only state.path stays in place. All other
+    /// files are moved aside, not deleted.
     #[arg(long)]
     clean: bool,
     #[command(flatten)]

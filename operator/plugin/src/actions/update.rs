@@ -9,15 +9,17 @@ use super::target::{Target, annotation, fingerprint, images};
 use crate::kubectl::Kubectl;
 use crate::wait::{Progress, Wait};
 
-/// Install the newest release of spec.updates now.
+/// Install the latest release immediately.
 ///
-/// The operator checks the registry, downloads the images, and replaces the pod. It waits neither for the delay nor for the window,
-/// and also installs a release that was rolled back. An approval is still needed, and the new pod is on trial.
+/// The operator checks for the latest release that spec.updates follows, downloads it, and replaces the pod. It ignores
+/// the delay and the update window, and installs the release even if it was rolled back before.
+///
+/// spec.updates.requireApproval still applies. The new pod goes on trial, and is rolled back if it fails.
 #[derive(clap::Args)]
 #[command(mut_arg("timeout", |arg| arg.default_value(approve::TIMEOUT)), after_help = "Examples:
   kubectl mycelium update val-1")]
 pub(crate) struct Args {
-    /// NAME, validator/NAME or miner/NAME.
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME.
     name: String,
     #[command(flatten)]
     wait: Wait,

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result, bail, ensure};
 
 use super::{git, service, settings, text};
+use crate::help::heading;
 use crate::output::Format;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -23,157 +24,175 @@ pub(super) enum Lack {
     NoPm2,
 }
 
-/// Turn a Compose file or what pm2 runs into resources.
+/// Generate Kubernetes manifests from a Compose file or a pm2 configuration.
 ///
-/// Prints the resources, and needs no cluster. Standard error has the warnings, the opened ports and the next
-/// steps. Values of `.env` go into a Secret, so do not commit the output.
+/// The command does not need a cluster. It prints the manifests to standard output, and prints warnings, published
+/// ports and next steps to standard error. Do not commit the output to git: it contains a Secret with the values from
+/// `.env`.
+///
+/// To migrate a running validator or miner in one step, use `adopt` instead.
 #[derive(Clone, clap::Args)]
 #[command(after_help = "Examples:
-  # Move a validator with its scores
+  # Import a Compose validator, and print the steps to copy its data
   kubectl mycelium import compose.yaml --netuid 7 --with-data > validator.yaml
 
-  # Move what pm2 runs, and follow the branch of its clone
+  # Import a running pm2 app, and auto-update from its git branch
   pm2 jlist | kubectl mycelium import - --with-data > validator.yaml
 
-  # Move a pm2 app that has an image
+  # Run a pm2 app from a container image
   kubectl mycelium import ecosystem.config.js --image registry.example/subnet:1.4.2
 
   # Run a pm2 command line from a git repository, and follow its default branch
   kubectl mycelium import 'pm2 start neurons/validator.py -- --netuid 7' --git URL")]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct Args {
-    /// A Compose file, the output of `pm2 jlist`, a pm2 file, a script with `pm2 start`, such a command in quotes, or `-` for standard input.
+    /// Compose file, `pm2 jlist` output, pm2 ecosystem file, script that calls `pm2 start`, quoted `pm2 start` command,
+    /// or `-` for standard input.
     #[arg(value_name = "FILE", required = true)]
     pub(crate) input: Option<PathBuf>,
-    /// Id of the subnet, if the file does not name it.
-    #[arg(long)]
+    /// Subnet ID, if it cannot be detected.
+    #[arg(long, help_heading = heading::SUBNET)]
     pub(crate) netuid: Option<u16>,
-    /// What the program is, if the file does not show it.
-    #[arg(long)]
+    /// Whether to create a Validator or a Miner, if the role cannot be detected.
+    #[arg(long, help_heading = heading::SUBNET)]
     pub(crate) role: Option<Role>,
-    /// The service or app that is the program. Repeat the flag for others that need the wallet too. Default for several miners
-    /// with different hotkeys: each becomes a Miner.
-    #[arg(long, value_name = "NAME")]
+    /// Compose service or pm2 app that runs the validator or miner. Repeat for other services that also need the
+    /// wallet. By default, miners with different hotkeys each become a separate Miner.
+    #[arg(long, value_name = "NAME", help_heading = heading::SERVICES)]
     pub(crate) service: Vec<String>,
-    /// Leave out a service.
-    #[arg(long, value_name = "NAME")]
+    /// Exclude this service.
+    #[arg(long, value_name = "NAME", help_heading = heading::SERVICES)]
     pub(crate) skip: Vec<String>,
-    /// Turn on a profile of Compose, or the section `env_NAME` of pm2.
-    #[arg(long, value_name = "NAME")]
+    /// Enable this Compose profile, or pm2's `env_NAME` section.
+    #[arg(long, value_name = "NAME", help_heading = heading::SERVICES)]
     pub(super) profile: Vec<String>,
-    /// The Compose project that the printed steps stop and copy, as `docker compose ls` shows it. Default: as in Compose.
-    #[arg(long, value_name = "NAME")]
+    /// Compose project to stop and copy from in the printed steps, as listed by `docker compose ls`. Default: the name
+    /// that Compose would use.
+    #[arg(long, value_name = "NAME", help_heading = heading::SERVICES)]
     pub(super) project_name: Option<String>,
-    /// File with the variables. Default: `.env` beside FILE, if it exists.
-    #[arg(long, value_name = "FILE")]
+    /// Read environment variables from this file. Default: `.env` next to the imported file, if it exists.
+    #[arg(long, value_name = "FILE", help_heading = heading::ENVIRONMENT)]
     pub(super) env_file: Vec<PathBuf>,
-    /// Set a variable for `${NAME}` and for pm2 apps. Without a value, it gets that of your shell.
-    #[arg(short, long, value_name = "NAME[=VALUE]")]
+    /// Set an environment variable for `${NAME}` substitution and for pm2 apps. If VALUE is omitted, it is taken from
+    /// your shell.
+    #[arg(short, long, value_name = "NAME[=VALUE]", help_heading = heading::ENVIRONMENT)]
     pub(super) env: Vec<String>,
-    /// Image of the program, or of another service.
-    #[arg(long, value_name = "[SERVICE=]IMAGE")]
+    /// Container image for the validator or miner, or for the named service.
+    #[arg(long, value_name = "[SERVICE=]IMAGE", help_heading = heading::CODE)]
     pub(crate) image: Vec<String>,
-    /// Install each new image of this service's tag, as Watchtower would.
-    #[arg(long, value_name = "NAME")]
+    /// Auto-update this service whenever its tag points to a new image, as Watchtower does.
+    #[arg(long, value_name = "NAME", help_heading = heading::CODE)]
     pub(super) follow: Vec<String>,
-    /// Repository of a pm2 app. Default without --image: that of the clone in which FILE is.
-    #[arg(long, value_name = "URL")]
+    /// Git repository to run a pm2 app from. Default without --image: the remote of the clone that contains FILE.
+    #[arg(long, value_name = "URL", help_heading = heading::CODE)]
     pub(super) git: Option<String>,
-    /// Branch or tag to follow. Default: the branch of the clone, or with --git the default branch.
-    #[arg(long = "ref", value_name = "NAME", conflicts_with = "revision")]
+    /// Git branch or tag to follow for auto-updates. Default: the clone's current branch or, with --git, the
+    /// repository's default branch.
+    #[arg(long = "ref", value_name = "NAME", conflicts_with = "revision", help_heading = heading::CODE)]
     pub(super) git_ref: Option<String>,
-    /// Full hash of a commit to run, without updates.
-    #[arg(long, value_name = "HASH", value_parser = git::revision)]
+    /// Pin the code to this git commit, without auto-updates. Takes a full commit hash, as printed by
+    /// `git rev-parse HEAD`, not a revision number from `history`.
+    #[arg(long, value_name = "HASH", value_parser = git::revision, help_heading = heading::CODE)]
     pub(crate) revision: Option<String>,
-    /// Name of the Validator or Miner. Default: `snNETUID`, with the names of wallet and hotkey unless they are `default`.
-    #[arg(long, value_parser = name::<47>)]
+    /// Name of the Validator or Miner resource. Default: `snNETUID`, followed by the wallet and hotkey names unless
+    /// they are `default`.
+    #[arg(long, value_parser = name::<47>, help_heading = heading::SUBNET)]
     pub(super) name: Option<String>,
-    /// Use this existing Network. Default: the output has the Network `netuid-NETUID`, which uses the gateway.
-    #[arg(long, value_name = "NAME", value_parser = name::<54>)]
+    /// Name of an existing Network resource to use, not a chain name such as finney. Default: generate a Network named
+    /// `netuid-NETUID` that connects through the gateway.
+    #[arg(long, value_name = "NAME", value_parser = name::<54>, help_heading = heading::SUBNET)]
     pub(crate) network: Option<String>,
-    /// Secret with the hotkey. Default: `hotkey-WALLET-HOTKEY`.
-    #[arg(long, value_name = "NAME", value_parser = name::<253>)]
+    /// Name of the Secret that stores the hotkey. Default: `hotkey-WALLET-HOTKEY`.
+    #[arg(long, value_name = "NAME", value_parser = name::<253>, help_heading = heading::WALLET)]
     pub(super) hotkey_secret: Option<String>,
-    /// Size of each volume claim. Default: 10Gi, and 30Gi for a repository that is followed.
-    #[arg(long, value_name = "SIZE", value_parser = size)]
+    /// Size of each PersistentVolumeClaim (PVC). Default: 10Gi, or 30Gi when auto-updating from a git repository.
+    #[arg(long, value_name = "SIZE", value_parser = size, help_heading = heading::DATA)]
     pub(super) volume_size: Option<String>,
-    /// Let the pod wait for `kubectl mycelium start`, and print the commands that copy all data of the old program.
-    #[arg(long)]
+    /// Print the commands that copy all existing data, and keep the pod stopped until you run `kubectl mycelium start`.
+    #[arg(long, help_heading = heading::DATA)]
     pub(super) with_data: bool,
-    /// Let only the program wait, until `kubectl mycelium restore state` has filled the directory of spec.state.
-    #[arg(long, conflicts_with = "with_data")]
+    /// Start the pod, but hold back the validator or miner container until `kubectl mycelium restore state` has filled
+    /// the spec.state directory.
+    #[arg(long, conflicts_with = "with_data", help_heading = heading::DATA)]
     pub(super) wait_for_state: bool,
-    /// Give the program its machine's Docker, and keep `privileged` and the like. It can then read all keys on that machine.
-    #[arg(long)]
+    /// Allow access to the host's Docker daemon, and preserve settings such as `privileged`. The subnet's code can then
+    /// read every key on that host.
+    #[arg(long, help_heading = heading::HOST)]
     pub(super) allow_host_access: bool,
-    /// Give the program the hotkey's secret: set `wallet.mode: Mounted`, and keep the variables and files that have it. NAME confirms
-    /// that the key in this variable or file is the hotkey, if its name does not show that.
+    /// Expose the hotkey's private key to the subnet's code. Sets `wallet.mode: Mounted`, and preserves environment
+    /// variables and files that contain the key. Pass NAME to confirm that an ambiguously named variable or file
+    /// contains the hotkey.
     #[arg(long, value_name = "NAME", num_args = 0..=1, require_equals = true, value_delimiter = ',')]
+    #[arg(help_heading = heading::WALLET)]
     pub(super) mount_hotkey: Option<Vec<String>>,
-    /// Keep a variable or file that import mistakes for the key of a wallet.
-    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    /// Include an environment variable or file that was wrongly detected as a wallet key.
+    #[arg(long, value_name = "NAME", value_delimiter = ',', help_heading = heading::WALLET)]
     pub(crate) not_a_key: Vec<String>,
-    /// Names of wallet and hotkey, if import does not find them.
-    #[arg(long, value_name = "WALLET/HOTKEY", value_parser = wallet)]
+    /// Wallet and hotkey names, if they cannot be detected.
+    #[arg(long, value_name = "WALLET/HOTKEY", value_parser = wallet, help_heading = heading::WALLET)]
     pub(super) wallet: Option<(String, String)>,
-    /// Load the hook through `PYTHONPATH`, for an image whose Python comes from uv. DIRS is the image's own value of that variable.
+    /// Load the signing hook through `PYTHONPATH`, for images whose Python was installed by uv. If the image sets
+    /// `PYTHONPATH` itself, pass that value as DIRS.
     #[arg(long, value_name = "DIRS", num_args = 0..=1, require_equals = true, default_missing_value = "")]
+    #[arg(help_heading = heading::WALLET)]
     pub(super) python_path: Option<String>,
-    /// Let the hotkey call the contract with this address, without funds.
-    #[arg(long, value_name = "ADDRESS")]
+    /// Allow the hotkey to call the contract at this address, without sending funds.
+    #[arg(long, value_name = "ADDRESS", help_heading = heading::WALLET)]
     pub(super) contract: Vec<sidecar_util::Coldkey>,
-    /// Open a port of the program on its machine, in the form of Compose: `8091`, `80:8080` or `127.0.0.1:4001:4001/udp`.
-    #[arg(long, value_name = "PORT")]
+    /// Publish a container port on the host, in Compose syntax: `8091`, `80:8080` or `127.0.0.1:4001:4001/udp`.
+    #[arg(long, value_name = "PORT", help_heading = heading::NETWORKING)]
     pub(super) port: Vec<String>,
-    /// Do not open this port of the machine.
-    #[arg(long, value_name = "NUMBER", value_delimiter = ',')]
+    /// Do not publish this host port.
+    #[arg(long, value_name = "NUMBER", value_delimiter = ',', help_heading = heading::NETWORKING)]
     pub(super) close_port: Vec<u16>,
-    /// Keep a variable of `pm2 jlist` that import leaves out.
-    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    /// Include an environment variable from `pm2 jlist` that would otherwise be dropped.
+    #[arg(long, value_name = "NAME", value_delimiter = ',', help_heading = heading::ENVIRONMENT)]
     pub(super) keep_env: Vec<String>,
-    /// Copy and keep a directory that the program writes in its Compose container, outside its volumes. `docker diff` lists them.
-    #[arg(long, value_name = "PATH", value_parser = container_directory)]
+    /// Copy and persist a directory that the Compose container writes to outside its volumes. Use `docker diff` to find
+    /// such directories.
+    #[arg(long, value_name = "PATH", value_parser = container_directory, help_heading = heading::DATA)]
     pub(super) keep_path: Vec<String>,
-    /// Run this command in place of the program's own, such as the one that its start script would run.
-    #[arg(long, value_name = "LINE")]
+    /// Override the start command, for example with the command that a wrapper script would run.
+    #[arg(long, value_name = "LINE", help_heading = heading::CODE)]
     pub(super) command: Option<String>,
-    /// Shell commands that install the repository. Default: its lock file, or its requirements.
-    #[arg(long, value_name = "LINE")]
+    /// Shell commands that install the repository. Default: install from its lock file or requirements.
+    #[arg(long, value_name = "LINE", help_heading = heading::CODE)]
     pub(super) install: Option<String>,
-    /// A Debian package that the repository needs.
-    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    /// Install this Debian package, if the repository depends on it.
+    #[arg(long, value_name = "NAME", value_delimiter = ',', help_heading = heading::CODE)]
     pub(super) package: Vec<String>,
-    /// Run this service to its end before the program starts.
-    #[arg(long, value_name = "NAME")]
+    /// Run this service to completion before the validator or miner starts.
+    #[arg(long, value_name = "NAME", help_heading = heading::SERVICES)]
     pub(super) once: Vec<String>,
-    /// Run this service beside the program, although it has `restart: "no"`.
-    #[arg(long, value_name = "NAME")]
+    /// Run this service alongside the validator or miner, even though it sets `restart: "no"`.
+    #[arg(long, value_name = "NAME", help_heading = heading::SERVICES)]
     pub(super) keep_running: Vec<String>,
-    /// Host name of the Kubernetes node on which the pod stays. Default for a program that uses Docker: that of this machine.
-    #[arg(long, value_name = "NAME")]
+    /// Pin the pod to the Kubernetes node with this hostname. Default if the subnet's code uses Docker: this machine.
+    #[arg(long, value_name = "NAME", help_heading = heading::HOST)]
     pub(super) machine: Option<String>,
-    /// A directory of the machine that the program gives to its Docker containers.
-    #[arg(long, value_name = "PATH", requires = "allow_host_access")]
+    /// Host directory that the subnet's code mounts into the Docker containers that it starts.
+    #[arg(long, value_name = "PATH", requires = "allow_host_access", help_heading = heading::HOST)]
     pub(super) host_path: Vec<PathBuf>,
-    /// Group that can sign and write the volumes. An entry script that changes its user, as with gosu, needs the group of that user.
-    #[arg(long, value_name = "GID")]
+    /// ID of the Unix group that may request signatures and write to the volumes. If the entrypoint switches user, for
+    /// example with gosu, pass that user's group.
+    #[arg(long, value_name = "GID", help_heading = heading::WALLET)]
     pub(super) group: Option<u16>,
-    /// Number of NVIDIA GPUs that the program gets.
-    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u8).range(1..))]
+    /// Number of NVIDIA GPUs to allocate to the validator or miner.
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u8).range(1..), help_heading = heading::HOST)]
     pub(super) gpus: Option<u8>,
-    /// Memory limit of the program, in place of the file's. 0 removes the limit.
-    #[arg(long, value_name = "SIZE", value_parser = memory)]
+    /// Override the memory limit of the validator or miner. 0 removes the limit.
+    #[arg(long, value_name = "SIZE", value_parser = memory, help_heading = heading::HOST)]
     pub(super) memory_limit: Option<u64>,
-    /// Give a host name an address in the pod, such as that of your machine for `host.docker.internal`.
-    #[arg(long, value_name = "NAME=ADDRESS", value_parser = host)]
+    /// Map a hostname to an IP address inside the pod, for example `host.docker.internal` to your machine's address.
+    #[arg(long, value_name = "NAME=ADDRESS", value_parser = host, help_heading = heading::NETWORKING)]
     pub(super) add_host: Vec<(String, IpAddr)>,
-    /// Runtime class of the pod, such as `nvidia`.
-    #[arg(long, value_name = "NAME")]
+    /// Runtime class for the pod, such as `nvidia`.
+    #[arg(long, value_name = "NAME", help_heading = heading::HOST)]
     pub(super) runtime_class: Option<String>,
-    /// Import the program, although its pod lacks something that it uses.
-    #[arg(long, value_name = "LACK", value_delimiter = ',')]
+    /// Continue even though the subnet's code uses a feature that will be unavailable in the pod.
+    #[arg(long, value_name = "LACK", value_delimiter = ',', help_heading = heading::HOST)]
     pub(super) accept: Vec<Lack>,
-    /// Also list what is left out or changed without harm.
+    /// Also list harmless changes and omissions.
     #[arg(short, long)]
     pub(super) verbose: bool,
     /// Output format.
