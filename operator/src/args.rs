@@ -6,37 +6,38 @@ use std::net::SocketAddr;
 use clap::{Parser, ValueEnum};
 use sidecar_util::{Endpoint, ValueError};
 
-/// Run the validators and miners of Bittensor subnets on Kubernetes.
+/// Kubernetes operator for Bittensor validators and miners.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "mycelium-operator", version = sidecar_util::version::text())]
 pub(crate) struct Args {
-    /// Default image of the sidecar.
+    /// Default sidecar image.
     #[arg(long, env = "MYCELIUM_SIDECAR_IMAGE")]
     pub(crate) sidecar_image: String,
 
-    /// Names of Secrets with credentials for the registry of that image, separated by commas. Each namespace with validators or
-    /// miners needs them.
+    /// Comma-separated names of image pull Secrets for the sidecar image. They must exist in every namespace that runs
+    /// validators or miners.
     #[arg(long, env = "MYCELIUM_IMAGE_PULL_SECRETS", value_delimiter = ',')]
     pub(crate) image_pull_secrets: Vec<String>,
 
-    /// Namespaces whose validators and miners the operator runs, separated by commas. Default: all namespaces.
+    /// Comma-separated namespaces in which to manage validators and miners. Default: all namespaces.
     #[arg(long, env = "MYCELIUM_NAMESPACES", value_delimiter = ',')]
     pub(crate) namespaces: Vec<String>,
 
-    /// Chain endpoints of Networks that name none, separated by commas, in order of preference: usually the gateway, and then
-    /// those for the time in which it is down. They appear in the network file of each sidecar.
+    /// Comma-separated chain endpoints for Networks that do not specify their own, in order of preference. Usually the
+    /// gateway comes first, followed by fallbacks. The endpoints are written to each sidecar's network file.
     #[arg(long, env = "MYCELIUM_CHAIN_ENDPOINTS", hide_env_values = true, value_delimiter = ',', value_parser = endpoint)]
     pub(crate) chain_endpoints: Vec<String>,
 
-    /// Addresses of the gateways that mount --gateway-secret, separated by commas. Operator and sidecars reach them over TLS.
+    /// Comma-separated addresses of the gateways that mount --gateway-secret. The operator and the sidecars connect to
+    /// them over TLS.
     #[arg(long, env = "MYCELIUM_GATEWAYS", value_delimiter = ',', value_parser = endpoint)]
     pub(crate) gateways: Vec<String>,
 
-    /// Secret in the namespace of the Lease, in which the operator keeps a TLS key for the gateways.
+    /// Secret in --lease-namespace where the operator stores the gateways' TLS key.
     #[arg(long, env = "MYCELIUM_GATEWAY_SECRET")]
     pub(crate) gateway_secret: Option<String>,
 
-    /// Address of the HTTP endpoints /healthz, /readyz and /metrics.
+    /// Listen address for /healthz, /readyz and /metrics.
     #[arg(long, env = "MYCELIUM_LISTEN", default_value = "[::]:8080")]
     pub(crate) listen: SocketAddr,
 
@@ -52,15 +53,16 @@ pub(crate) struct Args {
     #[arg(long, env = "POD_NAME", default_value = "mycelium-operator")]
     pub(crate) identity: String,
 
-    /// Secret in the namespace of the Lease with the keys `url`, for notifications, and `heartbeatUrl`. It can be created later.
+    /// Secret in --lease-namespace that contains the notification URL (`url`) and the heartbeat URL (`heartbeatUrl`).
+    /// You can create it after the operator has started.
     #[arg(long, env = "MYCELIUM_NOTIFICATION_SECRET")]
     pub(crate) notification_secret: Option<String>,
 
-    /// Time in UTC of the daily message with the earnings and changes, as HH:MM. Empty turns it off.
+    /// When to send the daily summary of earnings and changes, as HH:MM in UTC. An empty value disables the summary.
     #[arg(long, env = "MYCELIUM_DAILY_MESSAGE", default_value = "06:00", value_name = "TIME")]
     pub(crate) daily_message: TimeOfDay,
 
-    /// Send a test message and a heartbeat, and exit.
+    /// Send a test notification and a heartbeat, then exit.
     #[arg(long)]
     pub(crate) test_notifications: bool,
 
@@ -91,7 +93,7 @@ fn endpoint(url: &str) -> Result<String, ValueError> {
 pub(crate) enum LogFormat {
     /// One JSON object per line.
     Json,
-    /// Text for people.
+    /// Human-readable text.
     Text,
 }
 

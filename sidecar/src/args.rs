@@ -54,120 +54,128 @@ pub const DEFAULTS: Defaults = Defaults {
 #[derive(Debug, Clone, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub struct RunArgs {
-    /// Kind of node. Only validators join the Raft group
+    /// Whether the sidecar serves a validator or a miner
     #[arg(long, env = "MYCELIUM_KIND", value_enum)]
     pub kind: Kind,
     /// Chain and subnet
     #[command(flatten)]
     pub network: NetworkArgs,
-    /// Serve a program that expects a Bittensor wallet. Default: the sidecar signs only what its API creates
+    /// Provide a Bittensor wallet for code that expects one. By default, the sidecar only signs payloads created by its
+    /// own API
     #[arg(long, env = "MYCELIUM_WALLET_MODE", value_enum)]
     pub wallet_mode: Option<WalletMode>,
-    /// Directory into which the sidecar writes the wallet, such as `wallets/default`. Not needed with `exec`
+    /// Directory to write the wallet to, such as `wallets/default`. Not needed with `exec`
     #[arg(long, env = "MYCELIUM_WALLET_DIR", requires = "wallet_mode")]
     pub wallet_dir: Option<PathBuf>,
     /// Name of the hotkey in --wallet-dir
     #[arg(long, env = "MYCELIUM_WALLET_HOTKEY", default_value = DEFAULTS.wallet_name)]
     pub wallet_hotkey: String,
-    /// Do not let the hook give the hotkey to a missing wallet, or lead `finney` to --chain-listen
+    /// Use wallet and network names exactly as given. By default, the hook substitutes this hotkey for a missing
+    /// wallet, and redirects `finney` to --chain-listen
     #[arg(long, env = "MYCELIUM_WALLET_STRICT")]
     pub wallet_strict: bool,
-    /// Directory into which the sidecar writes the Python hook. Not needed with `exec`
+    /// Directory to write the Python signing hook to. Not needed with `exec`
     #[arg(long, env = "MYCELIUM_HOOK_DIR", requires = "wallet_mode")]
     pub hook_dir: Option<PathBuf>,
     /// The keys
     #[command(flatten)]
     pub keys: KeyArgs,
-    /// Directory for persistent state: the journal of extrinsics, the state of the signer, and the data of the Raft
-    /// group. Each sidecar needs its own directory
+    /// Directory for persistent state: the extrinsic journal, the signer state and the Raft data. Each sidecar needs
+    /// its own directory
     #[arg(long, env = "MYCELIUM_DATA_DIR", default_value = DEFAULTS.data_dir)]
     pub data_dir: PathBuf,
-    /// Directory for the snapshots of the store, if the Network has a schedule for them. Default: `snapshots` in --data-dir
+    /// Directory for store snapshots, if the Network schedules them. Default: `snapshots` in --data-dir
     #[arg(long, env = "MYCELIUM_SNAPSHOT_DIR")]
     pub snapshot_dir: Option<PathBuf>,
-    /// Directory with `tls.crt` and `tls.key`. With this certificate, etcd clients with a token can read the store at --peer-listen
+    /// Directory that contains `tls.crt` and `tls.key`. Enables etcd clients to read the store at --peer-listen with a
+    /// token
     #[arg(long, env = "MYCELIUM_STORE_TLS_DIR")]
     pub store_tls_dir: Option<PathBuf>,
-    /// Address of the HTTP API
+    /// Listen address for the HTTP API
     #[arg(long, env = "MYCELIUM_LISTEN", default_value = DEFAULTS.listen)]
     #[arg(default_value_if("endpoints", ArgPredicate::IsPresent, DEFAULTS.local_listen))]
     pub listen: String,
-    /// Address for connections of the other validators in the group. Not used by miners
+    /// Listen address for connections from other validators in the group. Not used by miners
     #[arg(long, env = "MYCELIUM_PEER_LISTEN", default_value = DEFAULTS.peer_listen)]
     #[arg(default_value_if("endpoints", ArgPredicate::IsPresent, DEFAULTS.local_listen))]
     pub peer_listen: String,
-    /// Number of this sidecar among those with the same hotkey in the group, 0 to 6. Each one has a copy of the store
+    /// Replica number, from 0 to 6, which distinguishes group members that share a hotkey. Each replica holds a copy of
+    /// the store
     #[arg(long, env = "MYCELIUM_REPLICA", default_value_t = 0)]
     #[arg(value_parser = clap::value_parser!(u8).range(..=i64::from(sidecar_util::MemberId::REPLICA_MAX)))]
     pub replica: u8,
-    /// Only keep a copy of the store, as a member of the group. The sidecar requests no lease and submits nothing, and the flags
-    /// for wallet, axon and probes have no effect
+    /// Run as a standby, which only joins the group and replicates the store. A standby does not request the lease or
+    /// submit extrinsics, and ignores the wallet, axon and probe flags
     #[arg(long, env = "MYCELIUM_STANDBY")]
     pub standby: bool,
-    /// Address at which programs reach the chain through this sidecar's endpoints, such as `127.0.0.1:9944`. Default: none
+    /// Listen address for a proxy to this sidecar's chain endpoints, such as `127.0.0.1:9944`. Default: disabled
     #[arg(long, env = "MYCELIUM_CHAIN_LISTEN")]
     pub chain_listen: Option<String>,
-    /// Unix socket of the HTTP API, for the containers of this pod
+    /// Unix socket that serves the HTTP API to the containers in this pod
     #[arg(long, env = "MYCELIUM_SOCKET", default_value = DEFAULTS.socket)]
     pub socket: PathBuf,
-    /// More unix sockets of the HTTP API, separated by commas. Callers on different sockets have idempotency keys and rates
-    /// of their own, also if they have the same user id
+    /// Comma-separated additional Unix sockets for the HTTP API. Callers on different sockets have separate idempotency
+    /// keys and rate limits, even if they share a user ID
     #[arg(long, env = "MYCELIUM_CONTAINER_SOCKETS", value_delimiter = ',')]
     pub container_sockets: Vec<PathBuf>,
-    /// Address of the axon gate, which verifies requests of validators and forwards them to --axon-upstream. Without
-    /// this flag there is no axon gate
+    /// Listen address for the axon gate, a proxy that verifies validator requests and forwards them to --axon-upstream.
+    /// Default: disabled
     #[arg(long, env = "MYCELIUM_AXON_LISTEN")]
     pub axon_listen: Option<String>,
-    /// URL of the container that receives verified requests from the axon gate, such as `http://127.0.0.1:8000`
+    /// URL that the axon gate forwards verified requests to, such as `http://127.0.0.1:8000`
     #[arg(long, env = "MYCELIUM_AXON_UPSTREAM")]
     pub axon_upstream: Option<String>,
-    /// Host and port at which a miner's program listens, such as `127.0.0.1:8091`. The status says whether it does. Default: those
-    /// of --axon-upstream
+    /// Host and port that your miner listens on, such as `127.0.0.1:8091`. The status reports whether the miner is
+    /// listening there. Default: taken from --axon-upstream
     #[arg(long, env = "MYCELIUM_AXON_PROGRAM")]
     pub axon_program: Option<String>,
-    /// Largest request body that the axon gate accepts, in MiB, 1 to 256. Above the default, the gate can use 16 times as much memory
+    /// Maximum request body size for the axon gate in MiB, from 1 to 256. If you raise the limit, the gate can use 16
+    /// times this size in memory
     #[arg(long, env = "MYCELIUM_AXON_BODY_MAX_MIB", default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub axon_body_max_mib: u16,
-    /// Schemes of signed requests that the axon gate accepts, separated by commas. Default: `btauth,plain,encrypted`, and with
-    /// --wallet-mode all schemes
+    /// Comma-separated request signing schemes that the axon gate accepts. Default: `btauth,plain,encrypted`, or all
+    /// schemes with --wallet-mode
     #[arg(long, env = "MYCELIUM_AXON_SCHEMES", value_enum, value_delimiter = ',')]
     pub axon_schemes: Vec<RequestScheme>,
-    /// Maximum age of a `btauth/1` request when its body has arrived, in seconds, from 1 to 600. Requests of a Dendrite and of
-    /// Epistula can be at least 120 seconds old
+    /// Maximum age of a `btauth/1` request in seconds, from 1 to 600, measured once its body has arrived. For Dendrite
+    /// and Epistula requests, the limit is at least 120 seconds
     #[arg(long, env = "MYCELIUM_REQUEST_AGE_MAX_S", default_value_t = DEFAULTS.request_age_max_s)]
     pub request_age_max_s: u64,
-    /// Accept `btauth/1` and Epistula requests that do not name this hotkey as their receiver. Another receiver can send such a
-    /// request to this one
+    /// Accept `btauth/1` and Epistula requests that are not addressed to a specific hotkey. Anyone else who receives
+    /// such a request can replay it to this sidecar
     #[arg(long, env = "MYCELIUM_ACCEPT_UNBOUND_REQUESTS")]
     pub accept_unbound_requests: bool,
-    /// Scheme of Fiber that the validators of this subnet use. The other one is rejected where a signature would be
-    /// valid in both
+    /// Fiber scheme used by this subnet's validators. If a signature would be valid under both schemes, only this
+    /// scheme is accepted
     #[arg(long, env = "MYCELIUM_FIBER_SCHEME", value_enum, default_value_t)]
     pub fiber_scheme: FiberScheme,
-    /// Seconds between two probes of the same axon. Minimum 60, unless the Network allows private addresses. 0 turns
-    /// probes off
+    /// Interval between probes of each axon, in seconds. The minimum is 60, unless the Network allows private
+    /// addresses. 0 disables probes
     #[arg(long, env = "MYCELIUM_PROBE_INTERVAL_S", default_value_t = DEFAULTS.probe_interval_s)]
     pub probe_interval_s: u64,
     /// Kubernetes Lease that the sidecar must hold to sign, as NAMESPACE/NAME
     #[arg(long, env = "MYCELIUM_LEASE", conflicts_with = "lease_file")]
     pub lease: Option<String>,
-    /// Send no weights while the API server does not answer. By default, the last holder of --lease keeps setting them
+    /// Stop setting weights while the Kubernetes API server is unreachable. By default, the last holder of --lease
+    /// continues to set weights
     #[arg(long, env = "MYCELIUM_STRICT_LEASE")]
     pub strict_lease: bool,
-    /// Name of the Kubernetes node. The next holder of --lease names it if this sidecar keeps setting weights
+    /// Name of the Kubernetes node that this sidecar runs on. If this sidecar still sets weights after losing --lease,
+    /// the new holder reports this name
     #[arg(long, env = "MYCELIUM_MACHINE")]
     pub machine: Option<String>,
-    /// File that the sidecar must lock to sign, if --lease is not set. Sidecars with the same hotkey on one machine
-    /// must use the same file, and each subnet gets FILE.NETUID beside it. Default: `/var/tmp/mycelium-HOTKEY.lease`
+    /// Lock file that the sidecar must hold to sign when --lease is not set. Sidecars that share a hotkey on one
+    /// machine must use the same path. A FILE.NETUID file is created next to it for each subnet. Default:
+    /// `/var/tmp/mycelium-HOTKEY.lease`
     #[arg(long, env = "MYCELIUM_LEASE_FILE")]
     pub lease_file: Option<PathBuf>,
-    /// JSON file with the signer policy: which messages and calls the sidecar signs for the containers of this pod. The
-    /// sidecar applies changes of this file while it runs. Default: a safe built-in policy
+    /// Signer policy file (JSON), which defines the messages and calls that the sidecar signs for this pod's
+    /// containers. Changes apply without a restart. Default: a safe built-in policy
     #[arg(long, env = "MYCELIUM_SIGNER_POLICY")]
     pub signer_policy: Option<PathBuf>,
-    /// JSON file with settings that the sidecar applies while it runs. `axon` is the address to publish on the chain, such
-    /// as "203.0.113.7:8091". `accept_foreign_before` is a block: signatures of other processes that were found before
-    /// this block are accepted. The file can appear later
+    /// Runtime settings file (JSON), which you can create or change without a restart. `axon` is the address to publish
+    /// on the chain, such as "203.0.113.7:8091". `accept_foreign_before` acknowledges signatures by other processes
+    /// that were detected before the given block
     #[arg(long, env = "MYCELIUM_SETTINGS")]
     pub settings: Option<PathBuf>,
     /// Deprecated: use `accept_foreign_before` in --settings, or `signer acknowledge`
@@ -176,10 +184,10 @@ pub struct RunArgs {
     /// Log format
     #[arg(long, env = "MYCELIUM_LOG_FORMAT", value_enum, default_value_t)]
     pub log_format: LogFormat,
-    /// Log filter in the syntax of `RUST_LOG`, such as `debug` or `info,sidecar=debug`
+    /// Log filter in `RUST_LOG` syntax, such as `debug` or `info,sidecar=debug`
     #[arg(long, env = "MYCELIUM_LOG", default_value = DEFAULTS.log)]
     pub log: String,
-    /// OTLP collector (gRPC) for traces, such as `http://collector:4317`. Default: no traces
+    /// OTLP collector (gRPC) to export traces to, such as `http://collector:4317`. Default: disabled
     #[arg(long, env = "MYCELIUM_OTLP_ENDPOINT")]
     pub otlp_endpoint: Option<String>,
 }
@@ -187,11 +195,11 @@ pub struct RunArgs {
 /// Flags for chain and subnet, which `run` and `doctor` share.
 #[derive(Debug, Clone, Args)]
 pub struct NetworkArgs {
-    /// JSON file that describes the Network. The sidecar applies changes of this file while it runs
+    /// Network configuration file (JSON). Changes apply without a restart
     #[arg(long, env = "MYCELIUM_CONFIG", default_value = DEFAULTS.config)]
     pub config: PathBuf,
-    /// Chain endpoint or the name finney, test or local, instead of --config. Can be repeated. The sidecar then joins no group,
-    /// and listens on a free port of 127.0.0.1 by default
+    /// Chain endpoint to use instead of --config: a URL, finney (mainnet), test (testnet) or local. Can be repeated.
+    /// With this flag, the sidecar does not join a group, and listens on a free port on 127.0.0.1 by default
     #[arg(
         long = "endpoint",
         env = "MYCELIUM_ENDPOINTS",
@@ -201,16 +209,17 @@ pub struct NetworkArgs {
         conflicts_with = "config"
     )]
     pub endpoints: Vec<Endpoint>,
-    /// Subnet, with --endpoint
+    /// Subnet ID. Requires --endpoint
     #[arg(long, env = "MYCELIUM_NETUID", requires = "endpoints")]
     pub netuid: Option<u16>,
-    /// Block in which the subnet was registered, with --endpoint. Accepts a new subnet that has got the netuid
+    /// Block at which the subnet was registered. Set this to accept a new subnet that has taken over the netuid.
+    /// Requires --endpoint
     #[arg(long, env = "MYCELIUM_SUBNET_REGISTERED_AT", requires = "endpoints")]
     pub subnet_registered_at: Option<u64>,
-    /// Minimum stake weight of an accepted validator, in alpha, with --endpoint. Default: 0
+    /// Minimum stake weight, in alpha, that a validator needs to be accepted. Requires --endpoint. Default: 0
     #[arg(long, env = "MYCELIUM_MINIMUM_STAKE", requires = "endpoints")]
     pub minimum_stake: Option<Tao>,
-    /// Accept private addresses of axons, with --endpoint. For chains that are not on the internet
+    /// Accept axons with private IP addresses, for chains that are not on the internet. Requires --endpoint
     #[arg(long, env = "MYCELIUM_ALLOW_PRIVATE_ADDRESSES", requires = "endpoints")]
     pub allow_private_addresses: bool,
 }
@@ -218,31 +227,32 @@ pub struct NetworkArgs {
 /// Flags for the keys, which `run` and `doctor` share.
 #[derive(Debug, Clone, Args)]
 pub struct KeyArgs {
-    /// Hotkey file of a Bittensor wallet, or a development key from //Alice to //Ferdie
+    /// Path to a Bittensor hotkey file, or a development key from //Alice to //Ferdie
     #[arg(long, env = "MYCELIUM_HOTKEY_FILE", default_value = DEFAULTS.hotkey_file)]
     pub hotkey_file: PathBuf,
-    /// File with the password of an encrypted hotkey file. Decryption takes a few seconds and 512 MiB of memory
+    /// File that contains the password for an encrypted hotkey. Decryption takes a few seconds and 512 MiB of memory
     #[arg(long, env = "MYCELIUM_HOTKEY_PASSWORD_FILE")]
     pub hotkey_password_file: Option<PathBuf>,
-    /// SS58 address of the hotkey, if the hotkey stays on another machine
+    /// SS58 address of the hotkey, if its private key is stored on another machine
     #[arg(long, env = "MYCELIUM_HOTKEY")]
     pub hotkey: Option<String>,
-    /// Address of a remote signer that holds the hotkey, as HOST:PORT. Start it with `mycelium-sidecar signer serve`
+    /// Address of a remote signer that holds the hotkey, as HOST:PORT. Start the signer with
+    /// `mycelium-sidecar signer serve`
     #[arg(long, env = "MYCELIUM_REMOTE_SIGNER", requires_all = ["hotkey", "remote_signer_id", "identity_file"])]
     pub remote_signer: Option<String>,
-    /// Public id of the remote signer, which `signer serve` prints
+    /// Public ID of the remote signer, as printed by `signer serve`
     #[arg(long, env = "MYCELIUM_REMOTE_SIGNER_ID")]
     pub remote_signer_id: Option<String>,
-    /// Signature algorithm of the hotkey in the remote signer
+    /// Signature algorithm of the remote signer's hotkey
     #[arg(long, env = "MYCELIUM_HOTKEY_SCHEME", value_enum, default_value_t)]
     pub hotkey_scheme: HotkeyScheme,
-    /// TLS key that proves to the remote signer who connects. Create it with `mycelium-sidecar signer identity`
+    /// TLS key that authenticates this sidecar to the remote signer. Create it with `mycelium-sidecar signer identity`
     #[arg(long, env = "MYCELIUM_IDENTITY_FILE")]
     pub identity_file: Option<PathBuf>,
-    /// Key file of an account that submits extrinsics for the hotkey
+    /// Key file of a delegate account that submits extrinsics on behalf of the hotkey
     #[arg(long, env = "MYCELIUM_DELEGATE_KEY_FILE", requires = "hotkey")]
     pub delegate_key_file: Option<PathBuf>,
-    /// Permission that the hotkey has given to this account with `mycelium-sidecar signer grant`
+    /// Permission granted to the delegate account with `mycelium-sidecar signer grant`
     #[arg(long, env = "MYCELIUM_DELEGATE_GRANT", value_enum, default_value_t)]
     pub delegate_grant: DelegateGrant,
 }
@@ -259,41 +269,41 @@ pub enum HotkeyScheme {
 /// Values of `--delegate-grant`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub enum DelegateGrant {
-    /// Weight delegate: sets the weights of one subnet. Needs a chain with spec version 494 or later
+    /// Set weights on one subnet. Requires chain spec version 494 or later
     #[default]
     Weights,
-    /// Proxy: makes the calls that the type of the proxy allows
+    /// Make any call that the proxy type allows
     Proxy,
 }
 
 /// Values of `--axon-schemes`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum RequestScheme {
-    /// `btauth/1` of the Bittensor SDK
+    /// The Bittensor SDK's `btauth/1` scheme
     Btauth,
-    /// Requests of Fiber without encryption
+    /// Unencrypted Fiber requests
     Plain,
-    /// Requests of Fiber with an encrypted body
+    /// Fiber requests with an encrypted body
     Encrypted,
-    /// Requests of the `Dendrite` in the Bittensor SDK 9 and 10
+    /// `Dendrite` requests from Bittensor SDK 9 and 10
     Dendrite,
-    /// Requests with the headers of Epistula, version 2
+    /// Requests with Epistula version 2 headers
     Epistula,
 }
 
 /// Values of `--wallet-mode`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum WalletMode {
-    /// The wallet is public. The sidecar signs the program's messages and submits its calls
+    /// The wallet contains only public keys. The sidecar signs messages and submits calls for your code
     Sidecar,
-    /// The program has the hotkey. The sidecar submits nothing
+    /// Your code holds the hotkey's private key. The sidecar does not submit anything
     Mounted,
 }
 
 /// Values of `--fiber-scheme`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub enum FiberScheme {
-    /// Requests without encryption
+    /// Unencrypted requests
     #[default]
     Plain,
     /// Requests with an encrypted body
@@ -303,9 +313,9 @@ pub enum FiberScheme {
 /// [`NodeKind`] as a value of the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Kind {
-    /// Validator: joins the Raft group
+    /// Joins the Raft group
     Validator,
-    /// Miner: does not join the Raft group
+    /// Does not join the Raft group
     Miner,
 }
 

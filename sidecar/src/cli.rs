@@ -36,7 +36,7 @@ use crate::http;
 use client::ClientArgs;
 use snapshot::SnapshotCommand;
 
-/// Sidecar for the validators and miners of a Bittensor subnet
+/// Signing and chain access for Bittensor validators and miners
 #[derive(Debug, Parser)]
 #[command(name = "mycelium-sidecar", version = sidecar_util::version::text())]
 pub(crate) struct Cli {
@@ -69,63 +69,96 @@ impl Cli {
 #[derive(Debug, Subcommand)]
 #[expect(clippy::large_enum_variant, reason = "a process has one command")]
 pub(crate) enum Command {
-    /// Run the sidecar
+    /// Run the sidecar (the default command)
+    #[command(after_help = "Examples:
+  # Sign for a validator on mainnet subnet 7, without Kubernetes
+  mycelium-sidecar run --kind validator --wallet-mode sidecar --endpoint finney --netuid 7 \\
+    --hotkey-file ~/.bittensor/wallets/my-wallet/hotkeys/my-hotkey --data-dir ./data --socket ./sidecar.sock")]
     Run(RunArgs),
-    /// Run an unmodified Python program with a public wallet. The sidecar signs its messages and submits its calls
+    /// Run an unmodified Python validator or miner without giving it the hotkey
     ///
-    /// The sidecar must run with `--wallet-mode sidecar`. The command replaces this process, so it gets all signals and gives
-    /// the exit code.
+    /// COMMAND receives a wallet that contains only public keys. The sidecar signs its messages and submits its calls,
+    /// and must be running with `--wallet-mode sidecar`. COMMAND replaces this process, so it receives all signals and
+    /// determines the exit code.
+    #[command(after_help = "Examples:
+  # Start a validator that signs through a running sidecar
+  mycelium-sidecar exec --socket ./sidecar.sock -- python3 neurons/validator.py --netuid 7")]
     Exec(exec::ExecArgs),
-    /// Check whether Mycelium can set this hotkey's weights, without changing the chain. The exit code is 2 if a check fails or
-    /// cannot run
+    /// Check whether Mycelium can set weights with a hotkey
     ///
-    /// Your present validator can keep running. The command takes no lease, submits nothing, and signs only extrinsics that have
-    /// already expired.
+    /// The checks do not change anything on the chain, so your existing validator can keep running. The command does
+    /// not take the lease or submit anything, and only signs extrinsics that have already expired. Exits with code 2 if
+    /// a check fails or cannot run.
+    #[command(after_help = "Examples:
+  # Check a hotkey on mainnet subnet 7
+  mycelium-sidecar doctor --endpoint finney --netuid 7 --hotkey-file ~/.bittensor/wallets/my-wallet/hotkeys/my-hotkey")]
     Doctor(doctor::DoctorArgs),
-    /// Check a hotkey's weights, vtrust and emissions on all its subnets. It needs neither a key nor a running sidecar
+    /// Show a hotkey's weights, vtrust and emissions on all of its subnets
+    ///
+    /// Does not require a private key or a running sidecar.
     Subnets(subnets::SubnetsArgs),
-    /// Print the weights of all validators of a subnet as JSON. It needs neither a key nor a running sidecar
+    /// Print the weights of every validator on a subnet as JSON
+    ///
+    /// Does not require a private key or a running sidecar.
     SubnetWeights(subnet_weights::SubnetWeightsArgs),
-    /// Check whether a hotkey is a validator with sufficient stake. The exit code is 2 if it is not
+    /// Check whether a hotkey is a validator with sufficient stake
+    ///
+    /// Exits with code 2 if it is not.
     Verify(verify::VerifyArgs),
-    /// List the validators and miners of the subnet
+    /// List the subnet's validators and miners
+    #[command(after_help = "Examples:
+  # List the ten validators with the most stake
+  mycelium-sidecar nodes --kind validator --sort stake --desc --limit 10")]
     Nodes(nodes::NodesArgs),
-    /// Show the weights that validators set
+    /// Show the weights set by the subnet's validators
     Weights(weights::WeightsArgs),
-    /// Show the status of the sidecar, its node, its chain and its group
+    /// Show the status of the sidecar, its validator or miner, the chain and the Raft group
     Status(ClientArgs),
-    /// List the weights, axons and commitments that the sidecar submitted, or show one of them
+    /// List submitted weights, axons and commitments, or show a single submission
     Submissions(submissions::SubmissionsArgs),
-    /// Show who votes, campaigns first and leads in the group of validators, and why the leadership last changed
+    /// Show the Raft group's leader, voters and election order, and why the leader last changed
     Consensus(ClientArgs),
-    /// Explain whether a hotkey may use a key of the store. The exit code is 2 if it may not
+    /// Check whether a hotkey has permission to access a store key
+    ///
+    /// Explains the decision, and exits with code 2 if access is denied.
     CanI(can_i::CanIArgs),
-    /// Show who has written a value of the store, and check the proof. The exit code is 2 if nothing proves the author
+    /// Show who wrote a value in the store, and verify the proof
+    ///
+    /// Exits with code 2 if the author cannot be proven.
     Author(author::AuthorArgs),
-    /// Manage the signer
+    /// Manage signing, remote signers and delegate accounts
     #[command(subcommand)]
     Signer(signer::SignerCommand),
-    /// Print changes of the registry and new blocks until interrupted
+    /// Stream new blocks and changes to the subnet's validators and miners
     Watch(ClientArgs),
-    /// Run a store of its own, with the API of etcd. It needs no chain and no hotkey
+    /// Run a standalone etcd-compatible store, or access a validator group's store
     ///
-    /// The store is in memory: it is empty after a restart. Without --access-file, everybody who can reach the address may read
-    /// and change all keys. Connect with `etcdctl --endpoints=ADDRESS` or any client of etcd 3.
+    /// Without a subcommand, runs a standalone store, which does not need a chain or a hotkey. Connect with
+    /// `etcdctl --endpoints=ADDRESS` or any etcd 3 client.
+    ///
+    /// The data is held in memory and is lost on restart. Without --access-file, anyone who can reach the address can
+    /// read and modify all keys.
     Store(store::StoreArgs),
-    /// Run a JSON-RPC gateway through which many programs share the endpoints of one chain. It needs no hotkey
+    /// Run a JSON-RPC gateway that lets many clients share chain endpoints
     ///
-    /// The gateway answers what it can from memory, keeps to the rate limit of the endpoint, and sends submissions first. Everybody
-    /// who can reach the address may use it.
+    /// The gateway serves one chain and does not need a hotkey. It answers from its cache where possible, respects each
+    /// endpoint's rate limit, and gives priority to submissions. Anyone who can reach the listen address can use the
+    /// gateway.
+    #[command(after_help = "Examples:
+  # Share the public mainnet endpoint at 127.0.0.1:9944
+  mycelium-sidecar gateway --endpoint wss://entrypoint-finney.opentensor.ai:443")]
     Gateway(gateway::GatewayArgs),
-    /// Save the keys of a store as a snapshot, or restore them
+    /// Save or restore a store snapshot
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
-    /// Copy the directory of the program to the other replicas through the store, or to an archive
+    /// Checkpoint, archive and restore a validator's or miner's data directory
     #[command(subcommand)]
     State(state::StateCommand),
-    /// Do nothing until SIGTERM or SIGINT, then exit with code 0. Takes the place of the program in the pod of a standby
+    /// Wait for SIGTERM or SIGINT, then exit with code 0
+    ///
+    /// Standby pods run this command as a placeholder for the subnet's code.
     Idle,
-    /// Print the `OpenAPI` description of the HTTP API
+    /// Print the `OpenAPI` specification of the HTTP API
     Openapi,
 }
 

@@ -34,7 +34,7 @@ static EXPORTING: AtomicBool = AtomicBool::new(false);
 /// Log formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub enum LogFormat {
-    /// Text for people
+    /// Human-readable text
     #[default]
     Text,
     /// One JSON object per line

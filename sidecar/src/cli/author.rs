@@ -23,10 +23,11 @@ const VALUE_CHARS: usize = 80;
 /// Arguments of `author`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct AuthorArgs {
-    /// The key
+    /// Store key to check
     #[arg(required_unless_present = "file")]
     key: Option<String>,
-    /// Check the file with the output of `author KEY -o json`, or `-` for the standard input. This needs no sidecar
+    /// Verify the saved output of `author KEY -o json` from this file, or `-` for standard input. Does not require a
+    /// running sidecar
     #[arg(long, conflicts_with = "key")]
     file: Option<PathBuf>,
     /// Connection to the sidecar.

@@ -15,11 +15,11 @@ const NOT_ALLOWED: u8 = 2;
 /// Arguments of `can-i`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct CanIArgs {
-    /// What the hotkey wants to do: read, write, delete
+    /// Action to check: read, write or delete
     action: String,
-    /// The key
+    /// Store key to check
     key: String,
-    /// SS58 address of the hotkey. Default: the hotkey of the sidecar
+    /// SS58 address of the hotkey to check. Default: the sidecar's hotkey
     #[arg(long = "as", value_name = "HOTKEY")]
     caller: Option<String>,
     /// Check all keys that start with KEY

@@ -22,10 +22,10 @@ const TIMEOUT: Duration = Duration::from_mins(1);
 /// Connection to a running sidecar, and format of the output.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ClientArgs {
-    /// Unix socket of the sidecar
+    /// Path to the sidecar's Unix socket
     #[arg(long, env = "MYCELIUM_SOCKET", default_value = DEFAULTS.socket)]
     socket: PathBuf,
-    /// URL of the sidecar's HTTP API, to use instead of the socket, such as `http://127.0.0.1:9100`
+    /// Connect to the sidecar at this URL instead of the socket, for example `http://127.0.0.1:9100`
     #[arg(long, env = "MYCELIUM_URL")]
     url: Option<String>,
     /// Output format
@@ -36,12 +36,12 @@ pub(crate) struct ClientArgs {
 /// Output formats of the client commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub(crate) enum Output {
-    /// Table
+    /// Human-readable table
     #[default]
     Table,
-    /// Table with more columns
+    /// Table with additional columns
     Wide,
-    /// JSON, as the HTTP API returns it
+    /// JSON, as returned by the HTTP API
     Json,
 }
 

@@ -26,33 +26,34 @@ const NOT_PASSED: u8 = 2;
 /// Arguments of `doctor`.
 #[derive(Debug, Clone, Args)]
 #[command(
-    mut_arg("config", |arg| arg.help("JSON file that describes the Network")),
-    mut_arg("endpoints", |arg| arg.help("Chain endpoint or the name finney, test or local, instead of --config")),
-    mut_arg("allow_private_addresses", |arg| arg.help("The chain is local, and has a drand beacon of its own"))
+    mut_arg("config", |arg| arg.help("Network configuration file (JSON)")),
+    mut_arg("endpoints", |arg| arg.help("Chain endpoint to use instead of --config: a URL, finney (mainnet), test (testnet) or local")),
+    mut_arg("allow_private_addresses", |arg| arg.help("Treat the chain as a local chain with its own drand beacon"))
 )]
 pub(crate) struct DoctorArgs {
-    /// Kind of node. A miner gets no checks of weights
+    /// Whether to check a validator or a miner. Weight checks are skipped for miners
     #[arg(long, env = "MYCELIUM_KIND", value_enum, default_value = "validator")]
     kind: Kind,
     #[command(flatten)]
     network: NetworkArgs,
     #[command(flatten)]
     keys: KeyArgs,
-    /// JSON file with the signer policy. Default: the built-in policy
+    /// Signer policy file (JSON). Default: the built-in policy
     #[arg(long, env = "MYCELIUM_SIGNER_POLICY")]
     signer_policy: Option<PathBuf>,
-    /// Python of the program, such as `.venv/bin/python`. Its library then sends weights through the hook into the dry run. The
-    /// program is not started
+    /// Your validator's Python interpreter, such as `.venv/bin/python`. Adds a dry run of weight setting through its
+    /// Bittensor library and the signing hook, without starting the validator
     #[arg(long)]
     python: Option<PathBuf>,
     /// For `kubectl mycelium doctor`, which runs Python in another container: a directory that both containers have
     #[arg(long, hide = true, conflicts_with = "python")]
     shared_dir: Option<PathBuf>,
-    /// Maximum number of calls a second to the endpoint
+    /// Maximum number of calls per second to the endpoint
     #[arg(long, default_value_t = 1.0)]
     rate: f64,
-    /// Instead of the checks, measure the rate limit of this endpoint, such as `finney`. It sends up to 150 cheap calls on one
-    /// connection, and stops at the first refusal. The endpoint may then pause all calls from this server's address
+    /// Measure the rate limit of this endpoint, such as `finney`, instead of running the checks. Sends up to 150 cheap
+    /// calls on one connection, and stops when the first call is rejected. The endpoint may then temporarily block all
+    /// calls from this server's IP address
     #[arg(long, value_name = "ENDPOINT")]
     measure_limit: Option<Endpoint>,
     /// Output format
@@ -62,7 +63,7 @@ pub(crate) struct DoctorArgs {
 
 #[derive(Debug, Clone, Copy, Default, ValueEnum)]
 enum Format {
-    /// One line for each check
+    /// One line per check
     #[default]
     Table,
     /// JSON without secrets, for bug reports

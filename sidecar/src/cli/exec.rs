@@ -36,23 +36,23 @@ const NOT_EXECUTABLE: u8 = 126;
 /// Arguments of `exec`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ExecArgs {
-    /// Unix socket of the sidecar
+    /// Path to the sidecar's Unix socket
     #[arg(long, env = "MYCELIUM_SOCKET", default_value = DEFAULTS.socket)]
     socket: PathBuf,
-    /// Name of the wallet that the program opens
+    /// Wallet name that your validator or miner uses
     #[arg(long, env = "BT_WALLET_NAME", default_value = DEFAULTS.wallet_name)]
     wallet_name: String,
-    /// Name of the hotkey in that wallet
+    /// Hotkey name that your validator or miner uses
     #[arg(long, env = "BT_WALLET_HOTKEY", default_value = DEFAULTS.wallet_name)]
     wallet_hotkey: String,
-    /// Directory for the wallet, for programs that ignore `BT_WALLET_PATH`. An existing wallet is never overwritten. Default: a
-    /// directory in `~/.local/state/mycelium`
+    /// Directory to write the wallet to, for code that ignores `BT_WALLET_PATH`. An existing wallet is never
+    /// overwritten. Default: a directory in `~/.local/state/mycelium`
     #[arg(long)]
     wallet_path: Option<PathBuf>,
-    /// Seconds to wait until the sidecar runs and has read the chain
+    /// Seconds to wait for the sidecar to start and read the chain
     #[arg(long, default_value_t = DEFAULTS.exec_wait_s)]
     wait_s: u64,
-    /// The program and its arguments
+    /// Command to run, followed by its arguments
     #[arg(required = true, trailing_var_arg = true)]
     command: Vec<OsString>,
 }

@@ -20,36 +20,36 @@ use crate::watched_file::{WatchedFile, open_optional};
 /// Arguments of `gateway`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct GatewayArgs {
-    /// Address for JSON-RPC over WebSocket and HTTP, and for `/healthz`, `/readyz` and `/metrics`
+    /// Listen address for JSON-RPC over WebSocket and HTTP. Also serves `/healthz`, `/readyz` and `/metrics`
     #[arg(long, env = "MYCELIUM_GATEWAY_LISTEN", default_value_t = Config::DEFAULT.listen)]
     listen: SocketAddr,
-    /// WebSocket URL of a node. Can be repeated, in order of preference
+    /// WebSocket URL of a subtensor node. Repeat to add fallbacks, in order of preference
     #[arg(long = "endpoint", env = "MYCELIUM_GATEWAY_ENDPOINTS", hide_env_values = true, value_delimiter = ',')]
     endpoints: Vec<Endpoint>,
-    /// File with one URL in each line, for URLs with an API key. They are preferred to those of --endpoint. The gateway
-    /// starts again when the file changes
+    /// File that lists one endpoint per line, for URLs that contain an API key. These endpoints take priority over
+    /// --endpoint. The gateway restarts when the file changes
     #[arg(long, env = "MYCELIUM_GATEWAY_ENDPOINTS_FILE")]
     endpoints_file: Option<PathBuf>,
-    /// File with a TLS key, which `signer identity` creates. Clients whose endpoint ends with `#id=` and the id of that key then use
-    /// TLS, on the same port. The file can appear and change while the gateway runs
+    /// TLS key file, created with `signer identity`. Enables TLS on the same port for clients whose endpoint URL ends
+    /// with `#id=` followed by the key's ID. You can create or replace the file while the gateway is running
     #[arg(long, env = "MYCELIUM_GATEWAY_IDENTITY_FILE")]
     identity_file: Option<PathBuf>,
-    /// Genesis hash of the chain. Default: that of the first endpoint that answers
+    /// Expected genesis hash of the chain. Default: the hash reported by the first endpoint that responds
     #[arg(long, env = "MYCELIUM_GATEWAY_GENESIS_HASH")]
     genesis_hash: Option<BlockHash>,
-    /// Maximum number of calls a second to each endpoint. Default: no limit until the endpoint refuses a call
+    /// Maximum number of calls per second to each endpoint. Default: unlimited until the endpoint rejects a call
     #[arg(long, env = "MYCELIUM_GATEWAY_RATE")]
     rate: Option<f64>,
-    /// Number of calls that may exceed the rate after an idle time
+    /// Number of calls that may exceed the rate limit after an idle period
     #[arg(long, env = "MYCELIUM_GATEWAY_BURST", default_value_t = Config::DEFAULT.burst)]
     burst: u32,
-    /// Maximum size of the cache, in MiB
+    /// Maximum cache size in MiB
     #[arg(long, env = "MYCELIUM_GATEWAY_CACHE_MIB", default_value_t = Config::DEFAULT.cache_bytes >> 20)]
     cache_mib: usize,
     /// Log format
     #[arg(long, env = "MYCELIUM_LOG_FORMAT", value_enum, default_value_t)]
     log_format: LogFormat,
-    /// Log filter in the syntax of `RUST_LOG`
+    /// Log filter in `RUST_LOG` syntax
     #[arg(long, env = "MYCELIUM_LOG", default_value = DEFAULTS.log)]
     log: String,
 }

@@ -10,10 +10,10 @@ use super::output::{NONE, amount, or_none, share, table, word, yes_no};
 /// Arguments of `nodes`: the parameters of `GET /v1/nodes`, which the sidecar checks.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct NodesArgs {
-    /// Only nodes of this kind: validator, miner
+    /// Filter by kind: validator or miner
     #[arg(long)]
     kind: Option<String>,
-    /// Only nodes in this state: `discovered`, `verified`, `active`, `inactive`, `below_stake`
+    /// Filter by state: `discovered`, `verified`, `active`, `inactive` or `below_stake`
     #[arg(long)]
     state: Option<String>,
     /// Minimum stake weight, in alpha
@@ -22,7 +22,7 @@ pub(crate) struct NodesArgs {
     /// Maximum stake weight, in alpha
     #[arg(long)]
     max_stake: Option<String>,
-    /// Only nodes with a validator permit (true) or without one (false)
+    /// Filter by whether the hotkey has a validator permit: true or false
     #[arg(long)]
     permit: Option<String>,
     /// Minimum vtrust, from 0 to 1
@@ -43,31 +43,31 @@ pub(crate) struct NodesArgs {
     /// Maximum incentive, from 0 to 1
     #[arg(long)]
     max_incentive: Option<String>,
-    /// Only nodes whose weights are recent enough to count (true) or too old (false)
+    /// Filter by whether the hotkey's weights are recent enough to count: true or false
     #[arg(long)]
     active: Option<String>,
-    /// Only nodes whose axon accepted a connection at the last probe (true) or did not (false)
+    /// Filter by whether the axon accepted a connection when last probed: true or false
     #[arg(long)]
     reachable: Option<String>,
-    /// Only nodes of this coldkey
+    /// Filter by coldkey
     #[arg(long)]
     coldkey: Option<String>,
-    /// Only these hotkeys, separated by commas
+    /// Filter by a comma-separated list of hotkeys
     #[arg(long)]
     hotkey: Option<String>,
-    /// Only these UIDs, separated by commas
+    /// Filter by a comma-separated list of UIDs
     #[arg(long)]
     uid: Option<String>,
-    /// Only nodes that set weights in the last N blocks
+    /// Show only hotkeys that set weights in the last N blocks
     #[arg(long, value_name = "N")]
     updated_within: Option<String>,
-    /// Sort key: uid, stake, incentive, vtrust. Default: uid
+    /// Sort by uid, stake, incentive or vtrust. Default: uid
     #[arg(long)]
     sort: Option<String>,
     /// Sort in descending order
     #[arg(long)]
     desc: bool,
-    /// Maximum number of nodes. Default: all
+    /// Maximum number of results. Default: unlimited
     #[arg(long)]
     limit: Option<usize>,
     /// Connection to the sidecar.

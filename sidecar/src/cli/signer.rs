@@ -14,20 +14,26 @@ use crate::signer::create_identity;
 /// Commands of `signer`.
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum SignerCommand {
-    /// Continue to sign after another process signed with this hotkey. Stop that process first
+    /// Resume signing after a second signer was detected
+    ///
+    /// Stop the other process that uses this hotkey before you run this command.
     Acknowledge(acknowledge::AcknowledgeArgs),
-    /// Hold a hotkey on this machine and sign for sidecars on other machines
+    /// Run a remote signer, which holds a hotkey and signs for sidecars on other machines
     Serve(serve::ServeArgs),
-    /// Print the public id of a TLS key for the connection to a remote signer. Create the file if it does not exist
+    /// Print the public ID of a TLS key, creating the key if it does not exist
+    ///
+    /// The key authenticates connections to a remote signer or a gateway.
     Identity(IdentityArgs),
-    /// Allow another account to submit extrinsics for a hotkey. Run this command where the hotkey is
+    /// Allow a delegate account to submit extrinsics on behalf of a hotkey
+    ///
+    /// Run this command on the machine that stores the hotkey.
     Grant(grant::GrantArgs),
 }
 
 /// Arguments of `signer identity`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct IdentityArgs {
-    /// File of the TLS key
+    /// Path to the TLS key file
     file: PathBuf,
 }
 

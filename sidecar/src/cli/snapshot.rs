@@ -12,16 +12,16 @@ use crate::args::DEFAULTS;
 /// Commands of `snapshot`.
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum SnapshotCommand {
-    /// Restore all keys and leases of a snapshot, while the clients of the store keep running
+    /// Restore all keys and leases from a snapshot, without stopping the store's clients
     Restore(RestoreArgs),
-    /// Write a snapshot of all keys and leases to the standard output, as `etcdctl snapshot save` does to a file
+    /// Write a snapshot of all keys and leases to standard output, like `etcdctl snapshot save`
     Save(StoreArgs),
 }
 
 /// The store of both commands.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct StoreArgs {
-    /// Address of the store: a unix socket, or a URL such as `http://127.0.0.1:2379`
+    /// Store address: a Unix socket, or a URL such as `http://127.0.0.1:2379`
     #[arg(long, env = "MYCELIUM_STORE", default_value = DEFAULTS.store_listen)]
     endpoint: String,
 }
@@ -35,11 +35,11 @@ impl StoreArgs {
 /// Arguments of `snapshot restore`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RestoreArgs {
-    /// Scheduled snapshot, or a file of `etcdctl snapshot save`, or `-` for the standard input
+    /// Scheduled snapshot or `etcdctl snapshot save` file to restore, or `-` for standard input
     file: PathBuf,
     #[command(flatten)]
     store: StoreArgs,
-    /// Replace the keys that the store has. Without this flag, the store must have no keys
+    /// Replace the existing keys. Without this flag, the store must be empty
     #[arg(long)]
     replace: bool,
 }

@@ -25,33 +25,49 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Commands for the program's directory.
 #[derive(Debug, Subcommand)]
 pub(crate) enum StateCommand {
-    /// Put the newest checkpoint into the directory, unless the directory is as new. Run this before each start of the program
+    /// Restore the latest checkpoint, unless the directory is already up to date
+    ///
+    /// Run this command before each start of the validator or miner.
     Restore(StateArgs),
-    /// Save a checkpoint whenever the directory has changed, and a last one on SIGTERM. Run this beside the program
+    /// Save a checkpoint whenever the directory changes, and a final one on SIGTERM
+    ///
+    /// Run this command alongside the validator or miner. The store replicates the checkpoints to the other replicas.
     Save(save::SaveArgs),
-    /// Write the data and the git checkout to the standard output, as .tar.gz. The program may run
+    /// Write the data and the git checkout to standard output as a .tar.gz archive
+    ///
+    /// The validator or miner can keep running.
     Export(transfer::ExportArgs),
-    /// Replace the directories that a .tar.gz from the standard input covers. The program must not run
+    /// Replace directories with those in a .tar.gz archive read from standard input
+    ///
+    /// Stop the validator or miner first.
     Import(transfer::ImportArgs),
-    /// Add the files of a .tar.gz of any size from the standard input to the directory. The program must not run
+    /// Extract a .tar.gz archive from standard input, adding its files to the directory
+    ///
+    /// There is no size limit. Stop the validator or miner first.
     Unpack(unpack::UnpackArgs),
-    /// Write the files that have changed since a time to the standard output, as .tar.gz of any size. The program must not run
+    /// Write files modified after a given time to standard output as a .tar.gz archive
+    ///
+    /// There is no size limit. Stop the validator or miner first.
     Pack(pack::PackArgs),
-    /// Copy the files before newer code starts, or give the copy back to the old code. The program must not run
+    /// Save the files before an update, or restore them for a rollback
+    ///
+    /// Stop the validator or miner first.
     Switch(switch::SwitchArgs),
-    /// List the sets of files that updates, rollbacks and restores have saved, as JSON
+    /// List the file sets saved by updates, rollbacks and restores, as JSON
     Sets(VolumeArgs),
-    /// Save the current files as a set, and restore another set. The program must not run
+    /// Restore a saved file set, after saving the current files as another set
+    ///
+    /// Stop the validator or miner first.
     RestoreSet(sets::RestoreSetArgs),
 }
 
 /// The volume that a command works on.
 #[derive(Debug, Args)]
 pub(crate) struct VolumeArgs {
-    /// Directory of the program
+    /// Data directory of the validator or miner
     #[arg(long)]
     dir: PathBuf,
-    /// Settings as JSON. Its field `exclude` is a list of gitignore patterns for files to leave out
+    /// Settings as JSON. The `exclude` field lists gitignore patterns for files to skip
     #[arg(long, env = Settings::VARIABLE, value_name = "JSON", default_value = "{}", value_parser = parse_settings)]
     settings: Settings,
 }
@@ -74,7 +90,7 @@ impl VolumeArgs {
 pub(crate) struct StateArgs {
     #[command(flatten)]
     volume: VolumeArgs,
-    /// Unix socket of the sidecar
+    /// Path to the sidecar's Unix socket
     #[arg(long, env = "MYCELIUM_SOCKET", default_value = DEFAULTS.socket)]
     socket: PathBuf,
     /// Log format

@@ -22,20 +22,20 @@ pub(crate) struct StoreArgs {
     /// Command of `store`. Without one, a store starts.
     #[command(subcommand)]
     command: Option<StoreCommand>,
-    /// Address to listen on: a unix socket for this user and group, or a loopback address such as `http://127.0.0.1:2379`
+    /// Listen address: a Unix socket, accessible to the current user and group, or a loopback URL such as
+    /// `http://127.0.0.1:2379`
     #[arg(long, env = "MYCELIUM_STORE_LISTEN", default_value = DEFAULTS.store_listen)]
     listen: StoreAddress,
-    /// JSON file with roles and users. With this file, users may do only what their role allows. Default: everybody may do
-    /// everything
+    /// Access control file (JSON) that defines users and restricts each user to a role. Default: unrestricted access
     #[arg(long, env = "MYCELIUM_STORE_ACCESS_FILE")]
     access_file: Option<PathBuf>,
-    /// Size of keys and values at which the store refuses new values, in MiB
+    /// Quota for keys and values in MiB. Once it is reached, the store rejects new values
     #[arg(long, env = "MYCELIUM_STORE_QUOTA_MIB", default_value_t = DEFAULTS.store_quota_mib)]
     quota_mib: u64,
     /// Log format
     #[arg(long, env = "MYCELIUM_LOG_FORMAT", value_enum, default_value_t)]
     log_format: LogFormat,
-    /// Log filter in the syntax of `RUST_LOG`
+    /// Log filter in `RUST_LOG` syntax
     #[arg(long, env = "MYCELIUM_LOG", default_value = DEFAULTS.log)]
     log: String,
 }
@@ -43,27 +43,28 @@ pub(crate) struct StoreArgs {
 /// Commands of `store`.
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum StoreCommand {
-    /// Use the store of a group of validators, with the rights of a hotkey
+    /// Run a local proxy to a validator group's store, with a hotkey's permissions
     ///
-    /// The clients on this machine connect to --listen, and need neither a key nor a certificate. If a validator fails, another one
-    /// takes over.
+    /// Local clients connect to --listen without a key or certificate. If a validator becomes unavailable, the proxy
+    /// fails over to another.
     Connect(connect::ConnectArgs),
-    /// Print a token with which any etcd client can read the store of a group, with the rights of a hotkey
+    /// Print a token that lets any etcd client read a validator group's store
     ///
-    /// The client uses the SS58 address of the hotkey as its user, and the token as its password. This command needs no network.
+    /// The token grants the hotkey's read permissions. Use the hotkey's SS58 address as the username, and the token as
+    /// the password. This command works offline.
     Token(token::TokenArgs),
 }
 
 /// A hotkey that uses the store of a group.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct StoreCallerArgs {
-    /// Id of the group: `status.group.clusterId` of the Network
+    /// Group ID, from the Network's `status.group.clusterId`
     #[arg(long, env = "MYCELIUM_STORE_GROUP")]
     group: String,
-    /// Hotkey file of a Bittensor wallet
+    /// Path to a Bittensor hotkey file
     #[arg(long, env = "MYCELIUM_HOTKEY_FILE")]
     hotkey_file: PathBuf,
-    /// File with the password of an encrypted hotkey file
+    /// File that contains the password for an encrypted hotkey
     #[arg(long, env = "MYCELIUM_HOTKEY_PASSWORD_FILE")]
     hotkey_password_file: Option<PathBuf>,
 }

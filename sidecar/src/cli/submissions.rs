@@ -10,7 +10,7 @@ use super::output::{list, or_none, table, word};
 /// Arguments of `submissions`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SubmissionsArgs {
-    /// Idempotency key of one submission
+    /// Idempotency key of the submission to show
     key: Option<String>,
     /// Connection to the sidecar.
     #[command(flatten)]

@@ -15,10 +15,10 @@ use super::client::show_json;
 /// Arguments of `subnet-weights`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SubnetWeightsArgs {
-    /// Chain endpoint or the name finney, test or local
+    /// Chain endpoint: a URL, finney (mainnet), test (testnet) or local
     #[arg(long, env = "MYCELIUM_ENDPOINTS", hide_env_values = true)]
     endpoint: Endpoint,
-    /// Id of the subnet
+    /// Subnet ID
     #[arg(long)]
     netuid: u16,
 }

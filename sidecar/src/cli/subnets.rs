@@ -21,17 +21,22 @@ const UNHEALTHY: u8 = 2;
 /// Arguments of `subnets`.
 #[derive(Debug, Clone, Args)]
 #[command(
-    mut_arg("hotkey", |arg| arg.help("SS58 address of the hotkey to check. No key is needed")),
-    after_help = "Examples:\n  mycelium-sidecar subnets --hotkey ADDRESS\n  mycelium-sidecar subnets --hotkey ADDRESS --netuid 7,12 --check"
+    mut_arg("hotkey", |arg| arg.help("SS58 address of the hotkey to check. The private key is not required")),
+    after_help = "Examples:
+  # Show all mainnet subnets of a hotkey
+  mycelium-sidecar subnets --hotkey ADDRESS
+
+  # Check two subnets from a cron job
+  mycelium-sidecar subnets --hotkey ADDRESS --netuid 7,12 --check"
 )]
 pub(crate) struct SubnetsArgs {
-    /// Chain endpoint, or the name finney (mainnet), test or local
+    /// Chain endpoint: a URL, finney (mainnet), test (testnet) or local
     #[arg(long, env = "MYCELIUM_ENDPOINTS", hide_env_values = true, default_value = "finney")]
     endpoint: Endpoint,
-    /// Look only at these subnets, separated by commas. Each subnet takes two or three calls
+    /// Comma-separated subnets to limit the check to. Each subnet takes two or three chain calls
     #[arg(long, value_delimiter = ',')]
     netuid: Vec<u16>,
-    /// Exit with 2 if the hotkey has a problem that needs action, for cron
+    /// Exit with code 2 if the hotkey has a problem that needs attention. Useful in cron jobs
     #[arg(long)]
     check: bool,
     #[command(flatten)]

@@ -9,13 +9,13 @@ use super::output::table;
 /// Arguments of `weights`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct WeightsArgs {
-    /// Only the weights that this UID set
+    /// Show only the weights set by this UID
     #[arg(long)]
     uid: Option<String>,
-    /// Mechanism of the subnet. Default: 0
+    /// Subnet mechanism. Default: 0
     #[arg(long)]
     mechanism: Option<String>,
-    /// Block number. Default: the last final block
+    /// Block number. Default: the latest finalised block
     #[arg(long)]
     block: Option<String>,
     /// Connection to the sidecar.

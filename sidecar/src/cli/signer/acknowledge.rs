@@ -10,7 +10,7 @@ use crate::cli::output::{list, state_of};
 /// Arguments of `signer acknowledge`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct AcknowledgeArgs {
-    /// Accept only signatures that were found before this block. Default: all
+    /// Acknowledge only signatures detected before this block. Default: all
     #[arg(long, value_name = "BLOCK")]
     before_block: Option<u64>,
     /// Connection to the sidecar.

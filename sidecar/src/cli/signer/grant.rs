@@ -14,28 +14,28 @@ use crate::signer::keys;
 /// Arguments of `signer grant`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct GrantArgs {
-    /// SS58 address of the account
+    /// SS58 address of the delegate account
     delegate: String,
-    /// Hotkey file of a Bittensor wallet
+    /// Path to a Bittensor hotkey file
     #[arg(long, env = "MYCELIUM_HOTKEY_FILE")]
     hotkey_file: PathBuf,
-    /// File with the password of an encrypted hotkey file
+    /// File that contains the password for an encrypted hotkey
     #[arg(long, env = "MYCELIUM_HOTKEY_PASSWORD_FILE")]
     hotkey_password_file: Option<PathBuf>,
     /// Chain endpoint, such as `wss://entrypoint-finney.opentensor.ai:443`
     #[arg(long)]
     endpoint: Endpoint,
-    /// Subnet on which the account becomes the weight delegate
+    /// Subnet on which the delegate may set weights
     #[arg(long, required_unless_present = "proxy_type")]
     netuid: Option<u16>,
-    /// Mechanism of the subnet
+    /// Subnet mechanism for which the delegate may set weights
     #[arg(long, default_value_t = 0)]
     mechanism: u8,
-    /// Make the account a proxy of this type instead, such as `Weights` or `Validate`. The chain reserves a deposit on
-    /// the hotkey's account
+    /// Add the account as a proxy of this type, such as `Weights` or `Validate`, instead of as a weight delegate. The
+    /// chain reserves a deposit from the hotkey's account
     #[arg(long, conflicts_with_all = ["netuid", "mechanism"])]
     proxy_type: Option<String>,
-    /// End the permission
+    /// Revoke the permission instead of granting it
     #[arg(long)]
     revoke: bool,
 }

@@ -12,37 +12,39 @@ use crate::telemetry::{self, LogFormat};
 /// Arguments of `signer serve`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ServeArgs {
-    /// Hotkey file of a Bittensor wallet
+    /// Path to a Bittensor hotkey file
     #[arg(long, env = "MYCELIUM_HOTKEY_FILE")]
     hotkey_file: PathBuf,
-    /// File with the password of an encrypted hotkey file
+    /// File that contains the password for an encrypted hotkey
     #[arg(long, env = "MYCELIUM_HOTKEY_PASSWORD_FILE")]
     hotkey_password_file: Option<PathBuf>,
-    /// TLS key of this signer. The file is created if it does not exist
+    /// Path to this signer's TLS key. The file is created if it does not exist
     #[arg(long, env = "MYCELIUM_IDENTITY_FILE")]
     identity_file: PathBuf,
     /// Address to listen on
     #[arg(long, env = "MYCELIUM_SIGNER_LISTEN", default_value = "0.0.0.0:9102")]
     listen: String,
-    /// Sidecar that may connect, as NAME=ID. `mycelium-sidecar signer identity` prints the id. Can be repeated
+    /// Sidecar that is allowed to connect, as NAME=ID. `mycelium-sidecar signer identity` prints the ID. Can be
+    /// repeated
     #[arg(long = "client", env = "MYCELIUM_SIGNER_CLIENTS", value_delimiter = ',', required = true)]
     clients: Vec<String>,
-    /// Chain endpoint from which the signer learns what an extrinsic does. Without it, the signer signs no extrinsics
+    /// Chain endpoint that the signer uses to decode extrinsics. Without an endpoint, the signer refuses to sign
+    /// extrinsics
     #[arg(long, env = "MYCELIUM_SIGNER_ENDPOINT")]
     endpoint: Option<Endpoint>,
-    /// Subnet of the calls that are signed. Can be repeated. Default: all
+    /// Only sign calls for this subnet. Can be repeated. Default: all subnets
     #[arg(long = "netuid", env = "MYCELIUM_SIGNER_NETUIDS", value_delimiter = ',')]
     netuids: Vec<u16>,
-    /// JSON file with the signer policy, as for `run`
+    /// Signer policy file (JSON), in the same format as for `run`
     #[arg(long, env = "MYCELIUM_SIGNER_POLICY")]
     signer_policy: Option<PathBuf>,
-    /// With `sidecar`, also sign the messages and calls of programs with a wallet
+    /// Set to `sidecar` to also sign messages and calls for code that uses a Bittensor wallet
     #[arg(long, env = "MYCELIUM_WALLET_MODE", value_enum)]
     wallet_mode: Option<WalletMode>,
     /// Log format
     #[arg(long, env = "MYCELIUM_LOG_FORMAT", value_enum, default_value_t)]
     log_format: LogFormat,
-    /// Log filter in the syntax of `RUST_LOG`
+    /// Log filter in `RUST_LOG` syntax
     #[arg(long, env = "MYCELIUM_LOG", default_value = DEFAULTS.log)]
     log: String,
 }

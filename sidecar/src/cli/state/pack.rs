@@ -15,17 +15,17 @@ use sidecar_data::{Class, Entry, PackRequest, Reason, Skipped, Tracked, Walker, 
 /// Flags of `state pack`.
 #[derive(Debug, Args)]
 pub(crate) struct PackArgs {
-    /// Directory in which the names of the archive start
+    /// Directory that paths in the archive are relative to
     #[arg(long)]
     dir: PathBuf,
-    /// The file or directory in --dir to pack. It need not exist
+    /// File or directory to pack, relative to --dir. A missing path is not an error
     #[arg(long)]
     path: PathBuf,
-    /// Leave out what was last written at this Unix time, or before
+    /// Skip files last modified at or before this Unix time
     #[arg(long, value_name = "SECONDS")]
     newer_than: i64,
-    /// Read the list of copied files as JSON from the standard input. Pack all other entries, including symlinks, and write
-    /// each unchanged file as an empty FIFO entry
+    /// Compare against a JSON list of previously copied files on standard input. Unchanged files are written as empty
+    /// FIFO entries. All other entries, including symlinks, are packed
     #[arg(long)]
     compare: bool,
 }

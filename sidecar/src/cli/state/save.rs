@@ -13,10 +13,10 @@ use crate::signals::stop_token;
 pub(crate) struct SaveArgs {
     #[command(flatten)]
     state: StateArgs,
-    /// Seconds between two checks of the directory
+    /// Interval between checks for changes, in seconds
     #[arg(long, default_value_t = 60, value_parser = value_parser!(u32).range(1..))]
     interval_s: u32,
-    /// Maximum size of the files in MiB, without logs, from 1 to 1024. The status names the data that does not fit
+    /// Maximum total file size in MiB, excluding logs, from 1 to 1024. The status reports any data that does not fit
     #[arg(long, default_value_t = 16, value_parser = value_parser!(u32).range(1..=1024))]
     max_mib: u32,
 }

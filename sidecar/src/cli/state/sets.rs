@@ -12,10 +12,10 @@ use crate::cli::client::show;
 pub(crate) struct RestoreSetArgs {
     #[command(flatten)]
     volume: VolumeArgs,
-    /// Name of the set, such as `copy` or `aside`
+    /// Name of the file set to restore, such as `copy` or `aside`
     #[arg(long)]
     set: String,
-    /// Check the set and the free space, and change nothing
+    /// Check the file set and the free disk space without changing anything
     #[arg(long)]
     dry_run: bool,
 }

@@ -19,29 +19,29 @@ const SHOWN: &str = "/var/run/mycelium-files";
 pub(crate) struct SwitchArgs {
     #[command(flatten)]
     volume: VolumeArgs,
-    /// The code that starts next
+    /// Which version of the code starts next
     #[arg(long, value_enum, requires = "id")]
     to: Option<Code>,
-    /// Name of the update. A copy with another name is not used
+    /// ID of the update. Files saved under a different ID are ignored
     #[arg(long, default_value = "")]
     id: String,
-    /// Also move the files of a git source aside, into a directory whose name ends with this number
+    /// Also move the git source's files aside, into a directory whose name ends with this number
     #[arg(long)]
     clean: Option<u64>,
-    /// File that gets the result too
+    /// Also write the result to this file
     #[arg(long)]
     report: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Code {
-    /// Newer code. The files are copied first, once for each update
+    /// The new version. Saves a copy of the files, once per update
     New,
-    /// The old code. It gets the copy, and the newer files are put aside
+    /// The old version. Restores the saved copy, and moves the newer files aside
     Old,
-    /// The old code. It keeps the newer files, which are copied aside
+    /// The old version. Leaves the newer files in place, and saves a copy of them
     Undone,
-    /// The newer code after the old one has failed too. It gets its own files back
+    /// The new version again, after the old version also failed. Restores the new version's files
     Returning,
 }
 

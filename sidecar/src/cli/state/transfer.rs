@@ -19,7 +19,7 @@ use crate::checkpoint::tarball;
 struct TransferArgs {
     #[command(flatten)]
     volume: VolumeArgs,
-    /// Maximum size of the data in MiB, from 1 to 4096
+    /// Maximum data size in MiB, from 1 to 4096
     #[arg(long, default_value_t = 256, value_parser = value_parser!(u32).range(1..=4096))]
     max_mib: u32,
     /// Transfer all data without a size limit, as `backup all` and `restore all` do
@@ -38,7 +38,7 @@ impl TransferArgs {
 pub(crate) struct ExportArgs {
     #[command(flatten)]
     transfer: TransferArgs,
-    /// Nothing uses the directory, so include the files of database servers such as Postgres
+    /// Confirm that no process is using the directory, and include the files of database servers such as Postgres
     #[arg(long, requires = "all")]
     stopped: bool,
     /// Write a JSON report to standard error instead of warnings
@@ -51,13 +51,14 @@ pub(crate) struct ExportArgs {
 pub(crate) struct ImportArgs {
     #[command(flatten)]
     transfer: TransferArgs,
-    /// Replace the files that the directory has. They move to `.mycelium-state/previous` in it
+    /// Replace existing files, moving them to `.mycelium-state/previous` inside the directory
     #[arg(long)]
     replace: bool,
-    /// Check the archive and the directory, and change nothing
+    /// Check the archive and the directory without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// The directory is a PVC from the pod template. Leave no `.mycelium-state` in it, unless files were replaced
+    /// Treat the directory as a PVC from the pod template, and do not leave `.mycelium-state` in it unless files were
+    /// replaced
     #[arg(long)]
     template_volume: bool,
 }

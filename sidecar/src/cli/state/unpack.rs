@@ -14,7 +14,7 @@ const INCOMPLETE: &str = "the archive is incomplete: repeat the copy";
 /// Flags of `state unpack`.
 #[derive(Debug, Args)]
 pub(crate) struct UnpackArgs {
-    /// Directory for the files
+    /// Directory to extract the files into
     #[arg(long)]
     dir: PathBuf,
 }

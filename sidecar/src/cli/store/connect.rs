@@ -26,16 +26,18 @@ pub(crate) struct ConnectArgs {
     /// The group and the hotkey.
     #[command(flatten)]
     caller: StoreCallerArgs,
-    /// Validator of the group, as HOTKEY@HOST:PORT. Other hotkeys at this address are rejected. Can be repeated
+    /// Validator to connect to, as HOTKEY@HOST:PORT. The connection is rejected if the server presents a different
+    /// hotkey. Can be repeated
     #[arg(long = "validator", env = "MYCELIUM_STORE_VALIDATORS", value_delimiter = ',', required = true, value_parser = validator)]
     validators: Vec<Member>,
-    /// Address to listen on: a unix socket for this user and group, or a loopback address such as `http://127.0.0.1:2379`
+    /// Listen address: a Unix socket, accessible to the current user and group, or a loopback URL such as
+    /// `http://127.0.0.1:2379`
     #[arg(long, env = "MYCELIUM_STORE_LISTEN", default_value = DEFAULTS.store_listen)]
     listen: StoreAddress,
     /// Log format
     #[arg(long, env = "MYCELIUM_LOG_FORMAT", value_enum, default_value_t)]
     log_format: LogFormat,
-    /// Log filter in the syntax of `RUST_LOG`
+    /// Log filter in `RUST_LOG` syntax
     #[arg(long, env = "MYCELIUM_LOG", default_value = DEFAULTS.log)]
     log: String,
 }

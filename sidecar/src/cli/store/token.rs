@@ -13,7 +13,7 @@ pub(crate) struct TokenArgs {
     /// The group and the hotkey.
     #[command(flatten)]
     caller: StoreCallerArgs,
-    /// Hours until the token expires, at most 720
+    /// Token lifetime in hours, up to 720
     #[arg(long, default_value_t = 24, value_parser = clap::value_parser!(u64).range(1..=sidecar_store::token::HOURS_MAX))]
     hours: u64,
 }
