@@ -1,4 +1,4 @@
-# A validator that runs unchanged on the cluster of `make up`, with or without kind:
+# A validator that you can apply as is to the cluster created by `make up`, with or without kind:
 #
 #   kubectl apply -f crds/examples/local-cluster.yaml
 #   kubectl mycelium status

@@ -1,4 +1,4 @@
-# A miner that gets verified requests only. Mycelium publishes the address of its load balancer on the chain.
+# A miner behind the axon gate, which forwards only verified requests. Mycelium publishes the load balancer's address on chain.
 apiVersion: mycelium.network/v1alpha1
 kind: Miner
 metadata:

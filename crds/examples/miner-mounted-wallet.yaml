@@ -1,4 +1,5 @@
-# A miner that needs the hotkey itself, and starts containers through the Docker socket of a Kubernetes node for this pod alone.
+# A miner that needs direct access to its hotkey and starts containers through the host's Docker socket. Run it on a dedicated
+# Kubernetes node.
 apiVersion: mycelium.network/v1alpha1
 kind: Miner
 metadata:

@@ -1,4 +1,4 @@
-# A validator whose hotkey stays outside the cluster: a remote signer signs messages, and a delegate submits the weights.
+# A validator whose hotkey is stored outside the cluster. A remote signer signs messages, and a delegate account submits weights.
 apiVersion: mycelium.network/v1alpha1
 kind: Validator
 metadata:

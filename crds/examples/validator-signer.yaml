@@ -1,4 +1,4 @@
-# A validator with an encrypted hotkey file, a strict signer policy, and its own settings for the sidecar.
+# A validator with an encrypted hotkey file, a strict signing policy and custom sidecar settings.
 apiVersion: mycelium.network/v1alpha1
 kind: Validator
 metadata:
@@ -23,7 +23,7 @@ spec:
       weights:
         minCount: 8
         maxShare: 0.2
-    # Signatures of an old server, which was switched off before this block.
+    # Ignore signatures from a previous server that was shut down before this block.
     acceptForeignBefore: 4512345
   sidecar:
     env:

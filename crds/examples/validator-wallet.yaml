@@ -1,4 +1,4 @@
-# The unmodified image of a subnet. Its program finds a wallet without a key, and keeps its scores on a volume.
+# Runs a subnet's image unmodified. The validator uses a wallet without the private key and stores scores on a persistent volume.
 apiVersion: mycelium.network/v1alpha1
 kind: Validator
 metadata:

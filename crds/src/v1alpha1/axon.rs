@@ -41,54 +41,56 @@ pub enum AxonExposure {
 pub struct AxonSpec {
     /// How peers reach the axon:
     ///
-    /// - `None`: peers cannot reach the axon.
-    /// - `ClusterIP`: through a Service inside the cluster.
+    /// - `None`: the axon is not exposed.
+    /// - `ClusterIP`: through a Service, from inside the cluster only.
     /// - `NodePort`: on a port of every Kubernetes node.
     /// - `HostPort`: on a port of the Kubernetes node that runs the pod.
-    /// - `LoadBalancer`: through a load balancer of the cloud provider.
-    /// - `Static`: at `address`, which must route to the pod by means outside the cluster.
+    /// - `LoadBalancer`: through your cloud provider's load balancer.
+    /// - `Static`: at `address`. You are responsible for routing that address to the pod.
     pub exposure: AxonExposure,
-    /// Port on which your container serves the axon, and to which peers connect, 1 to 65535. Default: 8091.
+    /// Port that your container serves the axon on and that peers connect to, 1 to 65535. Default: 8091.
     #[serde(default = "AxonSpec::default_port")]
     #[schemars(range(min = 1, max = 65535))]
     pub port: i32,
-    /// Port on every Kubernetes node, only with exposure `NodePort`. Default: Kubernetes chooses a free port.
+    /// Port to open on every Kubernetes node. Requires `exposure: NodePort`. Default: Kubernetes chooses a free port.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub node_port: Option<i32>,
-    /// IP address that peers connect to: that of a router with NAT, of your own route with `Static`, or of a `LoadBalancer` that reports
-    /// only a name. Without `publish`, it replaces the address that a program with `wallet` publishes, except with these two exposures.
+    /// IP address that peers connect to. Set it behind a NAT router, with `Static` exposure, or for a load balancer
+    /// that reports only a hostname. If `publish` is false, it overrides the address that your code publishes through
+    /// `wallet`, unless the exposure is `Static` or `LoadBalancer`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 2, max = 45))]
     pub address: Option<String>,
-    /// Port that peers connect to, if a router forwards it to another one. It is only published, and opens nothing. Default: the node
-    /// port, or `port`.
+    /// Port that peers connect to, when a router forwards it to a different port. This changes the published port but
+    /// does not open one. Default: the NodePort, or `port`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub external_port: Option<i32>,
-    /// Seconds for which the open requests of a miner can continue before its program gets SIGTERM, 0 to 3600. They are added to the
-    /// grace period of the pod. Default: 30.
+    /// Seconds that a miner's in-flight requests are given to finish before the container receives SIGTERM, 0 to 3600.
+    /// This time is added to the pod's termination grace period. Default: 30.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 3600))]
     pub drain_seconds: Option<u32>,
-    /// Annotations of the axon's Service, such as those that give a load balancer a fixed address. Default: none.
+    /// Annotations to add to the axon's Service, for example to assign a static IP address to a load balancer.
+    /// Default: none.
     ///
     /// Example: `{service.beta.kubernetes.io/aws-load-balancer-scheme: internet-facing}`
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub service_annotations: BTreeMap<String, String>,
-    /// Controller that creates the load balancer. Kubernetes cannot change it: set `exposure` to `ClusterIP` in between. Default: that of
-    /// the cloud provider.
+    /// Load balancer class of the axon's Service. Kubernetes does not allow changing it in place, so switch `exposure`
+    /// to `ClusterIP` first. Default: the cloud provider's load balancer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 317))]
     pub load_balancer_class: Option<String>,
-    /// Let the sidecar verify the requests of peers. Your container gets verified requests only. Default: the container
-    /// gets all requests.
+    /// Enables the axon gate: the sidecar verifies incoming requests and forwards only the verified ones to your
+    /// container. Default: your container receives all requests.
     ///
     /// Example: `{}`
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gate: Option<AxonGateSpec>,
-    /// Publish the address of the axon on the chain, and publish it again when it changes. The address is `address`, that
-    /// of the load balancer, or that of the Kubernetes node that runs the pod. Default: false.
+    /// Publish the axon's address on chain, and update it whenever it changes. The address comes from `address`, the
+    /// load balancer, or the Kubernetes node that runs the pod. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub publish: bool,
 }
@@ -137,29 +139,29 @@ impl AxonSpec {
     .message("axon.gate.upstreamPort is the port of the gate itself: enter the port of your container"))]
 #[serde(rename_all = "camelCase")]
 pub struct AxonGateSpec {
-    /// Port of the pod on which the gate listens. Peers still connect to `axon.port`. Default: 9103.
+    /// Pod port that the gate listens on. Peers still connect to `axon.port`. Default: 9103.
     #[serde(default = "AxonGateSpec::default_port")]
     #[schemars(range(min = 1024, max = 65535))]
     pub port: i32,
-    /// Port on which your container gets the verified requests. The container should listen on 127.0.0.1 only. Default:
-    /// `axon.port`.
+    /// Container port that the gate forwards verified requests to. Bind it to 127.0.0.1 only. Default: `axon.port`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub upstream_port: Option<i32>,
-    /// Accepted schemes of signed requests:
+    /// Request signing schemes that the gate accepts:
     ///
-    /// - `Btauth`: `btauth/1` of the Bittensor SDK.
-    /// - `FiberPlain`: requests of Fiber without encryption.
-    /// - `FiberEncrypted`: requests of Fiber with an encrypted body.
-    /// - `Dendrite`: requests of the `Dendrite` of the Bittensor SDK 9 and 10.
+    /// - `Btauth`: the Bittensor SDK's `btauth/1`.
+    /// - `FiberPlain`: unencrypted Fiber requests.
+    /// - `FiberEncrypted`: Fiber requests with an encrypted body.
+    /// - `Dendrite`: `Dendrite` requests from Bittensor SDK 9 and 10.
     /// - `Epistula`: requests with Epistula headers.
     ///
-    /// If the list has both schemes of Fiber, the first one counts where a signature is valid in both. Default: the first
-    /// three, in this order. With `wallet`, all five.
+    /// If a signature is valid in both Fiber schemes, the scheme listed first is used. Default: the first three in this
+    /// order, or all five if `wallet` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 5))]
     pub schemes: Option<Vec<RequestScheme>>,
-    /// Largest request in MiB, 1 to 256. The sidecar's default memory limit grows by 16 times this value. Default: 8.
+    /// Maximum request body size in MiB, 1 to 256. The sidecar's default memory limit increases by 16 times this value.
+    /// Default: 8.
     #[serde(default, rename = "maxBodyMiB", skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 256))]
     pub max_body_mib: Option<u32>,
@@ -172,7 +174,7 @@ impl AxonGateSpec {
     }
 }
 
-/// A scheme of signed requests.
+/// A request signing scheme.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum RequestScheme {
     /// `btauth/1` of the Bittensor SDK.

@@ -40,13 +40,14 @@ pub struct SecretKeyRef {
     /// Name of the Secret.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
-    /// Key of the Secret that contains the hotkey file, a copy of `~/.bittensor/wallets/NAME/hotkeys/HOTKEY`.
+    /// Key in the Secret that holds the hotkey file, a copy of `~/.bittensor/wallets/NAME/hotkeys/HOTKEY`.
     /// Default: `hotkey`.
     #[serde(default = "SecretKeyRef::default_key")]
     #[schemars(length(min = 1, max = 253))]
     pub key: String,
-    /// Key of the Secret that contains the password of an encrypted hotkey file. The sidecar then needs a memory limit of
-    /// at least 640Mi, which is the default in this case, and you enter the address of the hotkey in `hotkey`.
+    /// Key in the Secret that holds the password for an encrypted hotkey file. You must also set `spec.hotkey` to the
+    /// hotkey's address. Decryption requires a sidecar memory limit of at least 640Mi, which becomes the default when
+    /// this field is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub password_key: Option<String>,
@@ -64,7 +65,7 @@ pub struct KeyRef {
     /// Name of the Secret or ConfigMap.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
-    /// Key in the Secret or ConfigMap. Default: see the field with this reference.
+    /// Key in the Secret or ConfigMap. Default: see the parent field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub key: Option<String>,
@@ -86,7 +87,8 @@ impl KeyRef {
     .message("storage.size is no quantity: enter a size such as 10Gi"))]
 #[serde(rename_all = "camelCase")]
 pub struct StorageSpec {
-    /// Size of the volume. An existing volume grows if its storage class supports expansion, and never shrinks. Default: `1Gi`.
+    /// Volume size. You can increase it if the StorageClass supports expansion. An existing volume never shrinks.
+    /// Default: `1Gi`.
     #[schemars(extend("nullable" = false))]
     #[serde(default = "StorageSpec::default_size")]
     pub size: Quantity,
@@ -95,8 +97,8 @@ pub struct StorageSpec {
     pub storage_class_name: Option<String>,
     /// What happens to the volumes when the resource is deleted:
     ///
-    /// - `Retain`: the volumes are kept. A new resource of the same kind and name uses the volume of its hotkey again.
-    /// - `Delete`: the volumes are deleted.
+    /// - `Retain`: keep the volumes. A new resource with the same kind, name and hotkey reuses them.
+    /// - `Delete`: delete the volumes.
     ///
     /// Default: `Retain`.
     #[serde(default)]
@@ -125,7 +127,7 @@ pub enum StorageRetention {
     Delete,
 }
 
-/// When the kubelet pulls an image.
+/// Image pull policy. Default: `Always` for the `latest` tag, otherwise `IfNotPresent`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum PullPolicy {
     /// At every start of the container.
@@ -147,37 +149,35 @@ impl PullPolicy {
     }
 }
 
-/// Overrides of the Network's sidecar settings.
+/// Overrides for the Network's sidecar settings.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SidecarOverrides {
-    /// Image of the sidecar. Default: the image of the Network's `sidecar.image`.
+    /// Sidecar image. Default: the Network's `sidecar.image`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub image: Option<String>,
     /// Resource requests and limits of the sidecar. Default: the Network's `sidecar.resources`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
-    /// Names of the containers in `template` that can use the sidecar, and so sign with the hotkey. Each of them has
-    /// idempotency keys and request rates of its own. Default: the first container.
+    /// Names of the containers in `template` that can access the sidecar, and can therefore sign with the hotkey.
+    /// Idempotency keys and rate limits apply per container. Default: the first container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
     pub containers: Option<Vec<String>>,
-    /// Log filter of the sidecar, such as `info` or `info,sidecar_consensus=debug`. Default: `info`.
+    /// Sidecar log filter, for example `info` or `info,sidecar_consensus=debug`. Default: `info`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub log: Option<String>,
-    /// Environment variables of the sidecar, such as those of a proxy. The variables `MYCELIUM_…` of
-    /// `mycelium-sidecar run --help` set options that have no field here. They are
-    /// added to those of the Network's `sidecar.env`.
+    /// Environment variables for the sidecar, such as proxy settings, in addition to the Network's `sidecar.env`. For
+    /// options without a field here, use the `MYCELIUM_…` variables listed by `mycelium-sidecar run --help`.
     ///
     /// Example: `[{name: HTTPS_PROXY, value: "http://proxy.example:3128"}]`
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub env: Vec<EnvVar>,
-    /// ConfigMap with certificates of your own authorities in PEM format, which the sidecar accepts in addition to the
-    /// public ones. The ConfigMap must be in the namespace of the node. Default key: `ca.crt`. Default: the Network's
-    /// `sidecar.caBundle`.
+    /// ConfigMap with PEM-encoded CA certificates that the sidecar trusts in addition to the public CAs. It must be in
+    /// the same namespace as this resource. Default key: `ca.crt`. Default: the Network's `sidecar.caBundle`.
     ///
     /// Example: `{name: company-ca}`
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -188,26 +188,26 @@ pub struct SidecarOverrides {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 8, max = 512), regex(pattern = r"^https?://.+"))]
     pub otlp_endpoint: Option<String>,
-    /// Seconds between two probes of the same axon. 0 turns the probes off. Minimum 60, unless the Network allows private
-    /// addresses. Default: the Network's
-    /// `sidecar.probeIntervalSeconds`.
+    /// Seconds between probes of each axon, or 0 to disable probing. The minimum is 60 unless the Network allows
+    /// private addresses. Default: the Network's `sidecar.probeIntervalSeconds`.
     ///
     /// Example: `300`
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = 86400))]
     pub probe_interval_seconds: Option<u32>,
-    /// Port of the pod for the sidecar's status, probes and metrics, 1024 to 65535. Its name is `mycelium-http`. Default:
-    /// 28471 with `wallet`, otherwise 9100.
+    /// Pod port for the sidecar's status, health probes and metrics, 1024 to 65535. The port is named `mycelium-http`.
+    /// Default: 28471 with `wallet`, otherwise 9100.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1024, max = 65535))]
     pub http_port: Option<u16>,
-    /// Port of the pod for the validator group and store clients, 1024 to 65535. Its name is `mycelium-peer`. The Service of a
-    /// Validator always has port 9101 for it. Default: 28472 with `wallet`, otherwise 9101.
+    /// Pod port for the validator group and store clients, 1024 to 65535. The port is named `mycelium-peer`, and a
+    /// Validator's Service always exposes it as port 9101. Default: 28472 with `wallet`, otherwise 9101.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1024, max = 65535))]
     pub peer_port: Option<u16>,
-    /// Port on 127.0.0.1 at which your containers reach the chain, 1024 to 65535. Default: none if the Network has endpoints of its
-    /// own. Otherwise 9944, or 28473 if the pod has `hostNetwork` or uses port 9944 itself.
+    /// Port on 127.0.0.1 where your containers can connect to the chain, 1024 to 65535. Default: disabled if the
+    /// Network sets its own endpoints. Otherwise 9944, or 28473 if the pod uses `hostNetwork` or already uses
+    /// port 9944.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1024, max = 65535))]
     pub chain_port: Option<u16>,

@@ -1,252 +1,268 @@
 //! Types and reasons of conditions. Operator and tests share these constants.
 
-/// The node or Network works: a validator signs, its weights are current, and it has its permit. If not, reason and message
-/// give the first problem to fix.
+/// The Validator, Miner or Network is healthy. For a validator, this means that it can sign, its weights are current
+/// and it holds a permit. When false, the reason and message identify the first problem to fix.
 pub const READY: &str = "Ready";
-/// The spec, or an object that the spec refers to, is invalid. The operator changes nothing until this is fixed.
+/// The spec, or an object that it references, is invalid. The operator applies no changes until you fix it.
 pub const INVALID_SPEC: &str = "InvalidSpec";
-/// The hotkey is reserved for this resource, so no other resource can run the hotkey on the subnet.
+/// The hotkey is reserved for this resource, so no other resource can use it on the same subnet.
 pub const HOTKEY_RESERVED: &str = "HotkeyReserved";
-/// The operator reads the chain, and the values in the status are recent.
+/// The operator can read the chain, and the chain data in the status is up to date.
 pub const CHAIN_SYNCED: &str = "ChainSynced";
-/// The hotkey has a uid on the subnet.
+/// The hotkey is registered on the subnet and has a UID.
 pub const REGISTERED: &str = "Registered";
-/// The total stake reaches the Network's minimum.
+/// The total stake meets the Network's minimum.
 pub const STAKE_SUFFICIENT: &str = "StakeSufficient";
-/// The validator has a validator permit, so its weights have an effect.
+/// The validator holds a validator permit, so its weights count towards consensus.
 pub const VALIDATOR_PERMIT: &str = "ValidatorPermit";
-/// In each mechanism that the validator uses, the last weights are younger than the activity cutoff, and no commit is lost.
+/// In every mechanism that the validator uses, its latest weights are within the activity cutoff and no weight commit
+/// has been lost.
 pub const WEIGHTS_CURRENT: &str = "WeightsCurrent";
-/// The chain has an axon for the hotkey.
+/// An axon is published on chain for the hotkey.
 pub const AXON_PUBLISHED: &str = "AxonPublished";
-/// The spec exposes the port that the program has published on the chain. Only nodes with such an axon have this condition.
+/// The spec exposes the axon port that your code published on chain. Present only if your code has published an axon.
 pub const AXON_EXPOSED: &str = "AxonExposed";
-/// The miner's program listens, and the requests of validators do not fail. Only miners with an axon have this condition.
+/// The miner is listening, and requests from validators are not failing. Present only on miners with an axon.
 pub const SERVING: &str = "Serving";
-/// The validator is a voter of the Raft group.
+/// The validator is a voting member of the Raft group.
 pub const VOTER: &str = "Voter";
-/// The validator writes the snapshots of the store that the Network has scheduled. Absent without a schedule.
+/// The validator is writing the store snapshots scheduled in the Network. Present only if a schedule is configured.
 pub const SNAPSHOTS_WRITTEN: &str = "SnapshotsWritten";
-/// The node's persistent volumes are bound.
+/// The validator's or miner's PVCs are bound.
 pub const VOLUME_BOUND: &str = "VolumeBound";
-/// All standbys are ready to take over. Only with `spec.replicas`.
+/// All standbys are ready to take over. Present only if `spec.replicas` is set.
 pub const STANDBYS_READY: &str = "StandbysReady";
-/// The last checkpoint of `spec.state` has succeeded. Only with `spec.replicas`.
+/// The latest checkpoint of `spec.state` succeeded. Present only if `spec.replicas` is set.
 pub const STATE_COPIED: &str = "StateCopied";
-/// A move has left volumes or newer files on another Kubernetes node. The message names their data, and how to get it back. Absent otherwise.
+/// A failover or switchover left volumes or newer files on another Kubernetes node. The message describes the data and
+/// how to recover it. Present only when true.
 pub const DATA_LEFT_BEHIND: &str = "DataLeftBehind";
-/// The hotkey is its own coldkey, or its account has more than 1 TAO, and the program can get a hash signed. Absent otherwise.
+/// Funds are at risk: your code can have a hash signed, and the hotkey is its own coldkey or its account holds more
+/// than 1 TAO. Present only when true.
 pub const FUNDS_EXPOSED: &str = "FundsExposed";
-/// The sidecar holds the signing lease of the hotkey. If not, reason and message are those of the sidecar's signer.
+/// The sidecar holds the hotkey's signing Lease. When false, the reason and message come from the sidecar's signer.
 pub const SIGNING: &str = "Signing";
-/// The hook has loaded in the program. Only with `spec.wallet` in mode `Sidecar`.
+/// The Python hook has loaded in your container. Present only if `spec.wallet` uses `Sidecar` mode.
 pub const WALLET_HOOK: &str = "WalletHook";
-/// No message or call of the program was refused recently. Only with `spec.wallet` in mode `Sidecar`.
+/// No request to sign a message or call was refused recently. Present only if `spec.wallet` uses `Sidecar` mode.
 pub const WALLET_REQUESTS: &str = "WalletRequests";
-/// The running pod matches the spec. If not, reason and message show what the operator waits for, or what was rejected.
+/// The running pod matches the spec. When false, the reason and message explain what the operator is waiting for or
+/// what was rejected.
 pub const UP_TO_DATE: &str = "UpToDate";
-/// The pod has the newest image that `spec.updates` follows. Absent without that field.
+/// The pod runs the latest image selected by `spec.updates`. Present only if auto-update is enabled.
 pub const IMAGE_CURRENT: &str = "ImageCurrent";
-/// The endpoint answers without a long wait for its rate limit. If this stays false, the fleet needs its own node.
+/// The chain endpoint's rate limit is not causing long delays. If this remains false, you need your own subtensor node.
 pub const ENDPOINT_SUFFICIENT: &str = "EndpointSufficient";
-/// The nodes use the endpoints of the Network's spec. A new endpoint must answer first.
+/// Validators and miners are using the endpoints in the Network's spec. A new endpoint is accepted only after it
+/// responds.
 pub const ENDPOINTS_ACCEPTED: &str = "EndpointsAccepted";
-/// The sidecars reach each endpoint over TLS, or the chain is local. Otherwise a program can answer in an endpoint's place.
+/// The sidecars connect to every endpoint over TLS, or the chain is local. When false, a pod could impersonate the
+/// chain endpoint.
 pub const ENDPOINTS_ENCRYPTED: &str = "EndpointsEncrypted";
-/// The Network is deleted, and stays until its nodes are gone. Absent otherwise.
+/// Deletion of the Network is blocked until its Validators and Miners are deleted. Present only when true.
 pub const IN_USE: &str = "InUse";
-/// The Raft group of the validators has a leader.
+/// The validators' Raft group has a leader.
 pub const LEADER_ELECTED: &str = "LeaderElected";
-/// The validators of all owners are in the group. Only with `group.external` or `group.join`.
+/// Every owner's validators have joined the group. Present only if `group.external` or `group.join` is set.
 pub const MEMBERS_JOINED: &str = "MembersJoined";
-/// Miners cannot escape a rule in `store.deny` by gaining stake. Only on Networks with such rules.
+/// Miners cannot bypass a `store.deny` rule by acquiring stake. Present only on Networks with deny rules.
 pub const DENY_RULES_EFFECTIVE: &str = "DenyRulesEffective";
 /// `spec.suspend` is true.
 pub const SUSPENDED: &str = "Suspended";
 
 /// Reasons, grouped by the condition that uses them first.
 pub mod reason {
-    /// Keys that are denied to miners are open to a miner with a validator permit and the minimum stake.
+    /// A miner could access keys that are denied to miners by obtaining a validator permit and the minimum stake.
     pub const ESCAPABLE_BY_STAKE: &str = "EscapableByStake";
-    /// The condition has its normal value.
+    /// The condition is in its normal state.
     pub const AS_EXPECTED: &str = "AsExpected";
-    /// The operator has not checked the condition yet, or lacks the data to do so.
+    /// The operator has not evaluated the condition yet, or does not have the data it needs.
     pub const UNKNOWN: &str = "Unknown";
 
-    /// A field of the spec has an invalid value.
+    /// A spec field contains an invalid value.
     pub const INVALID_FIELD: &str = "InvalidField";
-    /// The Secret in `hotkeySecretRef` does not exist, or has no such key.
+    /// The Secret or key referenced by `hotkeySecretRef` does not exist.
     pub const SECRET_NOT_FOUND: &str = "SecretNotFound";
-    /// The Secret in `hotkeySecretRef` contains no valid hotkey file.
+    /// The Secret referenced by `hotkeySecretRef` does not contain a valid hotkey file.
     pub const INVALID_SECRET: &str = "InvalidSecret";
-    /// A ConfigMap that the spec names does not exist, or has no such key.
+    /// A ConfigMap or ConfigMap key referenced by the spec does not exist.
     pub const CONFIG_MAP_NOT_FOUND: &str = "ConfigMapNotFound";
-    /// The Network in `networkRef` does not exist.
+    /// The Network referenced by `networkRef` does not exist.
     pub const NETWORK_NOT_FOUND: &str = "NetworkNotFound";
-    /// The operator cannot read the Network in `networkRef`, because a value is invalid.
+    /// The operator cannot parse the Network referenced by `networkRef`, because it contains an invalid value.
     pub const NETWORK_UNREADABLE: &str = "NetworkUnreadable";
-    /// The API server rejected an object that the operator creates from the spec: an invalid value, a quota, a missing right,
-    /// or a webhook that is down.
+    /// The API server rejected an object that the operator generated from the spec. Possible causes are an invalid
+    /// value, a quota, missing permissions or an unavailable webhook.
     pub const REJECTED: &str = "RejectedByApiServer";
-    /// Another program answers on a port of the machine that the node would open for the first time.
+    /// A host port that the validator or miner is about to open for the first time is already in use by another
+    /// process.
     pub const PORT_IN_USE: &str = "PortInUse";
 
-    /// A hostile program could take the funds of the hotkey's own account with a signed limit order.
+    /// Malicious code could drain the hotkey's own account by having a limit order signed.
     pub const FUNDS_EXPOSED: &str = "FundsExposed";
 
-    /// The node has the reservation, but neither the key, a signature of its remote signer, nor a grant. A node with the key takes it.
+    /// This resource holds the reservation, but has not proved control of the hotkey with the key, a remote signer's
+    /// signature or a delegate grant. A Validator or Miner that has the key can take over the reservation.
     pub const HOTKEY_UNPROVED: &str = "HotkeyUnproved";
     /// Another Validator or Miner has reserved the hotkey.
     pub const HOTKEY_IN_USE: &str = "HotkeyInUse";
-    /// The genesis hash of the chain is unknown, so the hotkey cannot be reserved yet.
+    /// The hotkey cannot be reserved until the operator knows the chain's genesis hash.
     pub const WAITING_FOR_CHAIN: &str = "WaitingForChain";
 
-    /// The hotkey has no uid on the subnet.
+    /// The hotkey is not registered on the subnet.
     pub const NOT_REGISTERED: &str = "NotRegistered";
-    /// `swap_hotkey` has given the neuron to another hotkey.
+    /// The neuron was transferred to another hotkey with `swap_hotkey`.
     pub const HOTKEY_SWAPPED: &str = "HotkeySwapped";
-    /// The chain has given the netuid to another subnet. Also a reason of `ChainSynced`.
+    /// The netuid was reassigned to a different subnet. This reason also appears on `ChainSynced`.
     pub const SUBNET_REPLACED: &str = "SubnetReplaced";
-    /// Another coldkey than `spec.coldkey` owns the hotkey.
+    /// The coldkey that owns the hotkey does not match `spec.coldkey`.
     pub const COLDKEY_MISMATCH: &str = "ColdkeyMismatch";
     /// The stake weight is below the Network's minimum.
     pub const BELOW_MINIMUM_STAKE: &str = "BelowMinimumStake";
-    /// The validator got no validator permit in the last epoch.
+    /// The validator did not receive a validator permit in the last epoch.
     pub const NO_VALIDATOR_PERMIT: &str = "NoValidatorPermit";
-    /// The subnet has Null consensus, and another validator has its only permit. This validator does not set weights.
+    /// The subnet uses Null consensus and another validator holds the only permit, so this validator does not set
+    /// weights.
     pub const NULL_CONSENSUS: &str = "NullConsensus";
     /// The hotkey has not set weights since its registration.
     pub const WEIGHTS_NEVER_SET: &str = "WeightsNeverSet";
-    /// The last weights are too old to have an effect.
+    /// The latest weights are older than the activity cutoff, so the chain ignores them.
     pub const WEIGHTS_STALE: &str = "WeightsStale";
-    /// The chain has dropped committed weights, and has applied no newer ones.
+    /// The chain dropped a weight commit and has not applied newer weights since.
     pub const COMMIT_LOST: &str = "CommitLost";
-    /// The chain's runtime lacks a storage entry or API that the sidecar needs for weights.
+    /// The chain runtime is missing a storage entry or API that the sidecar needs to set weights.
     pub const RUNTIME_UNSUPPORTED: &str = "RuntimeUnsupported";
-    /// The chain names a port that neither `spec.axon` nor a `hostPort` exposes.
+    /// The port published on chain is not exposed by `spec.axon` or a `hostPort`.
     pub const PORT_CLOSED: &str = "PortClosed";
     /// `spec.axon.exposure` is `None`, or a validator has published the default port and does not expose it.
     pub const NOT_EXPOSED: &str = "NotExposed";
-    /// The chain has no axon for the hotkey.
+    /// No axon is published on chain for the hotkey.
     pub const AXON_NOT_PUBLISHED: &str = "AxonNotPublished";
 
-    /// The program has never opened the port of its axon. Many miners need none, so this is no fault.
+    /// The miner has never opened its axon port. This is not an error, because many miners do not need an axon.
     pub const NEVER_LISTENED: &str = "NeverListened";
-    /// The program has closed the port of its axon.
+    /// The miner has stopped listening on its axon port.
     pub const NOT_LISTENING: &str = "NotListening";
-    /// The last requests of validators got a server error, or no response.
+    /// Recent requests from validators ended in a server error or received no response.
     pub const REQUESTS_FAILING: &str = "RequestsFailing";
 
-    /// The program has not started, or has just started.
+    /// Your container has not started yet, or started too recently to have loaded the Python hook.
     pub const WAITING_FOR_HOOK: &str = "WaitingForHook";
-    /// The program runs without the hook, so it cannot sign.
+    /// Your code is running without the Python hook, so it cannot sign.
     pub const HOOK_NOT_LOADED: &str = "HookNotLoaded";
-    /// The sidecar or the hook refused a message or call of the program. Also the reason of the Event.
+    /// The sidecar or the hook refused to sign a message or call. The corresponding Event uses the same reason.
     pub const SIGNATURE_REFUSED: &str = "SignatureRefused";
 
     /// The pod is being created or is starting.
     pub const POD_STARTING: &str = "PodStarting";
-    /// A container of the pod fails repeatedly.
+    /// A container in the pod is failing repeatedly.
     pub const POD_FAILING: &str = "PodFailing";
-    /// A validator's program runs, but another container of its template fails repeatedly.
+    /// The validator is running, but another container in its template is failing repeatedly.
     pub const SIDE_CONTAINER_FAILING: &str = "SideContainerFailing";
-    /// No Kubernetes node can run the pod.
+    /// The pod cannot be scheduled on any Kubernetes node.
     pub const POD_UNSCHEDULABLE: &str = "PodUnschedulable";
-    /// The pod's Kubernetes node is silent, off or drained, and the pod has not moved yet.
+    /// The pod's Kubernetes node is unreachable, powered off or drained, and the pod has not failed over yet.
     pub const WAITING_FOR_MACHINE: &str = "WaitingForMachine";
-    /// The pod's server works under a new name, and its volumes are bound to the old one.
+    /// The pod's Kubernetes node was renamed, and the volumes are still bound to the old name.
     pub const MACHINE_RENAMED: &str = "MachineRenamed";
-    /// A volume could not follow its pod to another Kubernetes node.
+    /// A volume could not be moved to the pod's new Kubernetes node.
     pub const VOLUME_CANNOT_MOVE: &str = "VolumeCannotMove";
-    /// The program has started from an outdated checkpoint, and another volume has newer files.
+    /// The validator started from an outdated checkpoint. Another volume contains newer files.
     pub const CHECKPOINT_OUTDATED: &str = "CheckpointOutdated";
-    /// The checkpoint lacks data that the validator keeps writing, so a failover waits for the disk.
+    /// Data that the validator is actively writing is missing from the checkpoint, so a failover waits for the original
+    /// volume.
     pub const DATA_NOT_COPIED: &str = "DataNotCopied";
-    /// The checkpoint lacks only files that do not change, such as a model. A failover does not wait for them.
+    /// The checkpoint omits only static files, such as a model. They do not delay a failover.
     pub const STATIC_FILES_SKIPPED: &str = "StaticFilesSkipped";
-    /// The checkpoint lacks the files from before the update that is on trial, so a rollback on a standby could not restore them.
+    /// An update is on trial and the checkpoint does not include the pre-update files, so a rollback on a standby could
+    /// not restore them.
     pub const NO_ROLLBACK_COPY: &str = "NoRollbackCopy";
-    /// The pod was created by an earlier release, whose checkpoints lack the git checkout and the home directory.
+    /// The pod was created by an earlier Mycelium release, whose checkpoints do not include the git checkout or the
+    /// home directory.
     pub const CHECKOUT_NOT_COPIED: &str = "CheckoutNotCopied";
-    /// The old pod is terminating. The operator creates the new pod after that.
+    /// The operator is waiting for the old pod to terminate before it creates the new one.
     pub const REPLACING: &str = "Replacing";
-    /// The pod waits, because another pod of the Network restarts first.
+    /// The restart is waiting for another pod in the Network to restart first.
     pub const ONE_AT_A_TIME: &str = "OneAtATime";
-    /// The pod waits, because another validator has just restarted, or because its own trial has not ended.
+    /// The restart is delayed because another validator has just restarted, or because this pod is still on trial.
     pub const SETTLING: &str = "Settling";
-    /// The pod waits, because the group would lose its majority without this validator.
+    /// The restart is delayed because the Raft group would lose quorum without this validator.
     pub const QUORUM_AT_RISK: &str = "QuorumAtRisk";
-    /// The group has voters of other owners, and the validator waits for its turn to restart.
+    /// The group includes voters run by other owners, and this validator is waiting for its turn to restart.
     pub const AWAITING_TURN: &str = "AwaitingTurn";
-    /// The validator is being deleted, or gets another hotkey. Its pod runs until the other validators do not need it for the
-    /// group.
+    /// The validator is being deleted or is changing its hotkey. Its pod continues to run until the Raft group can do
+    /// without it.
     pub const LEAVING_GROUP: &str = "LeavingGroup";
-    /// Only operators of earlier releases use it, for a pod that waits for the weights of this epoch.
+    /// The restart is waiting for this epoch's weights. Only earlier operator releases report this reason.
     pub const WEIGHTS_DUE: &str = "WeightsDue";
-    /// The pod is not replaced, because the same change failed on another node.
+    /// The change is not applied to this pod because it failed on another validator or miner.
     pub const HELD_BACK: &str = "HeldBack";
-    /// The pod waits, because another node tries the same change first.
+    /// The change is being tested on another validator or miner first.
     pub const AWAITING_CANARY: &str = "AwaitingCanary";
-    /// A new endpoint does not serve the chain, so the nodes keep their endpoints.
+    /// A new endpoint does not serve the chain, so validators and miners continue to use the previous endpoints.
     pub const ENDPOINT_FAILED: &str = "EndpointFailed";
-    /// The new pod does not work, so the last working pod runs again.
+    /// The new pod failed, so the operator rolled back to the last working revision.
     pub const ROLLED_BACK: &str = "RolledBack";
-    /// The new pod does not work, and stays, because the last working pod does not work either.
+    /// The new revision failed, but remains deployed because the rollback also failed.
     pub const ROLLBACK_FAILED: &str = "RollbackFailed";
-    /// The pod fetches or installs a commit of `spec.source`.
+    /// The pod is fetching or installing a git commit from `spec.source`.
     pub const INSTALLING: &str = "Installing";
-    /// The operator cannot find the commit of a new `spec.source`. The last working pod runs in the meantime.
+    /// The operator cannot resolve the new `spec.source` to a git commit. The last working revision runs in the
+    /// meantime.
     pub const SOURCE_UNRESOLVED: &str = "SourceUnresolved";
-    /// The pod runs until its Kubernetes node has the next images.
+    /// The current pod continues to run while its Kubernetes node pulls the new images.
     pub const DOWNLOADING: &str = "Downloading";
-    /// The pod stays, because its Kubernetes node cannot pull the next images.
+    /// The Kubernetes node cannot pull the new images, so the current pod is not replaced.
     pub const DOWNLOAD_FAILED: &str = "DownloadFailed";
-    /// The persistent volume is not bound.
+    /// The PVC is not bound.
     pub const VOLUME_PENDING: &str = "VolumePending";
     /// `spec.suspend` is true.
     pub const SUSPENDED: &str = "Suspended";
-    /// `spec.paused` is true, so the operator changes nothing.
+    /// `spec.paused` is true, so the operator does not apply changes.
     pub const PAUSED: &str = "Paused";
-    /// `spec.rollout.paused` of the Network is true, so the pod is not replaced.
+    /// The Network's `spec.rollout.paused` is true, so the pod is not replaced.
     pub const ROLLOUT_PAUSED: &str = "RolloutPaused";
-    /// The hotkey signs for another Validator or Miner, whose sidecar is of an earlier release.
+    /// Another Validator or Miner signs with this hotkey, and its sidecar may be too old to share a hotkey across
+    /// subnets.
     pub const HOTKEY_SHARED: &str = "HotkeyShared";
-    /// The sidecar signs, but the previous pod seems to set weights too, from a machine that is cut off.
+    /// The sidecar is signing, but the previous pod appears to be setting weights as well, from an unreachable
+    /// Kubernetes node.
     pub const PREVIOUS_POD_ACTIVE: &str = "PreviousPodActive";
-    /// The chain's runtime lacks something that the metagraph needs. Signing continues.
+    /// The chain runtime does not provide everything needed to read the metagraph. Signing is not affected.
     pub const METAGRAPH_UNREADABLE: &str = "MetagraphUnreadable";
-    /// The sidecar signs, but cannot write its journal.
+    /// The sidecar is signing, but cannot write its journal to disk.
     pub const JOURNAL_IN_MEMORY: &str = "JournalInMemory";
     /// The resource is being deleted.
     pub const DELETING: &str = "Deleting";
 
-    /// A new image waits for its delay, its download, its window, or the next weights.
+    /// An update is waiting for its configured delay, the image download, the update window or the validator's next
+    /// weights.
     pub const UPDATE_PENDING: &str = "UpdatePending";
-    /// A new image waits for `updates.approvedDigest`.
+    /// An update is waiting for approval through `updates.approvedDigest`.
     pub const AWAITING_APPROVAL: &str = "AwaitingApproval";
     /// A new image is on trial.
     pub const UPDATING: &str = "Updating";
     /// The newest image was rolled back.
     pub const UPDATE_FAILED: &str = "UpdateFailed";
-    /// The registry lacks the repository, the tag, or a version in the range.
+    /// The repository or tag does not exist in the registry, or no version matches the range.
     pub const IMAGE_NOT_FOUND: &str = "ImageNotFound";
-    /// The registry does not answer.
+    /// The registry is not responding.
     pub const REGISTRY_UNREACHABLE: &str = "RegistryUnreachable";
-    /// The registry has reported its rate limit.
+    /// The registry is rate-limiting the operator.
     pub const REGISTRY_RATE_LIMITED: &str = "RegistryRateLimited";
-    /// The registry refuses the pod's pull secrets.
+    /// The registry rejected the pod's image pull secrets.
     pub const REGISTRY_DENIED: &str = "RegistryDenied";
 
-    /// The validator is a learner of the Raft group.
+    /// The validator is a learner (non-voting member) in the Raft group.
     pub const LEARNER: &str = "Learner";
-    /// The validator is not in the Raft group yet.
+    /// The validator has not joined the Raft group yet.
     pub const NOT_IN_GROUP: &str = "NotInGroup";
-    /// The validator cannot take part in the Raft group. It signs and serves its API anyway.
+    /// The validator cannot participate in the Raft group. Its sidecar continues to sign and serve the API.
     pub const GROUP_FAULT: &str = "GroupFault";
-    /// Most voters of the group are gone.
+    /// The Raft group has lost a majority of its voters.
     pub const QUORUM_LOST: &str = "QuorumLost";
     /// The last scheduled snapshot of the store failed.
     pub const SNAPSHOT_FAILED: &str = "SnapshotFailed";
-    /// The sidecar does not respond.
+    /// The sidecar is not responding.
     pub const SIDECAR_UNREACHABLE: &str = "SidecarUnreachable";
 }

@@ -10,12 +10,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FailoverSpec {
-    /// Continue on another Kubernetes node, with new volumes if the old ones cannot move. Default: true.
+    /// Fail over to another Kubernetes node. New volumes are created if the existing ones cannot be moved.
+    /// Default: true.
     #[serde(default = "FailoverSpec::default_enabled")]
     pub enabled: bool,
-    /// Seconds for which the pod waits for its Kubernetes node if the volume of `state` cannot move, 30 to 2592000. Then it starts
-    /// elsewhere with an empty state. Default: 10 minutes, and a validator also waits until its weights have reached half of
-    /// the subnet's activity cutoff.
+    /// Seconds to wait for a lost Kubernetes node when the `state` volume cannot be moved, 30 to 2592000. After this
+    /// time, the pod starts elsewhere with an empty volume. Default: 10 minutes. By default, a validator also waits
+    /// until the age of its weights reaches half the subnet's activity cutoff (typically about 8 hours).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 30, max = 2_592_000))]
     pub empty_state_after_seconds: Option<u32>,
@@ -39,11 +40,11 @@ impl Default for FailoverSpec {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct CheckpointSpec {
-    /// Seconds between two checkpoints, 1 to 86400. Default: 60.
+    /// Seconds between checkpoints, 1 to 86400. Default: 60.
     #[schemars(range(min = 1, max = 86400))]
     pub interval_seconds: u32,
-    /// Largest size of the directory in MiB, 1 to 256. A larger one is not copied, and the condition `StateCopied` says so.
-    /// Default: 16.
+    /// Maximum size of a checkpoint in MiB, 1 to 256. The `StateCopied` condition reports data that is too large to
+    /// copy. Default: 16.
     #[serde(rename = "maxMiB")]
     #[schemars(range(min = 1, max = 256))]
     pub max_mib: u32,
@@ -59,11 +60,11 @@ impl Default for CheckpointSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplicaStatus {
-    /// Number of the replica, from 0.
+    /// Replica index, starting at 0.
     pub replica: u8,
-    /// `active` if the replica runs the program, or else `standby`.
+    /// `active` if this replica runs your validator, otherwise `standby`.
     pub role: String,
-    /// Name of the pod. Absent while there is none.
+    /// Name of the pod, if it exists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod: Option<String>,
     /// Kubernetes node that runs the pod.
@@ -71,7 +72,7 @@ pub struct ReplicaStatus {
     pub node: Option<String>,
     /// Whether the pod is ready.
     pub ready: bool,
-    /// Whether the Kubernetes node has pulled the images of the program.
+    /// Whether the Kubernetes node has pulled the validator's images.
     pub image_ready: bool,
 }
 
@@ -79,18 +80,18 @@ pub struct ReplicaStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CheckpointStatus {
-    /// Last time at which the copy was equal to the directory.
+    /// Last time that the checkpoint matched the validator's files.
     pub time: Time,
-    /// Size of the copy.
+    /// Checkpoint size in bytes.
     pub bytes: u64,
-    /// Time since which later copies have failed.
+    /// Time when subsequent checkpoints started to fail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failing_since: Option<Time>,
-    /// Whether they have failed for three intervals, or lack data that the validator keeps writing.
-    /// A move then waits for the volume, as it does without a copy.
+    /// Whether checkpoints have failed for three intervals, or omit data that the validator is actively writing. If
+    /// true, a failover waits for the volume as if there were no checkpoint.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub outdated: bool,
-    /// Name of the claim whose directory was copied.
+    /// Name of the PVC that the checkpoint was taken from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claim: Option<String>,
 }

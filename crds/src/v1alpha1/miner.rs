@@ -19,7 +19,7 @@ use super::{
     derive = "PartialEq",
     shortname = "mnr",
     category = "bittensor",
-    doc = "A miner of a subnet. The operator runs a Miner as one pod with one hotkey and one volume.",
+    doc = "A Bittensor miner on one subnet. The operator runs it as one pod with one hotkey and one volume.",
     validation = Rule::new("!self.metadata.name.contains('.')").message("metadata.name contains a dot: use letters, digits and dashes"),
     validation = Rule::new("size(self.metadata.name) <= 47").message("metadata.name is too long: use at most 47 characters"),
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status"),
@@ -57,90 +57,93 @@ use super::{
     .message("wallet.mode Mounted excludes failoverAfterSeconds, because the program on a silent Kubernetes node can still sign: remove failoverAfterSeconds, or use mode Sidecar"))]
 #[serde(rename_all = "camelCase")]
 pub struct MinerSpec {
-    /// Network of the subnet to mine on. Cannot be changed: each subnet needs a Miner with a name of its own.
+    /// Network that defines the subnet to mine on. Cannot be changed: create a separate Miner for each subnet.
     #[serde(default)]
     #[x_kube(validation = Rule::new("self == oldSelf")
         .message("networkRef cannot be changed: to add a subnet, give its Miner another metadata.name"))]
     pub network_ref: NetworkRef,
-    /// Secret that contains the hotkey file. Only the sidecar can read it, unless `wallet.mode` is `Mounted`. Another hotkey
-    /// replaces the pod, and has a volume of its own. Required, unless `signer.remote` or `signer.delegate` is set.
+    /// Secret that contains the hotkey file. Only the sidecar can read it, unless `wallet.mode` is `Mounted`. Changing
+    /// the hotkey replaces the pod, and each hotkey uses a separate volume. Required unless `signer.remote` or
+    /// `signer.delegate` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hotkey_secret_ref: Option<SecretKeyRef>,
-    /// SS58 address of the hotkey. Required if the hotkey file is encrypted, and if the hotkey stays outside the cluster.
+    /// SS58 address of the hotkey. Required if the hotkey file is encrypted or is stored outside the cluster.
     /// Default: the address in the hotkey file.
     ///
     /// Example: `5GrwvaEF5zXb26Fz9rcQpDWS57CtERHpNehXCPcNoHGKutQY`
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^[1-9A-HJ-NP-Za-km-z]{46,50}$"))]
     pub hotkey: Option<String>,
-    /// What the sidecar signs, and with which key. Default: the hotkey in `hotkeySecretRef`, and a policy that suits all
-    /// subnets.
+    /// Configures which key the sidecar signs with and what it is allowed to sign. Default: the hotkey in
+    /// `hotkeySecretRef`, with a policy suitable for any subnet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signer: Option<SignerSpec>,
-    /// SS58 address of the coldkey that must own the hotkey on the chain. Never enter the coldkey itself.
-    /// Default: the owner is not checked.
+    /// SS58 address of the coldkey that is expected to own the hotkey. Enter only the public address, never the private
+    /// key. Default: the owner is not checked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^[1-9A-HJ-NP-Za-km-z]{46,50}$"))]
     pub coldkey: Option<String>,
-    /// Template of your pod. The operator adds the sidecar, its volumes and the socket.
+    /// Pod template for your containers. The operator adds the sidecar with its volumes and socket.
     ///
-    /// Reserved for the sidecar: the container name `sidecar`, volume names that start with `mycelium-`, and the Secret
-    /// of the hotkey, unless `wallet.mode` is `Mounted`.
+    /// The container name `sidecar` and volume names starting with `mycelium-` are reserved. The template cannot
+    /// reference the hotkey Secret unless `wallet.mode` is `Mounted`.
     pub template: PodTemplate,
-    /// Run your program from a git repository, without an image of your own. Applies to the containers in `sidecar.containers`, and
-    /// implies `state`. Default: the image has the program.
+    /// Runs the subnet's code from a git repository, so that you do not need to build an image. Applies to the
+    /// containers in `sidecar.containers` and implies `state`. Default: the code comes from the container image.
     ///
     /// Example: `{repository: "https://git.example/owner/subnet.git"}`
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<SourceSpec>,
-    /// Give a wallet to a program that uses the Bittensor SDK or Fiber, so that the program runs unmodified. Applies to the
-    /// containers in `sidecar.containers`. Default: no wallet, so the program must use the sidecar's API.
+    /// Provides a wallet so that code written for the Bittensor SDK or Fiber runs unmodified. Applies to the containers
+    /// in `sidecar.containers`. Default: no wallet, so your code must use the sidecar API.
     ///
     /// Example: `{}`
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wallet: Option<WalletSpec>,
-    /// Persistent volume for the files of your program, such as its scores. Applies to the containers in
-    /// `sidecar.containers`. `storage.retention` also applies to this volume. Default: the files end with the pod.
+    /// Persistent volume for your own files, such as scores. It is mounted in the containers in `sidecar.containers`
+    /// and follows `storage.retention`. Default: files are lost when the pod is replaced.
     ///
     /// Example: `{}`
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<StateSpec>,
-    /// When a pod that does not serve is rolled back or restarted. Default: a changed pod is rolled back after 75 blocks.
+    /// Configures when the operator rolls back or restarts a miner that is not serving. Default: a change is rolled
+    /// back after 75 blocks (15 minutes).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub watchdog: Option<WatchdogSpec>,
-    /// Update the image of a container from its registry, or the commit of `source`, and go back if the new one does not work.
-    /// Default: no updates.
+    /// Enables auto-update of a container image, or of the git commit if `source` is set. An update that fails is
+    /// rolled back. Default: disabled.
     ///
     /// Example: `{}`
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub updates: Option<UpdatesSpec>,
-    /// Accept a `template` with privileged containers, capabilities such as `SYS_ADMIN`, host paths such as the Docker socket,
-    /// `hostPID` or `shareProcessNamespace`. Such a container can read the hotkeys of all pods on its Kubernetes node: use
-    /// `signer.remote`, or a Kubernetes node for this pod alone. Default: false.
+    /// Allow `template` to use privileged containers, capabilities such as `SYS_ADMIN`, host paths such as the Docker
+    /// socket, `hostPID` or `shareProcessNamespace`. Such a container can read the hotkey of every pod on its
+    /// Kubernetes node, so use `signer.remote` or a dedicated Kubernetes node. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_host_access: bool,
-    /// Port of the axon, and how peers reach the axon. Default: exposure `ClusterIP` and port 8091.
+    /// Configures the axon port and how it is exposed to peers. Default: exposure `ClusterIP` and port 8091.
     #[serde(default = "MinerSpec::default_axon")]
     pub axon: AxonSpec,
-    /// Persistent volume for the journal of the extrinsics that the sidecar signs. The journal prevents a new pod from
-    /// submitting an extrinsic twice.
+    /// Persistent volume for the sidecar's journal of signed extrinsics. The journal prevents a new pod from submitting
+    /// the same extrinsic again.
     #[serde(default)]
     pub storage: StorageSpec,
-    /// Overrides of the Network's sidecar settings.
+    /// Overrides for the Network's sidecar settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sidecar: Option<SidecarOverrides>,
-    /// Stop the pod and keep everything else, including the status. Default: false.
+    /// Stop the pod. All other objects and the status are preserved. Default: false.
     #[serde(default)]
     pub suspend: bool,
-    /// Leave this Miner alone: the operator changes none of its objects, and does not restart its pod. The status is still
-    /// updated. Default: false.
+    /// Pause reconciliation of this Miner. The operator does not modify its objects or restart its pod, but still
+    /// updates the status. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
-    /// What happens if the pod's Kubernetes node dies or is drained. Default: the pod continues on another one.
+    /// Configures what happens when the pod's Kubernetes node fails or is drained. Default: the pod fails over to
+    /// another Kubernetes node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failover: Option<FailoverSpec>,
-    /// Seconds for which the pod's Kubernetes node must be silent before the pod moves, 60 to 86400. A pod that still renews its
-    /// signing lease never moves. Default: the pod moves as soon as that lease has expired.
+    /// Seconds that the pod's Kubernetes node must be unreachable before a failover, 60 to 86400. A pod that is still
+    /// renewing its signing Lease never fails over. Default: fail over as soon as the Lease expires.
     ///
     /// Example: `300`
     #[serde(default, skip_serializing_if = "Option::is_none")]

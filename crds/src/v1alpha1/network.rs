@@ -18,7 +18,7 @@ use super::{KeyRef, PullPolicy, TaoAmount};
     derive = "PartialEq",
     shortname = "mnet",
     category = "bittensor",
-    doc = "A subnet of a chain, and the common settings of its validators and miners.",
+    doc = "A Bittensor subnet on a specific chain, with the settings shared by its validators and miners.",
     validation = Rule::new("!self.metadata.name.contains('.')").message("metadata.name contains a dot: use letters, digits and dashes"),
     validation = Rule::new("size(self.metadata.name) <= 54").message("metadata.name is too long: use at most 54 characters"),
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status"),
@@ -39,45 +39,45 @@ use super::{KeyRef, PullPolicy, TaoAmount};
 )]
 #[serde(rename_all = "camelCase")]
 pub struct NetworkSpec {
-    /// Endpoints and identity of the chain. Default: the chain of the gateway.
+    /// Endpoints and identity of the chain. Default: the chain that the gateway connects to.
     #[serde(default)]
     pub chain: ChainSpec,
-    /// Id of the subnet, 0 to 65535. Cannot be changed: create a new Network for another subnet.
+    /// Subnet ID, 0 to 65535. Cannot be changed: create a separate Network for each subnet.
     #[x_kube(validation = Rule::new("self == oldSelf")
         .message("netuid cannot be changed: create a new Network for another subnet"))]
     #[schemars(range(max = 65535))]
     pub netuid: u16,
-    /// Accept private and loopback axon addresses, short probe intervals, and the chain's own key for timelocked weights. For
-    /// networks that are not on the internet. Default: false.
+    /// Allow private and loopback axon addresses and short probe intervals, and trust the key that the chain reports
+    /// for timelocked weights. Intended for private networks. Default: false.
     #[serde(default)]
     pub allow_private_addresses: bool,
-    /// Deprecated: use `allowPrivateAddresses`. Private addresses are accepted if one of the two fields is true.
+    /// Deprecated: use `allowPrivateAddresses`. Private addresses are allowed if either field is true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local: Option<bool>,
-    /// Minimum stake weight of an accepted validator, in alpha. Default: 0.
+    /// Minimum stake weight, in alpha, that a validator needs in order to be accepted. Default: 0.
     #[serde(default)]
     pub minimum_stake: TaoAmount,
-    /// Age in seconds at which a sidecar checks for newer chain data before it verifies a validator, 1 to 86400. While the
-    /// chain cannot be read, the last data stays valid for one hour. Default: 60.
+    /// Seconds that a sidecar uses cached chain data to verify validators before it checks for newer data, 1 to 86400.
+    /// If the chain is unreachable, cached data remains valid for one hour. Default: 60.
     #[serde(default = "NetworkSpec::default_verification_ttl_seconds")]
     #[schemars(range(min = 1, max = 86400))]
     pub verification_ttl_seconds: u32,
-    /// Stake tiers of the validators, at most 8. If the leader of the group fails, a validator of the tier with the
-    /// highest weight takes over. Default: no tiers, so only the stake counts.
+    /// Up to 8 stake tiers that prioritise validators in leader elections. If the group's leader fails, a validator
+    /// from the tier with the highest weight takes over. Default: no tiers, so priority depends only on stake.
     #[serde(default)]
     #[schemars(length(max = 8))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub tiers: Vec<TierSpec>,
-    /// Raft group of the validators.
+    /// Configures the validators' Raft group.
     #[serde(default)]
     pub group: GroupSpec,
-    /// Access to the keys of the validators' store.
+    /// Configures the validators' shared key-value store, including its size and access rules.
     #[serde(default, skip_serializing_if = "StoreSpec::is_default")]
     pub store: StoreSpec,
-    /// Default settings of the sidecars. A Validator or Miner can override them.
+    /// Default sidecar settings. Each Validator or Miner can override them.
     #[serde(default)]
     pub sidecar: SidecarSpec,
-    /// How fast changes of the Network, and new versions of the sidecar, reach the nodes.
+    /// Controls how Network changes and sidecar upgrades are rolled out to validators and miners.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<RolloutSpec>,
 }
@@ -106,34 +106,36 @@ impl NetworkSpec {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ChainSpec {
-    /// WebSocket endpoints of the chain (`wss://` or `ws://`), at most 8, in order of preference. Each pod connects to them
-    /// by itself. Default: the gateway, which all Networks share (`gateway` in the chart).
+    /// Up to 8 WebSocket chain endpoints (`wss://` or `ws://`), in order of preference. Each pod connects to them
+    /// directly. Default: the gateway shared by all Networks (`gateway` in the chart values).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     #[x_kube(validation = Rule::new("self.all(endpoint, endpoint.startsWith('ws://') || endpoint.startsWith('wss://'))")
         .message("chain.endpoints contains an invalid endpoint: each endpoint must start with ws:// or wss://"))]
     #[schemars(inner(length(min = 6, max = 512)))]
     pub endpoints: Vec<String>,
-    /// WebSocket endpoints of archive nodes (`wss://` or `ws://`), at most 8. The sidecars use them only for old
-    /// blocks, whose state the nodes of `endpoints` have discarded. Default: none, so requests for old blocks fail.
+    /// Up to 8 WebSocket endpoints of archive nodes (`wss://` or `ws://`). Sidecars use them only for old blocks that
+    /// the subtensor nodes in `endpoints` have pruned. Default: none, so requests for old blocks fail.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     #[x_kube(validation = Rule::new("self.all(endpoint, endpoint.startsWith('ws://') || endpoint.startsWith('wss://'))")
         .message("chain.archiveEndpoints contains an invalid endpoint: each endpoint must start with ws:// or wss://"))]
     #[schemars(inner(length(min = 6, max = 512)))]
     pub archive_endpoints: Vec<String>,
-    /// Expected genesis hash of the chain: `0x` and 64 hexadecimal digits. The nodes stay on their chain until an endpoint
-    /// serves the subnet on a chain with this hash. Default: the genesis hash of the first chain that the operator reads.
+    /// Expected genesis hash of the chain: `0x` followed by 64 hexadecimal digits. Validators and miners remain on
+    /// their current chain until an endpoint serves the subnet on a chain with this hash. Default: the genesis hash of
+    /// the first chain that the operator reads.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^0x[0-9a-f]{64}$"))]
     pub genesis_hash: Option<String>,
-    /// Block in which the subnet was registered. If the chain gives the netuid to another subnet, the nodes submit nothing until
-    /// this field has the block that the condition `ChainSynced` names. Default: the first subnet that the operator reads.
+    /// Block in which the subnet was registered. If the netuid is reassigned to a different subnet, validators and
+    /// miners stop submitting extrinsics until you set this field to the block shown in the `ChainSynced` condition.
+    /// Default: the registration block that the operator first observes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subnet_registered_at: Option<u64>,
 }
 
-/// A stake tier. A validator belongs to the tier with the highest weight whose minimum stake it reaches.
+/// A stake tier. Each validator is assigned to the highest-weighted tier whose minimum stake it meets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TierSpec {
@@ -142,7 +144,7 @@ pub struct TierSpec {
     pub name: String,
     /// Minimum stake weight of the tier, in alpha.
     pub minimum_stake: TaoAmount,
-    /// Election weight, 0 to 1000000. Validators of a tier with a higher weight campaign for leadership first.
+    /// Election priority, 0 to 1000000. Validators in a tier with a higher weight stand for election first.
     #[schemars(range(min = 0, max = 1_000_000))]
     pub weight: u32,
 }
@@ -155,57 +157,63 @@ pub struct TierSpec {
     .message("a group with several owners needs more time for its messages: set group.timing to Wan"))]
 #[serde(rename_all = "camelCase")]
 pub struct GroupSpec {
-    /// Number of voters: 3, 5 or 7. The other validators are learners. Default: 3.
+    /// Number of voting members: 3, 5 or 7. The remaining validators are non-voting learners. Default: 3.
     #[serde(default = "GroupSpec::default_voters")]
     #[x_kube(validation = Rule::new("self in [3, 5, 7]").message("group.voters must be 3, 5 or 7"))]
     pub voters: u8,
-    /// Time after which a silent leader is replaced:
+    /// How long the group waits before replacing an unresponsive leader:
     ///
     /// - `Lan`: 1 second, for validators in one cluster or region.
     /// - `Wan`: 5 seconds, for validators in several regions.
     ///
-    /// Can only be changed to `Wan`. The store is then unavailable for some seconds. Default: `Lan`.
+    /// You can change `Lan` to `Wan`, but not back. The change makes the store unavailable for a few seconds.
+    /// Default: `Lan`.
     #[serde(default)]
     #[x_kube(validation = Rule::new("self == oldSelf || self == 'Wan'")
         .message("group.timing cannot be changed back to Lan: create a new Network with that value"))]
     pub timing: GroupTiming,
-    /// Id of a group that has lost its majority for good, as in `status.group.clusterId`. The validator with the newest data
-    /// starts a new group with this data, and the others join it. Changes that only the lost validators have are gone.
-    /// The condition `LeaderElected` shows the complete command when this is necessary. Ignored while the group has a leader, and
-    /// for all other ids. After a change of `join`, it lets the validators leave a group whose store has keys. Default: none.
+    /// Recovers from a permanent loss of quorum. Set it to the group ID in `status.group.clusterId`; the
+    /// `LeaderElected` condition shows the full command when it is needed. The validator with the most recent data
+    /// starts a new group from that data, and the others join it. Writes that reached only the lost validators are
+    /// lost. Ignored if the group has a leader or the ID does not match.
+    ///
+    /// After you change `join`, this field also confirms that the validators may leave a group whose store is not
+    /// empty. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub abandon: Option<String>,
-    /// Validators of other owners that may join this group, at most 32. Each of them can read all keys. Default: none.
+    /// Up to 32 validators run by other owners that are allowed to join this group. They can read every key in the
+    /// store. Default: none.
     ///
     /// Example: `[{hotkey: 5FHneW46xGXgs5mUiveU4sbTyGBzmstUspZC92UhjJM694ty, address: "partner.example:9101"}]`
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["hotkey".into()]))]
     pub external: Vec<ExternalMemberSpec>,
-    /// Addresses at which the owners in `external` reach the Validators of this Network, at most 64. Each Validator needs one.
+    /// Up to 64 addresses that the members in `external` use to reach this Network's Validators. Every Validator needs
+    /// an entry.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["hotkey".into()]))]
     pub addresses: Vec<RemoteValidatorSpec>,
-    /// Group of another owner that the Validators join. Its founder decides on members, votes, tiers, minimum stake and the rules of
-    /// the store. Default: the Validators form their own group.
+    /// Makes the Validators join another owner's group. That group's founder controls membership, voting rights, tiers,
+    /// the minimum stake and the store's access rules. Default: the Validators form their own group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub join: Option<JoinSpec>,
 }
 
-/// Validator of another owner in the group.
+/// A group member run by another owner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ExternalMemberSpec {
     /// SS58 address of the hotkey.
     #[schemars(regex(pattern = r"^[1-9A-HJ-NP-Za-km-z]{47,48}$"))]
     pub hotkey: String,
-    /// Host and port at which all members reach port 9101 of the validator, such as `partner.example:9101`.
+    /// Host and port that all members use to reach the validator's port 9101, for example `partner.example:9101`.
     #[schemars(length(max = 260), regex(pattern = r"^.+:[1-9][0-9]{0,4}$"))]
     pub address: String,
-    /// Whether the validator may vote and lead. A voter can damage the store, so trust its owner. Default: false, so it only
-    /// receives the data.
+    /// Allow the validator to vote and become leader. A voter can corrupt the store, so enable this only for owners you
+    /// trust. Default: false, so the validator only replicates the data.
     #[serde(default)]
     pub vote: bool,
 }
@@ -214,10 +222,11 @@ pub struct ExternalMemberSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct JoinSpec {
-    /// Id of the group: `status.group.clusterId` of the founder's Network.
+    /// Group ID, from `status.group.clusterId` in the founder's Network.
     #[schemars(length(min = 1, max = 63), regex(pattern = r"^[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$"))]
     pub id: String,
-    /// Validators of the founder, 1 to 64: its `group.addresses`. These hotkeys are trusted to sign the list of members.
+    /// The founder's validators, copied from the founder's `group.addresses` (1 to 64 entries). These hotkeys are
+    /// trusted to sign the membership list.
     #[schemars(length(min = 1, max = 64))]
     pub validators: Vec<RemoteValidatorSpec>,
 }
@@ -257,48 +266,49 @@ pub enum GroupTiming {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StoreSpec {
-    /// Size of all keys and values in MiB, 8 to 1024. Miners and validators of other owners can use half of it together. Above 64,
-    /// the sidecars of Validators get 4 times this size as their memory limit, and volumes of 16 times this size, unless
-    /// `sidecar.resources` or `storage.size` has another value. A new memory limit restarts the validators one after the other.
-    /// Delete keys before you lower the size. Default: 64.
+    /// Maximum total size of keys and values in MiB, 8 to 1024. Miners and other owners' validators can use up to half
+    /// of it combined. Above 64, each Validator's sidecar memory limit becomes 4 times this size and its volume 16
+    /// times this size, unless overridden by `sidecar.resources` or `storage.size`. Changing the memory limit triggers
+    /// a rolling restart of the validators. Delete keys before you reduce the size. Default: 64.
     #[serde(default, rename = "sizeMiB", skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 8, max = 1024))]
     pub size_mib: Option<u32>,
-    /// Number of blocks after which the keys and leases of a deregistered hotkey are deleted. Keys in `shared/` stay. Default: 7200,
-    /// which is one day.
+    /// Number of blocks to retain a deregistered hotkey's keys and leases before deleting them. Keys under `shared/`
+    /// are not deleted. Default: 7200 (one day).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub retention_blocks: Option<u32>,
-    /// SS58 addresses of hotkeys that may read and change all keys, at most 16. Default: none.
+    /// SS58 addresses of up to 16 hotkeys with read and write access to all keys. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(regex(pattern = r"^[1-9A-HJ-NP-Za-km-z]{47,48}$")))]
     pub owners: Vec<String>,
-    /// Additional rights, at most 64. Default: none.
+    /// Up to 64 rules that grant permissions in addition to the built-in ones. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub bindings: Vec<BindingSpec>,
-    /// Keys that some callers can neither read nor change, at most 64. A denial wins over all rights. Default: none.
+    /// Up to 64 rules that deny read and write access to keys. Deny rules take precedence over all permissions.
+    /// Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub deny: Vec<DenialSpec>,
-    /// Limits of roles or hotkeys, at most 64. Default: 10000 keys with 4096 KiB and 1000 requests per second for validators,
-    /// and 100 keys with 64 KiB and 50 requests per second for miners and observers. Owners have no limits.
+    /// Up to 64 quotas for roles or hotkeys. Default: 10000 keys, 4096 KiB and 1000 requests per second for validators;
+    /// 100 keys, 64 KiB and 50 requests per second for miners and observers; unlimited for owners.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub limits: Vec<LimitSpec>,
-    /// Snapshots of all keys, which each validator writes on a schedule. Default: none.
+    /// Enables scheduled snapshots of the whole store. Each validator writes its own. Default: disabled.
     ///
     /// Example: `{intervalSeconds: 3600, keep: 48}`
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshots: Option<SnapshotSpec>,
-    /// Secret with `tls.crt` and `tls.key`, in the namespace of the validators. With this certificate, etcd clients can read the
-    /// store on port 9101 with a token of `mycelium-sidecar store token`. Another name restarts the validators one after the other,
-    /// and a renewed certificate does not. Default: tokens are not accepted.
+    /// Name of a Secret with `tls.crt` and `tls.key` in the validators' namespace. Allows etcd clients to read the
+    /// store on port 9101 using a token from `mycelium-sidecar store token`. Changing the name triggers a rolling
+    /// restart of the validators; renewing the certificate does not. Default: tokens are not accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253), regex(pattern = r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$"))]
     pub tls_secret: Option<String>,
-    /// Store that the Miners of this Network use, for a cluster without the Validators of this store. Default: the store of the
-    /// Network's own Validators.
+    /// Connects this Network's Miners to a store whose Validators run in another cluster. Default: the store hosted by
+    /// this Network's Validators.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remote: Option<RemoteStoreSpec>,
 }
@@ -307,25 +317,25 @@ pub struct StoreSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RemoteStoreSpec {
-    /// Id of the group: `status.group.clusterId` of the Network in the other cluster.
+    /// Group ID, from the Network's `status.group.clusterId` in the other cluster.
     #[schemars(length(min = 1, max = 253))]
     pub group: String,
-    /// Validators of the group, 1 to 64. If one of them fails, the Miners use the next one.
+    /// Validators that host the store (1 to 64 entries). If one fails, the Miners try the next.
     #[schemars(length(min = 1, max = 64))]
     pub validators: Vec<RemoteValidatorSpec>,
-    /// Whether the containers of the Validators use this store too, instead of that of their own group. Default: false.
+    /// Also connect the Validators' containers to the remote store, instead of their own group's store. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub for_validators: bool,
 }
 
-/// Validator with its address for other clusters.
+/// A validator and the address that other clusters use to reach it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RemoteValidatorSpec {
-    /// SS58 address of the hotkey. All other hotkeys at this address are rejected.
+    /// SS58 address of the validator's hotkey. A peer that presents a different hotkey at this address is rejected.
     #[schemars(regex(pattern = r"^[1-9A-HJ-NP-Za-km-z]{47,48}$"))]
     pub hotkey: String,
-    /// Host and port at which other clusters reach port 9101 of the validator, such as `store.example:9101`.
+    /// Host and port that other clusters use to reach the validator's port 9101, for example `store.example:9101`.
     #[schemars(length(max = 260), regex(pattern = r"^.+:[1-9][0-9]{0,4}$"))]
     pub address: String,
 }
@@ -340,7 +350,7 @@ impl StoreSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SnapshotSpec {
-    /// Seconds between two snapshots, 60 to 2592000. Default: 86400, which is one day.
+    /// Seconds between snapshots, 60 to 2592000. Default: 86400 (one day).
     #[serde(default = "SnapshotSpec::default_interval_seconds")]
     #[schemars(range(min = 60, max = 2_592_000))]
     pub interval_seconds: u32,
@@ -348,8 +358,9 @@ pub struct SnapshotSpec {
     #[serde(default = "SnapshotSpec::default_keep")]
     #[schemars(range(min = 1, max = 1000))]
     pub keep: u32,
-    /// Volume claim for the snapshots, in the namespace of the validators. It needs the access mode `ReadWriteMany`, because
-    /// all validators mount it. A change restarts the validators one after the other. Default: the volume of each validator.
+    /// Name of a PersistentVolumeClaim (PVC) for the snapshots, in the validators' namespace. All validators mount it,
+    /// so it must be `ReadWriteMany`. Changing it triggers a rolling restart of the validators. Default: each
+    /// validator's own volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub claim: Option<String>,
@@ -365,52 +376,56 @@ impl SnapshotSpec {
     }
 }
 
-/// Rights of a role or a hotkey. A prefix is the start of a key: `{hotkey}` and `{uid}` stand for the caller, and the empty prefix
-/// means all keys. `{uid}` needs a separator after it, such as `/`. Its keys are deleted when the UID gets another hotkey.
+/// Grants a role or hotkey access to key prefixes. An empty prefix matches all keys. `{hotkey}` and `{uid}` expand to
+/// the caller's hotkey and UID. `{uid}` must be followed by a separator such as `/`, and keys under it are deleted when
+/// the UID is reassigned to another hotkey.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BindingSpec {
-    /// Role (`validator`, `miner` or `observer`) or SS58 address of a hotkey. The roles above a role get the same rights. Validators
-    /// are above miners, and miners above observers, which are all other callers. `validator` includes those of other owners.
+    /// Role (`validator`, `miner` or `observer`) or SS58 hotkey address to grant access to. Higher roles inherit the
+    /// permissions: validators rank above miners, and miners above observers (all other callers). `validator` includes
+    /// other owners' validators.
     #[schemars(regex(pattern = r"^(owner|validator|miner|observer|[1-9A-HJ-NP-Za-km-z]{47,48})$"))]
     pub to: String,
-    /// Prefixes of the keys that the callers may read, at most 32.
+    /// Up to 32 key prefixes that the caller can read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(length(max = 256), regex(pattern = r"^([^{}]|\{hotkey\}|\{uid\})*$")))]
     pub read: Vec<String>,
-    /// Prefixes of the keys that the callers may read and change, at most 32.
+    /// Up to 32 key prefixes that the caller can read and write.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(length(max = 256), regex(pattern = r"^([^{}]|\{hotkey\}|\{uid\})*$")))]
     pub write: Vec<String>,
 }
 
-/// How much a caller may store, and how often it may send requests.
+/// Storage quota and rate limit for a role or hotkey.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LimitSpec {
-    /// Role (`owner`, `validator`, `miner` or `observer`) or SS58 address of a hotkey. Limits of a hotkey win over those of its role.
+    /// Role (`owner`, `validator`, `miner` or `observer`) or SS58 hotkey address to limit. A hotkey's limits override
+    /// its role's limits.
     #[schemars(regex(pattern = r"^(owner|validator|miner|observer|[1-9A-HJ-NP-Za-km-z]{47,48})$"))]
     pub to: String,
-    /// Maximum number of keys of each caller. Default: the limit of the role.
+    /// Maximum number of keys per caller. Default: the role's limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys: Option<u32>,
-    /// Maximum size of the keys and values of each caller, in KiB. Default: the limit of the role.
+    /// Maximum total size of keys and values per caller, in KiB. Default: the role's limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kibibytes: Option<u32>,
-    /// Maximum number of requests per second of each caller to each validator. Default: the limit of the role.
+    /// Maximum requests per second that a caller can send to each validator. Default: the role's limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub requests_per_second: Option<u32>,
 }
 
-/// Keys that a role or a hotkey cannot use.
+/// Denies a role or hotkey access to key prefixes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DenialSpec {
-    /// Role (`owner`, `validator`, `miner` or `observer`) or SS58 address of a hotkey. The roles below a role lose the same rights.
+    /// Role (`owner`, `validator`, `miner` or `observer`) or SS58 hotkey address to deny access to. The rule also
+    /// applies to all lower roles.
     #[schemars(regex(pattern = r"^(owner|validator|miner|observer|[1-9A-HJ-NP-Za-km-z]{47,48})$"))]
     pub to: String,
-    /// Prefixes of the keys, at most 32.
+    /// Up to 32 key prefixes to deny access to.
     #[schemars(length(min = 1, max = 32), inner(length(max = 256), regex(pattern = r"^([^{}]|\{hotkey\}|\{uid\})*$")))]
     pub keys: Vec<String>,
 }
@@ -419,7 +434,7 @@ pub struct DenialSpec {
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SidecarSpec {
-    /// Image of the sidecar. Default: the operator's default image.
+    /// Sidecar image. Default: the sidecar image configured in the operator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub image: Option<String>,
@@ -431,21 +446,22 @@ pub struct SidecarSpec {
     /// memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
-    /// Secrets with the credentials of the registry of `image`. Each Secret must be in the namespaces of the nodes.
+    /// Image pull secrets for `image`. They must exist in every namespace that contains this Network's Validators or
+    /// Miners.
     ///
     /// Example: `[{name: registry-credentials}]`
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub image_pull_secrets: Vec<LocalObjectReference>,
-    /// Environment variables of the sidecar, such as those of a proxy. The variables `MYCELIUM_…` of
-    /// `mycelium-sidecar run --help` set options that have no field here.
+    /// Environment variables for the sidecar, such as proxy settings. For options without a field here, use the
+    /// `MYCELIUM_…` variables listed by `mycelium-sidecar run --help`.
     ///
     /// Example: `[{name: HTTPS_PROXY, value: "http://proxy.example:3128"}]`
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub env: Vec<EnvVar>,
-    /// ConfigMap with certificates of your own authorities in PEM format, which the sidecar accepts in addition to the
-    /// public ones. The ConfigMap must be in the namespace of the node. Default key: `ca.crt`.
+    /// ConfigMap with PEM-encoded CA certificates that the sidecar trusts in addition to the public CAs. It must exist
+    /// in the namespace of each Validator or Miner. Default key: `ca.crt`.
     ///
     /// Example: `{name: company-ca}`
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -456,8 +472,8 @@ pub struct SidecarSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 8, max = 512), regex(pattern = r"^https?://.+"))]
     pub otlp_endpoint: Option<String>,
-    /// Seconds between two probes of the same axon. 0 turns the probes off. Minimum 60, unless the Network allows private
-    /// addresses. Default: 60.
+    /// Seconds between probes of each axon, or 0 to disable probing. The minimum is 60 unless the Network allows
+    /// private addresses. Default: 60.
     ///
     /// Example: `300`
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -471,13 +487,13 @@ pub struct SidecarSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RolloutSpec {
-    /// Number of miners that a change takes down at the same time. One miner tries each change first. Validators always restart one after the other. Default: 10 percent
-    /// of the miners, but at least one.
+    /// Maximum number of miners that restart at the same time during a rollout. Each change is tested on one miner
+    /// first. Validators always restart one at a time. Default: 10 percent of the miners, but at least one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 10_000))]
     pub miners_at_once: Option<u32>,
-    /// Stop the rollout: no pod restarts because of a change of the Network or a new version of the sidecar. Changes of a
-    /// single Validator or Miner still apply. Default: false.
+    /// Pause the rollout, so that Network changes and sidecar upgrades do not restart any pod. Edits to an individual
+    /// Validator or Miner are still applied. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
 }
@@ -489,7 +505,7 @@ pub struct NetworkStatus {
     /// Generation of the spec that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// Conditions of the Network. `Ready` gives the first problem to fix.
+    /// Current conditions. `Ready` reports the first problem to fix.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
@@ -502,7 +518,7 @@ pub struct NetworkStatus {
     /// Number of Miners in this Network.
     #[serde(default)]
     pub miners: u32,
-    /// Raft group of the validators. Absent until a registered validator can bootstrap the group.
+    /// State of the validators' Raft group. Absent until a registered validator can bootstrap the group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<NetworkGroupStatus>,
 }
@@ -514,7 +530,8 @@ pub struct NetworkChainStatus {
     /// WebSocket endpoint in use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<String>,
-    /// Hash of the endpoints that the nodes use. The condition `EndpointsAccepted` shows whether they are those of the spec.
+    /// Hash of the endpoints that validators and miners are using. The `EndpointsAccepted` condition shows whether they
+    /// match the spec.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoints_hash: Option<String>,
     /// Genesis hash of the chain that the Network uses.
@@ -529,7 +546,7 @@ pub struct NetworkChainStatus {
     /// Block of the newest metagraph. Updated at least once per tempo.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub block: Option<u64>,
-    /// Number of blocks between two epochs.
+    /// Epoch length in blocks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tempo: Option<u16>,
     /// Number of neurons on the subnet.
@@ -542,7 +559,7 @@ pub struct NetworkChainStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NetworkGroupStatus {
-    /// Id of the group.
+    /// Group ID.
     pub cluster_id: String,
     /// SS58 address of the hotkey that may bootstrap the group.
     #[serde(default)]
@@ -556,10 +573,10 @@ pub struct NetworkGroupStatus {
     /// Deprecated: use `bootstrapped`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub founded: Option<bool>,
-    /// Ids of the groups that this one replaces, oldest first.
+    /// IDs of the groups that this group replaced, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub previous: Vec<String>,
-    /// Validators of the founder, if the group is that of another owner.
+    /// The founder's validators, if this Network joined another owner's group.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub joined_through: Vec<RemoteValidatorSpec>,
@@ -567,10 +584,11 @@ pub struct NetworkGroupStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["hotkey".into()]))]
     pub voters: Vec<VoterStatus>,
-    /// Whether the replicated store contains keys. A group without keys is replaced without a question if it loses its majority.
+    /// Whether the replicated store contains any keys. A group with an empty store is replaced automatically if it
+    /// loses quorum.
     #[serde(default)]
     pub has_keys: bool,
-    /// Time since which the group has had no leader.
+    /// Time when the group lost its leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leaderless_since: Option<Time>,
     /// SS58 address of the leader's hotkey.
@@ -588,13 +606,13 @@ pub struct NetworkGroupStatus {
     pub members: Vec<MemberStatus>,
 }
 
-/// A voter of the group.
+/// A voting member of the group.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VoterStatus {
     /// SS58 address of the validator's hotkey.
     pub hotkey: String,
-    /// `namespace/name` of the Validator, also if it was deleted.
+    /// `namespace/name` of the Validator, even if it has been deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
 }
@@ -607,7 +625,7 @@ pub struct MemberStatus {
     pub hotkey: String,
     /// `namespace/name` of the Validator.
     pub name: String,
-    /// Number of the replica. Absent for replica 0.
+    /// Replica index. Absent for replica 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica: Option<u8>,
     /// `host:port` at which the other validators reach this validator's sidecar.

@@ -75,16 +75,16 @@ pub enum Health {
     Ok,
 }
 
-/// A problem of a node.
+/// A problem affecting a validator or miner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Problem {
-    /// A name in `CamelCase`, for programs.
+    /// Machine-readable identifier in `CamelCase`.
     pub reason: String,
-    /// Cause and fix.
+    /// Human-readable description of the cause and how to fix it.
     pub message: String,
-    /// How urgent it is: `failing`, `warning` or `suspended`.
+    /// Severity: `failing`, `warning` or `suspended`.
     pub health: Health,
-    /// Tells apart the causes that one reason can have, for programs.
+    /// Machine-readable detail that distinguishes different causes of the same reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
 }

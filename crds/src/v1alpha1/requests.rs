@@ -19,35 +19,37 @@ const NAME_BYTES_MAX: usize = 32;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RequestsStatus {
-    /// Whether the sidecar sees the requests. Only the axon gate does.
+    /// Whether the sidecar is counting requests. This requires the axon gate.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub counted: bool,
-    /// Time of the last answer to a validator.
+    /// Time when the miner last answered a validator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_answer_time: Option<Time>,
-    /// Time at which the program last refused a validator, such as with status 403.
+    /// Time when the miner last rejected a validator's request, for example with HTTP 403.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_refusal_time: Option<Time>,
-    /// Time of the last request above `axon.gate.maxBodyMiB`.
+    /// Time of the last request that exceeded `axon.gate.maxBodyMiB`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_too_large_time: Option<Time>,
-    /// Whether a working pod has refused a validator. Refusals then fail no trial.
+    /// Whether a working pod has rejected a validator's request. If true, rejections do not cause a new pod to fail its
+    /// trial.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub refuses: bool,
-    /// Whether the operator can connect to the address on the chain. Absent without such an address.
+    /// Whether the operator can connect to the axon address published on chain. Absent if no address is published.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reachable: Option<bool>,
-    /// What became of the requests of a week, oldest first. Each period has its end in seconds since 1970 and its counts, such as
-    /// `1767225600,answered=24,500=2`. A semicolon ends it. The keys are those of `serving.requests.results` in the sidecar's status.
+    /// Request counts for the last week, as semicolon-terminated periods, oldest first. Each period contains its end as
+    /// a Unix timestamp and a count per result, for example `1767225600,answered=24,500=2`. The result names match
+    /// `serving.requests.results` in the sidecar's status.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub results: String,
-    /// Start of the sidecar, and its counts that `results` has, in the same format.
+    /// The sidecar's start time and the counts already included in `results`, in the same format.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub seen: String,
-    /// Present while the miner answers nothing, or much less than it did.
+    /// Present while the miner is answering no requests, or far fewer than usual.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loss: Option<RequestLoss>,
-    /// Server errors among the last responses of the last working pod. A trial compares the new pod with them.
+    /// Share of server errors in the last working pod's recent responses. Used as the baseline for a new pod on trial.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server_errors: Option<Share>,
     /// Present while the miner does not answer the validators that hold most of the stake.
@@ -58,9 +60,10 @@ pub struct RequestsStatus {
 /// Validators whose requests keep failing or being refused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UnservedStake {
-    /// Their percentage of the stake of all validators that have asked in the last day.
+    /// Stake held by the unserved validators, as a percentage of the stake of all validators that sent requests in the
+    /// last day.
     pub percent: u8,
-    /// What the largest of them received when the warning began, such as `500`.
+    /// Result that the largest unserved validator received when the warning began, for example `500`.
     pub cause: String,
 }
 
@@ -73,23 +76,23 @@ pub fn is_result_name(name: &str) -> bool {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RequestLoss {
-    /// Time at which the operator has found the loss.
+    /// Time when the operator detected the drop in answered requests.
     pub since: Time,
-    /// Answers among the last verified requests.
+    /// Share of recent verified requests that were answered.
     pub answered: Share,
-    /// Answers among the requests before the loss. Absent if there were too few.
+    /// Share of requests that were answered before the drop. Absent if there were too few requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usual: Option<Share>,
-    /// The main result of the lost requests, such as `404`.
+    /// Most common result of the unanswered requests, for example `404`.
     pub cause: String,
 }
 
 /// Some of a number of requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Share {
-    /// Number of the requests that are meant.
+    /// Number of matching requests.
     pub part: u32,
-    /// Number of all requests.
+    /// Total number of requests.
     pub total: u32,
 }
 

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 /// Reservation of a hotkey for one Validator or Miner.
 ///
-/// The name is a hash of genesis hash, netuid and hotkey. If two resources use the same hotkey, only one of them can
-/// create the object, because creating an object is atomic.
+/// The object's name is a hash of the genesis hash, netuid and hotkey. Object creation is atomic, so only one resource
+/// can reserve a hotkey on a subnet.
 #[derive(CustomResource, Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[kube(
     group = "mycelium.network",
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
     derive = "PartialEq",
     shortname = "hkr",
     category = "bittensor",
-    doc = "Reserves a hotkey for one Validator or Miner, so that no second process signs with the hotkey on a subnet. The operator creates and deletes these objects.",
+    doc = "Reserves a hotkey for one Validator or Miner, to prevent two processes from signing with it on the same subnet. The operator creates and deletes these objects.",
     printcolumn(name = "Hotkey", type_ = "string", json_path = ".spec.hotkey"),
     printcolumn(name = "Netuid", type_ = "integer", json_path = ".spec.netuid"),
     printcolumn(name = "Kind", type_ = "string", json_path = ".spec.holder.kind"),
@@ -30,13 +30,13 @@ use serde::{Deserialize, Serialize};
 pub struct HotkeyReservationSpec {
     /// Genesis hash of the chain.
     pub genesis_hash: String,
-    /// Id of the subnet on which the holder may run the hotkey. Absent in a reservation of an earlier release, whose
-    /// holder alone signs with the hotkey.
+    /// ID of the subnet on which the holder may use the hotkey. Absent in reservations created by earlier Mycelium
+    /// releases, which give the holder exclusive use of the hotkey.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub netuid: Option<u16>,
     /// SS58 address of the hotkey.
     pub hotkey: String,
-    /// The Validator or Miner that may run the hotkey.
+    /// The Validator or Miner that is allowed to use the hotkey.
     pub holder: ReservationHolder,
 }
 
@@ -50,6 +50,6 @@ pub struct ReservationHolder {
     pub namespace: String,
     /// Name of the resource.
     pub name: String,
-    /// Kubernetes uid of the resource. A resource that is deleted and created again has a new uid.
+    /// Kubernetes UID of the resource. It changes if the resource is deleted and recreated.
     pub uid: String,
 }

@@ -110,29 +110,39 @@ impl Outcome {
     }
 }
 
-/// All that a pod has run, and the result.
+/// A revision of the pod (its template, images and sidecar) and the outcome of running it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RevisionStatus {
-    /// Number of the revision, from 1.
+    /// Revision number, starting at 1.
     pub revision: u32,
-    /// What was new: `First`, `Edit`, `Release`, `EditAndRelease`, `Shared` (the Network or the sidecar), or `Tag` (a tag has moved).
+    /// What created the revision: `First` (the initial pod), `Edit` (a spec change), `Release` (an auto-update),
+    /// `EditAndRelease` (both), `Shared` (a Network or sidecar change), or `Tag` (a tag points to a different image).
     #[schemars(with = "String")]
     pub change: Change,
-    /// Images of the program, the first container first. A commit of `source` comes before them.
+    /// Your containers' images, starting with the first container. If `source` is set, the git commit is listed before
+    /// them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub images: Vec<String>,
-    /// `Trial`, `Proven`, `Replaced` (during its trial), `RollingBack`, `RolledBack` (until its next try), `Final` (rolled back
-    /// until you retry it), `Kept` (a rollback does not help), or `Failed` (and replaced since).
+    /// Outcome of the revision:
+    ///
+    /// - `Trial`: being tested.
+    /// - `Proven`: passed its trial.
+    /// - `Replaced`: superseded during its trial.
+    /// - `RollingBack`: failed, and the rollback is in progress.
+    /// - `RolledBack`: rolled back until the next automatic retry.
+    /// - `Final`: rolled back until you retry it.
+    /// - `Kept`: failed, but remains deployed because rolling back does not help.
+    /// - `Failed`: failed, and has since been superseded.
     #[schemars(with = "String")]
     pub result: Outcome,
-    /// Time of the result. Absent for results of an earlier release.
+    /// Time when the result was recorded. Absent if an earlier Mycelium release recorded it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<Time>,
-    /// Why the last trial has failed.
+    /// Why the last trial failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
-    /// Block from which the revision is tried again.
+    /// Earliest block at which the operator retries the revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_block: Option<u64>,
 }

@@ -15,31 +15,34 @@ use super::KeyRef;
     .message("signer.policy and signer.policyRef exclude each other: remove one of them"))]
 #[serde(rename_all = "camelCase")]
 pub struct SignerSpec {
-    /// What your containers can have signed. The first policy restarts the pod. Later changes apply while the pod runs.
-    /// Default: weights, axons, commitments and messages, with rates that suit all subnets.
+    /// Restricts what the sidecar signs for your containers. Adding a policy restarts the pod; later edits apply
+    /// without a restart. Default: weights, axons, commitments and messages are allowed, with rate limits suitable for
+    /// any subnet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<SignerPolicy>,
-    /// ConfigMap with the policy as a JSON file, instead of `policy`. Changes apply within a minute, without a restart.
-    /// Default key: `policy.json`.
+    /// ConfigMap that contains the policy as JSON, as an alternative to `policy`. Changes apply within a minute,
+    /// without a restart. Default key: `policy.json`.
     ///
     /// Example: `{name: signer-policy}`
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy_ref: Option<KeyRef>,
-    /// Continue to sign although another process signed with this hotkey, if the sidecar found this before the given
-    /// block. Stop the other process first. The condition `Signing` gives the block. Default: the sidecar stops signing.
+    /// Resumes signing after another process has used this hotkey, provided that the sidecar detected it before this
+    /// block. Stop the other process first, then enter the block shown in the `Signing` condition. Default: the sidecar
+    /// stops signing when it detects another signer.
     ///
     /// Example: `4512345`
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 9_007_199_254_740_991_u64))]
     pub accept_foreign_before: Option<u64>,
-    /// Send no weights while the sidecar cannot write its Lease, so that two pods never set weights at the same time. A change
-    /// restarts the pod. Default: weights continue while the API server does not answer.
+    /// Stop submitting weights whenever the sidecar cannot renew its Lease, so that two pods never set weights at the
+    /// same time. Changing this field restarts the pod. Default: weights are still submitted while the API server is
+    /// unreachable.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub strict_lease: bool,
-    /// Account that submits extrinsics for the hotkey, so that the hotkey can stay outside the cluster.
+    /// Account that submits extrinsics on the hotkey's behalf, so that you can store the hotkey outside the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delegate: Option<DelegateSpec>,
-    /// Signer on another machine that holds the hotkey.
+    /// Remote signer that holds the hotkey on another machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remote: Option<RemoteSignerSpec>,
 }
@@ -50,13 +53,12 @@ pub struct SignerSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DelegateSpec {
-    /// Secret that contains the key file of the account. Several subnets can share it. Default key:
-    /// `hotkey`.
+    /// Secret that contains the delegate account's key file. It can be shared across subnets. Default key: `hotkey`.
     pub secret_ref: KeyRef,
-    /// Permission that the hotkey has given to the account:
+    /// Permission that the hotkey has granted to the delegate account:
     ///
-    /// - `Weights`: weight delegate of one subnet. Needs a chain with spec version 494 or later.
-    /// - `Proxy`: proxy, for the calls that the type of the proxy allows.
+    /// - `Weights`: set weights on one subnet. Requires runtime spec version 494 or later.
+    /// - `Proxy`: submit the calls that the proxy type allows.
     ///
     /// Default: `Weights`.
     #[serde(default)]
@@ -82,11 +84,11 @@ pub struct RemoteSignerSpec {
     /// Address of the remote signer, as `host:port`.
     #[schemars(length(min = 3, max = 260), regex(pattern = r"^.+:[0-9]{1,5}$"))]
     pub address: String,
-    /// Public id of the remote signer, which `signer serve` prints: 64 hexadecimal digits.
+    /// The remote signer's public ID (64 hexadecimal digits), as printed by `signer serve`.
     #[schemars(regex(pattern = r"^[0-9a-f]{64}$"))]
     pub id: String,
-    /// Secret that contains the TLS key of this node. `mycelium-sidecar signer identity FILE` creates the key.
-    /// Default key: `identity`.
+    /// Secret that contains the TLS key that identifies this validator or miner to the remote signer. Create the key
+    /// with `mycelium-sidecar signer identity FILE`. Default key: `identity`.
     pub identity_secret_ref: KeyRef,
     /// Signature algorithm of the hotkey: `Sr25519` or `Ed25519`. Default: `Sr25519`.
     #[serde(default)]
@@ -106,11 +108,12 @@ pub enum HotkeyScheme {
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SignerPolicy {
-    /// Calls to the chain: `SetWeights`, `CommitWeights`, `ServeAxon`, `SetCommitment`. Default: all.
+    /// Allowed chain calls: `SetWeights`, `CommitWeights`, `ServeAxon`, `SetCommitment`. Default: all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 4))]
     pub calls: Option<Vec<SignedCall>>,
-    /// Purposes of signed messages, at most 64. Default: `bytes` with the form `Bytes`, and `app` with the form `Prefixed`.
+    /// Up to 64 signing domains, which separate signed messages by purpose. Default: `bytes` with the form `Bytes`, and
+    /// `app` with the form `Prefixed`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
@@ -119,32 +122,32 @@ pub struct SignerPolicy {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 16_777_216))]
     pub message_bytes_max: Option<u32>,
-    /// Regular expressions for the messages of `wallet`, at most 32. A message must match one of them as a whole. Default: all
-    /// messages.
+    /// Up to 32 regular expressions that restrict the messages signed through `wallet`. The entire message must match
+    /// at least one. Default: all messages are allowed.
     ///
     /// Example: `['[0-9]+\.5\w+\.5\w+\..*']`
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), inner(length(max = 512)))]
     pub message_patterns: Option<Vec<String>>,
-    /// Calls that `wallet` can submit in addition to `calls`, at most 32. Default: none.
+    /// Up to 32 calls that can be submitted through `wallet` in addition to `calls`. Default: none.
     ///
     /// Example: `[{name: System.remark}]`
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
     pub other_calls: Option<Vec<OtherCall>>,
-    /// How often each container can request signatures.
+    /// Rate limits for signing requests, applied per container.
     ///
     /// Example: `{weights: {burst: 4, everySeconds: 60}}`
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rates: Option<SignerRates>,
-    /// Limits of weights.
+    /// Constraints that weights must satisfy before the sidecar signs them.
     ///
     /// Example: `{minCount: 8, maxShare: 0.2}`
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weights: Option<WeightLimits>,
 }
 
-/// A call to the chain that a policy can allow.
+/// A chain call that a policy can allow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum SignedCall {
     /// Set weights.
@@ -157,7 +160,7 @@ pub enum SignedCall {
     SetCommitment,
 }
 
-/// A call to the chain that is refused unless the policy names it.
+/// A chain call that is refused unless the policy lists it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(validation = Rule::new("(self.name == 'Contracts.call') == has(self.contract)")
     .message("contract is required with name Contracts.call, and only allowed there: set the contract, or change the name"))]
@@ -185,7 +188,7 @@ pub enum OtherCallName {
     ContractCall,
 }
 
-/// A purpose of signed messages.
+/// A signing domain: a named purpose and format for signed messages.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(validation = Rule::new("(self.form == 'Raw') == has(self.prefix)")
     .message("prefix is required with form Raw, and only allowed there: set the prefix, or change the form"))]
@@ -193,13 +196,13 @@ pub struct MessageDomain {
     /// Name of the domain in requests, at most 32 characters.
     #[schemars(length(min = 1, max = 32))]
     pub name: String,
-    /// What is signed:
+    /// How the message is encoded before signing:
     ///
-    /// - `Bytes`: the message between `<Bytes>` and `</Bytes>`, as wallets in browsers do.
-    /// - `Prefixed`: the message after `mycelium:message:v1:` and the name of the domain.
-    /// - `Raw`: the message itself, if it starts with `prefix`.
+    /// - `Bytes`: wrapped in `<Bytes>` and `</Bytes>`, as in browser wallets.
+    /// - `Prefixed`: prefixed with `mycelium:message:v1:` and the domain name.
+    /// - `Raw`: unchanged. The message must start with `prefix`.
     pub form: MessageForm,
-    /// Start of all messages of a `Raw` domain, at least 4 characters.
+    /// Prefix that every message in a `Raw` domain must start with, at least 4 characters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 4, max = 256))]
     pub prefix: Option<String>,
@@ -219,20 +222,23 @@ pub enum MessageForm {
 /// Rates of each kind of signature.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct SignerRates {
-    /// Messages and signed requests. Default: 1024 at once, then one every 0.01 seconds. With `wallet`: 10000, then
-    /// 10000 a second.
+    /// Rate limit for messages and signed requests. Default: a burst of 1024, then one every 0.01 seconds. With
+    /// `wallet`, a burst of 10000, then 10000 per second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<SignerRate>,
-    /// Weights. Default: 4 at once, then one every 60 seconds. With `wallet`: 64, then one a second.
+    /// Rate limit for setting weights. Default: a burst of 4, then one every 60 seconds. With `wallet`, a burst of 64,
+    /// then one per second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weights: Option<SignerRate>,
-    /// Axons. Default: 3 at once, then one every 300 seconds. With `wallet`: 64, then one a second.
+    /// Rate limit for publishing the axon. Default: a burst of 3, then one every 300 seconds. With `wallet`, a burst of
+    /// 64, then one per second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub axon: Option<SignerRate>,
-    /// Commitments. Default: 4 at once, then one every 60 seconds. With `wallet`: 64, then one a second.
+    /// Rate limit for commitments. Default: a burst of 4, then one every 60 seconds. With `wallet`, a burst of 64, then
+    /// one per second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commitment: Option<SignerRate>,
-    /// Calls in `otherCalls`. Default: 16 at once, then one every 12 seconds.
+    /// Rate limit for the calls in `otherCalls`. Default: a burst of 16, then one every 12 seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub other: Option<SignerRate>,
 }
@@ -241,10 +247,10 @@ pub struct SignerRates {
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SignerRate {
-    /// Number of signatures at once.
+    /// Maximum number of signatures in a burst.
     #[schemars(range(min = 1))]
     pub burst: u32,
-    /// Seconds until the next signature, such as `60` or `0.5`.
+    /// Seconds between signatures once the burst is used up, for example `60` or `0.5`.
     #[schemars(range(min = 0.000_001, max = 1_000_000_000.0))]
     pub every_seconds: f64,
 }
@@ -263,11 +269,11 @@ pub struct WeightLimits {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 4096))]
     pub max_count: Option<u32>,
-    /// Maximum share of one neuron, above 0 and up to 1. Default: 1.
+    /// Maximum fraction of the total weight that one neuron can receive, greater than 0 and at most 1. Default: 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0.000_001, max = 1.0))]
     pub max_share: Option<f64>,
-    /// The only accepted version key. Default: any.
+    /// Version key that the weights must use. Default: any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = 9_007_199_254_740_991_u64))]
     pub version_key: Option<u64>,

@@ -24,42 +24,45 @@ pub const MAX_REQUIREMENT_LENGTH: usize = 400;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SourceSpec {
-    /// URL of the repository, without credentials. It starts with `https://` or `http://`, or with `git://` if `ref` is a hash.
+    /// Repository URL, without credentials. Must start with `https://` or `http://`. `git://` is allowed only if `ref`
+    /// is a commit hash.
     #[schemars(length(min = 1, max = 512))]
     pub repository: String,
-    /// A branch, a tag, or the full hash of a commit. With `updates`, the pod follows it. Otherwise it keeps the commit that the
-    /// operator has found first. Default: the default branch.
+    /// Branch, tag or full commit hash to run. If `updates` is set, the pod tracks this ref. Otherwise it is pinned to
+    /// the commit that the operator first resolved. Default: the default branch.
     #[serde(rename = "ref", default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 200))]
     pub git_ref: Option<String>,
-    /// Full hash of the commit that the first pod runs, in place of the newest one of `ref`. It gets exactly the versions of
-    /// `initialRequirements`, and later commits keep packages that their lock file does not name. `adopt` sets it to the commit of
-    /// your clone until the migration has succeeded.
+    /// Full hash of the commit for the first pod to run, instead of the latest commit on `ref`. It is installed with
+    /// the exact versions in `initialRequirements`, and later commits do not remove packages missing from their lock
+    /// file. `adopt` sets this field to your clone's commit until the migration succeeds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^([0-9a-f]{40}|[0-9a-f]{64})$"))]
     pub initial_commit: Option<String>,
-    /// Shell commands that install a commit into the virtual environment. Default: `uv.lock` or `poetry.lock`, or else
-    /// `requirements.txt` and the project itself.
+    /// Shell commands that install a commit into the virtual environment. Default: install from `uv.lock` or
+    /// `poetry.lock` if present, otherwise install `requirements.txt` and the project itself.
     ///
     /// Example: `uv pip install -r requirements/validator.txt`
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 8192))]
     pub install: Option<String>,
-    /// Python packages that an empty virtual environment gets before the installation, at most 1000. They keep their versions unless
-    /// a commit needs others, and stay installed if its lock file does not name them. `import` enters those of your old environment.
-    /// For a package that is not from an index, write `NAME@./PATH` with a path in the repository, or `NAME@URL`.
+    /// Up to 1000 Python packages to preinstall in a new virtual environment. Their versions change only if a commit
+    /// requires it, and they remain installed even if its lock file omits them. `import` fills in this list from your
+    /// existing environment. For a package that is not on an index, use `NAME@./PATH` (relative to the repository) or
+    /// `NAME@URL`.
     ///
     /// Example: `["numpy==2.0.2", "protocol@./lib"]`
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = MAX_REQUIREMENTS), inner(length(max = MAX_REQUIREMENT_LENGTH), regex(pattern = r"^[A-Za-z0-9][A-Za-z0-9._-]*(==[A-Za-z0-9._+!-]+|@(\.|(git\+)?https?://[A-Za-z0-9.:-]+)/[A-Za-z0-9._+~%/@#=-]+)$")))]
     pub initial_requirements: Vec<String>,
-    /// Debian packages for the installation and the program, at most 64. The containers must run as root.
+    /// Up to 64 Debian packages needed to install or run the code. The containers must run as root.
     ///
     /// Example: `[ffmpeg]`
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(max = 128), regex(pattern = r"^[a-z0-9][a-z0-9+.-]*[a-z0-9+]$")))]
     pub packages: Vec<String>,
-    /// Secret with the keys `username` and `password` for a private repository. Neither the installation nor the program gets them.
+    /// Secret with `username` and `password` keys for a private repository. The credentials are not exposed to the
+    /// install commands or the subnet's code.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_ref: Option<SourceSecretRef>,
 }

@@ -16,24 +16,27 @@ use super::CheckpointSpec;
     .message("state.size is no quantity: enter a size such as 10Gi"))]
 #[serde(rename_all = "camelCase")]
 pub struct StateSpec {
-    /// Directory of the volume in your container. Starts with `/` or `~/`. `~` is the variable `HOME` of the container in
-    /// `template`, or `/root`. Default: `~/.bittensor/miners`, where programs from the subnet template keep their scores.
+    /// Path of the volume in your container. Must start with `/` or `~/`, where `~` is the container's `HOME`
+    /// environment variable in `template`, or `/root` if unset. Default: `~/.bittensor/miners`, where code based on the
+    /// subnet template stores its scores.
     #[serde(default = "StateSpec::default_path")]
     #[schemars(length(min = 1, max = 512))]
     pub path: String,
-    /// Size of the volume. An existing volume grows if its storage class supports expansion, and never shrinks. Default: `1Gi`, which
-    /// stands for `30Gi` with `source`.
+    /// Volume size. You can increase it if the StorageClass supports expansion. An existing volume never shrinks.
+    /// Default: `1Gi`. If `source` is set, `1Gi` is treated as `30Gi`.
     #[schemars(extend("nullable" = false))]
     #[serde(default = "StateSpec::default_size")]
     pub size: Quantity,
     /// Storage class of the volume. Cannot be changed. Default: `storage.storageClassName`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage_class_name: Option<String>,
-    /// How the data is copied to the standbys of a Validator with `replicas`. Default: every minute, up to 16 MiB.
+    /// Configures the checkpoints that copy a Validator's data to its standbys when `replicas` is set. Default: every
+    /// minute, up to 16 MiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<CheckpointSpec>,
-    /// Up to 64 gitignore patterns for files that backups, checkpoints and rollbacks leave out. They are relative to each data
-    /// directory: `path`, the git checkout, the home directory, and each PVC in `template`. With standbys, a change restarts the pod.
+    /// Up to 64 gitignore patterns for files to exclude from backups, checkpoints and rollbacks. Patterns are relative
+    /// to each data directory: `path`, the git checkout, the home directory and each PVC in `template`. If you use
+    /// standbys, changing this list restarts the pod.
     ///
     /// Example: `["models/", "*.ckpt"]`
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

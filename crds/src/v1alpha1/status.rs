@@ -11,56 +11,60 @@ use super::{
     CheckpointStatus, Phase, ReplicaStatus, RequestsStatus, RevisionStatus, UpdatesStatus, WalletStatus, WatchdogStatus,
 };
 
-/// Observed state of the Validator or Miner. The chain's values are updated even while the pod is stopped.
+/// Observed state of the Validator or Miner. Chain data is updated even while the pod is stopped.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeStatus {
     /// Generation of the spec that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// Conditions of the node. `Ready` gives the first problem to fix.
+    /// Current conditions. `Ready` reports the first problem to fix.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
-    /// Phase of the pod:
-    /// - `Starting`: it is the first one, so there is nothing to go back to.
-    /// - `Working`: it has the last revision that has worked. `problems` says whether it still does.
-    /// - `OnTrial`: it has a new revision.
-    /// - `RollingBack`: it has failed or was undone, and is about to be replaced.
-    /// - `RollbackOnTrial`: it has the old revision again, and must show that it still works.
-    /// - `Kept`: it has failed, and stays because a rollback does not help.
-    /// - `Absent`, `Stopping`, `Lost`: it does not exist, is ending, or waits for its Kubernetes node.
+    /// Lifecycle phase of the pod:
+    ///
+    /// - `Starting`: no pod has worked yet, so there is no revision to roll back to.
+    /// - `Working`: running the last known working revision. See `problems` for its current health.
+    /// - `OnTrial`: testing a new revision.
+    /// - `RollingBack`: the revision failed or was undone, and the pod is about to be replaced.
+    /// - `RollbackOnTrial`: checking that the previous revision still works after a rollback.
+    /// - `Kept`: the revision failed, but remains deployed because rolling back does not help.
+    /// - `Absent`: the pod does not exist.
+    /// - `Stopping`: the pod is terminating.
+    /// - `Lost`: the pod's Kubernetes node is unavailable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub phase: Option<Phase>,
-    /// Problems of the node, with causes before their results. The first one is the one to fix.
+    /// Current problems, with root causes listed before their symptoms. Fix the first one first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<Problem>,
-    /// Number of the revision in `history` that the pod runs.
+    /// Revision that the pod is running, as numbered in `history`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<u32>,
-    /// The last 10 revisions, oldest first, and an older one if the pod runs it.
+    /// The last 10 revisions, oldest first, plus the running revision if it is older.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<RevisionStatus>,
-    /// SS58 address of the hotkey that the node runs.
+    /// SS58 address of the hotkey in use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hotkey: Option<String>,
-    /// Id of the subnet.
+    /// Subnet ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub netuid: Option<u16>,
-    /// Neuron of the hotkey on the chain. Absent while the hotkey is not registered.
+    /// On-chain state of the hotkey's neuron. Absent while the hotkey is not registered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub neuron: Option<NeuronStatus>,
-    /// Commits of weights that the chain has dropped, one for each mechanism in which it has applied no newer weights.
+    /// Weight commits that the chain dropped, one per mechanism. An entry is removed once the chain applies newer
+    /// weights.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_commits: Vec<LostCommitStatus>,
-    /// Whether the pod works, and when the operator gives it up.
+    /// Whether the pod is working, and the deadline for a rollback or restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub watchdog: Option<WatchdogStatus>,
-    /// Requests of validators. Only for a miner with an axon.
+    /// Statistics for requests from validators. Present only on miners with an axon.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requests: Option<RequestsStatus>,
-    /// Images that `spec.updates` has found. Absent without that field.
+    /// Auto-update status. Present only if `spec.updates` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub updates: Option<UpdatesStatus>,
     /// State of the sidecar. Absent while the sidecar does not respond.
@@ -69,22 +73,23 @@ pub struct NodeStatus {
     /// State of the validator in the Raft group. Absent for miners.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<GroupMemberStatus>,
-    /// Pod of the node.
+    /// State of the validator's or miner's pod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod: Option<PodStatus>,
     /// The active replica and the standbys. Absent without `spec.replicas`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replicas: Vec<ReplicaStatus>,
-    /// Last copy of `spec.state` for the standbys.
+    /// Latest checkpoint of `spec.state` for the standbys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<CheckpointStatus>,
-    /// The outdated copy from which the program has started after a move. Its claim has newer files.
+    /// The outdated checkpoint that the validator started from after a failover or switchover. The PVC in `claim`
+    /// contains newer files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outdated_start: Option<CheckpointStatus>,
-    /// Wallet of the program. Absent without `spec.wallet`.
+    /// State of the wallet. Present only if `spec.wallet` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wallet: Option<WalletStatus>,
-    /// Earnings, vtrust or rank, and restarts of the last week. Absent until the hotkey is registered.
+    /// History of earnings, vtrust or rank, and restarts over the last week. Absent until the hotkey is registered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub week: Option<WeekStatus>,
 }
@@ -99,7 +104,7 @@ pub struct NeuronStatus {
     pub coldkey: String,
     /// Block at which the hotkey was registered.
     pub registered_at_block: u64,
-    /// Stake weight in alpha, by which the chain ranks the validators.
+    /// Stake weight in alpha, which the chain uses to rank validators.
     pub stake: String,
     /// Alpha staked on this subnet.
     pub alpha_stake: String,
@@ -117,50 +122,55 @@ pub struct NeuronStatus {
     pub incentive: String,
     /// Dividends, 0 to 1.
     pub dividends: String,
-    /// The chain's value for the alpha of the last epoch. With several mechanisms, it is less than the pay.
+    /// Emission in alpha for the last epoch, as reported by the chain. On subnets with several mechanisms, this is
+    /// lower than the actual earnings.
     pub emission: String,
-    /// The last epoch's earnings as alpha a day. For a validator, these are its dividends before they are shared with delegators and parents.
+    /// The last epoch's earnings, extrapolated to alpha per day. For a validator, these are dividends before they are
+    /// shared with delegators and parent hotkeys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alpha_per_day: Option<String>,
-    /// Its value in TAO, at the moving price of the subnet. Absent while the subnet has no such price.
+    /// `alphaPerDay` converted to TAO at the subnet's moving price. Absent if the subnet has no moving price.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tao_per_day: Option<String>,
-    /// Place among the paid miners by pay, from 1. Absent if the neuron is not one of them.
+    /// Rank by earnings among the miners that received emissions, starting at 1. Absent for all other neurons.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rank: Option<u32>,
-    /// Number of miners that the last epoch has paid, without those of the subnet's owner.
+    /// Number of miners that received emissions in the last epoch, excluding the subnet owner's miners.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paid_miners: Option<u32>,
-    /// The part of the miners' emission that the subnet burned in the last epoch, from 0 to 1.
+    /// Fraction of miner emissions that the subnet burned in the last epoch, 0 to 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subnet_burn: Option<String>,
-    /// Whether the hotkey was registered in the last three epochs, so that its first weights may not be revealed yet.
+    /// Whether the hotkey was registered within the last three epochs (typically 3.6 hours), in which case its first
+    /// weights may not have been revealed yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub newly_registered: bool,
-    /// Block at which the immunity of the neuron ends. Absent afterwards.
+    /// Block at which the neuron's immunity period ends. Absent once it has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub immune_until_block: Option<u64>,
-    /// Number of registrations that replace other neurons before this one. Absent if no registration can replace it now.
+    /// Number of neurons that new registrations would deregister before this one. Absent if this neuron cannot
+    /// currently be deregistered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaced_after_registrations: Option<u32>,
-    /// Block at which the hotkey last set weights, 0 for never. With several mechanisms, the one with the oldest weights counts.
+    /// Block at which the hotkey last set weights, or 0 if it never has. With several mechanisms, this refers to the
+    /// mechanism with the oldest weights.
     pub last_weights_block: u64,
-    /// Time of `lastWeightsBlock`. If the operator has seen that block late, this assumes 12 seconds for each block since.
+    /// Time of `lastWeightsBlock`. Estimated at 12 seconds per block if the operator observed the block late.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_weights_time: Option<Time>,
     /// Number of blocks from `lastWeightsBlock` to `block`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weights_age_blocks: Option<u64>,
-    /// Block after which the validator is late with its next weights.
+    /// Block after which the validator's next weights are considered late.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weights_due_block: Option<u64>,
-    /// Time of `weightsDueBlock`, with 12 seconds for each block.
+    /// Estimated time of `weightsDueBlock`, at 12 seconds per block.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weights_due_time: Option<Time>,
     /// Age of the weights in blocks at which the chain starts to ignore them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub activity_cutoff_blocks: Option<u64>,
-    /// Values in each mechanism. Absent if the subnet has only one.
+    /// Per-mechanism values. Absent if the subnet has only one mechanism.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mechanisms: Vec<NeuronMechanismStatus>,
     /// Published axon of the hotkey.
@@ -174,32 +184,32 @@ pub struct NeuronStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NeuronMechanismStatus {
-    /// Number of the mechanism.
+    /// Mechanism ID.
     pub mechanism: u8,
     /// Whether the last weights are recent enough to have an effect.
     pub active: bool,
     /// Incentive, 0 to 1.
     pub incentive: String,
-    /// Block at which the hotkey last set weights, 0 for never.
+    /// Block at which the hotkey last set weights, or 0 if it never has.
     pub last_weights_block: u64,
     /// Number of blocks since `lastWeightsBlock`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weights_age_blocks: Option<u64>,
 }
 
-/// Committed weights that the chain has dropped.
+/// A weight commit that the chain dropped.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LostCommitStatus {
-    /// Mechanism of the weights.
+    /// ID of the mechanism that the weights were for.
     pub mechanism: u8,
-    /// Block that contains the commit.
+    /// Block that contains the weight commit.
     pub block: u64,
-    /// The check of the reveal that has failed, such as `IncorrectWeightVersionKey`. Absent if the commit has expired, or if the cause
-    /// is unknown.
+    /// Error that caused the reveal to fail, for example `IncorrectWeightVersionKey`. Absent if the weight commit
+    /// expired or the cause is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Cause and fix.
+    /// Human-readable description of the cause and how to fix it.
     pub message: String,
 }
 
@@ -241,7 +251,7 @@ pub struct GroupMemberStatus {
     /// SS58 address of the leader's hotkey, as reported by this validator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
-    /// Raft node id. A validator that loses its disk gets a new id.
+    /// Raft node ID. A validator that loses its disk is assigned a new ID.
     pub node_id: String,
     /// Raft term, as reported by this validator.
     pub term: u64,
@@ -263,15 +273,15 @@ pub struct PodStatus {
     /// Kubernetes node that runs the pod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// Image of the program, or its repository and commit with `source`. Unlike `history`, it also covers a first pod that has not
-    /// worked yet.
+    /// Your container's image, or the repository and git commit if `source` is set. Unlike `history`, this is also
+    /// reported for a first pod that has not worked yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// What the pod has done with the program's files after an update or a rollback, or why there is no copy of them.
+    /// What happened to your files in the last update or rollback, or why they could not be copied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub files: Option<String>,
-    /// Reason why the pod does not match the spec, such as `OneAtATime`. The condition `UpToDate` explains the reason.
-    /// Absent if the pod matches the spec.
+    /// Reason why the pod does not match the spec yet, for example `OneAtATime`. See the `UpToDate` condition for
+    /// details. Absent if the pod is up to date.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pending: Option<String>,
 }

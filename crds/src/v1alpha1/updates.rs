@@ -15,62 +15,67 @@ use serde::{Deserialize, Serialize};
     .message("updates has tag and versions: remove one of them"))]
 #[serde(rename_all = "camelCase")]
 pub struct UpdatesSpec {
-    /// Name of the container in `template`. All containers with the same image move together.
-    /// Default: the first container of `sidecar.containers`, or of the template.
+    /// Name of the container in `template` to update. Containers that use the same image are updated together.
+    /// Default: the first container in `sidecar.containers`, or else in the template.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub container: Option<String>,
-    /// Tag to follow. Default: the tag of the container's image.
+    /// Image tag to track. Default: the tag of the container's image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$"))]
     pub tag: Option<String>,
-    /// Follow the highest tag in this range of versions. Tags have the form `1.4.2` or `v1.4.2`, and others are ignored.
+    /// Version range to track. The operator selects the highest matching tag of the form `1.4.2` or `v1.4.2`, and
+    /// ignores other tags.
     ///
     /// Example: `">=1.4, <3"`
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 128))]
     pub versions: Option<String>,
-    /// Other images of the template to follow, at most 8. Images that are not listed stay as they are.
+    /// Up to 8 other images in the template to auto-update. Unlisted images are not updated.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     pub additional_images: Vec<AdditionalImage>,
-    /// Only with `source`: files or directories of the repository, at most 16. A commit is installed only if one of them differs from
-    /// the running commit, or the subnet has raised its version key. Default: each commit is installed.
+    /// Up to 16 files or directories in the repository to watch. A git commit is installed only if one of them differs
+    /// from the running commit, or if the subnet has raised its version key. Requires `source`. Default: every commit
+    /// is installed.
     ///
     /// Example: `[my_subnet/__init__.py]`
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(length(min = 1, max = 256)))]
     pub paths: Vec<String>,
-    /// Seconds between two checks of the registry, 10 to 86400. A raised version key of the subnet starts a check earlier.
-    /// Default: 300.
+    /// Seconds between checks for updates, 10 to 86400. The operator checks sooner when the subnet raises its version
+    /// key. Default: 300.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 10, max = 86400))]
     pub interval_seconds: Option<u32>,
-    /// Seconds for which an image must have been the newest one before the pod gets it, at most 30 days. Default: 0.
+    /// Seconds that an image must remain the latest before it is deployed, up to 30 days. Default: 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 2_592_000))]
     pub delay_seconds: Option<u32>,
-    /// Time of the week in which updates start. A rollback does not wait for it. Default: any time.
+    /// Weekly maintenance window in which updates may start. Rollbacks ignore the window. Default: any time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub window: Option<UpdateWindow>,
-    /// Start no update until the first pod has set weights or served, has failed, or has been silent for five epochs, or until the
-    /// subnet raises its version key. So the first update has a working pod to go back to. Default: false.
+    /// Postpone updates until the first pod has set weights or served requests, so that there is a working revision to
+    /// roll back to. The wait also ends if the pod fails, if it does neither for five epochs (typically 6 hours), or if
+    /// the subnet raises its version key. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub wait_for_first_pod: bool,
-    /// Update only to the image with `approvedDigest`. The condition `ImageCurrent` names the digest that waits. Default: false.
+    /// Deploy an update only if it matches `approvedDigest`. The `ImageCurrent` condition shows the digest awaiting
+    /// approval. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub require_approval: bool,
-    /// Digest of the image that you approve: `sha256:` and 64 hexadecimal digits, or the hash of a commit. A release of several
-    /// images has one digest for all of them, in `status.updates.availableDigest`.
+    /// The approved update: an image digest (`sha256:` followed by 64 hexadecimal digits) or a git commit hash. For a
+    /// release with several images, use the combined digest in `status.updates.availableDigest`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^((sha256:)?[0-9a-f]{64}|[0-9a-f]{40})$"))]
     pub approved_digest: Option<String>,
-    /// Connect to the registry without TLS, also with the credentials of the pull secret. Default: false.
+    /// Connect to the registry without TLS. Credentials from the image pull secret are also sent unencrypted.
+    /// Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub plain_http: bool,
 }
 
-/// Another image that `updates` follows.
+/// An additional image to auto-update.
 ///
 /// Example: `{container: worker}`
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, KubeSchema)]
@@ -78,14 +83,14 @@ pub struct UpdatesSpec {
     .message("an additional image has tag and versions: remove one of them"))]
 #[serde(rename_all = "camelCase")]
 pub struct AdditionalImage {
-    /// Name of a container in `template` that has the image.
+    /// Name of a container in `template` that uses the image.
     #[schemars(length(min = 1, max = 63))]
     pub container: String,
-    /// Tag to follow. Default: the tag of the image.
+    /// Image tag to track. Default: the tag of the image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$"))]
     pub tag: Option<String>,
-    /// Follow the highest tag in this range of versions.
+    /// Version range to track. The operator selects the highest matching tag.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 128))]
     pub versions: Option<String>,
@@ -104,7 +109,8 @@ pub struct UpdateWindow {
     /// Time at which the window opens, as `HH:MM` in UTC.
     #[schemars(regex(pattern = r"^([01][0-9]|2[0-3]):[0-5][0-9]$"))]
     pub start: String,
-    /// Time at which the window closes, as `HH:MM` in UTC. If this is not after `start`, it closes on the next day.
+    /// Time at which the window closes, as `HH:MM` in UTC. If it is at or before `start`, the window closes the next
+    /// day.
     #[schemars(regex(pattern = r"^([01][0-9]|2[0-3]):[0-5][0-9]$"))]
     pub end: String,
 }
@@ -126,19 +132,21 @@ pub enum Day {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UpdatesStatus {
-    /// Image that the pod runs or gets, with its digest. With `source`, this and the other fields have `URL:REF@COMMIT`.
+    /// Image that the pod is running or is about to run, including its digest. If `source` is set, this and the related
+    /// fields use the format `URL:REF@COMMIT`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// Newest image in the registry, if it is another one. The condition `ImageCurrent` shows what it waits for.
+    /// Latest image in the registry, if it differs from `image`. The `ImageCurrent` condition explains why it has not
+    /// been deployed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub available: Option<String>,
-    /// The other new images of the same release.
+    /// Other new images in the same release.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub also_available: Vec<String>,
-    /// The value of `approvedDigest` that approves all images of the release that waits.
+    /// Value to set in `approvedDigest` to approve all images in the pending release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub available_digest: Option<String>,
-    /// Time since which that release has waited.
+    /// Time since which the release has been pending.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub available_since: Option<Time>,
     /// The last 20 images that were rolled back.

@@ -14,38 +14,41 @@ pub const PYTHON_PREFIXES: [&str; 3] = ["/usr/local", "/usr", "/opt/conda"];
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct WalletSpec {
-    /// What the wallet contains:
+    /// How the wallet signs:
     ///
-    /// - `Sidecar`: public keys only. A hook in Python sends messages and calls to the sidecar, which signs them.
-    /// - `Mounted`: the hotkey. Your program signs, in any language, and can read the key.
+    /// - `Sidecar`: the wallet contains only public keys. A Python hook forwards messages and calls to the sidecar for
+    ///   signing.
+    /// - `Mounted`: the wallet contains the hotkey. This works with any language, but your code can read the private
+    ///   key.
     ///
     /// Default: `Sidecar`.
     #[serde(default)]
     pub mode: WalletMode,
-    /// Name of the wallet, as in `--wallet.name`: letters, digits, dots, dashes and underscores. Default: `default`.
+    /// Wallet name, as in `--wallet.name`. May contain letters, digits, dots, dashes and underscores.
+    /// Default: `default`.
     #[serde(default = "WalletSpec::default_name")]
     #[schemars(length(max = 64), regex(pattern = r"^[A-Za-z0-9_][A-Za-z0-9._-]*$"))]
     pub name: String,
-    /// Name of the hotkey's file in the wallet, as in `--wallet.hotkey`: letters, digits, dots, dashes and underscores.
+    /// Hotkey name, as in `--wallet.hotkey`. May contain letters, digits, dots, dashes and underscores.
     /// Default: `default`.
     #[serde(default = "WalletSpec::default_name")]
     #[schemars(length(max = 64), regex(pattern = r"^[A-Za-z0-9_][A-Za-z0-9._-]*$"))]
     pub hotkey: String,
-    /// Directory with the wallets of your program, as in `--wallet.path`. Starts with `/` or `~/`. Default:
-    /// `~/.bittensor/wallets`.
+    /// Wallet directory in your container, as in `--wallet.path`. Must start with `/` or `~/`.
+    /// Default: `~/.bittensor/wallets`.
     #[serde(default = "WalletSpec::default_path")]
     #[schemars(length(min = 1, max = 512))]
     pub path: String,
-    /// Prefixes of Python installations that get the hook, in addition to `/usr/local`, `/usr` and `/opt/conda`.
-    /// `python -c 'import sys; print(sys.base_prefix)'` prints the prefix.
+    /// Python installation prefixes to add the hook to, in addition to `/usr/local`, `/usr` and `/opt/conda`. To find
+    /// the prefix, run `python -c 'import sys; print(sys.base_prefix)'`.
     ///
     /// Example: `[/opt/conda/envs/subnet]`
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8), inner(length(min = 1, max = 512)))]
     pub python_prefixes: Vec<String>,
-    /// Use wallets and networks exactly as your program names them. Otherwise, in the mode `Sidecar`, the first wallet that does
-    /// not exist falls back to this hotkey, and `finney` leads to the Network's chain, unless that is the test network.
-    /// Default: false.
+    /// Use wallet and network names exactly as your code specifies them. If false, `Sidecar` mode substitutes this
+    /// hotkey for the first missing wallet that your code opens, and redirects `finney` to the Network's chain unless
+    /// that chain is testnet. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub strict: bool,
 }
@@ -76,18 +79,18 @@ pub enum WalletMode {
 pub struct WalletStatus {
     /// Mode of the running pod: `Sidecar` or `Mounted`.
     pub mode: WalletMode,
-    /// Python libraries that the hook has found in your program.
+    /// Python libraries that the hook detected in your container.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub libraries: Vec<WalletLibrary>,
-    /// The wallet that your program reads and that does not exist, as `WALLET/HOTKEY`. It falls back to the node's hotkey.
+    /// The missing wallet that your code opened, as `WALLET/HOTKEY`. This resource's hotkey is used in its place.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fallback: Option<String>,
-    /// The last message or call of this pod that was not signed. Updated at most once a minute.
+    /// This pod's most recent refused signing request. Updated at most once a minute.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_refusal: Option<WalletRefusal>,
 }
 
-/// A Python library whose signatures the hook sends to the sidecar.
+/// A Python library whose signing requests the hook forwards to the sidecar.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WalletLibrary {
     /// Name of the package.
@@ -100,11 +103,11 @@ pub struct WalletLibrary {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct WalletRefusal {
-    /// Reason, as one word.
+    /// Machine-readable reason for the refusal.
     pub reason: String,
-    /// What was refused, and the fix.
+    /// What was refused and how to fix it.
     pub message: String,
-    /// Number of refusals from the start of the sidecar up to this one.
+    /// Number of refusals since the sidecar started, up to this one.
     pub count: i64,
     /// Time of the refusal.
     pub time: Time,

@@ -10,14 +10,15 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct WatchdogSpec {
-    /// Epochs in which a changed pod must set weights, or a miner's axon must answer, 0 to 100. Half an epoch is added. After
-    /// that, the last working pod returns. With 0, a ready pod is enough. Default: until the validator's last weights
-    /// are about to expire, and 75 blocks for a miner.
+    /// Number of epochs within which a changed pod must set weights, or a miner's axon must respond, 0 to 100. The
+    /// operator allows an extra half epoch, then rolls back. An epoch is typically 72 minutes. With 0, the pod only
+    /// needs to become ready. Default: until a validator's last weights are about to expire, or 75 blocks (15 minutes)
+    /// for a miner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 100))]
     pub trial_epochs: Option<u32>,
-    /// Epochs without weights after which the pod restarts, 1 to 100. Half an epoch is added. Only for validators. Default: the
-    /// pod does not restart.
+    /// Restart the pod after this many epochs without weights, 1 to 100. The operator allows an extra half epoch, so 2
+    /// typically means 3 hours. Validators only. Default: disabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100))]
     pub restart_after_epochs: Option<u32>,
@@ -25,26 +26,27 @@ pub struct WatchdogSpec {
     /// restarted again until it has set weights or a full cutoff has passed. Only for validators. Default: false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart_before_cutoff: Option<bool>,
-    /// Seconds for which the condition `Serving` is false before the pod restarts, 60 to 86400. Choose more than the program needs to
-    /// load. Only for miners. Default: the pod does not restart.
+    /// Restart the pod after the `Serving` condition has been false for this many seconds, 60 to 86400. Choose a value
+    /// longer than your miner's startup time. Miners only. Default: disabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 60, max = 86400))]
     pub restart_after_seconds: Option<u32>,
-    /// Try a change again that the operator has rolled back: after five epochs, and then with doubling pauses. A validator release
-    /// that crashed also gets an earlier retry. Default: true.
+    /// Automatically retry a change that was rolled back: first after five epochs (typically 6 hours), then at doubling
+    /// intervals. A validator release that crashed is also retried once before that. Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retries: Option<bool>,
-    /// Copy the program's files before another image or commit starts, and give that copy to a rollback. The copy has up to 2 GiB, and
-    /// is on the volume of `state`. Default: true.
+    /// Copy your files before a new image or git commit starts, so that a rollback can restore them. The copy is stored
+    /// on the `state` volume and is limited to 2 GiB. Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy_files: Option<bool>,
-    /// Whether an automatic rollback restores the files from before the update. If false, it saves a copy of the current files and
-    /// keeps them, as `undo` does. Choose false if the files must match a database on another volume. Default: true.
+    /// Restore the pre-update files during an automatic rollback. If false, the rollback saves a copy of the current
+    /// files and leaves them in place, as `undo` does. Set it to false if the files must match a database on another
+    /// volume. Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_files: Option<bool>,
 }
 
-/// How a pod has shown that it works.
+/// How the pod passed its trial: by becoming ready (`Ready`), serving its axon (`Axon`) or setting weights (`Weights`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema)]
 pub enum Proof {
     /// The pod was ready for a minute.
@@ -112,63 +114,65 @@ pub struct WatchdogStatus {
     /// How the running pod has shown that it works: `Ready`, `Axon` or `Weights`. Absent while the pod is on trial.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proof: Option<Proof>,
-    /// Block at which the operator rolls the pod back or restarts it, unless the pod works by then.
+    /// Block at which the operator rolls back or restarts the pod if it is still not working.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_block: Option<u64>,
-    /// Time at which the operator rolls back a pod that is not ready, unless the pod has started by then.
+    /// Time at which the operator rolls back an unready pod if it has still not started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_time: Option<Time>,
-    /// The rule behind `deadlineTime`, or else behind `deadlineBlock`, such as `WeightsExpire`. `kubectl mycelium why` explains it.
+    /// Rule that determines `deadlineTime`, or `deadlineBlock` if no time is set, for example `WeightsExpire`. Run
+    /// `kubectl mycelium why` for an explanation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub deadline_rule: Option<DeadlineRule>,
-    /// Cause outside the pod that keeps it from working, such as the chain. There is no deadline while it lasts.
+    /// External problem that prevents the pod from working, such as a chain outage. No deadline applies while it lasts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hindrance: Option<String>,
-    /// Hash of the pod and its images, once its program has started.
+    /// Hash of the pod and its images. Set once your container has started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<String>,
-    /// Block at which the program has started.
+    /// Block at which your container started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_block: Option<u64>,
-    /// Block at which the hindrance began.
+    /// Block at which the problem in `hindrance` began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hindered_since_block: Option<u64>,
-    /// Whether a hindrance has started the count again since the last weights.
+    /// Whether an external problem has reset the watchdog timer since the last weights.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub recounted: bool,
-    /// Block since which the pod could have worked: its start, or the end of a hindrance.
+    /// Block at which the watchdog timer started: when the pod started, or when the last external problem ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub counting_since_block: Option<u64>,
-    /// Block of the validator's newest weights or commit, in any mechanism.
+    /// Block of the validator's latest weights or weight commit, in any mechanism.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub newest_weights_block: Option<u64>,
-    /// Block of the newest weights or commit that this node has sent. Only those are measured.
+    /// Block of the latest weights or weight commit submitted by this Validator. Only its own submissions are used to
+    /// measure `intervalBlocks` and `warmUpBlocks`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sent_block: Option<u64>,
-    /// Usual number of blocks between two weights. Absent until one pod has set weights twice.
+    /// Typical number of blocks between weight submissions. Absent until a single pod has set weights twice.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interval_blocks: Option<u64>,
-    /// Blocks from the start of a pod to its first weights.
+    /// Number of blocks between a pod starting and first setting weights.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warm_up_blocks: Option<u64>,
-    /// Block of the newest weights, or their commit, that this node has set and the chain has applied.
+    /// Block at which this Validator set or committed the latest weights that the chain has applied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied_block: Option<u64>,
-    /// Whether calls have waited for the rate limit of the endpoint since the last weights. That doubles the limits of
-    /// `spec.watchdog`, and those of a start.
+    /// Whether chain calls have been rate-limited since the last weights. If true, the `spec.watchdog` limits and the
+    /// startup timeouts are doubled.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub slowed: bool,
-    /// Time by which the operator looks at the deadline again. If it is a minute late, the count starts again.
+    /// Time by which the operator next checks the deadline. If the check is a minute late, the watchdog timer is reset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_check_time: Option<Time>,
-    /// End of the last such outage of the operator.
+    /// Time when the operator last resumed after missing `nextCheckTime`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resumed_time: Option<Time>,
-    /// Version key of the subnet. Only read for `spec.updates`.
+    /// The subnet's version key. Read only when `spec.updates` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version_key: Option<u64>,
-    /// Block at which the operator has seen the version key rise.
+    /// Block at which the operator saw the version key increase.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version_key_block: Option<u64>,
 }

@@ -22,31 +22,33 @@ const STILL_LOW: f64 = 0.6;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct WeekStatus {
-    /// At most 180 rows, oldest first, each with a semicolon at its end. Commas separate the columns: time in seconds since 1970, number
-    /// of epochs, restarts, alpha a day, TAO a day, percent of the disk in use, rank, vtrust, the other validators' vtrust, stake,
-    /// the alpha a day of all other validators or miners, and the part of the miners' emission that is burned.
+    /// Up to 180 semicolon-terminated rows, oldest first. The comma-separated columns are: Unix timestamp, number of
+    /// epochs, restarts, alpha per day, TAO per day, disk usage in percent, rank, vtrust, the other validators' vtrust,
+    /// stake, alpha per day of all other validators or miners, and the fraction of miner emissions burned.
     pub epochs: String,
     /// Block of the last epoch in `epochs`.
     pub epoch_block: u64,
     /// The pod whose restarts are counted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pod: Option<CountedPod>,
-    /// Block from which the vtrust is judged. A new validator needs some epochs.
+    /// Block at which low-vtrust checks begin. A new validator needs several epochs to build up vtrust.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vtrust_judged_from_block: Option<u64>,
-    /// Present while the vtrust is well below that of the other validators.
+    /// Present while this validator's vtrust is well below the other validators' vtrust.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub low_vtrust: Option<LowVtrust>,
-    /// The level that earnings are compared with, as a row of `epochs`: the best that lasted for three days in the last month.
+    /// Baseline for detecting a drop in earnings: the best level sustained for three days in the last month. Uses the
+    /// row format of `epochs`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub baseline: String,
-    /// Start of the last fall that lowered the baseline. Earlier epochs cannot raise it again.
+    /// Start of the last drop in earnings that lowered the baseline. Epochs before this time cannot raise the baseline
+    /// again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub baseline_reset_time: Option<Time>,
-    /// Present for up to a day after a large loss of earnings.
+    /// Present for up to a day after a large drop in earnings.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub earnings_fall: Option<EarningsFall>,
-    /// Whether the disk of the sidecar's volume will soon be full.
+    /// Whether the disk that holds the sidecar's volume is running out of space.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub disk_filling: bool,
 }
@@ -55,14 +57,14 @@ pub struct WeekStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CountedPod {
-    /// Uid of the pod.
+    /// Kubernetes UID of the pod.
     pub uid: String,
-    /// Number of its revision.
+    /// Revision that the pod is running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<u32>,
-    /// Restarts of the program's containers in it.
+    /// Number of times that your containers have restarted in this pod.
     pub restarts: u32,
-    /// Last start of the program. Absent while it does not run.
+    /// Time when your container last started. Absent while it is not running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_time: Option<Time>,
 }
@@ -71,11 +73,11 @@ pub struct CountedPod {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LowVtrust {
-    /// Time of the first one.
+    /// Time of the first epoch with low vtrust.
     pub since: Time,
-    /// Their number.
+    /// Number of consecutive epochs with low vtrust.
     pub epochs: u32,
-    /// Median vtrust of the other validators in the last one.
+    /// Median vtrust of the other validators in the latest of these epochs.
     pub others: String,
 }
 
@@ -88,12 +90,12 @@ pub struct EarningsFall {
     /// Time at which the warning ends, and the lower earnings become the baseline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Time>,
-    /// Alpha a day before the fall.
+    /// Earnings in alpha per day before the drop.
     pub usual_alpha_per_day: String,
     /// The factor that has changed most. `Burn` and `SubnetEmission` affect all peers, and cause no notification.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<FallCause>,
-    /// The cause in words, with its figures.
+    /// Human-readable explanation of the cause, with figures.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub explanation: Option<String>,
 }
@@ -115,7 +117,7 @@ impl EarningsFall {
     }
 }
 
-/// Why earnings have fallen.
+/// Main cause of the drop in earnings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum FallCause {
     /// The subnet burns more of the miners' emission.
