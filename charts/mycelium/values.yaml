@@ -1,149 +1,159 @@
-# The operator, which runs the pods of the validators and miners.
+# The operator, which manages validator and miner pods.
 operator:
   image:
-    # Required, such as `registry.example/me/operator`. `make install` sets it, and a published chart names the image of its release.
+    # Image repository, for example `registry.example/me/operator`. Required, but already set by `make install` and in published
+    # charts.
     repository: ""
     # Default: the chart's appVersion.
     tag: ""
     pullPolicy: IfNotPresent
-  # Number of replicas, 0 to 5. Only one replica is active. If it fails, another replica takes over within a minute.
-  # The replicas prefer different Kubernetes nodes.
+  # Number of replicas, 0 to 5. One replica is active at a time, and another takes over within a minute if it fails. Replicas are
+  # scheduled on different Kubernetes nodes where possible.
   replicas: 2
-  # Namespaces whose validators and miners the operator runs. It has no rights in other namespaces. Default: all namespaces.
+  # Namespaces in which the operator manages validators and miners. It has no permissions in other namespaces. Default: all
+  # namespaces.
   namespaces: []
-  # Secret in the release's namespace with the URLs for notifications. It can be created later. Empty turns notifications off.
+  # Name of the Secret in the release namespace that contains the notification URLs. You can create it after installing. An empty
+  # string disables notifications.
   notificationSecret: mycelium-notifications
-  # Time in UTC of the daily message with the earnings and changes. Empty turns it off.
+  # Time (UTC) at which to send the daily summary of earnings and changes. An empty string disables the summary.
   dailyMessage: "06:00"
   # Log filter, such as `info` or `info,operator=debug`.
   log: info
   resources:
     requests: { cpu: 50m, memory: 64Mi }
     limits: { memory: 256Mi }
-  # With `system-cluster-critical`, the kubelet does not evict these pods when its disk is full.
+  # Set to `system-cluster-critical` to prevent the kubelet from evicting these pods under disk pressure.
   priorityClassName: ""
   nodeSelector: {}
-  # A pod on a Kubernetes node that is not ready or unreachable is replaced after 10 seconds, unless you tolerate these taints here.
+  # Pod tolerations. Pods are replaced 10 seconds after their Kubernetes node becomes not ready or unreachable, unless you add
+  # your own tolerations for those taints.
   tolerations: []
   affinity: {}
 
-# Default image of the sidecar. A Network, Validator or Miner can use another image.
+# Default sidecar image. A Network, Validator or Miner can override it.
 sidecar:
   image:
-    # Required, such as `registry.example/me/sidecar`. `make install` sets it, and a published chart names the image of its release.
+    # Image repository, for example `registry.example/me/sidecar`. Required, but already set by `make install` and in published
+    # charts.
     repository: ""
     # Default: the chart's appVersion.
     tag: ""
 
-# Names of Secrets with credentials for the image registry. They must exist in the namespace of the operator, and in each
-# namespace with validators or miners.
+# Names of image pull secrets. They must exist in the operator's namespace and in every namespace that contains validators or
+# miners.
 imagePullSecrets: []
 
-# ConfigMap in the namespace of the release, with your own certificate authorities as PEM. The operator and the gateway trust
-# them next to the public ones, for chain endpoints and for the registries of `spec.updates`.
+# ConfigMap in the release namespace with PEM-encoded CA certificates. The operator and the gateway trust them in addition to the
+# public CAs when connecting to chain endpoints and to registries for `spec.updates`.
 caBundle:
   name: ""
   key: ca.crt
 
-# The gateway, through which all Networks without endpoints of their own share the endpoints of one chain. It runs if it has an
-# endpoint, or if `devchain.enabled` is true. docs/gateway.md describes it.
+# The gateway shares one chain's endpoints among all Networks that do not set their own. It is deployed if you configure an
+# endpoint or set `devchain.enabled`. See docs/gateway.md.
 gateway:
-  # WebSocket endpoints of the chain (`wss://` or `ws://`), at most 8, in order of preference. The pods use them directly while
-  # no gateway works, so they are not secret.
+  # Up to 8 WebSocket chain endpoints (`wss://` or `ws://`), in order of preference. Pods connect to them directly when no gateway
+  # is available, so do not put secret URLs here.
   endpoints: []
-  # Secret in the namespace of the release, with one endpoint in each line, for URLs with an API key. They are preferred to
-  # `endpoints`. Only the gateways read them.
+  # Secret in the release namespace for endpoint URLs that contain an API key, one per line. These take priority over `endpoints`,
+  # and only the gateways read them.
   endpointsSecret:
     name: ""
     key: endpoints
-  # Run a second gateway, if possible on another Kubernetes node. Pods use it only while the first one is down. Always true with
-  # `endpointsSecret`.
+  # Deploy a standby gateway, on a different Kubernetes node where possible. Pods use it only while the primary is down. Always
+  # enabled if `endpointsSecret` is set.
   standby: true
-  # Expected genesis hash of the chain. Default: that of the first endpoint that answers.
+  # Expected genesis hash of the chain. Default: the hash reported by the first endpoint that responds.
   genesisHash: ""
-  # Maximum number of calls a second to each endpoint. Default: the gateway finds the limit from the endpoint's refusals.
+  # Maximum calls per second to each endpoint. Default: the gateway detects the limit from the endpoint's rate-limit errors.
   rate: 0
-  # Environment variables, such as HTTPS_PROXY or those of `mycelium-sidecar gateway --help`.
+  # Environment variables for the gateway, such as `HTTPS_PROXY` or those listed by `mycelium-sidecar gateway --help`.
   env: []
   resources:
     requests: { cpu: 50m, memory: 96Mi }
     limits: { memory: 512Mi }
-  # With `system-cluster-critical`, the kubelet does not evict these pods when its disk is full.
+  # Set to `system-cluster-critical` to prevent the kubelet from evicting these pods under disk pressure.
   priorityClassName: ""
   nodeSelector: {}
-  # The same default applies as in `operator.tolerations`.
+  # Pod tolerations, with the same default behaviour as `operator.tolerations`.
   tolerations: []
 
-# NetworkPolicies that allow the connections of all pods, and refuse other incoming ones. docs/network-policy.md describes them.
+# NetworkPolicies that allow the traffic Mycelium's pods need and deny all other ingress. See docs/network-policy.md.
 networkPolicy:
   enabled: false
-  # All namespaces with validators or miners. They must exist. Default: `operator.namespaces`.
+  # Every namespace that contains validators or miners. The namespaces must already exist. Default: `operator.namespaces`.
   namespaces: []
-  # TCP ports of validators and miners that everybody can reach: those of your axons. 9103 is the default of the axon gate.
+  # TCP ports on validator and miner pods that accept traffic from anywhere. List your axon ports here. The axon gate uses 9103 by
+  # default.
   publicPorts: [8091, 9103]
-  # Further sources that can reach all ports of all pods, such as Prometheus. The format is that of `from` in a NetworkPolicy.
+  # Additional sources, such as Prometheus, that may connect to any port on any pod. Uses the format of a NetworkPolicy's `from`
+  # field.
   trustedPeers: []
-  # Destinations besides DNS and the pods of Mycelium, as `egress` rules of a NetworkPolicy. They must include the API server and
-  # the chain endpoints. Default: all destinations.
+  # NetworkPolicy `egress` rules for destinations other than DNS and Mycelium's pods. They must allow the API server and the chain
+  # endpoints. Default: all destinations are allowed.
   egress: [{}]
 
-# The Network `default`. A Validator or Miner without `networkRef` belongs to this Network.
+# The Network named `default`, used by every Validator or Miner that does not set `networkRef`.
 network:
   # Create the Network.
   create: true
-  # Id of the subnet, 0 to 65535.
+  # Subnet ID, 0 to 65535.
   netuid: 1
-  # WebSocket endpoints (`wss://` or `ws://`), at most 8, to which each pod of this Network connects by itself. Default: the gateway.
+  # Up to 8 WebSocket chain endpoints (`wss://` or `ws://`) that this Network's pods connect to directly. Default: use the
+  # gateway.
   endpoints: []
-  # WebSocket endpoints of archive nodes, at most 8. Used only for old blocks, whose state other nodes have discarded.
+  # Up to 8 WebSocket endpoints of archive nodes. Used only for old blocks that other subtensor nodes have pruned.
   archiveEndpoints: []
   # Expected genesis hash of the chain. Default: the genesis hash of the first chain that the operator reads.
   genesisHash: ""
-  # Accept private and loopback axon addresses, and short probe intervals. For networks that are not on the internet.
-  # Always true with `devchain.enabled`.
+  # Allow private and loopback axon addresses and short probe intervals. Intended for private networks. Always enabled if
+  # `devchain.enabled` is true.
   allowPrivateAddresses: false
-  # Minimum stake weight of an accepted validator, in alpha: its alpha stake plus its weighted root stake.
+  # Minimum stake weight, in alpha, that a validator needs in order to be accepted. Stake weight is alpha stake plus weighted root
+  # stake.
   minimumStake: "1000"
-  # Stake tiers of the validators, at most 8: {name, minimumStake, weight}. If the leader of the group fails, a validator of
-  # the tier with the highest weight takes over.
+  # Up to 8 stake tiers for leader elections, each with `name`, `minimumStake` and `weight`. If the group's leader fails, a
+  # validator from the tier with the highest weight takes over.
   tiers: []
-  # Number of voters in the group of validators: 3, 5 or 7. The other validators are learners.
+  # Number of voting members in the validators' Raft group: 3, 5 or 7. The remaining validators are non-voting learners.
   voters: 3
-  # Time after which a silent leader is replaced: Lan (1 second) or Wan (5 seconds, for validators in several regions).
-  # Can only be changed to Wan.
+  # How long the group waits before replacing an unresponsive leader: `Lan` (1 second) or `Wan` (5 seconds, for validators in
+  # several regions). You can change `Lan` to `Wan`, but not back.
   timing: Lan
 
-# Metrics, alerts and dashboards. docs/monitoring.md describes them.
+# Metrics, alerts and dashboards. See docs/monitoring.md.
 monitoring:
-  # Create a ServiceMonitor and a PodMonitor. Requires the CRDs of the Prometheus Operator.
+  # Create a ServiceMonitor and a PodMonitor. Requires the Prometheus Operator CRDs.
   monitors: false
-  # Create a PrometheusRule with the alerts. Requires the CRDs of the Prometheus Operator.
+  # Create a PrometheusRule with the alerts. Requires the Prometheus Operator CRDs.
   rules: false
   # Create a ConfigMap for each Grafana dashboard, with the label `grafana_dashboard: "1"`.
   dashboards: false
-  # Additional labels of the monitors and the rules, if your Prometheus selects them by label, such as
-  # {release: kube-prometheus-stack}.
+  # Labels to add to the monitors and rules so that your Prometheus selects them, for example `{release: kube-prometheus-stack}`.
   labels: {}
-  # Address of this repository in your browser, with a slash at the end. Alerts link to the runbooks in its folder
-  # docs/runbooks. Default: alerts have the path only.
+  # Base URL for browsing this repository, with a trailing slash. Alerts use it to link to the runbooks in docs/runbooks.
+  # Default: alerts contain only the relative path.
   runbookBaseUrl: ""
 
 # A development chain for tests. Its keys are public, so never use them for real stake.
 devchain:
   enabled: false
   image:
-    # Required, such as `registry.example/me/devchain`. `make install` sets it, and a published chart names the image of its release.
+    # Image repository, for example `registry.example/me/devchain`. Required, but already set by `make install` and in published
+    # charts.
     repository: ""
     # Default: the chart's appVersion.
     tag: ""
     pullPolicy: IfNotPresent
-  # Time between two blocks, such as `250ms` or `12s`. `instant` makes a block as soon as an extrinsic arrives.
+  # Block time, for example `250ms` or `12s`. `instant` produces a block as soon as an extrinsic arrives.
   blockTime: 250ms
-  # Type of netuids in the metadata: `u16`, which all clients support, or `newtype`, as on the public chain. Cannot be changed later.
+  # Type used for netuids in the runtime metadata: `u16`, which all clients support, or `newtype`, as on mainnet. Cannot be
+  # changed later.
   netuidType: u16
   # Content of the genesis file. Default: the built-in genesis.
   genesis: ""
-  # Keep the state of the chain when its pod restarts.
+  # Persist the chain state across pod restarts.
   persistence:
     enabled: true
     size: 1Gi

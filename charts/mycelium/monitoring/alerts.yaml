@@ -12,8 +12,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The weights of {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} are older than half of the activity cutoff"
-          description: "The last weights are {{ $value }} blocks old. When they reach the activity cutoff, the validator earns no more dividends."
+          summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} has not set weights for more than half the activity cutoff"
+          description: "The latest weights are {{ $value }} blocks old. The validator stops earning dividends when their age reaches the activity cutoff."
           runbook_url: docs/runbooks/MyceliumWeightsOld.md
       - alert: MyceliumWeightsLate
         expr: >-
@@ -23,8 +23,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is late with its weights"
-          description: "The last weights are {{ $value }} blocks old, more than its usual time and its warm-up explain."
+          summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is late setting weights"
+          description: "The latest weights are {{ $value }} blocks old, which is more than expected from the validator's usual interval and warm-up time."
           runbook_url: docs/runbooks/MyceliumWeightsLate.md
       - alert: MyceliumRolledBack
         expr: >-
@@ -33,7 +33,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} was rolled back"
-          description: "A change did not work, and the last working pod runs again. `kubectl describe` shows the cause."
+          description: "A change failed, so the operator rolled back to the last working revision. Run `kubectl describe` to see the cause."
           runbook_url: docs/runbooks/MyceliumRolledBack.md
       - alert: MyceliumUpdateStuck
         expr: >-
@@ -42,8 +42,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A change of {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is stuck: {{ $labels.reason }}"
-          description: "The next image cannot be pulled, or neither the new pod nor the old one works. `kubectl mycelium why` shows the cause."
+          summary: "An update to {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is stuck: {{ $labels.reason }}"
+          description: "Either the new image cannot be pulled, or both the update and its rollback failed. Run `kubectl mycelium why` to see the cause."
           runbook_url: docs/runbooks/MyceliumUpdateStuck.md
       - alert: MyceliumNotSigning
         expr: >-
@@ -52,8 +52,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} does not sign"
-          description: "For 10 minutes, no sidecar has held the signing lease of the hotkey. The node cannot publish its axon, and may set no weights."
+          summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is not signing"
+          description: "No sidecar has held the hotkey's signing Lease for 10 minutes. The axon cannot be published, and a validator may be unable to set weights."
           runbook_url: docs/runbooks/MyceliumNotSigning.md
       - alert: MyceliumWalletHookMissing
         expr: >-
@@ -62,8 +62,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The program of {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} runs without the hook"
-          description: "The wallet has no key, so the program cannot sign. The condition WalletHook has the fix."
+          summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is running without the wallet hook"
+          description: "The wallet contains no private key, so your code cannot sign without the hook. See the WalletHook condition for the fix."
           runbook_url: docs/runbooks/MyceliumWalletHookMissing.md
       - alert: MyceliumSignatureRefused
         expr: >-
@@ -71,8 +71,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A signature for the program of {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} was refused"
-          description: "The program may continue with wrong results. The condition WalletRequests has the reason."
+          summary: "A signing request from {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} was refused"
+          description: "The validator or miner may continue running with incorrect results. See the WalletRequests condition for the reason."
           runbook_url: docs/runbooks/MyceliumSignatureRefused.md
       - alert: MyceliumPermitLost
         expr: >-
@@ -82,7 +82,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} has no validator permit"
-          description: "The weights of the validator have no effect, and it earns no dividends."
+          description: "Without a permit, the validator's weights are ignored and it does not earn dividends."
           runbook_url: docs/runbooks/MyceliumPermitLost.md
       - alert: MyceliumCloseToPruning
         expr: >-
@@ -92,7 +92,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is close to losing its UID"
-          description: "The chain replaces this neuron after {{ $value }} more registrations on the subnet."
+          description: "This neuron will be next in line for deregistration after {{ $value }} more registrations on the subnet."
           runbook_url: docs/runbooks/MyceliumCloseToPruning.md
       - alert: MyceliumUnregistered
         expr: >-
@@ -102,7 +102,7 @@ groups:
           severity: critical
         annotations:
           summary: "The hotkey of {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is not registered"
-          description: "The hotkey has no UID on the subnet, so the node earns nothing."
+          description: "The hotkey has no UID on the subnet, so it does not earn emissions."
           runbook_url: docs/runbooks/MyceliumUnregistered.md
       - alert: MyceliumNoLeader
         expr: >-
@@ -111,8 +111,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The validators of Network {{ $labels.network }} have no leader"
-          description: "The group of validators accepts no writes."
+          summary: "The validator group in Network {{ $labels.network }} has no leader"
+          description: "The shared store cannot accept writes until the validators elect a leader."
           runbook_url: docs/runbooks/MyceliumNoLeader.md
       - alert: MyceliumChainStalled
         expr: >-
@@ -122,8 +122,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The chain data of Network {{ $labels.network }} is not current"
-          description: "No endpoint of the Network returns new blocks, so validators cannot set weights."
+          summary: "Chain data for Network {{ $labels.network }} is out of date"
+          description: "None of the Network's endpoints is returning new blocks, so validators cannot set weights."
           runbook_url: docs/runbooks/MyceliumChainStalled.md
       - alert: MyceliumAxonUnreachable
         expr: >-
@@ -133,7 +133,7 @@ groups:
           severity: critical
         annotations:
           summary: "The axon of {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is unreachable"
-          description: "The operator cannot connect to the address that the chain shows to peers."
+          description: "The operator cannot connect to the axon address published on chain."
           runbook_url: docs/runbooks/MyceliumAxonUnreachable.md
       - alert: MyceliumAxonSilent
         expr: >-
@@ -149,8 +149,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The axon of {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} gets no verified request"
-          description: "For two hours, the axon gate has passed no request to the program. A firewall may block the validators."
+          summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is not receiving verified axon requests"
+          description: "The axon gate has not forwarded a request to your container for two hours. A firewall may be blocking validators."
           runbook_url: docs/runbooks/MyceliumAxonSilent.md
       - alert: MyceliumCommitNotRevealed
         expr: >-
@@ -160,8 +160,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The chain has not revealed the weights of {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }}"
-          description: "The chain has dropped committed weights, or reveals them late. Until it applies newer ones, the previous weights count."
+          summary: "A weight commit from {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} has not been revealed"
+          description: "The chain dropped the weight commit or is late revealing it. The previous weights remain in effect until newer ones are applied."
           runbook_url: docs/runbooks/MyceliumCommitNotRevealed.md
       - alert: MyceliumFeeUnpaid
         expr: >-
@@ -170,8 +170,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} cannot pay a fee"
-          description: "The last submission failed, because the account has too little TAO for the fee."
+          summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} cannot pay a transaction fee"
+          description: "The last extrinsic failed because the paying account does not have enough TAO for the fee."
           runbook_url: docs/runbooks/MyceliumFeeUnpaid.md
       - alert: MyceliumSnapshotFailed
         expr: >-
@@ -180,8 +180,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.namespace }}/{{ $labels.pod }} cannot write snapshots of the store"
-          description: "The condition SnapshotsWritten of the Validator has the reason."
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} cannot write store snapshots"
+          description: "See the Validator's SnapshotsWritten condition for the reason."
           runbook_url: docs/runbooks/MyceliumSnapshotFailed.md
       - alert: MyceliumStoreFull
         expr: >-
@@ -191,8 +191,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The store of {{ $labels.namespace }}/{{ $labels.pod }} is almost full"
-          description: "A full store refuses new values. Reads and deletes still work."
+          summary: "The store on {{ $labels.namespace }}/{{ $labels.pod }} is almost full"
+          description: "Once the store is full, it rejects new values. Reads and deletes continue to work."
           runbook_url: docs/runbooks/MyceliumStoreFull.md
       - alert: MyceliumNotReady
         expr: >-
@@ -202,7 +202,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is not ready"
-          description: "`kubectl describe` shows the first problem to fix in the condition Ready."
+          description: "Run `kubectl describe` and check the Ready condition for the first problem to fix."
           runbook_url: docs/runbooks/MyceliumNotReady.md
       - alert: MyceliumEndpointInsufficient
         expr: >-
@@ -211,8 +211,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The rate limit of the chain endpoint is too low for the fleet"
-          description: "Metagraphs are old, and calls of programs can time out. The fleet needs its own node."
+          summary: "The chain endpoint's rate limit is too low for your validators and miners"
+          description: "Metagraphs are stale and chain calls may time out. Run your own subtensor node."
           runbook_url: docs/runbooks/MyceliumEndpointInsufficient.md
       - alert: MyceliumOperatorDown
         expr: >-
@@ -221,6 +221,6 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "No operator exports metrics"
-          description: "Without the operator, the other alerts of Mycelium do not fire. Running validators and miners continue to work."
+          summary: "The Mycelium operator is not exporting metrics"
+          description: "Alerts based on the operator's metrics cannot fire while it is down. Running validators and miners continue to work."
           runbook_url: docs/runbooks/MyceliumOperatorDown.md

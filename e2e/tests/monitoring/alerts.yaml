@@ -185,8 +185,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, network: default, kind: miner, namespace: a, name: m }
             exp_annotations:
-              summary: miner a/m does not sign
-              description: For 10 minutes, no sidecar has held the signing lease of the hotkey. The node cannot publish its axon, and may set no weights.
+              summary: miner a/m is not signing
+              description: No sidecar has held the hotkey's signing Lease for 10 minutes. The axon cannot be published, and a validator may be unable to set weights.
               runbook_url: docs/runbooks/MyceliumNotSigning.md
 
   - name: An endpoint that is too slow most of the time fires one alert for all Networks
