@@ -59,6 +59,34 @@ def test_each_page_is_in_the_summary():
     assert pages - {file for file, _ in links(summary)} == {summary}
 
 
+def test_readme_shows_only_output_that_the_guides_test():
+    guides = "".join((ROOT / "docs" / name).read_text() for name in ["migrate-from-pm2.md", "troubleshooting.md"])
+    blocks = re.findall(r"```console\n.*?```", (ROOT / "README.md").read_text(), re.DOTALL)
+    assert blocks
+    assert [block for block in blocks if block not in guides] == []
+
+
+def test_pages_that_messages_cite_exist():
+    # Installed releases print these names, whatever the code says today.
+    released = """chain-node child-hotkey gateway hotkey install k3s monitoring network-policy plugin
+        reference/install reference/store store store-access store-compatibility"""
+    search = [
+        "git",
+        "grep",
+        "-ohE",
+        r"docs/[A-Za-z0-9/-]+\.md",
+        "--",
+        "charts",
+        "crds",
+        "operator",
+        "python",
+        "sidecar",
+    ]
+    cited = subprocess.check_output(search, cwd=ROOT, text=True).split()
+    cited += [f"docs/{name}.md" for name in released.split()]
+    assert [page for page in cited if not (ROOT / page).exists()] == []
+
+
 def test_no_page_needs_a_build():
     assert [page for page in PAGES if "{{#" in page.read_text()] == []
 

@@ -195,7 +195,7 @@ def conditions() -> Iterator[str]:
         "explains the cause and how to fix it."
     )
     yield from ("## Conditions", table(["Type", "Meaning when `True`"], constants(types)))
-    yield from ("## Reasons of the operator", table(["Reason", "Meaning"], sorted(constants(reasons))))
+    yield from ("## Operator reasons", table(["Reason", "Meaning"], sorted(constants(reasons))))
     yield WRITTEN + (DIRECTORY / "conditions.md").read_text().partition(WRITTEN)[2].rstrip()
 
 
