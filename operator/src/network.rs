@@ -126,7 +126,9 @@ async fn reconcile_network(network: &Network, ctx: &Context) -> Result<Duration,
 }
 
 fn in_use(nodes: usize) -> Verdict {
-    let message = format!("the Network is deleted, and works until its {nodes} Validators and Miners are deleted, too");
+    let message = format!(
+        "the Network is being deleted, but keeps working until its {nodes} Validators and Miners are deleted too"
+    );
     Verdict { reason: reason::DELETING.into(), ..Verdict::yes(message) }
 }
 

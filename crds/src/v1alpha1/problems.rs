@@ -151,15 +151,21 @@ pub fn rank(node: &NodeStatus, is_validator: bool, now: Timestamp) -> Vec<Proble
         unmet(type_, health).filter(|problem| reasons.contains(&problem.reason.as_str()))
     };
     if node.condition(c::READY).is_none() {
-        return vec![Problem::new(Failing, NO_STATUS, "the operator has not seen this resource: check that it runs")];
+        return vec![Problem::new(
+            Failing,
+            NO_STATUS,
+            "the operator has not seen this resource: check that the operator is running",
+        )];
     }
     if let Some(suspended) = with_status(c::SUSPENDED, "True", Suspended) {
         return vec![suspended];
     }
 
     let sidecar = node.sidecar.as_ref();
-    let not_synced = "the sidecar has no recent block: check the connection from the pod to the chain endpoint";
-    let fee_unpaid = "the last submission failed, because its fee cannot be paid: transfer TAO to the paying account";
+    let not_synced =
+        "the sidecar has not received a recent block: check the connection from the pod to the chain endpoint";
+    let fee_unpaid =
+        "the last submission failed, because the fee could not be paid: transfer TAO to the paying account";
     let chain_of_new_node = only(c::READY, Failing, &[reason::WAITING_FOR_CHAIN]).and(unmet(c::CHAIN_SYNCED, Failing));
     let probe = failing_probe(node).or(only(c::READY, Warning, &[reason::SIDE_CONTAINER_FAILING]));
     let ready = if probe.is_some() { None } else { chain_of_new_node.or(unmet(c::READY, Failing)) };
@@ -259,7 +265,7 @@ fn late_weights(node: &NodeStatus, now: Timestamp) -> Option<Problem> {
     let (_, age) = weights_age(neuron, now)?;
     let mut problem = late_at_age(neuron, age)?;
     if node.phase == Some(Phase::OnTrial) {
-        problem.message += ": the new pod stays until its trial ends. Unless it is still warming up, run `kubectl mycelium undo --restore-files`";
+        problem.message += ": the new pod keeps running until its trial ends. Unless it is still warming up, run `kubectl mycelium undo --restore-files`";
     }
     Some(problem)
 }
@@ -282,8 +288,9 @@ fn no_own_weights(node: &NodeStatus) -> Option<Problem> {
     node.condition(c::WEIGHTS_CURRENT).filter(|current| current.status == "True")?;
     // An operator of an earlier release writes no phase, and does not record the node's own weights.
     node.phase?;
-    let message = "the chain has applied no weights of this node yet, and those of an earlier program do not count: \
-                   if that lasts longer than the warm-up and a reveal, check the program's log";
+    let message = "the chain has not applied any weights from this validator yet, \
+        and those set before it started do not count: if this takes longer than its warm-up plus a reveal, \
+        check the validator's log";
     let has_own = node.watchdog.as_ref().is_some_and(|watchdog| watchdog.applied_block.is_some());
     (!has_own).then(|| Problem::new(Health::Warning, NO_OWN_WEIGHTS, message))
 }
@@ -297,16 +304,16 @@ fn failing_probe(node: &NodeStatus) -> Option<Problem> {
         return None;
     }
     let message =
-        format!("the pod sets weights, but is not ready ({}): if that lasts, check its probes", ready.message);
+        format!("the pod sets weights, but is not ready ({}): if this persists, check its probes", ready.message);
     Some(Problem::new(Health::Warning, PROBE_FAILING, message))
 }
 
 fn close_to_pruning(node: &NodeStatus) -> Option<Problem> {
     let message = match node.neuron.as_ref()?.replaced_after_registrations? {
-        0 => "the next registration on the subnet takes this hotkey's UID".into(),
-        count @ ..PRUNING_NEAR => format!("{} more registrations on the subnet take this hotkey's UID", count + 1),
+        0 => "the next registration on the subnet will deregister this hotkey".into(),
+        count @ ..PRUNING_NEAR => format!("{} more registrations on the subnet will deregister this hotkey", count + 1),
         _ => return None,
     };
-    let message = format!("{message}: only more emission keeps it, so be ready to register again");
+    let message = format!("{message}: only higher emissions can prevent that, so be ready to register again");
     Some(Problem::new(Health::Warning, CLOSE_TO_PRUNING, message))
 }

@@ -139,16 +139,16 @@ impl Fate {
 /// A result in words.
 pub fn explain_result(name: &str) -> String {
     match name {
-        result::CLOSED => "the program closes the connection".into(),
-        result::TIMEOUT => "the program does not respond in time".into(),
+        result::CLOSED => "the miner closes the connection".into(),
+        result::TIMEOUT => "the miner does not respond in time".into(),
         result::TOO_LARGE | "gate_body_too_large" => "the request is larger than axon.gate.maxBodyMiB".into(),
-        result::NOT_LISTENING => "the program does not listen".into(),
+        result::NOT_LISTENING => "the miner is not listening".into(),
         result::BLACKLIST => "the miner has never answered that validator, which may be on its blacklist".into(),
-        "404" => "the program responds with status 404, as it does to a request of a newer release".into(),
-        "gate_missing_headers" => "the request has no signature that the gate knows".into(),
+        "404" => "the miner responds with status 404, which can mean that validators run a newer release".into(),
+        "gate_missing_headers" => "the request has no signature that the gate recognises".into(),
         _ => match name.strip_prefix(result::GATE_PREFIX) {
-            Some(reason) => format!("the gate's reason is `{reason}`"),
-            None => format!("the program responds with status {name}"),
+            Some(reason) => format!("the gate rejects the request with `{reason}`"),
+            None => format!("the miner responds with status {name}"),
         },
     }
 }

@@ -84,12 +84,15 @@ impl DeadlineRule {
     pub fn explanation(self) -> &'static str {
         match self {
             Self::WeightsExpire => {
-                "a pod may be silent until the last weights are about to expire, and the old program can still replace them"
+                "the new pod must set weights while there is still time to roll back before the last weights expire"
             }
             Self::OldPodStopped => {
-                "the old program had stopped setting weights, so a whole trial counts from the pod's start"
+                "the previous version had stopped setting weights, \
+                 so the full trial period counts from the pod's start"
             }
-            Self::WarmUp => "a pod always gets the measured warm-up and time between weights",
+            Self::WarmUp => {
+                "a trial always lasts at least the measured warm-up plus the usual interval between weights"
+            }
             Self::LongerRetry => "the first trial was shorter than 7 epochs, so each retry is twice as long, up to 14",
             Self::TrialEpochs => "watchdog.trialEpochs sets the length of the trial",
             Self::Axon => "a miner has 75 blocks to open its axon, and twice as many with each retry",

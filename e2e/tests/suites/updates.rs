@@ -40,7 +40,7 @@ fn good_release_stays_and_bad_ones_are_rolled_back() -> Result<()> {
         &good,
         &|| bad("crash", "1.0.1", json!({ "versions": "^1", "intervalSeconds": 10 }), (CRASHES, "`main`")),
         // The tag moves.
-        &|| bad("idle", "1.0.0", json!({ "intervalSeconds": 10 }), (IDLES, "no weights")),
+        &|| bad("idle", "1.0.0", json!({ "intervalSeconds": 10 }), (IDLES, "did not set weights")),
         &|| circumstances::download_and_hotfix(&registry),
     ])?;
 

@@ -141,7 +141,7 @@ fn text(node: &Node, answer: &Answer, now: Timestamp) -> Result<String> {
         ),
         ("Requests", answer.requests.as_ref().map(Requests::lines).unwrap_or_default()),
         ("Last submissions", submissions(&answer.submissions, now)),
-        ("Last error of the chain", newest_error.into_iter().collect()),
+        ("Last chain error", newest_error.into_iter().collect()),
         ("End of the log", answer.log.clone()),
         ("Update", change.map(|change| change.message.clone()).into_iter().collect()),
         ("Files", node.status.pod.iter().filter_map(|pod| pod.files.clone()).collect()),
@@ -167,7 +167,7 @@ fn verdict(summary: &Summary) -> String {
     let Some(problem) = &summary.problem else {
         return match (summary.weights_age_seconds, &summary.vtrust, summary.alpha_per_day) {
             _ if summary.phase == Some(Phase::OnTrial) => {
-                "is on trial: its new pod has yet to show that it works".into()
+                "is on trial: the new pod has not yet shown that it works".into()
             }
             (Some(age), Some(vtrust), _) => {
                 format!("works: it set weights {} ago, and its vtrust is {vtrust}", output::duration(age))
@@ -210,7 +210,7 @@ fn figures(node: &Node, summary: &Summary) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some(alpha) = summary.alpha_per_day {
         let tao = summary.tao_per_day.map(|tao| format!(", or {tao:.4} TAO")).unwrap_or_default();
-        lines.push(format!("a day, at the rate of the last epoch: {alpha:.2} alpha{tao}"));
+        lines.push(format!("per day, at the rate of the last epoch: {alpha:.2} alpha{tao}"));
     }
     if let Some(alpha) = summary.alpha_per_day_yesterday {
         let change = summary.change.map(|change| format!(" ({} since)", output::change(change))).unwrap_or_default();
@@ -234,7 +234,7 @@ fn figures(node: &Node, summary: &Summary) -> Vec<String> {
     }
     lines.extend(summary.immunity_seconds.map(|seconds| format!("immunity left: {}", output::duration(seconds))));
     lines.extend(
-        summary.replaced_after_registrations.map(|count| format!("registrations before its UID is taken: {count}")),
+        summary.replaced_after_registrations.map(|count| format!("registrations before it is deregistered: {count}")),
     );
     lines.extend(
         summary.answer_age_seconds.map(|age| format!("last answer to a validator: {} ago", output::duration(age))),

@@ -218,10 +218,10 @@ impl Judge<'_> {
             return Some((facts.now, problem.to_owned()));
         }
         if watchdog::is_version_refused(facts, status) {
-            return Some((facts.now, "the chain refuses its version key".into()));
+            return Some((facts.now, "the chain rejects its version key".into()));
         }
         let idle = match facts.node.key.kind {
-            Kind::Validator => "it has set no weights in time (if it needs longer, raise watchdog.trialEpochs)",
+            Kind::Validator => "it did not set weights in time (if it needs longer, raise watchdog.trialEpochs)",
             Kind::Miner => serving::shortfall(facts, self.phase)?,
         };
         Some((self.late()?, with_restarts(idle, self.pod)))

@@ -30,6 +30,6 @@ pub(super) fn resolve(facts: &Facts<'_>, history: &History) -> Result<Option<Upd
     match (followed.feed, facts.registry.answers.get(&followed.container)) {
         (Ok(feed), Some(Ok(release))) => Ok(Some(Update { template: followed.template, image: feed.image(release) })),
         (_, Some(Err(problem))) => Err((reason::SOURCE_UNRESOLVED, problem.message.clone())),
-        _ => Err((reason::DOWNLOADING, "the operator asks the git server for the commit".into())),
+        _ => Err((reason::DOWNLOADING, "the operator is looking up the commit on the git server".into())),
     }
 }

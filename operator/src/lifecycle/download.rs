@@ -84,7 +84,7 @@ pub(super) fn progress(facts: &Facts<'_>, images: &Pulls) -> Progress {
         Some("Evicted") => {
             let cause = status.message.unwrap_or_default();
             return Progress::Failed(format!(
-                "`{machine}` has evicted the download: {}: free space there",
+                "`{machine}` evicted the download pod: {}: free space there",
                 cause.trim()
             ));
         }
@@ -127,7 +127,9 @@ pub(super) fn progress(facts: &Facts<'_>, images: &Pulls) -> Progress {
     }
     if progress == Progress::Running && is_older(facts, pod, SLOW_AFTER) {
         let name = pod.name_any();
-        return Progress::Failed(format!("the download has run for two hours: see `kubectl describe pod {name}`"));
+        return Progress::Failed(format!(
+            "the download has been running for two hours: see `kubectl describe pod {name}`"
+        ));
     }
     progress
 }

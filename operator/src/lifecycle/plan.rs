@@ -16,7 +16,7 @@ use crate::cluster::events::EventMessage;
 use crate::model::{images, labels, machine, pod_health};
 use crate::resources::{files, source};
 
-const UNDONE: &str = "a user has taken it back with `kubectl mycelium undo`";
+const UNDONE: &str = "a user rolled it back with `kubectl mycelium undo`";
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Transition {
@@ -143,7 +143,7 @@ impl Next<'_> {
         let due = self.target.barred_by(&self.history).find(|entry| timing::is_retry_due(facts, assessment, entry));
         let Some(number) = due.map(|entry| entry.number) else { return };
         self.entries(&[number]).for_each(|entry| set(entry, Outcome::Trial, facts.now));
-        self.event = Some(EventMessage::normal("Retrying", format!("revision {number} gets another trial")));
+        self.event = Some(EventMessage::normal("Retrying", format!("retrying revision {number}")));
     }
 
     /// Whether a new commit has crashed in an environment that has started as a copy.
@@ -164,7 +164,7 @@ impl Next<'_> {
 
     /// A fault of a server is no failure of the revision. The old program only gets the time for its next weights.
     fn postpone(&mut self, pod: &Pod, cause: &str) {
-        let text = format!("the last working pod returns until the commit can be installed: {cause}");
+        let text = format!("rolling back to the last working pod until the git commit can be installed: {cause}");
         self.event = Some(EventMessage::warning(reason::ROLLED_BACK, text));
         let (facts, status) = (self.facts, &self.assessment.watchdog);
         let pause = facts.metagraph().map_or(0, |metagraph| deadline::need(metagraph, status));
@@ -182,13 +182,13 @@ impl Next<'_> {
     }
 
     fn keep(&mut self, pod: &Pod, cause: &str) {
-        let cause = format!("{cause}; and the chain refuses the version key of the last working pod");
-        self.event = Some(EventMessage::warning(reason::ROLLBACK_FAILED, format!("the new pod stays: {cause}")));
+        let cause = format!("{cause}; and the chain rejects the version key of the last working pod");
+        self.event = Some(EventMessage::warning(reason::ROLLBACK_FAILED, format!("keeping the new pod: {cause}")));
         self.fail(pod, Outcome::Kept, cause);
     }
 
     fn roll_back(&mut self, pod: &Pod, cause: &str) {
-        let text = format!("the last working pod returns, because the new pod does not work: {cause}");
+        let text = format!("rolling back to the last working pod, because the new pod does not work: {cause}");
         self.event = Some(EventMessage::warning(reason::ROLLED_BACK, text));
         // An older revision that was kept does not work either, so it is no place to go back to.
         for kept in self.history.entries.iter_mut().filter(|entry| entry.outcome == Outcome::Kept) {
@@ -211,7 +211,7 @@ impl Next<'_> {
     }
 
     fn bring_newest_back(&mut self, pod: &Pod, cause: &str) {
-        let text = format!("the newest revision returns, because the last working pod does not work either: {cause}");
+        let text = format!("restoring the newest revision, because the last working pod does not work either: {cause}");
         self.event = Some(EventMessage::warning(reason::ROLLBACK_FAILED, text));
         self.refresh_working(pod);
         // A revision without a failed trial could not start.
@@ -250,7 +250,7 @@ impl Next<'_> {
             copy.is_restored = self.facts.is_requested(labels::RESTORE_FILES);
         }
         self.event =
-            Some(EventMessage::warning(reason::ROLLED_BACK, format!("the last working pod returns: {UNDONE}")));
+            Some(EventMessage::warning(reason::ROLLED_BACK, format!("rolling back to the last working pod: {UNDONE}")));
     }
 
     /// With `undo`, a change that is rolled back already gets no further try.

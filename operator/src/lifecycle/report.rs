@@ -78,8 +78,10 @@ fn revision_status(facts: &Facts<'_>, entry: &Entry) -> RevisionStatus {
 fn explain(facts: &Facts<'_>, entry: &Entry, fix: &str) -> String {
     let cause = entry.cause.as_deref().unwrap_or_default();
     let next = match entry.retry_block {
-        _ if entry.outcome == Outcome::RollingBack => " It returns if the older pod does not work either.".into(),
-        Some(block) if facts.retries() => format!(" Its next try is after block {block}."),
+        _ if entry.outcome == Outcome::RollingBack => {
+            " It will be restored if the older pod does not work either.".into()
+        }
+        Some(block) if facts.retries() => format!(" It will be retried after block {block}."),
         _ => String::new(),
     };
     format!("{cause}: {fix}, or try it again with `kubectl mycelium retry`.{next}")
@@ -88,24 +90,29 @@ fn explain(facts: &Facts<'_>, entry: &Entry, fix: &str) -> String {
 fn behind(facts: &Facts<'_>, history: &History, target: &Target, action: &Action) -> Option<(&'static str, String)> {
     match action {
         Action::Download { progress: Progress::Failed(cause), .. } => {
-            return Some((reason::DOWNLOAD_FAILED, format!("the running pod stays: {cause}")));
+            return Some((reason::DOWNLOAD_FAILED, format!("the current pod keeps running: {cause}")));
         }
         Action::Download { .. } => {
             return Some((
                 reason::DOWNLOADING,
-                "the pod runs until its Kubernetes node has the next images and the next commit".into(),
+                "the pod keeps running until the new images and git commit are downloaded to its Kubernetes node"
+                    .into(),
             ));
         }
         Action::FinishTrial => {
-            return Some((reason::SETTLING, "the pod gets a shared change after its own trial".into()));
+            return Some((
+                reason::SETTLING,
+                "the Network or sidecar change will be applied after the pod's current trial".into(),
+            ));
         }
         _ => {}
     }
     if let Some(entry) = facts.pod.and_then(|pod| history.entry_of(pod)).filter(|entry| entry.outcome == Outcome::Kept)
     {
         let message = format!(
-            "revision {} does not work, and stays because a rollback does not help: {}: check the program's log and the services \
-             that it needs, or go back for good with `kubectl mycelium undo --restore-files`",
+            "revision {} does not work, but is kept because a rollback does not help: {}: \
+             check the container's log and the services that it depends on, \
+             or roll back permanently with `kubectl mycelium undo --restore-files`",
             entry.number,
             entry.cause.as_deref().unwrap_or_default()
         );
@@ -116,11 +123,14 @@ fn behind(facts: &Facts<'_>, history: &History, target: &Target, action: &Action
     }
     let entry = history.get(target.barred().iter().rfind(|candidate| candidate.is_from_spec)?.entry?)?;
     let (what, fix) = if entry.change == Change::Tag {
-        ("image runs again, because its tag has moved to one that", "name another image, set spec.updates")
+        ("image, because its tag now points to one that", "specify another image, set spec.updates")
     } else {
-        ("pod runs again, because the new pod", "correct the spec")
+        ("pod, because the new pod", "correct the spec")
     };
-    Some((reason::ROLLED_BACK, format!("the last working {what} does not work: {}", explain(facts, entry, fix))))
+    Some((
+        reason::ROLLED_BACK,
+        format!("rolled back to the last working {what} does not work: {}", explain(facts, entry, fix)),
+    ))
 }
 
 fn updates(
@@ -152,8 +162,8 @@ fn updates(
             let rest = explain(facts, entry, "wait for the next release");
             Verdict::no(reason::UPDATE_FAILED, format!("{names} was rolled back: {rest}"))
         }
-        _ if on_trial.is_empty() || history.working.is_none() => Verdict::yes("the pod has the newest image"),
-        _ => Verdict::no(reason::UPDATING, format!("the pod gets {on_trial}, which has yet to show that it works")),
+        _ if on_trial.is_empty() || history.working.is_none() => Verdict::yes("the pod runs the newest image"),
+        _ => Verdict::no(reason::UPDATING, format!("updating to {on_trial}, which has not yet shown that it works")),
     };
 
     let mut failed = Vec::new();
@@ -182,18 +192,20 @@ fn waits(images: &str, wait: &Wait, digest: &str) -> Verdict {
             format!("for your approval: run `kubectl mycelium approve`, or set updates.approvedDigest to {digest}"),
         ),
         Wait::Download(Progress::Failed(cause)) => (reason::DOWNLOAD_FAILED, format!("for its download: {cause}")),
-        Wait::Download(Progress::Unchanged) => return Verdict::yes(format!("{images} changes none of updates.paths")),
+        Wait::Download(Progress::Unchanged) => {
+            return Verdict::yes(format!("{images} does not change any file in updates.paths"));
+        }
         Wait::Download(_) => (reason::UPDATE_PENDING, "for its download".into()),
-        Wait::Delay(due) => (reason::UPDATE_PENDING, format!("until {due:.0}, as updates.delaySeconds asks")),
+        Wait::Delay(due) => (reason::UPDATE_PENDING, format!("until {due:.0}, because of updates.delaySeconds")),
         Wait::Window => (reason::UPDATE_PENDING, "for updates.window".into()),
         Wait::FirstPod => (
             reason::UPDATE_PENDING,
-            "until the first pod has worked, because of a restore or updates.waitForFirstPod".into(),
+            "until the first pod is working, because of a restore or updates.waitForFirstPod".into(),
         ),
         Wait::Pod => (reason::UPDATE_PENDING, "until the pod has started".into()),
         Wait::Weights => (reason::UPDATE_PENDING, "for the first weights of the pod on trial".into()),
     };
-    Verdict::no(reason, format!("{images} waits {what}"))
+    Verdict::no(reason, format!("{images} is waiting {what}"))
 }
 
 /// The commit, or the image of `updates.container`, with its digest.

@@ -11,7 +11,8 @@ use super::release::Following;
 use super::target::Target;
 use crate::model::labels;
 
-const ROLLED_BACK: &str = "the last change is rolled back already: correct the spec, or run `kubectl mycelium retry`";
+const ROLLED_BACK: &str =
+    "the last change has already been rolled back: correct the spec, or run `kubectl mycelium retry`";
 
 /// What the user asks for, if that changes anything.
 pub(super) fn event(facts: &Facts<'_>, history: &History, target: &Target) -> Option<Event> {
@@ -74,7 +75,7 @@ pub(super) fn answer(facts: &Facts<'_>, history: &History, target: &Target, rele
 /// The change that an undo takes back. An error is the refusal.
 fn undone(facts: &Facts<'_>, history: &History, target: &Target, pod: &Pod) -> Result<Change, &'static str> {
     const NO_EARLIER_POD: &str =
-        "no earlier pod with this hotkey is on record as working: name the earlier image in the spec";
+        "the history has no earlier working pod with this hotkey: set the earlier image in the spec";
     let is_proven = history.is_working(pod);
     let proven = history.working.as_ref().map(|working| working.number);
     if is_proven && target.barred_by(history).any(|entry| Some(entry.number) > proven) {
@@ -95,7 +96,7 @@ fn undone(facts: &Facts<'_>, history: &History, target: &Target, pod: &Pod) -> R
     }
     // As a failure, a shared change would be held back on all other nodes.
     if change == Change::Shared {
-        return Err("the last change came from the Network or with a new sidecar: change it back there");
+        return Err("the last change came from the Network or from a sidecar upgrade: revert it there");
     }
     Ok(change)
 }

@@ -76,10 +76,10 @@ pub(super) fn shortfall(facts: &Facts<'_>, phase: Phase) -> Option<&'static str>
     let serving = facts.sidecar.serving(facts.node)?;
     let has_more_errors = server_errors(facts, serving, phase).is_some_and(is_clearly_larger);
     let cause = match serving.state {
-        ServingState::Starting | ServingState::NotListening => return Some("its axon has not answered in time"),
-        _ if has_more_errors => "it fails clearly more requests of validators than the old pod did",
+        ServingState::Starting | ServingState::NotListening => return Some("its axon did not answer in time"),
+        _ if has_more_errors => "it fails significantly more requests from validators than the old pod did",
         ServingState::Answering => return None,
-        ServingState::Listening | ServingState::Failing => "it does not answer the requests of validators",
+        ServingState::Listening | ServingState::Failing => "it does not answer requests from validators",
     };
     (facts.now < last_failure(facts, serving)? + FAILURE_FRESH).then_some(cause)
 }

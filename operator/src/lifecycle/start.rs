@@ -36,7 +36,7 @@ impl Judge<'_> {
             reason::POD_FAILING => (DeadlineRule::Failing, FAILING_MAX),
             reason::POD_UNSCHEDULABLE => (DeadlineRule::Unschedulable, UNSCHEDULABLE_MAX * self.factor()),
             reason::INSTALLING => {
-                why = "its installation has not ended in time".into();
+                why = "its installation did not finish in time".into();
                 (DeadlineRule::Installing, INSTALLING_MAX * self.factor())
             }
             _ if has_stopped_sidecar(self.pod) => {

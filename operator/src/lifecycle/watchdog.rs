@@ -204,15 +204,17 @@ fn hindrance(facts: &Facts<'_>, history: &History) -> Option<&'static str> {
     let is_new = history.working.as_ref().is_some_and(|working| working.revision().shared.sidecar != image);
     let has_rival = sidecar.signer.as_ref().is_some_and(|signer| signer.reason == PREVIOUS_POD_ACTIVE);
     match signer {
-        _ if has_rival => Some("the previous pod still sets weights"),
+        _ if has_rival => Some("the previous pod is still setting weights"),
         Some(SignerState::ForeignSigner) if needs_signer => Some("another process signs with the hotkey"),
-        Some(SignerState::Starting | SignerState::Waiting) if needs_signer => Some("the sidecar waits for its Lease"),
+        Some(SignerState::Starting | SignerState::Waiting) if needs_signer => {
+            Some("the sidecar is waiting for its Lease")
+        }
         _ if needs_signer && submissions.fee_unpaid => Some("the account cannot pay the fee"),
         // The rest can be faults of a new sidecar.
         _ if is_new => None,
         _ if !sidecar.chain.synced => Some("the sidecar cannot read the chain"),
         _ if !needs_signer => None,
-        _ if submissions.unsupported.is_some() => Some("the sidecar does not support the runtime of the chain"),
+        _ if submissions.unsupported.is_some() => Some("the sidecar does not support the chain's runtime"),
         Some(SignerState::Held) => None,
         _ => Some("the sidecar cannot sign"),
     }

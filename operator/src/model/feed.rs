@@ -71,7 +71,7 @@ impl Followed {
         let Some(updates) = &spec.updates else { return Ok(followed) };
         if spec.source.is_none() && !updates.paths.is_empty() {
             return Err(
-                "updates.paths names files of a repository, and the node has no source: remove that field".into()
+                "updates.paths only applies to code from git, but spec.source is not set: remove updates.paths".into(),
             );
         }
         let pod = spec.template.spec.read();
@@ -86,7 +86,7 @@ impl Followed {
             let container = image.container.clone();
             let mut all = pod.containers.iter().chain(pod.init_containers.iter().flatten());
             let template = all.find(|one| one.name == container).and_then(|one| one.image.clone()).ok_or_else(|| {
-                format!("{field}.container: the template has no container `{container}` with an image: name one that it has")
+                format!("{field}.container: the template has no container `{container}` with an image: specify an existing container")
             })?;
             // Containers with the same image move together anyway.
             if !followed.iter().any(|earlier| images::is_same(&earlier.template, &template)) {
@@ -127,7 +127,8 @@ pub(crate) fn is_source(template: &str) -> bool {
 fn versions(field: &str, range: &str) -> Result<Selector, String> {
     range.parse().map(Selector::Versions).map_err(|error| {
         format!(
-            "{field}.versions: `{range}` is no range of versions: {error}: use a form such as `^1.4` or `>=1.4, <3`"
+            "{field}.versions: `{range}` is not a valid version range: {error}: \
+             use a form such as `^1.4` or `>=1.4, <3`"
         )
     })
 }
@@ -135,7 +136,9 @@ fn versions(field: &str, range: &str) -> Result<Selector, String> {
 impl Feed {
     fn of(field: &str, spec: &AdditionalImage, template: &str, plain_http: bool) -> Result<Self, String> {
         let image: Reference = template.parse().map_err(|_| {
-            format!("template: `{template}` is no image name: use the form registry.example/subnet/validator:1.0")
+            format!(
+                "template: `{template}` is not a valid image name: use the form registry.example/subnet/validator:1.0"
+            )
         })?;
         let selector = match (&spec.versions, spec.tag.as_deref().or(image.tag())) {
             (Some(range), _) => versions(field, range)?,

@@ -228,7 +228,7 @@ fn installation(pod: &Pod, container: &ContainerStatus) -> Option<(&'static str,
     let pod = pod.metadata.name.as_deref().unwrap_or_default();
     Some((
         reason::INSTALLING,
-        format!("the pod installs its commit: `kubectl logs {pod} -c {name}` shows the progress"),
+        format!("the pod is installing its git commit: `kubectl logs {pod} -c {name}` shows the progress"),
     ))
 }
 

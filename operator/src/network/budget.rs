@@ -22,8 +22,9 @@ pub(super) fn endpoint_sufficient(chain: &ChainState, before: &[Condition]) -> V
     let on_record = before.iter().find(|condition| condition.type_ == ENDPOINT_SUFFICIENT).map(Verdict::on_record);
     let is_refused = chain.problem.as_ref().is_some_and(|problem| problem.reason == "RateLimited");
     if is_refused || chain.refresh_time >= Some(SLOW) {
-        let message = "calls wait for the rate limit of the endpoint, so metagraphs are old and programs can time out: \
-                       run your own node, or use an endpoint with a higher limit";
+        let message = "calls are delayed by the endpoint's rate limit, \
+            so metagraphs are stale and the subnet's code can time out: run your own subtensor node, \
+            or use an endpoint with a higher limit";
         return Verdict::no(BUDGET_SHORT, message);
     }
     match (chain.refresh_time, on_record) {

@@ -35,8 +35,8 @@ pub(super) fn endpoints_encrypted(network: &Network, is_default: bool, gateways:
         }
     };
     let message = format!(
-        "the sidecars can reach `{plain}` without TLS, so a program in their pod can answer in its place, and get any call \
-         signed: {fix}"
+        "the sidecars can reach `{plain}` without TLS, \
+         so another container in their pod could impersonate the chain endpoint and get any call signed: {fix}"
     );
     Verdict::no(PLAIN_ENDPOINT, message)
 }

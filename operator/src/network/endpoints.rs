@@ -35,13 +35,14 @@ pub(super) async fn accept(ctx: &Context, network: &Network) -> Result<(Endpoint
         Some((url, problem)) => {
             let (endpoint, cause) = (Endpoint::from(url.as_str()), &problem.message);
             let message = format!(
-                "the nodes keep their endpoints, because the new endpoint `{endpoint}` does not work: {cause}: \
-                 correct chain.endpoints, or remove the endpoint"
+                "validators and miners still use the previous endpoints, \
+                 because the new endpoint `{endpoint}` does not work: {cause}: correct chain.endpoints, \
+                 or remove the endpoint"
             );
             Verdict::no(reason::ENDPOINT_FAILED, message)
         }
-        None if silent.is_empty() => Verdict::yes("the nodes use the endpoints of the spec"),
-        None => Verdict::unknown("the operator tries the new endpoints"),
+        None if silent.is_empty() => Verdict::yes("validators and miners use the endpoints in the spec"),
+        None => Verdict::unknown("the operator is testing the new endpoints"),
     };
     Ok((next, verdict))
 }

@@ -81,7 +81,7 @@ pub(crate) fn problem(network: &str, group: &NetworkGroupStatus, seen: &Observat
     };
     let silent = |hotkey: &Hotkey| !seen.reports.contains_key(hotkey);
     let give_up = format!(
-        "give up the group: `kubectl patch network {network} --type=merge --patch='{{\"spec\":{{\"group\":{{\"abandon\":\"{}\"}}}}}}'`",
+        "abandon the group: `kubectl patch network {network} --type=merge --patch='{{\"spec\":{{\"group\":{{\"abandon\":\"{}\"}}}}}}'`",
         group.cluster_id
     );
     match State::of(Some(&record), seen) {

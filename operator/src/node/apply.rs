@@ -143,7 +143,7 @@ async fn start_download(ctx: &Context, node: &NodeObject, pod: &Pod, outcome: &m
     let Err(error) = ctx.writer().create_pod(&node.key.namespace, pod).await else { return Ok(()) };
     let message = refusal(&error).ok_or(error)?;
     let text = format!(
-        "the program stops before its next images and its next commit are there, because their download was refused: {message}"
+        "the pod is stopped before the new images and git commit are downloaded, because the download pod was rejected: {message}"
     );
     outcome.messages.push(EventMessage::warning("DownloadRefused", text));
     outcome.requeue_now = true;
@@ -291,7 +291,7 @@ async fn activate(ctx: &Context, node: &NodeObject, replica: u8, outcome: &mut O
     let patched = api.patch(&node.key.name, &PatchParams::default(), &Patch::Merge(&patch)).await;
     ctx.stores.validators.put(patched.during(|| format!("record the active replica of {}", node.key))?);
     ctx.triggers.network(&node.spec.network);
-    outcome.messages.push(EventMessage::normal("Promoted", format!("replica {replica} runs the program")));
+    outcome.messages.push(EventMessage::normal("Promoted", format!("replica {replica} is now active")));
     outcome.requeue_now = true;
     Ok(())
 }
@@ -321,7 +321,8 @@ async fn disrupt(
             for step in reserve {
                 Box::pin(apply_step(ctx, node, observed, step.clone(), outcome)).await?;
             }
-            outcome.behind = Some((reason::LEAVING_GROUP, "the pod runs until its next hotkey is reserved".into()));
+            outcome.behind =
+                Some((reason::LEAVING_GROUP, "the pod keeps running until the new hotkey is reserved".into()));
             return Ok(());
         }
     }
@@ -331,7 +332,7 @@ async fn disrupt(
         return Ok(());
     }
     if let DisruptionMethod::RestartSidecar(patch) = &method {
-        outcome.messages.push(EventMessage::normal("SidecarUpdated", "the sidecar restarts with another image".into()));
+        outcome.messages.push(EventMessage::normal("SidecarUpdated", "restarting the sidecar with a new image".into()));
         return ctx.writer().patch_pod(&node.key, patch).await;
     }
     if let DisruptionMethod::StopStandby(pod) = method {
@@ -343,24 +344,24 @@ async fn disrupt(
     }
     ctx.writer().delete_pod(live).await?;
     let why = match cause {
-        DisruptionReason::Replica => "the program moves to other volumes",
-        DisruptionReason::Suspend => "the node is suspended",
-        DisruptionReason::Delete => "the node is deleted",
+        DisruptionReason::Replica => "switching over to another replica's volumes",
+        DisruptionReason::Suspend => "the resource is suspended",
+        DisruptionReason::Delete => "the resource is being deleted",
         DisruptionReason::Repair => {
             "the sidecar cannot sign, because its token, its hotkey or its Lease is out of date"
         }
-        DisruptionReason::Hotkey => "the node gets another hotkey",
-        DisruptionReason::Rollback => "it does not work, and the last working pod returns",
-        DisruptionReason::Return => "the rollback has not helped, and the newest revision returns",
-        DisruptionReason::Reinstall => "its commit has crashed, and is tried in an empty environment",
+        DisruptionReason::Hotkey => "the hotkey has changed",
+        DisruptionReason::Rollback => "it does not work, so the operator is rolling back to the last working pod",
+        DisruptionReason::Return => "the rollback did not help, so the operator is restoring the newest revision",
+        DisruptionReason::Reinstall => "its git commit crashed, and will be retried in a clean environment",
         DisruptionReason::Stalled if node.serves_axon() => "it has not served for watchdog.restartAfterSeconds",
         DisruptionReason::Stalled => {
-            "it has set no weights by the deadline of watchdog.restartAfterEpochs or restartBeforeCutoff"
+            "it did not set weights by the deadline of watchdog.restartAfterEpochs or restartBeforeCutoff"
         }
-        DisruptionReason::Registered => "its hotkey has a new registration, which programs notice only at their start",
-        DisruptionReason::Release => "it gets a new release",
+        DisruptionReason::Registered => "its hotkey was registered again, which subnet code only detects at startup",
+        DisruptionReason::Release => "updating to a new release",
         DisruptionReason::Edit => "the spec has changed",
-        DisruptionReason::Restart => "a user has asked for a restart",
+        DisruptionReason::Restart => "a user requested a restart",
         DisruptionReason::Upgrade => "the Network's settings have changed",
     };
     outcome.messages.push(EventMessage::normal(POD_DELETED, format!("deleted pod {}: {why}", live.name_any())));

@@ -28,8 +28,10 @@ pub(crate) fn find(
     let allow_private = network.spec.allows_private_addresses();
     let waits = |what: &str| format!("axon.publish: {what}");
     let spec = service.and_then(|service| service.spec.as_ref());
-    let of_machine =
-        || machine_ip(pod, machine, allow_private).ok_or_else(|| waits("the pod has no Kubernetes node yet"));
+    let of_machine = || {
+        machine_ip(pod, machine, allow_private)
+            .ok_or_else(|| waits("the pod is not scheduled on a Kubernetes node yet"))
+    };
     let ip = match axon.exposure {
         AxonExposure::None => return Err(waits("the axon is not exposed")),
         exposure if exposure == AxonExposure::Static || axon.address.is_some() => {

@@ -82,7 +82,7 @@ pub(crate) async fn finalize<N: StoredNode>(ctx: &Context, node: &Guarded<N>) ->
             }
         }
         if let Decision::Wait { reason, message } = request_deletion(ctx, &key, node.0.as_ref().ok(), &pod) {
-            report(ctx, node, &format!("the pod still runs: {message}")).await?;
+            report(ctx, node, &format!("the pod is still running: {message}")).await?;
             events::publish(&ctx.recorder, &node.object_ref(&()), &[EventMessage::normal(reason, message)]).await;
             return Ok(Some(LEAVE_RECHECK));
         }

@@ -104,7 +104,7 @@ fn template_problem(template: &PodSpec, spec: &NodeSpec) -> Option<String> {
             return Some(format!(
                 "template.spec: the Secret `{object}` contains a key and is reserved for the sidecar: \
                  sign through the socket, and store other values in another Secret; \
-                 if your program needs the hotkey itself, set wallet.mode to Mounted"
+                 if your code needs the hotkey itself, set wallet.mode to Mounted"
             ));
         }
     }

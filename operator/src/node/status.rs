@@ -217,7 +217,8 @@ fn reserved(node: &NodeObject, blocked: Option<&BlockedReason>, observed: &Obser
         _ if is_held => Verdict {
             reason: reason::HOTKEY_UNPROVED.into(),
             ..Verdict::yes(
-                "the hotkey is reserved for this resource, but a node with its key can take it until the sidecar signs",
+                "the hotkey is reserved for this resource, but another Validator or Miner that holds the key can take \
+                 over the reservation until the sidecar signs",
             )
         },
         (_, Reservation::Taken(holder)) => in_use(holder),
@@ -252,10 +253,10 @@ fn paused(node: &NodeObject) -> Verdict {
         Verdict {
             status: "True",
             reason: reason::SUSPENDED.into(),
-            message: "the node is suspended: set spec.suspend to false to start the pod".into(),
+            message: "the resource is suspended: set spec.suspend to false to start the pod".into(),
         }
     } else {
-        Verdict::no(reason::AS_EXPECTED, "the node is not suspended")
+        Verdict::no(reason::AS_EXPECTED, "the resource is not suspended")
     }
 }
 
@@ -335,7 +336,8 @@ fn durable(observed: &Observed) -> Verdict {
         program.iter().chain(&observed.claim).find(|claim| claim.metadata.deletion_timestamp.is_some())
     {
         let message = format!(
-            "the PersistentVolumeClaim {} is being deleted, and goes with the pod: copy its data now if you need it",
+            "the PersistentVolumeClaim {} is being deleted, and will be removed when the pod stops: \
+             copy its data now if you need it",
             deleted.name_any()
         );
         return Verdict::no(reason::DELETING, message);
@@ -401,9 +403,10 @@ fn hotkey_shared(node: &NodeObject, observed: &Observed) -> Option<Verdict> {
     let leases = SigningLeases::of(node, observed)?;
     let ReservationHolder { kind, namespace, name, .. } = leases.waits_for()?;
     let message = format!(
-        "the hotkey signs for {kind} {namespace}/{name}, whose sidecar may be of an earlier release, \
-         and would then stop when this node signs: upgrade that sidecar; \
-         if sidecar.image of that {kind} or of its Network names the image, run `kubectl delete hotkeyreservation {}` afterwards",
+        "the hotkey is also used by {kind} {namespace}/{name}, whose sidecar may be from an earlier release, \
+         and would then stop as soon as this pod signs: upgrade that sidecar; \
+         if sidecar.image of that {kind} or of its Network names the image, \
+         run `kubectl delete hotkeyreservation {}` afterwards",
         leases.shared_reservation
     );
     Some(Verdict::no(reason::HOTKEY_SHARED, message))
@@ -438,16 +441,16 @@ fn up_to_date(observed: &Observed, outcome: &Outcome, blocked: Option<&BlockedRe
     match (&observed.pod, blocked, &outcome.rejected) {
         (_, Some(BlockedReason::Paused), _) => Verdict {
             reason: reason::PAUSED.into(),
-            ..Verdict::unknown("the operator changes nothing: set spec.paused to false to apply the spec")
+            ..Verdict::unknown("reconciliation is paused: set spec.paused to false to apply the spec")
         },
         (_, Some(BlockedReason::Invalid { reason, message }), _) => Verdict::no(reason, message.clone()),
         (_, Some(BlockedReason::Taken(holder)), _) => in_use(holder),
         (_, Some(BlockedReason::WaitingForChain), _) => {
-            Verdict::unknown("the operator waits for the chain: see the condition ChainSynced")
+            Verdict::unknown("the operator is waiting for the chain: see the condition ChainSynced")
         }
         (_, _, Some(message)) => Verdict::no(reason::REJECTED, message.clone()),
         _ if let Some(message) = &outcome.port_in_use => Verdict::no(reason::PORT_IN_USE, message.clone()),
-        (None, Some(BlockedReason::Suspended), _) => Verdict::yes("the node is suspended and has no pod"),
+        (None, Some(BlockedReason::Suspended), _) => Verdict::yes("the resource is suspended and has no pod"),
         (None, None, _) => match &outcome.behind {
             Some((reason::SOURCE_UNRESOLVED, message)) => Verdict::no(reason::SOURCE_UNRESOLVED, message.clone()),
             _ => Verdict::no(reason::POD_STARTING, "the pod is being created"),

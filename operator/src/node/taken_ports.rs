@@ -109,8 +109,8 @@ async fn conflict(caches: &Caches, machines: &[Machine], ports: &[Port]) -> Opti
         let has_port = |pod: &Pod| machine::name_of(pod) == Some(&name) && has_host_port(pod, port);
         if caches.pods.select(|pod| has_port(&pod.read())).is_empty() {
             return Some(format!(
-                "another program answers on port {} of the Kubernetes node `{name}`, and would lose its connections: \
-                 stop that program, or choose another port",
+                "another process is listening on port {} of the Kubernetes node `{name}`, \
+                 and would lose its connections: stop that process, or choose another port",
                 port.number
             ));
         }

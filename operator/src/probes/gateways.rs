@@ -72,7 +72,7 @@ impl GatewayKey {
         }
         if handshakes.contains(&Handshake::PlainText) {
             return Self::Missing(
-                "the gateway is of an earlier release: upgrade the chart with its sidecar image".into(),
+                "the gateway is from an earlier release: upgrade the chart with its sidecar image".into(),
             );
         }
         match self {
@@ -165,7 +165,7 @@ impl Gateways {
         if let Some(refusal) = refusal(&error)
             && self.is_key_unknown()
         {
-            let cause = format!("the gateway has no key: {refusal}: give the operator the rules of the chart");
+            let cause = format!("the gateway has no key: {refusal}: grant the operator the permissions in the chart");
             *self.key.lock() = GatewayKey::Missing(cause);
         }
         false

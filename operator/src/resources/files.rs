@@ -87,7 +87,7 @@ pub(crate) fn configure(pod: &mut Pod, settings: &Settings) {
 
 /// What the container has done, once it has ended.
 pub(crate) fn result(pod: &Pod) -> Option<String> {
-    const TOO_OLD: &str = "the files are neither copied nor exchanged, because the sidecar's image is too old for that";
+    const TOO_OLD: &str = "the files were neither saved nor restored, because the sidecar image is too old";
     let end = pod_health::end_of(pod, CONTAINER).filter(|end| end.exit_code == 0)?;
     Some(end.message.clone().filter(|message| !message.is_empty()).unwrap_or(TOO_OLD.into()))
 }

@@ -250,7 +250,9 @@ fn template_problem(spec: &NodeSpec) -> Option<String> {
     let names = spec.programs(&template);
     let programs: Vec<&mut Container> = named(&mut template, &names).collect();
     let Some(first) = programs.first() else {
-        return Some("source: no container runs it: name one of the template in sidecar.containers".into());
+        return Some(
+            "source: no container runs it: list one of the template's containers in sidecar.containers".into(),
+        );
     };
     for program in &programs {
         let name = &program.name;

@@ -24,7 +24,7 @@ const UNFIT_WAIT: Duration = Duration::from_mins(5);
 /// A node counts as the canary for this long after its permission, even if it has no pod to go back to.
 const PERMISSION_MAX: Duration = Duration::from_mins(15);
 const FIX_SHARED: &str = "correct the Network or the sidecar's image";
-const FIX_OF_MINERS: &str = "correct it, wait for its next try, or delete this pod to apply it anyway";
+const FIX_OF_MINERS: &str = "correct it, wait for the retry, or delete this pod to apply it anyway";
 
 /// What the pod of a node does now.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -214,7 +214,7 @@ impl<'a> Canaries<'a> {
         let mut changes = Vec::new();
         if node.is_waiting_miner() {
             if !known.network && self.now < request.since + Policy::DEFAULT.max_delay {
-                return Some((reason::ONE_AT_A_TIME, "the operator has not looked at every miner yet".into()));
+                return Some((reason::ONE_AT_A_TIME, "the operator has not checked every miner yet".into()));
             }
             if !standing.changes.is_urgent {
                 changes.push(Change::OfMiners {
@@ -258,12 +258,13 @@ impl<'a> Canaries<'a> {
             (known.cluster && standing.health == Health::Works) || self.now >= request.since + UNFIT_WAIT;
         let message = match open.iter().find_map(|results| results.first(node.key, needed)) {
             Some(first) if first == node.key => return None,
-            Some(first) => format!("{first} tries the change first, and this pod follows when that one works"),
+            Some(first) => format!("{first} tries the change first, and this pod is updated once it works there"),
             None if !standing.is_judged => {
-                "the change cannot prove itself here without the chain: another node goes first".into()
+                "the change cannot be verified on this pod without the chain: another validator or miner goes first"
+                    .into()
             }
             None if may_go_first => return None,
-            None => "a node that works tries the change first, and this pod follows".into(),
+            None => "a working validator or miner tries the change first, and this pod is updated afterwards".into(),
         };
         Some((reason::AWAITING_CANARY, message))
     }

@@ -281,7 +281,8 @@ impl Round<'_> {
         };
         let down = self.others(node).filter(down).count();
         let allowed = self.policy.miners_max.unwrap_or(miners * self.policy.miners_at_once / 100).max(1);
-        let message = || format!("other miners are restarting, and only {allowed} of {miners} do so at the same time");
+        let message =
+            || format!("other miners are restarting, and only {allowed} of {miners} may restart at the same time");
         (down >= allowed).then(|| (reason::ONE_AT_A_TIME, message()))
     }
 
@@ -290,7 +291,10 @@ impl Round<'_> {
             self.is_going(other) || (other.pod == PodState::Down && self.age(other.since) < self.policy.stuck)
         };
         let other = self.others(node).find(interrupted)?;
-        Some((reason::ONE_AT_A_TIME, format!("the pod of {} is restarting, and this pod follows", other.key)))
+        Some((
+            reason::ONE_AT_A_TIME,
+            format!("the pod of {} is restarting, and this pod restarts afterwards", other.key),
+        ))
     }
 
     /// Each hand-over costs the group a moment, so the leader goes when no other one is left to go.
@@ -319,7 +323,7 @@ impl Round<'_> {
         }
         if request.reason.leaves_group() {
             // The others may need its vote until the leader has removed it, and a leader has to hand over first.
-            let message = "the pod runs until the other validators have taken the validator out of their group";
+            let message = "the pod keeps running until the other validators have removed this one from their group";
             let is_member = self.group.led && node.vote != Vote::Outside;
             return is_member.then(|| (reason::LEAVING_GROUP, message.to_owned()));
         }
@@ -356,7 +360,7 @@ impl Round<'_> {
             other.pod == PodState::Ready && (ready_for < self.policy.settle || behind)
         };
         let other = self.others(node).find(settling)?;
-        Some((reason::SETTLING, format!("{} has just restarted, and this pod follows", other.key)))
+        Some((reason::SETTLING, format!("{} has just restarted, and this pod restarts afterwards", other.key)))
     }
 }
 

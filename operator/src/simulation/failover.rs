@@ -223,7 +223,10 @@ fn condition_names_the_data_left_behind_and_its_command_brings_it_back() {
         world.round(setups, &home, Some(Failure::Frozen)).await?;
 
         let message = world.condition("v1", "DataLeftBehind")["message"].as_str().unwrap().to_owned();
-        assert!(message.contains(&format!("data-validator-v1 on `{home}` has the files of spec.state")), "{message}");
+        assert!(
+            message.contains(&format!("data-validator-v1 on `{home}` contains the files of spec.state")),
+            "{message}"
+        );
         let claims =
             message.split_once("annotate pvc ").unwrap().1.split_once(&format!(" {}-", labels::LEFT_BEHIND)).unwrap().0;
         for claim in claims.split(' ') {
@@ -362,7 +365,7 @@ fn outdated_checkpoint_waits_for_the_better_volume_and_names_it_afterwards() {
             world.strike(&home, event);
             sleep(Duration::from_secs(EMPTY_STATE_AFTER - 20)).await;
             assert_eq!(world.works_on("v1"), None);
-            assert!(world.condition("v1", "Ready").to_string().contains("have kept failing"));
+            assert!(world.condition("v1", "Ready").to_string().contains("keep failing"));
             sleep(Duration::from_mins(3)).await;
             assert!(world.works_on("v1").is_some_and(|machine| machine != home));
             let left = world.condition("v1", "DataLeftBehind").to_string();

@@ -12,8 +12,8 @@ pub const VTRUST_LIMIT: f64 = 0.8;
 /// A new validator's scores need this many epochs.
 pub const NEW_VALIDATOR_EPOCHS: u64 = 10;
 /// The message of `NoValidatorPermit`.
-pub const NO_PERMIT: &str = "the hotkey got no validator permit in the last epoch: \
-                             add stake, because the hotkeys with the most stake get the permits";
+pub const NO_PERMIT: &str = "the hotkey did not receive a validator permit in the last epoch: add stake, \
+    because permits go to the hotkeys with the most stake";
 /// Mainnet accepts weights only from a hotkey with this stake weight.
 const VALIDATOR_STAKE_MIN_RAO: u64 = 1000 * RAO_PER_TAO;
 
@@ -82,7 +82,7 @@ fn low_vtrust(metagraph: &Metagraph, neuron: &Neuron) -> Option<Problem> {
     }
     let message = format!(
         "its vtrust was {own:.4} in the last epoch, and the other validators' median was {others:.4}: \
-         if that lasts, check that it runs the subnet's current release"
+         if this persists, check that it runs the subnet's current release"
     );
     Some(Problem::new(Health::Warning, VTRUST_LOW, message))
 }

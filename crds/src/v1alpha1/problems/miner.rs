@@ -29,8 +29,8 @@ pub(super) fn needs_axon(node: &NodeStatus) -> bool {
 }
 
 pub(super) fn too_large(node: &NodeStatus, now: Timestamp) -> Option<Problem> {
-    let message = "the gate has refused a request in the name of a validator for its size: \
-                   if the subnet sends large requests, raise axon.gate.maxBodyMiB";
+    let message = "the axon gate rejected an oversized request that claimed to come from a validator: \
+        if the subnet sends large requests, raise axon.gate.maxBodyMiB";
     is_recent(node.requests.as_ref()?.last_too_large_time.as_ref(), now)
         .then(|| Problem::new(Health::Warning, REQUESTS_TOO_LARGE, message))
 }
@@ -45,17 +45,19 @@ pub(super) fn lost_requests(node: &NodeStatus) -> Option<Problem> {
         // `Ready` has that problem already.
         _ if loss.answered.part == 0 && !listens(node) => return None,
         _ if loss.answered.part == 0 => {
-            format!("has answered none of the last {} requests of validators", loss.answered.total)
+            format!("has answered none of the last {} requests from validators", loss.answered.total)
         }
         Some(usual) => format!(
-            "answers {:.0}% of the requests of validators, and used to answer {:.0}%",
+            "answers {:.0}% of requests from validators, down from {:.0}%",
             loss.answered.ratio() * 100.0,
             usual.ratio() * 100.0
         ),
-        None => format!("answers {:.0}% of the requests of validators", loss.answered.ratio() * 100.0),
+        None => format!("answers {:.0}% of requests from validators", loss.answered.ratio() * 100.0),
     };
-    let message =
-        format!("the miner {state}, mostly because {}: check its log and its release", explain_result(&loss.cause));
+    let message = format!(
+        "the miner {state}, mostly because {}: check its log and whether it runs the latest release",
+        explain_result(&loss.cause)
+    );
     Some(Problem::new(Health::Warning, REQUESTS_LOST, message).with_cause(&loss.cause))
 }
 
@@ -80,10 +82,11 @@ pub(super) fn unreachable(node: &NodeStatus, now: Timestamp) -> Option<Problem> 
     if requests.reachable != Some(false) || !listens(node) || is_asked || is_paid_unseen {
         return None;
     }
-    let sign = if is_paid(neuron) { "gets no requests" } else { "earns nothing" };
+    let sign = if is_paid(neuron) { "receives no requests" } else { "earns nothing" };
     let message = format!(
         "the miner {sign}, and the operator cannot connect to its address {}: try that port from another network, \
-         and check firewall, axon.address and axon.externalPort. A router without hairpin NAT fails this check too",
+         and check the firewall, axon.address and axon.externalPort. \
+         A router without hairpin NAT fails this check too",
         neuron.axon.as_ref()?.endpoint
     );
     Some(Problem::new(Health::Warning, AXON_UNREACHABLE, message))
@@ -104,13 +107,13 @@ pub(super) fn no_incentive(node: &NodeStatus, now: Timestamp) -> Option<Problem>
             ("New", "its hotkey is new, and the first weights can take three epochs: wait".into())
         }
         _ if has_refused && !has_answered => {
-            ("Refuses", "its program refuses all validators: check its blacklist and its log".into())
+            ("Refuses", "it refuses all validators: check its blacklist and its log".into())
         }
         _ if requests.loss.is_some()
             || requests.unserved_stake.is_some()
             || (!has_answered && recent.with_fate(Fate::Failed) > 0) =>
         {
-            ("Losses", "it loses the requests of validators: check its log".into())
+            ("Losses", "it fails to answer requests from validators: check its log".into())
         }
         _ if burn >= FULL_BURN => {
             let text =
@@ -124,25 +127,26 @@ pub(super) fn no_incentive(node: &NodeStatus, now: Timestamp) -> Option<Problem>
             (if has_answered || !requests.counted { "NoWeight" } else { "NotAsked" }, text)
         }
         _ if has_answered => {
-            ("NoWeight", "it answers validators, and they give it no weight: improve its answers".into())
+            ("NoWeight", "it answers validators, but they give it no weight: improve its answers".into())
         }
         // Strangers come and go, so this is the same cause as silence.
         (_, Some(refusal)) => {
             let text = format!(
-                "the gate has refused each request, mostly because {}. Strangers cause that too, \
-                 but if the subnet signs in its own way, remove axon.gate",
+                "the axon gate has refused every request, mostly because {}. Unrelated traffic can cause this, \
+                 but if the subnet uses its own signature scheme, remove axon.gate",
                 explain_result(refusal)
             );
             ("NotAsked", text)
         }
         _ if requests.counted => {
-            let text = "no request of a validator has reached it lately: check its address on the chain, and the subnet's rules";
+            let text = "it has not received a request from a validator recently: check its address on the chain, and the subnet's rules";
             ("NotAsked", text.into())
         }
-        _ if listens(node) => {
-            ("NoWeight", "it gets no weight: its log shows whether requests reach it, and so would axon.gate".into())
-        }
-        _ => ("NoWeight", "it gets no weight: check its log".to_owned()),
+        _ if listens(node) => (
+            "NoWeight",
+            "validators give it no weight: to see whether requests reach it, check its log or enable axon.gate".into(),
+        ),
+        _ => ("NoWeight", "validators give it no weight: check its log".to_owned()),
     };
     Some(
         Problem::new(Health::Warning, NO_INCENTIVE, format!("the miner earns nothing, because {text}"))
@@ -175,7 +179,7 @@ mod tests {
             (NeuronStatus { paid_miners: Some(1), ..unpaid.clone() }, &answers, "almost nobody"),
             (NeuronStatus { subnet_burn: Some("1.0000".into()), ..unpaid.clone() }, &answers, "burns 100%"),
             (unpaid.clone(), &answers, "improve its answers"),
-            (unpaid.clone(), &json!({ "counted": true, "lastAnswerTime": NOW - RECENT }), "no request"),
+            (unpaid.clone(), &json!({ "counted": true, "lastAnswerTime": NOW - RECENT }), "not received a request"),
             (unpaid.clone(), &json!({ "counted": true, "lastRefusalTime": NOW }), "refuses all"),
             (unpaid.clone(), &json!({ "counted": true, "results": "0,gate_missing_headers=142;" }), "remove axon.gate"),
             (unpaid.clone(), &json!({}), "axon.gate"),

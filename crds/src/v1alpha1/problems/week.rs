@@ -14,8 +14,8 @@ fn minute(time: &Time) -> String {
 pub(super) fn low_vtrust(node: &NodeStatus) -> Option<Problem> {
     let low = node.week.as_ref()?.low_vtrust.as_ref().filter(|low| low.epochs >= LOW_EPOCHS)?;
     let message = format!(
-        "since {}, its weights have disagreed with the consensus, which lowers its dividends: \
-         its vtrust is {}, and that of the other validators is {}",
+        "since {}, its weights have disagreed with the consensus, which lowers its dividends: its vtrust is {}, \
+         while the other validators' median is {}",
         minute(&low.since),
         node.neuron.as_ref()?.vtrust,
         low.others
@@ -48,10 +48,10 @@ pub(super) fn disk_filling(node: &NodeStatus) -> Option<Problem> {
     if !node.week.as_ref()?.disk_filling {
         return None;
     }
-    let machine = node.pod.as_ref().and_then(|pod| pod.node.as_deref()).unwrap_or("its machine");
+    let machine = node.pod.as_ref().and_then(|pod| pod.node.as_deref()).unwrap_or("its Kubernetes node");
     let message = format!(
-        "the disk of its volume on {machine} is almost full, or will be within a day: \
-         free some space, before writes fail or Kubernetes evicts the pods"
+        "the disk that holds its volume on {machine} is almost full, or will be within a day: \
+         free some space before writes fail or Kubernetes evicts the pods"
     );
     Some(Problem::new(Health::Warning, DISK_FILLING, message))
 }

@@ -62,7 +62,7 @@ fn follow(fleet: &Fleet, registry: &Registry) -> Result<()> {
     let releases = [
         ("a", format!("{WORKS}# 1.1"), None),
         ("b", "raise SystemExit('this release is broken')".to_owned(), Some("`validator`")),
-        ("c", "import signal; signal.pause()".to_owned(), Some("no weights")),
+        ("c", "import signal; signal.pause()".to_owned(), Some("did not set weights")),
     ];
     registry.create_login(&fleet.machines.kubectl, fleet.namespace())?;
     let mut firsts = Vec::new();

@@ -109,7 +109,7 @@ pub(crate) fn most_down() -> Result<usize> {
     ensure!(fleet.reached.len() == 1, "the release has reached {:?}", fleet.reached);
     let canary = fleet.reached.first().and_then(|pod| pod.strip_prefix("miner-")).context("no pod")?;
     let why = plugin(&fleet.subnet, &["why", &format!("miner/{canary}")])?;
-    ensure!(why.contains("does not answer the requests of validators"), "{why}");
+    ensure!(why.contains("does not answer requests from validators"), "{why}");
     Ok(fleet.most_down)
 }
 

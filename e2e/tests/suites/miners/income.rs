@@ -64,16 +64,16 @@ fn each_way_to_lose_requests_has_its_cause() -> Result<()> {
     let mut flaky = miner(&image, "flaky");
     flaky["watchdog"] = json!({ "trialEpochs": 4, "retries": false });
     subnet.deploy("miner", flaky)?;
-    until(&subnet, &["why", "miner/miner"], &["(RolledBack)", "clearly more requests", "status 500"])?;
+    until(&subnet, &["why", "miner/miner"], &["(RolledBack)", "significantly more requests", "status 500"])?;
     until(&subnet, &["logs", "miner/miner", "--failed"], &["the model is not loaded"])?;
 
     until_working(&subnet, "miner")?;
     let mut truncated = miner(&image, "truncated");
     truncated["watchdog"] = json!({ "trialEpochs": 4, "retries": false });
     subnet.deploy("miner", truncated)?;
-    until(&subnet, &["why", "miner/miner"], &["(RolledBack)", "does not answer the requests"])?;
+    until(&subnet, &["why", "miner/miner"], &["(RolledBack)", "does not answer requests"])?;
 
-    until(&subnet, &["why", "miner-nat"], &["needs attention (AxonUnreachable): the miner gets no requests"])?;
+    until(&subnet, &["why", "miner-nat"], &["needs attention (AxonUnreachable): the miner receives no requests"])?;
     until(&subnet, &["why", "miner-outdated"], &["needs attention (RequestsLost)", "has answered none", "status 404"])?;
     subnet.until_condition("miner/miner-outdated", "Ready", "True")?;
     until(&subnet, &["why", "miner-own"], &["miner-own works", "scheme_not_accepted", "remove axon.gate"])

@@ -68,7 +68,7 @@ fn restart_replaces_the_pod_and_refused_commands_do_not() -> Result<()> {
     deploy(&subnet, spec())?;
     let uid = || Ok::<_, anyhow::Error>(pod(&subnet)?["metadata"]["uid"].take());
     let (first, resource) = (uid()?, subnet.get(VALIDATOR)?["metadata"].take());
-    fails(&subnet, &["undo", "validator"], "no earlier pod")?;
+    fails(&subnet, &["undo", "validator"], "no earlier working pod")?;
     fails(&subnet, &["retry", "validator"], "nothing to try again")?;
     fails(&subnet, &["approve", "validator"], "requireApproval")?;
     fails(&subnet, &["move", "validator", "--to=nowhere"], "`nowhere` is no Kubernetes node")?;
@@ -76,7 +76,7 @@ fn restart_replaces_the_pod_and_refused_commands_do_not() -> Result<()> {
 
     ensure!(succeeds(&subnet, &["restart", "validator"])? == "validator/validator restarted\n");
     let second = uid()?;
-    ensure!(second != first && subnet.run(&["get", "events"])?.contains("a user has asked for a restart"));
+    ensure!(second != first && subnet.run(&["get", "events"])?.contains("a user requested a restart"));
     succeeds(&subnet, &["restart", "validator", "--now"])?;
     ensure!(uid()? != second);
     let after = subnet.get(VALIDATOR)?["metadata"].take();

@@ -61,7 +61,7 @@ fn faults_of_weights() -> Result<()> {
 
     tx(&subnet, "sudo-set weights_version_key 6 --netuid 7")?;
     let text = fault(&subnet, "validator", "IncorrectWeightVersionKey", "kubectl edit validator/validator")?;
-    ensure!(text.contains("Last submissions:") && text.contains("Last error of the chain:"), "{text}");
+    ensure!(text.contains("Last submissions:") && text.contains("Last chain error:"), "{text}");
     tx(&subnet, "sudo-set weights_version_key 5 --netuid 7")?;
     until(&subnet, "validator", 0, "works")?;
 

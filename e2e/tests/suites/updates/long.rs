@@ -36,12 +36,12 @@ pub(crate) fn epochs_missed() -> Result<Vec<u32>> {
         // The sidecar would not commit weights that the subnet refuses already.
         follower.raise_version_key()?;
         // The next commit can be refused before the sidecar has seen the chain drop this one.
-        let is_refused = follower.until_reason("UpdateFailed")?.contains("the chain refuses its version key");
+        let is_refused = follower.until_reason("UpdateFailed")?.contains("the chain rejects its version key");
         let cause = if is_refused { "version key" } else { "the chain dropped the commit" };
         let (_, after) = follower.until_rolled_back(&digest, cause)?;
         epochs_between(&follower, (before, after))
     };
-    together([&|| missed("crash", CRASHES, "`main`"), &|| missed("idle", IDLES, "no weights"), &rejected])
+    together([&|| missed("crash", CRASHES, "`main`"), &|| missed("idle", IDLES, "did not set weights"), &rejected])
 }
 
 /// Waits until a pod on trial has made a commit, and returns the block of the commit before it.

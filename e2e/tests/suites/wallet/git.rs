@@ -94,7 +94,7 @@ fn commit_is_installed_before_the_stop_and_keeps_nothing_that_harms_it() -> Resu
     push(subnet, "NAME = 'x'", "bittensor\nscoring")?;
     wait_until(PATIENCE, "a commit that is left out", || {
         let (_, _, message) = condition_of(&subnet.get(NODE)?, "ImageCurrent")?;
-        ensure!(message.contains("changes none of updates.paths"), "{message}");
+        ensure!(message.contains("does not change any file in updates.paths"), "{message}");
         Ok(())
     })?;
 

@@ -54,7 +54,7 @@ pub(crate) enum Refusal {
     IncompleteCopy(String),
     #[error("no data was copied: run `kubectl mycelium copy`")]
     NoData,
-    #[error("another program answers on port {port} of {machine}, and would lose its connections: stop it")]
+    #[error("another process is listening on port {port} of {machine}, and would lose its connections: stop it")]
     PortTaken { port: u16, machine: String },
 }
 

@@ -55,7 +55,7 @@ impl Evidence {
         for problem in &mut problems {
             let detail = match problem.reason.as_str() {
                 problems::FEE_UNPAID => self.payer().map(|payer| {
-                    format!("the last submission failed, because its fee cannot be paid: transfer TAO to {payer}")
+                    format!("the last submission failed, because the fee could not be paid: transfer TAO to {payer}")
                 }),
                 problems::SIDECAR_NOT_SYNCED => self.sidecar.as_ref().and_then(|sidecar| sidecar.chain.error.clone()),
                 _ => None,
@@ -108,7 +108,9 @@ impl Evidence {
         let sidecar = self.sidecar.as_ref()?;
         let oldest = sidecar.mechanisms.iter().filter_map(|mechanism| mechanism.weights_age_blocks).max()?;
         let block = sidecar.chain.block?.checked_sub(oldest)?;
-        let message = format!("the sidecar sees weights of block {block}, but the status does not: check the operator");
+        let message = format!(
+            "the status is out of date, because the sidecar sees newer weights from block {block}: check the operator"
+        );
         (problems.iter().any(Problem::is_symptom) && block > node.status.neuron.as_ref()?.last_weights_block)
             .then(|| Problem::new(Health::Warning, STATUS_OUTDATED, message))
     }
@@ -170,7 +172,7 @@ fn crash_problem(container: &ContainerStatus, end: &ContainerStateTerminated) ->
     let last_line = end.message.as_deref().and_then(|message| message.trim_end().lines().next_back());
     let cause = match end.reason.as_deref() {
         Some("OOMKilled") => "because it ran out of memory: raise its memory limit".to_owned(),
-        _ => format!("after exit code {}: {}", end.exit_code, last_line.unwrap_or("its log shows why")),
+        _ => format!("after exit code {}: {}", end.exit_code, last_line.unwrap_or("see its log for the cause")),
     };
     let message = format!("container `{name}` has restarted {restart_count} times, the last time {cause}");
     Problem::new(Health::Failing, reason::POD_FAILING, message)

@@ -105,7 +105,7 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
         (problems::NO_STATUS | STATUS_OUTDATED, _) => {
             with_flags(&["get", "pods", "--all-namespaces", "--selector=app.kubernetes.io/component=operator"])
         }
-        (reason::METAGRAPH_UNREADABLE, _) => "kubectl mycelium install # with the plugin of a newer release".into(),
+        (reason::METAGRAPH_UNREADABLE, _) => "kubectl mycelium install # after upgrading the plugin".into(),
         (cause, _) if has(c::CHAIN_SYNCED, cause) => {
             let network = node.spec["networkRef"]["name"].as_str().unwrap_or("default");
             other_endpoint(kubectl, network)
@@ -149,7 +149,7 @@ fn on_machine(node: &Node, problem: &Problem) -> Option<String> {
             Some(format!("{} # on that server, for k3s", k3s::command_for_name(old.unwrap_or("OLD_NAME"))))
         }
         reason::PORT_IN_USE => Some("sudo ss --listening --tcp --numeric --processes # on that machine".into()),
-        problems::DISK_FILLING => Some("df -h # on the machine of the pod".into()),
+        problems::DISK_FILLING => Some("df -h # on the pod's Kubernetes node".into()),
         _ => None,
     }
 }
@@ -166,7 +166,7 @@ fn for_data(
     if is_starting && state_gate::is_closed(kubectl, node).unwrap_or(false) {
         let prepare = with_flags(&["mycelium", "prepare", &name]);
         return Some(format!(
-            "{prepare} # it waits for its data: then stop the old program, and run `copy` and `start`"
+            "{prepare} # the pod is waiting for its data: next, stop the old process, and run `copy` and `start`"
         ));
     }
     // The kubelet names the ConfigMap that is missing.

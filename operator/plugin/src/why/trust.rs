@@ -29,7 +29,8 @@ pub(super) fn causes(node: &Node, now: Timestamp) -> Vec<String> {
         && let Some(time) = entry.time.as_ref().filter(|time| time.0 >= near && entry.change != Change::First)
     {
         causes.push(format!(
-            "revision {} ({}) has run for {}: if it is a new release, the other validators may not have it yet",
+            "revision {} ({}) has been running for {}: if it is a new release, \
+             the other validators may not have it yet",
             entry.revision,
             image(entry),
             ago(time.0)
@@ -37,13 +38,16 @@ pub(super) fn causes(node: &Node, now: Timestamp) -> Vec<String> {
     }
     if let Some(entry) = status.history.iter().rfind(|entry| entry.result.is_barred()) {
         causes.push(format!(
-            "revision {} ({}) was rolled back, and the other validators may run it",
+            "revision {} ({}) was rolled back, and the other validators may be running it",
             entry.revision,
             image(entry)
         ));
     }
     if let Some(release) = status.updates.as_ref().and_then(|updates| updates.available.as_ref()) {
-        causes.push(format!("the release {} waits, and the other validators may run it", output::short_image(release)));
+        causes.push(format!(
+            "the release {} is not installed yet, and the other validators may be running it",
+            output::short_image(release)
+        ));
     }
 
     let has_volume = !node.spec["state"].is_null() || !node.spec["source"].is_null();
@@ -52,10 +56,10 @@ pub(super) fn causes(node: &Node, now: Timestamp) -> Vec<String> {
         let scores = match status.outdated_start {
             Some(_) => "from an outdated copy of its scores",
             None if !has_volume => "without a volume for its scores: set spec.state",
-            None if is_first => "here: check that it has found the scores of the program before it",
+            None if is_first => "for the first time: check that it found the previous validator's scores",
             None => "again: check in its log that it has loaded its scores",
         };
-        causes.push(format!("{} ago, the program has started {scores}", ago(started.0)));
+        causes.push(format!("{} ago, the validator started {scores}", ago(started.0)));
     }
 
     let epochs = status.epochs().0;
@@ -70,7 +74,8 @@ pub(super) fn causes(node: &Node, now: Timestamp) -> Vec<String> {
         ));
     }
     if causes.is_empty() {
-        causes.push("nothing has changed here: look for a new release of the subnet, and for errors in the log".into());
+        causes
+            .push("nothing has changed on your side: look for a new subnet release, and for errors in the log".into());
     }
     causes
 }
@@ -111,10 +116,10 @@ mod tests {
             |result, hours| json!([{ "revision": 2, "change": "Release", "result": result, "time": ago(hours) }]);
         let stake = format!("{},1,0,1,,,,1,1,9000;{},1,0,1,,,,0.5,1,4000;", ago(6).as_second(), ago(1).as_second());
         for (status, week, part) in [
-            (json!({ "revision": 2, "history": revision("Proven", 6) }), json!({}), "has run for 6h0m"),
+            (json!({ "revision": 2, "history": revision("Proven", 6) }), json!({}), "has been running for 6h0m"),
             (json!({ "revision": 2, "history": revision("Proven", 60) }), json!({}), "nothing has changed"),
             (json!({ "revision": 1, "history": revision("RolledBack", 60) }), json!({}), "was rolled back"),
-            (json!({ "updates": { "available": "a/subnet:2" } }), json!({}), "subnet:2 waits"),
+            (json!({ "updates": { "available": "a/subnet:2" } }), json!({}), "subnet:2 is not installed yet"),
             (json!({}), json!({ "pod": { "uid": "", "restarts": 0, "startedTime": ago(5) } }), "without a volume"),
             (json!({}), json!({ "epochs": stake }), "from 9000 to 4000 alpha"),
         ] {

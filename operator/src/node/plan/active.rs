@@ -149,7 +149,7 @@ pub(super) fn steps(
     }
     if observed.old_hotkey.is_none() && !standby::is_assigned(live, &placement.active) {
         if !pod_health::has_started(live) {
-            steps.extend(pods::remove(placement, live, "it gets other volumes"));
+            steps.extend(pods::remove(placement, live, "it is switching to other volumes"));
             return steps;
         }
         if is_valid {

@@ -65,7 +65,7 @@ impl Failover {
             Machine { is_off: true, .. } => "is off",
             Machine { silent_since: Some(_), .. } => "does not respond",
             Machine { is_disk_full: true, .. } => "has a full disk (DiskPressure): free space on it. Otherwise",
-            _ => "takes no pods",
+            _ => "does not accept pods",
         };
         let waits =
             Some((reason::WAITING_FOR_MACHINE, format!("the Kubernetes node `{}` {state}: {detail}", machine.name)));
@@ -138,7 +138,7 @@ fn plan_return(active: &Replica, pod: &Pod, now: Timestamp) -> Failover {
     let cannot_start = pod_health::fault(pod).is_some_and(|(cause, _)| cause == reason::POD_FAILING)
         && pod_health::created(pod).is_some_and(|created| age(created, now) >= RETURN_AFTER);
     if can_return && cannot_start && pod.metadata.deletion_timestamp.is_none() {
-        let why = "its program cannot start, and its last machine is back";
+        let why = "its container cannot start, and its previous Kubernetes node is available again";
         return Failover::act(vec![Step::RemovePod { pod: Box::new(pod.clone()), force: false, why }]);
     }
     let has_moved = active.volumes().any(|volume| volume.claim.as_ref().and_then(replicas::last_run_on).is_some());
@@ -161,7 +161,7 @@ fn plan_lost(node: &NodeObject, observed: &Observed, pod: &Pod, now: Timestamp) 
     let placement = &observed.placement;
     let Some(machine) = placement.machine_of(pod) else { return Failover::default() };
     if !node.spec.failover.enabled {
-        return Failover::wait(machine, "set spec.failover.enabled to true to continue on another one");
+        return Failover::wait(machine, "set spec.failover.enabled to true to fail over to another Kubernetes node");
     }
     let Some(lease) = &placement.lease else { return Failover::default() };
     // A program with the hotkey goes on signing on a silent machine, whatever the spec says by now.
@@ -178,7 +178,7 @@ fn plan_lost(node: &NodeObject, observed: &Observed, pod: &Pod, now: Timestamp) 
         let recheck = Some(if lease.is_expired { RECHECK } else { Placement::LEASE_RECHECK });
         return Failover {
             recheck,
-            ..Failover::hold_if_down(machine, "the pod moves when its signing Lease has expired")
+            ..Failover::hold_if_down(machine, "the pod fails over when its signing Lease has expired")
         };
     }
 
@@ -259,12 +259,12 @@ fn obstacle(node: &NodeObject, observed: &Observed, since: Timestamp, now: Times
         true if !is_pinned => return None,
         _ if lacks_checkpoint(node) && !has_waited(node, observed, since, now) => {
             if is_outdated {
-                "the checkpoints lack data or have kept failing"
+                "the checkpoints are incomplete or keep failing"
             } else {
                 "spec.state has no checkpoint"
             }
         }
-        true => "the volume of spec.state cannot move",
+        true => "the spec.state volume cannot be mounted elsewhere",
         false => return Some("no other Kubernetes node is available: add one".into()),
     };
     let when = match node.spec.failover.empty_state_after_seconds {
@@ -274,7 +274,7 @@ fn obstacle(node: &NodeObject, observed: &Observed, since: Timestamp, now: Times
     };
     (!has_waited(node, observed, since, now)).then(|| {
         format!(
-            "{cause}, so the program starts elsewhere with {state} state {when}: \
+            "{cause}, so the pod will start elsewhere with {state} state {when}: \
              set spec.failover.emptyStateAfterSeconds to change that"
         )
     })
@@ -315,8 +315,8 @@ pub(super) fn age(since: Timestamp, now: Timestamp) -> Duration {
 
 fn needs_taint(machine: &Machine) -> String {
     format!(
-        "the program has the hotkey and may still sign: switch the machine off, and then run \
-         `kubectl taint node {} node.kubernetes.io/out-of-service=nodeshutdown:NoExecute`",
+        "the container holds the hotkey and may still be signing: switch the machine off, \
+         and then run `kubectl taint node {} node.kubernetes.io/out-of-service=nodeshutdown:NoExecute`",
         machine.name
     )
 }

@@ -53,7 +53,7 @@ pub(super) fn plan(
             Revision::of(live) != Revision::of(&desired) || claim::mounted(live) != claim::mounted(&desired);
         let is_down = placement.machine_of(live).is_some_and(Machine::is_down);
         if !standby::is_assigned(live, replica) {
-            steps.extend(remove(placement, live, "it gets other volumes"));
+            steps.extend(remove(placement, live, "it is switching to other volumes"));
         } else if is_down || live.metadata.deletion_timestamp.is_some() {
             // Only its kubelet can change it.
         } else if pod_health::has_ended(live) {
@@ -137,11 +137,11 @@ fn remove_surplus(node: &NodeObject, observed: &Observed) -> Vec<Step> {
         has_left || !pod_health::has_started(pod) || placement.machine_of(pod).is_some_and(Machine::is_down)
     };
     let surplus = placement.surplus_pods.iter().filter(can_go);
-    surplus.filter_map(|pod| remove(placement, pod, "spec.replicas is lower now")).collect()
+    surplus.filter_map(|pod| remove(placement, pod, "spec.replicas was reduced")).collect()
 }
 
 /// The steps that remove all standby pods.
 pub(super) fn remove_all(placement: &Placement) -> impl Iterator<Item = Step> {
     let pods = placement.replicas().filter_map(|replica| replica.standby.as_ref()).chain(&placement.surplus_pods);
-    pods.filter_map(|pod| remove(placement, pod, "the node is suspended"))
+    pods.filter_map(|pod| remove(placement, pod, "the resource is suspended"))
 }

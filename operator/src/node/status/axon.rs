@@ -30,13 +30,14 @@ pub(super) fn published(node: &NodeObject, observed: &Observed, neuron: Option<&
             Verdict::no(reason::NOT_EXPOSED, "the axon is not exposed: spec.axon.exposure is None")
         }
         Some(_) if observed.sidecar.serving(node).is_some_and(|serving| serving.state == ServingState::Starting) => {
-            let message = "the program has neither published an axon nor opened its port: \
-                           if the subnet needs none, set spec.axon.exposure to None";
+            let message = "the miner has neither published an axon nor opened its port: \
+                if the subnet does not need an axon, set spec.axon.exposure to None";
             Verdict::no(reason::AXON_NOT_PUBLISHED, message)
         }
         Some(_) if node.spec.wallet.is_some() => Verdict::no(
             reason::AXON_NOT_PUBLISHED,
-            "the axon is not published on the chain: your program publishes it with serve_axon, so see its log",
+            "the axon is not published on the chain: the subnet's code should publish it with serve_axon, \
+             so check its log",
         ),
         Some(_) => Verdict::no(
             reason::AXON_NOT_PUBLISHED,
@@ -57,13 +58,14 @@ pub(super) fn exposed(node: &NodeObject, observed: &Observed, neuron: Option<&Ne
     let port = i32::from(on_chain.port);
     let is_forwarded = node.spec.axon.external_port == Some(port);
     if is_forwarded || is_exposed(&node.spec.axon, &node.spec.template.spec.read(), on_chain.ip, port) {
-        return Some(Verdict::yes(format!("the chain names port {port}, and the spec exposes it")));
+        return Some(Verdict::yes(format!("port {port} is published on the chain, and the spec exposes it")));
     }
     // Validators from the subnet template publish the default port, and serve nothing.
     let is_usual = node.key.kind == Kind::Validator && port == AxonSpec::DEFAULT_PORT;
     let message = format!(
-        "the chain names port {port}, which nothing exposes: if peers call it, set spec.axon to {{exposure: HostPort, port: {port}}}, \
-         or use the exposure Static for a route of your own"
+        "port {port} is published on the chain, but is not exposed: if peers connect to it, \
+         set spec.axon to {{exposure: HostPort, port: {port}}}, \
+         or use the exposure Static if you route the traffic yourself"
     );
     Some(Verdict::no(if is_usual { reason::NOT_EXPOSED } else { reason::PORT_CLOSED }, message))
 }

@@ -80,8 +80,9 @@ pub(super) fn newer_files(node: &NodeObject, observed: &Observed) -> Option<Verd
     let start = outdated_start(node, observed)?;
     let machine = home_of(claim_of(observed, &start)?).unwrap_or_default();
     let message = format!(
-        "the program has started from the checkpoint of {}, and the claim {} on `{machine}` has newer files: move the program back \
-         there, which keeps them or puts them into .mycelium-state/previous, or delete that claim",
+        "the validator started from the checkpoint of {}, but the PVC {} on `{machine}` contains newer files: \
+         switch back to that Kubernetes node, which keeps them or saves them in .mycelium-state/previous, \
+         or delete that PVC",
         start.time.0, start.claim?
     );
     Some(Verdict { status: "True", reason: reason::CHECKPOINT_OUTDATED.into(), message })

@@ -45,7 +45,7 @@ pub(super) fn ready(
         return copy(refused);
     }
     if node.spec.suspend {
-        return Verdict::no(reason::SUSPENDED, "the node is suspended: set spec.suspend to false to start the pod");
+        return Verdict::no(reason::SUSPENDED, "the resource is suspended: set spec.suspend to false to start the pod");
     }
     let needed = if observed.chain.is_unreadable() { &[c::HOTKEY_RESERVED][..] } else { &NEEDED };
     let mut needed = needed.iter().filter_map(|type_| by_type.get(type_));

@@ -52,15 +52,17 @@ fn standbys_ready(node: &NodeObject, placement: &Placement) -> Verdict {
         let name = standby::name(&node.key, replica.number);
         let Some(pod) = &replica.standby else {
             let message =
-                format!("{name} is created when the active pod has a Kubernetes node: see the condition UpToDate");
+                format!("{name} will be created once the active pod is scheduled: see the condition UpToDate");
             return Some(Verdict::no(reason::POD_STARTING, message));
         };
         let (reason, message) = pod_health::fault(pod)?;
         let own = placement.machine_of(pod).filter(|machine| machine.is_down());
         Some(match own.or_else(|| replica.sidecar.stranded_on()) {
             Some(home) => {
-                let message =
-                    format!("{name} waits for the Kubernetes node `{}`: bring it back, or add another one", home.name);
+                let message = format!(
+                    "{name} is waiting for the Kubernetes node `{}`: bring it back, or add another one",
+                    home.name
+                );
                 Verdict::no(reason::WAITING_FOR_MACHINE, message)
             }
             None if reason == reason::POD_UNSCHEDULABLE => {
@@ -96,7 +98,7 @@ fn data_left_behind(node: &NodeObject, observed: &Observed) -> Verdict {
     let claims = &observed.placement.left_behind;
     let describe = |claim: &PersistentVolumeClaim| {
         let (name, machine) = (claim.name_any(), home_of(claim).unwrap_or_default());
-        format!("{name} on `{machine}` has {}", content(node, observed, claim))
+        format!("{name} on `{machine}` contains {}", content(node, observed, claim))
     };
     let (namespace, names) = (&node.key.namespace, claims.iter().map(PersistentVolumeClaim::name_any));
     let names = names.collect::<Vec<_>>().join(" ");

@@ -20,7 +20,11 @@ pub(crate) fn verdict(node: &NodeObject, observed: &Observed) -> Option<Verdict>
     }
     let Some(serving) = observed.sidecar.serving(node) else {
         let has_status = observed.sidecar.body().is_some();
-        return Some(if has_status { Verdict::unknown("the next pod checks the axon") } else { super::silent() });
+        return Some(if has_status {
+            Verdict::unknown("the axon will be checked once the pod is replaced")
+        } else {
+            super::silent()
+        });
     };
     let detail = &serving.detail;
     Some(match serving.state {

@@ -86,7 +86,7 @@ fn bounded(text: &str, bytes_max: usize) -> String {
 /// The condition `Signing` of a pod whose program has the hotkey. It needs no Lease.
 pub(super) fn signing(observed: &Observed) -> Option<Verdict> {
     let is_mounted = mode_of(observed.pod.as_ref()?) == Some(WalletMode::Mounted);
-    is_mounted.then(|| Verdict::yes("the program has the hotkey and signs by itself"))
+    is_mounted.then(|| Verdict::yes("the container holds the hotkey and signs by itself"))
 }
 
 /// The conditions of a wallet whose signatures the sidecar makes.
@@ -102,7 +102,7 @@ pub(super) fn verdicts(
     let requests = match recent {
         Some(refusal) => Verdict::no(reason::SIGNATURE_REFUSED, describe(refusal)),
         None if matches!(observed.sidecar, PollResult::Unreachable) => silent(),
-        None => Verdict::yes("no message or call of the program was refused recently"),
+        None => Verdict::yes("no signing request was refused recently"),
     };
     vec![(c::WALLET_HOOK, hook(node, observed, now)), (c::WALLET_REQUESTS, requests)]
 }
@@ -110,18 +110,17 @@ pub(super) fn verdicts(
 fn hook(node: &NodeObject, observed: &Observed, now: Timestamp) -> Verdict {
     let Some(wallet) = observed.sidecar.body().and_then(|body| body.wallet.as_ref()) else { return silent() };
     if wallet.python.is_some() {
-        return Verdict::yes("the hook has loaded in the program");
+        return Verdict::yes("the hook has loaded in the container");
     }
     let start = observed.pod.as_ref().and_then(|pod| program_start(node, pod));
     if start.is_none_or(|start| now.duration_since(start) < HOOK_GRACE) {
-        let waiting = Verdict::unknown("the program has not imported a library that signs yet");
+        let waiting = Verdict::unknown("the subnet's code has not imported a signing library yet");
         return Verdict { reason: reason::WAITING_FOR_HOOK.into(), ..waiting };
     }
     let message = format!(
-        "the hook has not loaded, so the program cannot sign: \
-         add the output of `python -c 'import sys; print(sys.base_prefix)'` in your container to wallet.pythonPrefixes, \
-         or put {HOOK_DIR} first in PYTHONPATH; \
-         if the program uses neither bittensor, Fiber, turbobt nor substrate-interface, set wallet.mode to Mounted"
+        "the hook has not loaded, so the subnet's code cannot sign: add the output of `python -c 'import sys; \
+         print(sys.base_prefix)'` in your container to wallet.pythonPrefixes, or put {HOOK_DIR} first in PYTHONPATH; \
+         if the code uses neither bittensor, Fiber, turbobt nor substrate-interface, set wallet.mode to Mounted"
     );
     Verdict::no(reason::HOOK_NOT_LOADED, message)
 }

@@ -16,7 +16,7 @@ use crate::model::feed::{Feed, FeedProblem, HEAD, Release, Selector};
 
 /// About 40,000 annotated tags.
 const RESPONSE_MIB_MAX: usize = 4;
-const NO_GIT: &str = "its response is not that of git's protocol 2";
+const NO_GIT: &str = "its response does not use git protocol version 2";
 const BRANCHES: &str = "refs/heads/";
 const TAGS: &str = "refs/tags/";
 
@@ -41,12 +41,12 @@ async fn newest(feed: &Feed, auth: &RegistryAuth) -> Answer {
             names.iter().find_map(|name| refs.remove(name)).ok_or_else(|| FeedProblem {
                 reason: reason::IMAGE_NOT_FOUND,
                 message: format!(
-                    "`{}` has no branch or tag `{name}`: set source.ref to one that it has, or to the full hash of a commit",
+                    "`{}` has no branch or tag `{name}`: set source.ref to an existing one, or to the full hash of a commit",
                     feed.name()
                 ),
             })
         }
-        Selector::Platform { .. } => Err(unreachable(feed, "it is no registry")),
+        Selector::Platform { .. } => Err(unreachable(feed, "it is not a registry")),
         Selector::Versions(range) => {
             let refs = list(feed, auth, &[TAGS.into()]).await?;
             let tags: Vec<String> = refs.keys().filter_map(|name| Some(name.strip_prefix(TAGS)?.into())).collect();
@@ -135,7 +135,7 @@ fn refusal(feed: &Feed, status: u16) -> FeedProblem {
         429 => (
             reason::REGISTRY_RATE_LIMITED,
             format!(
-                "`{}` limits the rate of checks: raise updates.intervalSeconds, or set source.secretRef",
+                "`{}` is rate-limiting update checks: raise updates.intervalSeconds, or set source.secretRef",
                 feed.registry
             ),
         ),

@@ -38,7 +38,7 @@ const VARIANTS_MAX: usize = 16;
 
 const MANIFEST_TYPES: [&str; 4] =
     [IMAGE_MANIFEST_MEDIA_TYPE, IMAGE_MANIFEST_LIST_MEDIA_TYPE, OCI_IMAGE_MEDIA_TYPE, OCI_IMAGE_INDEX_MEDIA_TYPE];
-const NO_REGISTRY: &str = "its response is not that of a registry";
+const NO_REGISTRY: &str = "its response is not a valid registry response";
 
 pub(super) fn check(feed: Feed, auth: RegistryAuth) -> BoxFuture<'static, Answer> {
     Box::pin(async move {
@@ -235,7 +235,8 @@ fn next_query(response: &oci_http::Response) -> Option<String> {
 pub(super) fn unreachable(feed: &Feed, cause: &str) -> FeedProblem {
     let message = format!(
         "cannot read the registry `{}`: {cause}: check its address, and that the operator may connect to it. \
-         A registry without TLS needs updates.plainHttp, and one with your own certificate authority needs caBundle of the chart",
+         A registry without TLS needs updates.plainHttp, \
+         and one with your own certificate authority needs the chart value caBundle",
         feed.registry
     );
     FeedProblem { reason: reason::REGISTRY_UNREACHABLE, message }
@@ -253,7 +254,7 @@ fn refusal(feed: &Feed, tag: Option<&str>, status: u16) -> FeedProblem {
         (429, _) => (
             reason::REGISTRY_RATE_LIMITED,
             format!(
-                "the registry `{registry}` limits the rate of checks: raise updates.intervalSeconds, or add a pull secret"
+                "the registry `{registry}` is rate-limiting update checks: raise updates.intervalSeconds, or add a pull secret"
             ),
         ),
         (401 | 403, _) => (

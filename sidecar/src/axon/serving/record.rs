@@ -189,26 +189,26 @@ impl Record {
         let failures = self.current_failures(now_s).filter(|failures| failures.count >= FAILURES_MIN);
         match (self.port, failures) {
             (Port::NeverOpen(since), _) => {
-                (ServingState::Starting, since, format!("the program has not opened port {port}"))
+                (ServingState::Starting, since, format!("the miner has not opened port {port}"))
             }
             (Port::Closed(since), _) if now_s >= since + CLOSED_MAX_S => {
-                let detail = format!("validators cannot connect, because the program no longer listens on port {port}");
+                let detail = format!("validators cannot connect, because the miner no longer listens on port {port}");
                 (ServingState::NotListening, since, detail)
             }
             (_, Some(Failures { first_s, last, .. })) => {
                 let cause = match last {
-                    Outcome::Status(status) => format!("the program responds with status {status}"),
-                    Outcome::Unreachable => format!("the program refuses or closes their connections to port {port}"),
-                    Outcome::Timeout => "the program does not respond in time".into(),
+                    Outcome::Status(status) => format!("the miner responds with status {status}"),
+                    Outcome::Unreachable => format!("the miner refuses or closes their connections to port {port}"),
+                    Outcome::Timeout => "the miner does not respond in time".into(),
                     Outcome::TooLarge => "they are too large for the gate: raise axon.gate.maxBodyMiB".into(),
                 };
                 (ServingState::Failing, first_s, format!("the requests of validators fail, because {cause}"))
             }
             (Port::Open(since) | Port::Closed(since), None) if self.requests.answered > 0 => {
-                (ServingState::Answering, since, "the program answers validators".into())
+                (ServingState::Answering, since, "the miner answers validators".into())
             }
             (Port::Open(since) | Port::Closed(since), None) => {
-                (ServingState::Listening, since, format!("the program listens on port {port}"))
+                (ServingState::Listening, since, format!("the miner listens on port {port}"))
             }
         }
     }

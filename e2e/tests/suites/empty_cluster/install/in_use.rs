@@ -69,12 +69,12 @@ fn taken_port(server: &Server) -> Result<()> {
     server.run("mkdir ~/data && truncate --size=8T ~/data/large")?;
     server.refuses("kubectl mycelium copy imported ~/data /data", "is too full for 8192.0 GiB")?;
     server.run("rm ~/data/large && kubectl mycelium copy imported ~/data /data")?;
-    server.refuses("kubectl mycelium start imported", "another program answers on port 8091")?;
+    server.refuses("kubectl mycelium start imported", "another process is listening on port 8091")?;
     server.kubectl.run(&["delete", "miner", "imported"])?;
 
     server.apply_miner("new", 4, None)?;
     server.until_reason("miner/new", "Ready", "PortInUse")?;
-    server.prints("kubectl mycelium why new || true", "another program answers on port 8091")?;
+    server.prints("kubectl mycelium why new || true", "another process is listening on port 8091")?;
     ensure!(server.pod("miner-new").is_err(), "the miner has a pod");
     Registry::new(&server.world.layout).stop("old-miner", Duration::from_secs(5));
     server.until_reason("miner/new", "Ready", "AsExpected")?;

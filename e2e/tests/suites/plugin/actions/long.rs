@@ -41,7 +41,7 @@ fn edit_is_undone_after_its_trial_and_tried_again() -> Result<()> {
     let release = || python(&subnet, "import os; print(os.environ['RELEASE'])");
     succeeds(&subnet, &["undo", "validator"])?;
     ensure!(release()? == "first-release");
-    fails(&subnet, &["undo", "validator"], "rolled back already")?;
+    fails(&subnet, &["undo", "validator"], "already been rolled back")?;
     succeeds(&subnet, &["retry", "validator"])?;
     ensure!(release()? == "second-release");
     Ok(())

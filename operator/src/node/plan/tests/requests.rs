@@ -50,19 +50,19 @@ fn an_edit_is_undone_during_and_after_its_trial() {
         assert_eq!(run.at(144), "Rollback");
         assert_eq!(run.next_image().unwrap(), "example/validator:1");
         run.observed.pod = Some(aged(run.next_pod().unwrap(), 600, true, None));
-        assert!(run.refusal().contains("rolled back already"));
+        assert!(run.refusal().contains("already been rolled back"));
     }
 }
 
 #[test]
 fn undo_needs_an_earlier_pod_of_the_node_itself() {
     let mut run = unchanged();
-    assert!(run.refusal().contains("no earlier pod"));
+    assert!(run.refusal().contains("no earlier working pod"));
     run.observed.history.previous = run.observed.history.working.clone();
-    assert!(run.refusal().contains("no earlier pod"));
+    assert!(run.refusal().contains("no earlier working pod"));
     let previous = Arc::make_mut(&mut run.observed.history.previous.as_mut().unwrap().pod);
     previous.annotations_mut().insert(labels::SIDECAR_IMAGE.into(), "old".into());
-    assert!(run.refusal().contains("new sidecar"));
+    assert!(run.refusal().contains("sidecar upgrade"));
     run.node.spec.sidecar.log = Some("debug".into());
     assert!(run.refusal().contains("has not reached the pod"));
 }

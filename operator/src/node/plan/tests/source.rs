@@ -102,7 +102,7 @@ fn first_pod_keeps_its_commit_until_it_has_worked_or_cannot() {
         let mut run = adopted();
         run.observed.registry.version_key = Some(1);
         assert_eq!(run.at(145), "");
-        run.expect(0, "UpdatePending", "until the first pod has worked");
+        run.expect(0, "UpdatePending", "until the first pod is working");
         end(&mut run);
         assert_eq!(run.next_commits()[0], "main@b", "case {index}");
     }
@@ -240,7 +240,7 @@ fn a_commit_that_changes_none_of_the_paths_waits_until_the_version_key_rises() {
     let download = run.push_and_download("b");
     assert!(json!(download).to_string().contains("version.py"));
     run.end_download(download, "image-0", 0, "unchanged");
-    run.expect(90_000, "AsExpected", "main@b changes none of updates.paths");
+    run.expect(90_000, "AsExpected", "main@b does not change any file in updates.paths");
     assert_eq!(run.at(101), "");
 
     run.observed.registry.version_key = Some(2);

@@ -158,7 +158,7 @@ impl Run {
     }
 }
 
-pub(super) const IDLE: &str = "it has set no weights in time (if it needs longer, raise watchdog.trialEpochs)";
+pub(super) const IDLE: &str = "it did not set weights in time (if it needs longer, raise watchdog.trialEpochs)";
 
 #[test]
 fn a_pod_that_runs_without_weights_is_rolled_back_and_never_recorded() {
@@ -361,7 +361,7 @@ fn a_miner_that_answered_must_answer_again() {
     };
     assert_eq!(run(Some(ServingState::Listening)), ["Axon", "", ""]);
     assert_eq!(run(None), ["Axon", "", ""], "the sidecar of an earlier release has no verdict");
-    assert_eq!(run(Some(ServingState::Starting)), ["", "", "its axon has not answered in time"]);
+    assert_eq!(run(Some(ServingState::Starting)), ["", "", "its axon did not answer in time"]);
 }
 
 #[test]
@@ -383,7 +383,7 @@ fn a_miner_with_clearly_more_server_errors_fails_its_trial() {
         run.observed.pod = Some(ready_pod(&run.node));
         [100, 175].map(|block| run.at(block))
     };
-    assert_eq!(run(0, (8, 12)), ["", "it fails clearly more requests of validators than the old pod did"]);
+    assert_eq!(run(0, (8, 12)), ["", "it fails significantly more requests from validators than the old pod did"]);
     for (old, new) in [(0, (2, 3)), (0, (5, 50)), (30, (8, 12))] {
         assert_eq!(run(old, new), ["Axon", ""], "{old} {new:?}");
     }

@@ -232,7 +232,7 @@ fn a_release_and_an_edit_meet_and_neither_blocks_the_other() {
 #[test]
 fn bad_settings_and_a_bad_registry_leave_the_pod_alone() {
     for (updates, words) in [
-        (json!({ "versions": "latest" }), "updates.versions: `latest` is no range"),
+        (json!({ "versions": "latest" }), "updates.versions: `latest` is not a valid version range"),
         (json!({ "container": "typo" }), "no container `typo`"),
         (json!({ "additionalImages": [{ "container": "typo" }] }), "updates.additionalImages[0].container"),
     ] {
