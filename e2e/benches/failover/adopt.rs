@@ -24,7 +24,7 @@ pub(crate) fn downtime_seconds() -> Result<f64> {
     let subnet = Subnet::start("downtime")?;
     let server = Server::with_pm2(&subnet)?;
     server.start_app(&subnet, PROGRAM, DATA)?;
-    server.interrupt("sn7 --yes --skip-check=doctor", "The pod runs", "INT")?;
+    server.interrupt("sn7 --yes --skip-check=doctor", "The pod is running", "INT")?;
     let line = subnet.until_logged("validator-sn7-owner-validator", &json!({ "files": 1000 }))?;
     line["downtime"].as_f64().context("the program has printed no time")
 }

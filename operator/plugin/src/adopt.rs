@@ -144,7 +144,10 @@ impl Args {
 
 pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
     let Some(name) = args.import.input.as_ref().map(|name| name.to_string_lossy()) else {
-        ensure!(!args.back, "name the program to take back: `kubectl mycelium adopt` lists the moves");
+        ensure!(
+            !args.back,
+            "--back needs the name of an app or service: `kubectl mycelium adopt` lists the migrations"
+        );
         return list();
     };
     if args.worker {
@@ -163,16 +166,16 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
         (0, _) => start(kubectl, args, &only(apps, &name, App::name)?),
         _ => {
             let names: Vec<_> = moved.iter().map(Move::name).chain(apps.iter().map(App::name)).collect();
-            bail!("`{name}` can be `{}`: use one of these names", names.join("` or `"))
+            bail!("`{name}` is ambiguous: use `{}`", names.join("` or `"))
         }
     }
 }
 
 fn only<T>(mut found: Vec<T>, name: &str, name_of: fn(&T) -> &str) -> Result<T> {
     let names: Vec<_> = found.iter().map(name_of).collect();
-    ensure!(names.len() < 2, "`{name}` can be `{}`: use one of these names", names.join("` or `"));
+    ensure!(names.len() < 2, "`{name}` is ambiguous: use `{}`", names.join("` or `"));
     found.pop().with_context(|| {
-        format!("nothing has the name `{name}` for this: `kubectl mycelium adopt` lists the names. Run it as the user who started the program")
+        format!("no pm2 app or Compose service named `{name}` to migrate or revert: `kubectl mycelium adopt` lists the names. Run it as the user who started the validator or miner")
     })
 }
 
@@ -185,9 +188,7 @@ fn list() -> Result<ExitCode> {
     }
     rows.extend(moves.iter().map(|one| vec![one.name().into(), "Mycelium".into(), one.describe()]));
     if rows.len() == 1 {
-        output::note(
-            "Neither pm2 nor Compose runs anything here. Run this command as the user who started your programs.",
-        );
+        output::note("No pm2 apps or Compose services found. Run this command as the user who started them.");
         return Ok(ExitCode::SUCCESS);
     }
     for cell in rows.iter_mut().flatten() {
@@ -204,8 +205,9 @@ fn start(kubectl: &Kubectl, args: &Args, app: &App) -> Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     host::confirm(args.yes)?;
-    let lock = record::lock(app.name())?.context("another `adopt` of this program is under way: wait for it")?;
-    preparation::run(kubectl, args, &mut plan).context("the old program keeps running")?;
+    let lock = record::lock(app.name())?
+        .context("another `adopt` is already running for this app or service: wait for it to finish")?;
+    preparation::run(kubectl, args, &mut plan).context("the old process is still running")?;
     plan.record.enter(Stage::Switching)?;
     drop(lock);
     if let Some(deadline) = plan.record.deadline() {

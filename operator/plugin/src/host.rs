@@ -26,7 +26,7 @@ pub(crate) fn run(command: &mut Command) -> Result<String> {
     let output = output.with_context(|| format!("cannot run {name}: install it, and add its directory to PATH"))?;
     if !output.status.success() {
         let message = own_errors(&output.stderr);
-        ensure!(!message.is_empty(), "{name} has ended with {}", output.status);
+        ensure!(!message.is_empty(), "{name} failed with {}", output.status);
         bail!("{}", message.trim_start_matches("Error: "));
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())

@@ -116,14 +116,14 @@ struct Plan {
 }
 
 pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
-    ensure!(kubectl.namespace.is_none(), "--namespace: the installation has a namespace of its own: remove the flag");
+    ensure!(kubectl.namespace.is_none(), "--namespace: Mycelium is installed in its own namespace: remove the flag");
     let scratch = tempfile::Builder::new().prefix("mycelium-install-").permissions(private()).tempdir();
     let scratch = scratch.context("cannot create a temporary directory: free some space, or set TMPDIR")?;
     let plan = Plan::make(kubectl, args, scratch.path())?;
 
     let steps = plan.steps()?;
     if steps.is_empty() {
-        output::print(&format!("\nMycelium {VERSION} is installed with these values. Nothing has to change.\n"))?;
+        output::print(&format!("\nMycelium {VERSION} is already installed with these values. Nothing to do.\n"))?;
     } else {
         let lines = (1..).zip(&steps).map(|(number, step)| format!("  {number}. {}\n", output::line(step)));
         output::print(&format!("\nPlan:\n{}\n", lines.collect::<String>()))?;
@@ -179,7 +179,7 @@ impl Plan {
         let kubernetes = cluster.as_ref().map_or(k3s::VERSION, |cluster| &cluster.version);
         helm.compare(cluster.as_ref(), &mut crds, &Values::default(), kubernetes)?;
         helm.compare(cluster.as_ref(), &mut main, &values, kubernetes)
-            .context("Helm refuses the values: correct --set or --values")?;
+            .context("Helm rejected the values: correct --set or --values")?;
 
         let mut checks = vec![main.version_check(args.allow_downgrade)];
         checks.extend(values.endpoint_checks());
@@ -198,7 +198,7 @@ impl Plan {
             steps.push(format!("Copy the kubeconfig to {}, with mode 0600", k3s::copy_of_kubeconfig()?.display()));
         }
         if let Some(path) = self.helm.destination(self.keeps_helm_as_root()) {
-            steps.push(format!("Keep Helm {} as {}", helm::VERSION, path.display()));
+            steps.push(format!("Save Helm {} as {}", helm::VERSION, path.display()));
         }
         if !self.main.is_current {
             steps.push(self.images.as_ref().map_or_else(|| "Keep the installed images".into(), Images::describe));
@@ -252,11 +252,11 @@ impl Plan {
         }
         cluster.until_ready(&self.main, &args.timeout)?;
 
-        output::print(&format!("The operator runs in namespace {}.\n", self.main.namespace))?;
+        output::print(&format!("The operator is running in namespace {}.\n", self.main.namespace))?;
         if cluster.is_without_context && !host::is_root() {
             let export =
                 format!("export KUBECONFIG={}", output::shell([&*k3s::copy_of_kubeconfig()?.to_string_lossy()]));
-            output::print(&format!("kubectl needs this line, also in ~/.bashrc:\n  {export}\n"))?;
+            output::print(&format!("To use kubectl, run this line and add it to ~/.bashrc:\n  {export}\n"))?;
         }
         Ok(())
     }

@@ -108,7 +108,7 @@ fn settings_change_without_images(server: &Server) -> Result<()> {
     let policies = "--set 'networkPolicy.enabled=true,networkPolicy.namespaces={default,typo}'";
     server.refuses(&format!("{install} {policies}"), "\"typo\" not found")?;
     server.prints("kubectl get networkpolicies --all-namespaces", "No resources found")?;
-    server.prints(install, "Nothing has to change")?;
+    server.prints(install, "Nothing to do")?;
 
     // Earlier releases left a rejected revision in the history.
     let helm = "helm upgrade mycelium charts/mycelium --namespace mycelium-system --reuse-values --cleanup-on-fail";
@@ -139,7 +139,7 @@ fn two_commands_install_and_later_runs_restart_no_program() -> Result<()> {
     server.refuses(&format!("{install} --yes --from {url}/missing"), "cannot download")?;
     server.refuses(&format!("{install} --yes --from $(damaged_copy {})", dist()?.display()), "has the SHA-256 sum")?;
     server.refuses(&format!("without_helm {install} --yes"), "helm-v3")?;
-    server.refuses(&format!("on_full_disk {install} --yes"), "a check has failed: disk")?;
+    server.refuses(&format!("on_full_disk {install} --yes"), "a preflight check failed: disk")?;
     ensure!(!home.join("k3s").exists() && !home.join(".kube/k3s.yaml").exists(), "a refused run has left files");
 
     server.first_weights()?;
@@ -157,12 +157,12 @@ fn two_commands_install_and_later_runs_restart_no_program() -> Result<()> {
         server.kubectl.run(&["get", "secrets", "--namespace=mycelium-system", "--selector=owner=helm", "--output=name"])
     };
     let installed = records()?;
-    server.prints("kubectl-mycelium install", "Nothing has to change")?;
+    server.prints("kubectl-mycelium install", "Nothing to do")?;
     ensure!(records()? == installed, "the second run has written a release");
 
     // A killed Helm leaves this status.
     server.edit_release("release['info']['status'] = 'pending-install'")?;
-    server.prints("echo y | kubectl-mycelium install", "in place of its unfinished revision 1")?;
+    server.prints("echo y | kubectl-mycelium install", "replacing its unfinished revision 1")?;
     server.edit_release("release['chart']['metadata']['appVersion'] = '99.0.0'")?;
     let upgrade = "kubectl mycelium install --yes --set operator.replicas=1";
     server.refuses(upgrade, "--allow-downgrade")?;

@@ -57,7 +57,7 @@ fn migrate(fleet: &Fleet, registry: &Registry, image: &str) -> Result<u64> {
     server.adopt(
         "validator --yes --name=a --hotkey-secret=hotkey --follow=validator",
         true,
-        &["last weights: 100%", "works"],
+        &["last weights: 100%", "is working. To revert"],
     )?;
     let scores: BTreeMap<String, u64> = serde_json::from_str(&server.run(&format!("cat {SCORES}"))?)?;
     Ok(scores.values().sum())

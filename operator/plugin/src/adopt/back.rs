@@ -39,8 +39,8 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args, record: &Move) -> Result<ExitC
         say(&format!("{}: {}", record.name(), record.describe()));
         return if args.dry_run { Ok(ExitCode::SUCCESS) } else { follow::run(kubectl, record, Stage::Returned) };
     };
-    record.old.state(record.name()).context("the old program could not be started, so the pod keeps running")?;
-    sheet.row("stops", format!("{} in the namespace {}. Its volumes stay", record.node, record.namespace));
+    record.old.state(record.name()).context("the old process could not be started, so the pod keeps running")?;
+    sheet.row("stops", format!("{} in the namespace {}. Its volumes are kept", record.node, record.namespace));
     let (mut pod, mut update) = (record.pod.clone(), Update::default());
     if record.copied_at.is_some() {
         let last = last_pod(kubectl, record, &mut sheet)?;
@@ -49,7 +49,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args, record: &Move) -> Result<ExitC
     }
     if stage == Stage::Returning {
         for transfer in &record.transfers {
-            sheet.row("returns", format!("the pod's changes in {}", transfer.to));
+            sheet.row("copies", format!("the pod's changes in {} back to this machine", transfer.to));
         }
     }
     sheet.row("starts", record.old.names().join(", "));
@@ -76,11 +76,11 @@ fn last_pod(kubectl: &Kubectl, record: &Move, sheet: &mut Sheet) -> Result<Pod> 
     let node: Option<Node> = kubectl.find(&record.node)?;
     if node.is_none() {
         let question = format!(
-            "{} is deleted, so its files cannot return: apply `{}`",
+            "{} was deleted, so its files cannot be copied back: apply `{}`",
             record.node,
             record.path(record::RESOURCES)?.display()
         );
-        sheet.check(Check::Files, &question, "To start with the files of the day of the move");
+        sheet.check(Check::Files, &question, "To start with the files as they were before the migration");
     }
     if let Some(pod) =
         kubectl.find(&format!("pod/{}", record.pod_name()))?.filter(|pod| !target::machine(pod).is_empty())
@@ -124,7 +124,7 @@ fn plan_code(record: &Move, pod: &Pod, sheet: &mut Sheet) -> Result<Update> {
 
 fn plan_commit(clone: &Path, commit: &str, sheet: &mut Sheet) -> Result<Update> {
     if git(clone, &["rev-parse", "HEAD"])? == commit {
-        sheet.row("code", format!("the clone has commit {commit:.7}, as the pod"));
+        sheet.row("code", format!("the clone is already at the pod's commit {commit:.7}"));
         return Ok(Update::default());
     }
     if git(clone, &["cat-file", "-e", commit]).is_err() {
@@ -132,14 +132,14 @@ fn plan_commit(clone: &Path, commit: &str, sheet: &mut Sheet) -> Result<Update> 
     }
     let is_newer = git(clone, &["merge-base", "--is-ancestor", "HEAD", commit]).is_ok();
     if is_newer && git(clone, &[&["diff", "--quiet", "HEAD", commit, "--"], &REQUIREMENTS[..]].concat()).is_ok() {
-        sheet.row("code", format!("the clone gets commit {commit:.7}, as the pod"));
+        sheet.row("code", format!("the clone will be updated to the pod's commit {commit:.7}"));
         return Ok(Update { forward: Some((clone.into(), commit.into())), kept: Vec::new() });
     }
     let (place, verb) = (clone.display(), if is_newer { "merge --ff-only" } else { "checkout" });
     let question = format!(
-        "the pod runs another commit, whose packages may differ: run `git {verb} {commit}` in `{place}`, and install its requirements"
+        "the pod runs a different git commit, whose packages may differ: run `git {verb} {commit}` in `{place}`, and install its requirements"
     );
-    sheet.check(Check::Code, &question, "To start the commit that the clone has");
+    sheet.check(Check::Code, &question, "To start the clone's current commit instead");
     let changed = git(clone, &["diff", "-z", "--name-only", "--no-renames", "HEAD", commit])
         .or_else(|_| git(clone, &["ls-files", "-z"]))?;
     Ok(Update { forward: None, kept: changed.split_terminator('\0').map(Into::into).collect() })
@@ -154,11 +154,11 @@ fn check_images(containers: &[compose::Stopped], pod: &Pod, sheet: &mut Sheet) -
         let image = in_pod.clone().find(|one| one.name == moved.container).and_then(|one| one.image.as_ref());
         if let Some(commands) = old.commands_for(image.unwrap_or(&moved.image))? {
             let question = format!(
-                "the pod runs another image for `{}`, so run:\n{commands}\n\
-                 That command needs the variables with which the project was started",
+                "the pod runs a different image for `{}`, so run:\n\
+                 {commands}\nThat command needs the environment variables with which the project was started",
                 old.service
             );
-            sheet.check(Check::Code, &question, "To start the image that Docker has");
+            sheet.check(Check::Code, &question, "To start Docker's current image instead");
         }
     }
     Ok(())

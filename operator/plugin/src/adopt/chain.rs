@@ -73,8 +73,8 @@ impl Chain {
             .into_iter()
             .filter_map(|service| service.metadata.name.zip(service.metadata.namespace))
             .min();
-        let (name, namespace) =
-            gateway.context("the cluster has no gateway: name a Network with endpoints with --network")?;
+        let (name, namespace) = gateway
+            .context("the cluster has no gateway: use --network to select a Network that has its own endpoints")?;
         let mut command =
             kubectl.in_namespace(&namespace).command(&["port-forward", &format!("service/{name}"), ":9944"]);
         let mut forward = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
@@ -135,7 +135,7 @@ impl Chain {
         }
         ensure!(
             command.stdin(Stdio::null()).status()?.success(),
-            "`doctor` has not passed: correct the cause, or pass --skip-check=doctor"
+            "the `doctor` checks failed: fix the cause, or pass --skip-check=doctor"
         );
         Ok(())
     }

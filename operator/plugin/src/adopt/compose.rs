@@ -93,7 +93,7 @@ impl Service {
             return Ok(Vec::new());
         }
         let ids = docker(&["ps", "--all", "--quiet"]).unwrap_or_else(|error| {
-            output::note(&output::line(&format!("note: Docker's containers are not listed: {error:#}")));
+            output::note(&output::line(&format!("note: cannot list Docker containers: {error:#}")));
             String::new()
         });
         if ids.is_empty() {
@@ -153,7 +153,7 @@ impl Service {
 
 pub(super) fn container_of<'a>(containers: &'a [Stopped], service: &str) -> Result<&'a Stopped> {
     let found = containers.iter().find(|one| one.moved.is_some() && one.service == service);
-    found.with_context(|| format!("the move has no service `{service}`"))
+    found.with_context(|| format!("the migration does not include a service named `{service}`"))
 }
 
 /// The id of a container's image.

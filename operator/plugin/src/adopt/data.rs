@@ -29,7 +29,7 @@ pub(super) fn apply_flags(transfers: &mut Vec<Transfer>, app: &App, args: &Args)
     }
     let is_pm2 = matches!(app, App::Pm2(_));
     for path in &args.copy {
-        ensure!(is_pm2, "--copy is for pm2: for a directory in a container, pass --keep-path");
+        ensure!(is_pm2, "--copy only applies to pm2: for a directory in a container, pass --keep-path");
         add(transfers, path).with_context(|| format!("--copy {}", path.display()))?;
     }
     for path in &args.leave_out {
@@ -49,14 +49,16 @@ pub(super) fn apply_flags(transfers: &mut Vec<Transfer>, app: &App, args: &Args)
 fn add(transfers: &mut Vec<Transfer>, path: &Path) -> Result<()> {
     let from = fs::canonicalize(path).context("cannot read it")?;
     let in_copy = if path.is_symlink() { exclude_at(transfers, &without_symlinks_above(path)?) } else { None };
-    let to = if let Some(to) = in_copy {
-        to
-    } else {
-        let whole = std::path::absolute(path)?;
-        let below = whole.strip_prefix(host::home()?).ok().filter(|below| below.parent().is_some());
-        Path::new("~")
-            .join(below.context("it is not below your home directory, and the pod keeps no other: move it there")?)
-    };
+    let to =
+        if let Some(to) = in_copy {
+            to
+        } else {
+            let whole = std::path::absolute(path)?;
+            let below = whole.strip_prefix(host::home()?).ok().filter(|below| below.parent().is_some());
+            Path::new("~").join(below.context(
+                "it is outside your home directory, and the pod does not keep other directories: move it there",
+            )?)
+        };
     let to = to.display().to_string();
     transfers.push(Transfer { from: DataOrigin::Machine(from), to, excluded: Vec::new(), is_optional: false });
     Ok(())

@@ -65,7 +65,7 @@ fn excuse(baseline: &Baseline, now: &Standing, status: &NodeStatus) -> Option<&'
         return Some("the hotkey has no UID");
     }
     if now.block < baseline.deadline?.block {
-        return Some("the chain is late or has halted");
+        return Some("the chain is lagging or has halted");
     }
     if !baseline.subject.is_validator {
         return None;

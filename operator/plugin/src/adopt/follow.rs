@@ -50,7 +50,7 @@ pub(super) fn run(kubectl: &Kubectl, record: &Move, goal: Stage) -> Result<ExitC
             continue;
         }
         if !matches!(record.reload()?.stage, Stage::Switching | Stage::Starting) {
-            output::note("The migration continues in the background. The same command shows where it stands.");
+            output::note("The migration continues in the background. Repeat the command to see its progress.");
             return Ok(ExitCode::FAILURE);
         }
         record::open(name, INTERRUPTED)?;

@@ -31,7 +31,7 @@ impl Hotkey {
         let unreadable = || format!("cannot read the hotkey `{name}`: pass `--wallet WALLET/HOTKEY` or --hotkey-file");
         let real = fs::canonicalize(file).with_context(unreadable)?;
         let is_coldkey = keys::at_path(&real) == Some(Kind::Coldkey) && !real.ends_with("hotkeys/coldkey");
-        ensure!(!is_coldkey, "`{name}` is a coldkey, which never goes to the cluster: use a hotkey");
+        ensure!(!is_coldkey, "`{name}` is a coldkey, which must never enter the cluster: use a hotkey");
         let mut content = Vec::new();
         File::open(&real)
             .and_then(|file| file.take(keys::SEARCHED_BYTES).read_to_end(&mut content))
@@ -53,7 +53,8 @@ impl Hotkey {
         }
         ensure!(
             found.subnets.iter().all(|subnet| subnet.neuron.coldkey.to_string() != address),
-            "{address} of `{name}` is also its own coldkey, which never goes to the cluster: swap it for a new hotkey"
+            "{address} of `{name}` is also its own coldkey, which must never enter the cluster: \
+             swap it for a new hotkey"
         );
         Ok(Self { file: real, address, subnets: found.subnets, content })
     }
@@ -69,7 +70,7 @@ impl Hotkey {
         let address = serde_json::from_slice::<Value>(&content).unwrap_or_default()["ss58Address"].take();
         ensure!(
             content == self.content || address == self.address,
-            "the Secret `{name}` has another key than {}: choose another name with --hotkey-secret",
+            "the Secret `{name}` contains a key other than {}: choose another name with --hotkey-secret",
             self.address
         );
         Ok(None)

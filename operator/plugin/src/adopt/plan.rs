@@ -188,19 +188,21 @@ fn identify(running: &Running, sheet: &mut Sheet) -> Result<(Imported, Chain, Op
     let network = find_network(&kubectl, name)?;
     ensure!(
         network.is_some() || flags.network.is_none(),
-        "--network: there is no Network `{name}`: create it, or remove the flag"
+        "--network: no Network resource named `{name}`: this flag selects a Network in the cluster, \
+         not a chain such as finney. Create the Network, or remove the flag"
     );
     let of_network = network.as_ref().map(|network| network.spec.netuid);
     flags.netuid = first.decided.netuid.or(of_network);
     if let Some(other) = of_network.filter(|other| Some(*other) != flags.netuid) {
         sheet.ask(format!(
-            "the Network `{name}` is for subnet {other}, and the program is not: choose another one with --network"
+            "the Network `{name}` is for subnet {other}, but this app or service is not: \
+             choose another Network with --network"
         ));
     }
     let chain = Chain::of(&kubectl, network.as_ref())?;
 
     let file = sheet.args.hotkey_file.as_ref().or(first.hotkey_file.as_ref());
-    let file = file.context("the command does not show the hotkey: pass `--wallet WALLET/HOTKEY`, and --hotkey-file if the wallet is in a volume");
+    let file = file.context("cannot determine the hotkey from the command line: pass `--wallet WALLET/HOTKEY`, and --hotkey-file if the wallet is in a volume");
     let hotkey = sheet.answer(file.and_then(|file| Hotkey::read(file, &chain, flags.netuid)));
     match hotkey.as_ref().map(|hotkey| &hotkey.subnets[..]) {
         Some([only]) => {
@@ -220,19 +222,23 @@ fn describe_node(imported: &Imported, hotkey: Option<&Hotkey>, chain: &Chain, sh
     let decided = &imported.decided;
     if let Some(netuid) = decided.netuid.filter(|_| decided.role.is_some()) {
         let namespace = sheet.kubectl.namespace.clone().unwrap_or_default();
-        sheet.row("node", format!("{} on subnet {netuid}, in the namespace {namespace}", imported.node));
+        sheet.row("resource", format!("{} on subnet {netuid}, in the namespace {namespace}", imported.node));
     }
     if let Some(hotkey) = hotkey {
-        let holder =
-            if imported.resource.spec.has_hook() { "only the sidecar gets it" } else { "the program gets it too" };
+        let holder = if imported.resource.spec.has_hook() {
+            "only the sidecar can read it"
+        } else {
+            "the subnet's code can read it too"
+        };
         sheet.row("hotkey", format!("{} ({}): {holder}", hotkey.address, decided.wallet));
     }
     let named: BTreeSet<_> = decided.endpoints.iter().map(|url| Endpoint::from(url.as_str()).to_string()).collect();
-    let before = if named.is_empty() { "the program's default".into() } else { Vec::from_iter(named).join(" or ") };
-    sheet.row("chain", format!("{before} today, and then {}", chain.description));
+    let before =
+        if named.is_empty() { "the subnet's default endpoint".into() } else { Vec::from_iter(named).join(" or ") };
+    sheet.row("chain", format!("{before} now, {} after the migration", chain.description));
     if decided.endpoints.iter().any(|url| is_own_node(url)) && !chain.is_own_node(&sheet.kubectl) {
         let question = "the pod would use the public endpoint instead of your own subtensor node: \
-                        add your node to the gateway with the chart value gateway.endpointsSecret (docs/chain-node.md)";
+            add it to the gateway with the chart value gateway.endpointsSecret (docs/chain-node.md)";
         sheet.check(Check::Endpoint, question, "To use the public endpoint, which is rate-limited");
     }
 }
@@ -245,7 +251,7 @@ fn describe_pod(imported: &mut Imported, sheet: &mut Sheet) {
     match &mut imported.resource.spec.updates {
         Some(updates) => {
             updates.wait_for_first_pod = true;
-            sheet.row("updates", "start when the first pod has worked");
+            sheet.row("updates", "enabled once the first pod is working");
         }
         None => sheet.row("updates", "none"),
     }
@@ -257,7 +263,9 @@ fn describe_deadline(record: &Move, sheet: &mut Sheet) {
         let time = output::duration(output::seconds_since(Timestamp::now(), deadline.time) + 1);
         sheet.row(
             "reverts",
-            format!("if the pod has not {work} about {time} after the stop. --revert-after changes that"),
+            format!(
+                "if the pod has not {work} about {time} after the old process stops. Change this with --revert-after"
+            ),
         );
         sheet.row("reverts", "A reboot cancels this deadline until you repeat the command");
     } else if sheet.args.revert_after.is_some() {
@@ -286,7 +294,10 @@ fn leftovers(record: &Move, resource: &Value, nodes: &[Node], sheet: &mut Sheet)
             && !node.is_suspended()
             && !crate::state_gate::is_closed(&sheet.kubectl, node)?
         {
-            sheet.ask(format!("{} of an earlier move runs beside the old program: suspend or delete it", earlier.node));
+            sheet.ask(format!(
+                "{} from an earlier migration is running alongside the old process: suspend or delete it",
+                earlier.node
+            ));
         }
         if earlier.stage == Stage::Preparing && is_same && node.is_some() {
             return Ok(leftovers);
@@ -306,10 +317,10 @@ fn leftovers(record: &Move, resource: &Value, nodes: &[Node], sheet: &mut Sheet)
     let taken =
         nodes.iter().map(Node::reference).filter(|name| *name == record.node).chain(claims(&sheet.kubectl, record)?);
     for name in taken.filter(|name| !leftovers.contains(name)) {
-        sheet.ask(format!("{name} exists already: delete it, or choose another name with --name"));
+        sheet.ask(format!("{name} already exists: delete it, or choose another name with --name"));
     }
     if !leftovers.is_empty() {
-        sheet.row("deletes", format!("{}, of the earlier attempt", leftovers.join(", ")));
+        sheet.row("deletes", format!("{}, left over from the earlier attempt", leftovers.join(", ")));
     }
     Ok(leftovers)
 }

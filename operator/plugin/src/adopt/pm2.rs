@@ -54,7 +54,7 @@ fn list() -> Result<Vec<Value>> {
     let text = host::run(Command::new("pm2").arg("jlist"))?;
     // pm2 can print messages around the list.
     let list = text.lines().find_map(|line| serde_json::from_str(line).ok());
-    list.context("`pm2 jlist` has printed no list: run `pm2 update`")
+    list.context("`pm2 jlist` did not print a process list: run `pm2 update`")
 }
 
 /// By its id, because pm2 takes some names for a pattern, a file, or all apps.
@@ -102,7 +102,7 @@ impl App {
         let pid = self.all[self.index]["pid"].as_u64().and_then(|pid| pid.try_into().ok()).filter(|pid| *pid > 0);
         pid.with_context(|| {
             format!(
-                "`{}` does not run, so its packages and connections are not known: start it, or use `import`",
+                "`{}` is not running, so its packages and connections cannot be detected: start it, or use `import`",
                 self.name
             )
         })
@@ -130,8 +130,8 @@ impl App {
         for wanted in &names {
             let mut found = self.all.iter().filter(|entry| name(entry) == wanted);
             let mut definition =
-                found.next().with_context(|| format!("--stop: pm2 has no app `{wanted}`"))?["pm2_env"].clone();
-            ensure!(found.next().is_none(), "pm2 has several apps with the name `{wanted}`: give each its own");
+                found.next().with_context(|| format!("--stop: no pm2 app named `{wanted}`"))?["pm2_env"].clone();
+            ensure!(found.next().is_none(), "several pm2 apps are named `{wanted}`: give each a unique name");
             // As `pm2 save` does.
             if let Some(fields) = definition.as_object_mut() {
                 fields.retain(|field, _| !["instances", "pm_id", "prev_restart_delay"].contains(&field.as_str()));
@@ -172,13 +172,13 @@ impl App {
             if Path::new(&path).starts_with(home) {
                 question = format!("{question} or `{}`", shell(["--leave-out", &path]));
             }
-            sheet.check(Check::Files, &question, "If it needs no files outside the copied directories");
+            sheet.check(Check::Files, &question, "If it does not need any files outside the copied directories");
         }
         for path in found.changed.iter().take(SUGGESTED_MAX) {
             sheet.row(
                 "check",
                 format!(
-                    "{} has changed since the app started. If it holds its state, pass it to --copy",
+                    "{} has changed since the app started. If the app stores data there, pass it to --copy",
                     path.display()
                 ),
             );
@@ -215,7 +215,7 @@ impl Stopped {
         let Some((clone, commit)) = &self.code else { return Ok(()) };
         ensure!(
             git(clone, &["rev-parse", "HEAD"])? == *commit,
-            "the clone has got another commit since the plan: repeat the command"
+            "the clone's git commit changed after the plan was made: repeat the command"
         );
         Ok(())
     }
@@ -253,7 +253,7 @@ impl Stopped {
         for own in self.names() {
             ensure!(
                 listed.iter().any(|entry| name(entry) == own && entry["pm2_env"]["status"] != "errored"),
-                "pm2 has not started `{own}`"
+                "pm2 did not start `{own}`"
             );
         }
         self.change_dump(&self.dumped)

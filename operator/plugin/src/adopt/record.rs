@@ -173,7 +173,7 @@ impl Move {
 
     fn parse(value: Value) -> Result<Self> {
         let version = &value["version"];
-        ensure!(*version == 1 || *version == VERSION, "it has the version {version}: upgrade the plugin");
+        ensure!(*version == 1 || *version == VERSION, "it uses format version {version}: upgrade the plugin");
         let mut record: Self = serde_json::from_value(value)?;
         if record.version == 1 && record.stage == Stage::Moved {
             record.verdict = Some(Verdict::NoReference);
@@ -239,10 +239,10 @@ impl Move {
             },
             Stage::Switching => format!("is being stopped and copied to {node}"),
             Stage::Starting | Stage::Resuming => format!("is starting as {node}"),
-            Stage::Started => format!("runs as {node}, and has yet to show its work"),
-            Stage::Moved if self.has_succeeded() => format!("has moved to {node}"),
+            Stage::Started => format!("runs as {node}, but has not yet shown that it works"),
+            Stage::Moved if self.has_succeeded() => format!("was migrated to {node}"),
             Stage::Moved => format!("runs as {node}, with weights that did not pass the comparison"),
-            Stage::Undoing | Stage::Returning | Stage::Restarting => format!("is on its way back from {node}"),
+            Stage::Undoing | Stage::Returning | Stage::Restarting => format!("is being reverted from {node}"),
         }
     }
 }

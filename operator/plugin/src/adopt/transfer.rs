@@ -49,7 +49,7 @@ pub(super) fn copy_all(kubectl: &Kubectl, record: &Move) -> Result<()> {
         let earlier = record.inventory(index)?;
         let mut report = send(kubectl, record, transfer, Pass::Rest(earlier.clone().unwrap_or_default().into()))?;
         if let Some(check) = data::failed_checks(transfer, &report).first() {
-            bail!("the copy lacks data that the plan did not mention. {}", check.replace('\n', " "));
+            bail!("the copy skipped data that the plan did not list as skipped. {}", check.replace('\n', " "));
         }
         for omission in report.omitted.iter().filter(|omission| !omission.cause.is_harmless()) {
             say(&format!("note: the log or cache `{}` is left out: {}", omission.path.display(), omission.cause));

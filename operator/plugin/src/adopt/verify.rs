@@ -105,11 +105,14 @@ fn compare(standing: &Standing, baseline: Option<&Baseline>) -> Verdict {
 /// Prints the last line of a migration, or fails with it.
 pub(super) fn conclude(record: &Move) -> Result<()> {
     let (name, node) = (record.name(), &record.node);
-    let back = format!("To go back: {}", shell(["kubectl", "mycelium", "adopt", name, "--back"]));
+    let back = format!("To revert: {}", shell(["kubectl", "mycelium", "adopt", name, "--back"]));
     match record.verdict.unwrap_or(Verdict::Unknown) {
-        Verdict::Works => say(&format!("{name} has moved, and {node} works. {back}")),
+        Verdict::Works => say(&format!("{name} was migrated, and {node} is working. {back}")),
         Verdict::NoReference => {
-            say(&format!("{name} has moved, and {node} sets weights. There are none to compare them with. {back}"));
+            say(&format!(
+                "{name} was migrated, and {node} is setting weights. \
+                 There are no other weights to compare them with. {back}"
+            ));
         }
         Verdict::Differs => {
             output::note(CAUSES);

@@ -43,6 +43,6 @@ pub(super) fn report(checks: &[Check]) -> Result<()> {
         output::print(&format!("{word}  {name:<10}  {}\n", output::line(text)))?;
     }
     let failed: Vec<_> = checks.iter().filter(|check| check.level == Level::Failed).map(|check| check.name).collect();
-    ensure!(failed.is_empty(), "nothing was changed, because a check has failed: {}", failed.join(", "));
+    ensure!(failed.is_empty(), "nothing was changed, because a preflight check failed: {}", failed.join(", "));
     Ok(())
 }

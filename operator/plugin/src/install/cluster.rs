@@ -80,7 +80,7 @@ impl Cluster {
         timeout.until(|| {
             Ok(match Self::of_k3s(kubectl, scratch) {
                 Ok(Some(cluster)) if cluster.machines.iter().any(is_ready) => Progress::Done(cluster),
-                Ok(_) => Progress::Pending("k3s starts".into()),
+                Ok(_) => Progress::Pending("k3s is starting".into()),
                 Err(error) => Progress::Pending(format!("{error:#}")),
             })
         })
@@ -119,9 +119,9 @@ impl Cluster {
         let mut checks = vec![self.version_check()];
         let can_create = ["auth", "can-i", "--quiet", "--all-namespaces", "create", "customresourcedefinitions"];
         checks.push(match self.kubectl.run(&can_create) {
-            Ok(_) => Check::ok("rights", "you can create custom resource definitions"),
+            Ok(_) => Check::ok("access", "you can create custom resource definitions"),
             Err(_) => Check::failed(
-                "rights",
+                "access",
                 "you cannot create custom resource definitions: use the credentials of an administrator",
             ),
         });
@@ -131,7 +131,10 @@ impl Cluster {
         let fullest = disks.min_by_key(|(_, disk)| disk.room());
         checks.push(match fullest {
             Some((name, disk)) => disk_check(name, disk, self.machines.len() == 1),
-            None => Check::warning("disk", "no kubelet reports its disk: check the free space of the nodes yourself"),
+            None => Check::warning(
+                "disk",
+                "no kubelet reports its disk usage: check the free space on the Kubernetes nodes yourself",
+            ),
         });
         if self.is_this_machine_alone() {
             checks.extend(k3s::advice(&self.machines[0], fullest.map(|(_, disk)| disk)));
@@ -181,7 +184,7 @@ impl Cluster {
         waited.with_context(|| {
             let pods = self.kubectl.in_namespace(&release.namespace).run(&["get", "pods"]).unwrap_or_default();
             format!(
-                "the release {} is not ready:\n{pods}Check that a firewall lets the pods through, and that a gateway can reach its --endpoint. Cause",
+                "the release {} is not ready:\n{pods}Check that your firewall allows pod traffic, and that the gateway can reach its --endpoint. Cause",
                 release.name
             )
         })

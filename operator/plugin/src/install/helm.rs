@@ -234,7 +234,7 @@ impl Release {
         let verb = if self.is_new() { "Install" } else { "Upgrade" };
         let text = format!("{verb} the Helm release {} in the namespace {}", self.name, self.namespace);
         match self.unfinished() {
-            Some(last) => format!("{text}, in place of its unfinished revision {}", last.number),
+            Some(last) => format!("{text}, replacing its unfinished revision {}", last.number),
             None => text,
         }
     }
@@ -260,7 +260,7 @@ fn compare_versions(installed: Option<&Version>, own: &Version, allows_downgrade
         _ if own.major == installed.major && own.minor > installed.minor + 1 => Check::warning(
             "version",
             format!(
-                "{text} skips a version, so the validators of a group may not understand each other: install each minor version in turn"
+                "{text} skips a version, so the validators of a group may be unable to communicate: install each minor version in turn"
             ),
         ),
         _ => Check::ok("version", text),

@@ -69,8 +69,9 @@ impl Images {
         let mut files = args.images.clone();
         if files.is_empty() {
             let from = args.from.clone().or_else(|| release::recorded("url")).context(
-                "the cluster has no images that match this plugin: run `make install` in a checkout, or pass the files of a release with --from. \
-                 To change only a setting, use the plugin that was built with the installed images",
+                "the cluster has no images that match this plugin: run `make install` in a checkout, \
+                 or pass the release files with --from. To change only a setting, \
+                 use the plugin that was built with the installed images",
             )?;
             let architecture = cluster.and_then(Cluster::architecture).unwrap_or(release::architecture());
             files.push(release::fetch(
@@ -85,7 +86,7 @@ impl Images {
             added.with_context(|| format!("cannot read the images in `{}`", file.display()))?;
         }
         for part in ["operator", "sidecar"] {
-            ensure!(images.names.contains_key(part), "--images: no archive has an image `{part}`: add it");
+            ensure!(images.names.contains_key(part), "--images: no archive contains the image `{part}`: add it");
         }
         Ok(images)
     }
@@ -106,7 +107,7 @@ impl Images {
         let mut archive = tar::Archive::new(File::open(&path)?);
         let mut entries = archive.entries_with_seek()?.map_while(Result::ok);
         let manifest = entries.find(|entry| entry.path().is_ok_and(|path| path.ends_with("manifest.json")));
-        let listed: Vec<Image> = serde_json::from_reader(manifest.context("it is no archive of `docker save`")?)?;
+        let listed: Vec<Image> = serde_json::from_reader(manifest.context("it is not a `docker save` archive")?)?;
         for (repository, tag) in listed.iter().filter_map(|image| image.names.first()?.rsplit_once(':')) {
             if let Some(part) = PARTS.into_iter().find(|part| repository.rsplit('/').next() == Some(part)) {
                 self.names.insert(part, (repository.into(), tag.into()));
@@ -162,9 +163,10 @@ fn way(args: &Args, cluster: Option<&Cluster>) -> Result<Way> {
     match release::recorded("registry") {
         Some(registry) if args.images.is_empty() && args.from.is_none() => Ok(Way::Registry(registry)),
         _ => bail!(
-            "the cluster `{}` needs a registry, because it is neither kind nor k3s on this machine alone: \
-             name the one with version {VERSION} with --registry, or run `make install REGISTRY=...` in a checkout. \
-             To change only a setting, use the plugin that was built with the installed images",
+            "the cluster `{}` needs a registry, because it is neither kind nor a single-server k3s on this machine: \
+             pass --registry with a registry that contains version {VERSION}, \
+             or run `make install REGISTRY=...` in a checkout. To change only a setting, \
+             use the plugin that was built with the installed images",
             cluster.context
         ),
     }

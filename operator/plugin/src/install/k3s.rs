@@ -105,7 +105,7 @@ pub(super) fn kubeconfig() -> Result<Option<String>> {
     let [unit, script] = service_files();
     ensure!(
         !unit.with_file_name("k3s-agent.service").exists(),
-        "this machine is an agent of another k3s: run the command on its server, or set KUBECONFIG"
+        "this machine is an agent in another k3s cluster: run the command on its server, or set KUBECONFIG"
     );
     ensure!(
         !unit.exists() && !script.exists(),
@@ -121,7 +121,7 @@ pub(super) fn copy_of_kubeconfig() -> Result<PathBuf> {
 
 /// Another file with that name can be the only access to another cluster, so it is kept aside.
 pub(super) fn copy_kubeconfig() -> Result<()> {
-    let (path, text) = (copy_of_kubeconfig()?, kubeconfig()?.context("k3s has written no kubeconfig")?);
+    let (path, text) = (copy_of_kubeconfig()?, kubeconfig()?.context("k3s did not write a kubeconfig")?);
     let directory = path.parent().context("the kubeconfig has no directory")?;
     let write = || -> Result<()> {
         fs::create_dir_all(directory)?;
@@ -131,7 +131,7 @@ pub(super) fn copy_kubeconfig() -> Result<()> {
         if fs::read_to_string(&path).is_ok_and(|old| old != text) {
             let aside = path.with_extension(format!("yaml.{}", jiff::Timestamp::now().as_second()));
             fs::rename(&path, &aside)?;
-            output::note(&format!("note: the earlier kubeconfig is now {}", aside.display()));
+            output::note(&format!("note: the previous kubeconfig was moved to {}", aside.display()));
         }
         Ok(file.persist(&path).map(drop)?)
     };
@@ -175,16 +175,18 @@ pub(super) fn advice(machine: &Machine, disk: Option<Disk>) -> Vec<Check> {
         && !has("k3s.io/node-env", "K3S_NODE_NAME")
     {
         let fix = command_for_name(machine.metadata.name.as_deref().unwrap_or_default());
-        checks.push(Check::warning("node name", format!("a new host name would strand the volumes: {fix}")));
+        checks.push(Check::warning(
+            "node name",
+            format!("changing the host name would make the volumes unusable: {fix}"),
+        ));
     }
     if disk.is_some_and(|disk| disk.is_share) {
         let (text, file) = (disk_limits(), kubelet_settings());
         let fix = format!("echo '{text}' | sudo tee {} && sudo systemctl restart k3s", file.display());
-        checks.push(Check::warning("eviction", format!("the limits are shares of the disk: {fix}")));
+        checks.push(Check::warning("eviction", format!("the eviction thresholds are percentages of the disk: {fix}")));
     }
     if has("flannel.alpha.coreos.com/backend-type", "vxlan") {
-        let text =
-            "8472/udp leads into the network of the pods: block it for the internet, like 6443/tcp and 10250/tcp";
+        let text = "8472/udp gives access to the pod network: block it from the internet, like 6443/tcp and 10250/tcp";
         checks.push(Check::warning("firewall", text));
     }
     checks
@@ -221,18 +223,18 @@ impl Installation {
     }
 
     pub(super) fn steps(&self) -> [String; 2] {
-        [self.config().describe(), format!("Install k3s {VERSION} with the script of {INSTALLER}")]
+        [self.config().describe(), format!("Install k3s {VERSION} with the script from {INSTALLER}")]
     }
 
     pub(super) fn firewall_rules(&self) -> String {
         let mut text =
-            "k3s listens on 6443/tcp and 10250/tcp. This command changes no firewall. Before you continue, ".to_owned();
+            "k3s listens on 6443/tcp and 10250/tcp. This command does not change your firewall. Before you continue, "
+                .to_owned();
         if self.server.has_ufw {
             let network = self.network;
-            let _ =
-                write!(text, "keep both closed in ufw, and let the pods through:\n  sudo ufw allow from {network}\n");
+            let _ = write!(text, "keep both closed in ufw, and allow pod traffic:\n  sudo ufw allow from {network}\n");
         } else {
-            text += "block both for the internet, and save the rules:\n";
+            text += "block both from the internet, and save the rules:\n";
             let interface = output::shell([self.server.public_interface()]);
             for program in ["iptables", "ip6tables"] {
                 let _ = writeln!(
@@ -255,7 +257,7 @@ impl Installation {
         let status = script.status().context("cannot run sh")?;
         ensure!(
             status.success(),
-            "the installer of k3s has failed: see its output and `journalctl -u k3s`, and repeat the command"
+            "the k3s installer failed: see its output and `journalctl -u k3s`, and repeat the command"
         );
         Ok(())
     }

@@ -30,10 +30,11 @@ pub(super) fn fetch(from: &str, name: &str, scratch: &Path) -> Result<PathBuf> {
     };
     let sums = fs::read_to_string(get("SHA256SUMS")?);
     let sums =
-        sums.with_context(|| format!("cannot read SHA256SUMS in `{from}`: name the files of a release with --from"))?;
+        sums.with_context(|| format!("cannot read SHA256SUMS in `{from}`: point --from at the release files"))?;
     let sum = sums.lines().find_map(|line| line.strip_suffix(name)?.strip_suffix("  "));
-    let sum =
-        sum.with_context(|| format!("`{from}` has no {name}: name the files of version {VERSION} with --from"))?;
+    let sum = sum.with_context(|| {
+        format!("`{from}` does not contain {name}: point --from at the release files for version {VERSION}")
+    })?;
     let path = get(name)?;
     verify(&path, sum)?;
     Ok(path)
@@ -52,7 +53,7 @@ pub(super) fn verify(path: &Path, sum: &str) -> Result<()> {
     let found = format!("{:x}", Sha256::digest(content));
     ensure!(
         found == sum,
-        "{} has the SHA-256 sum {found}, and not {sum}: get the file again. Nothing was changed",
+        "{} has the SHA-256 sum {found} instead of {sum}: download the file again. Nothing was changed",
         path.file_name().unwrap_or_default().display()
     );
     Ok(())

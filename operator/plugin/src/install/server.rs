@@ -53,7 +53,8 @@ impl Server {
     pub(super) fn read() -> Result<Self> {
         ensure!(
             cfg!(target_os = "linux"),
-            "kubectl has no cluster, and k3s needs Linux: run the command on your server, or set KUBECONFIG"
+            "kubectl is not configured for a cluster, and k3s needs Linux: run the command on your server, \
+             or set KUBECONFIG"
         );
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let iptables = host::find("iptables").unwrap_or_else(|| "/usr/sbin/iptables".into());
@@ -82,7 +83,10 @@ impl Server {
             return Check::failed("kernel", format!("Linux {} is too old: upgrade to 4.18 or newer", self.kernel));
         }
         if !self.has_service_manager {
-            return Check::failed("kernel", "k3s needs systemd or OpenRC: use a whole machine, and not a container");
+            return Check::failed(
+                "kernel",
+                "k3s needs systemd or OpenRC: use a physical or virtual machine, not a container",
+            );
         }
         Check::ok("kernel", format!("Linux {}", self.kernel))
     }
@@ -94,7 +98,7 @@ impl Server {
         };
         if !has_memory {
             let fix = "add `cgroup_enable=memory cgroup_memory=1` to the kernel's command line, and reboot";
-            return Check::failed("cgroups", format!("the memory controller is off: {fix}"));
+            return Check::failed("cgroups", format!("the memory controller is disabled: {fix}"));
         }
         if self.has_cgroup_v1() {
             let fix = "add `systemd.unified_cgroup_hierarchy=1` to the kernel's command line before you upgrade k3s";
@@ -107,7 +111,7 @@ impl Server {
         let line = self.memory.lines().find_map(|line| line.strip_prefix("MemAvailable:"));
         let free = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok()).unwrap_or(0) * 1024;
         let text = format!("{} are available", size(free));
-        let low = format!("{text}, and k3s needs 2 GiB beside your programs: stop one, or add memory");
+        let low = format!("{text}, but k3s needs 2 GiB in addition to your workloads: stop one of them, or add memory");
         match free / GIB {
             0 => Check::failed("memory", low),
             1 => Check::warning("memory", low),
@@ -134,10 +138,10 @@ impl Server {
         };
         let taken: Vec<String> = PORTS.iter().filter(listens).map(u16::to_string).collect();
         if taken.is_empty() {
-            return Check::ok("ports", "those of k3s are free");
+            return Check::ok("ports", "the ports that k3s needs are free");
         }
         let fix =
-            "stop the program that `sudo ss -ltnp` names. If it is Kubernetes, set KUBECONFIG to use that cluster";
+            "stop the process that `sudo ss -ltnp` shows. If it is Kubernetes, set KUBECONFIG to use that cluster";
         Check::failed("ports", format!("k3s needs {}: {fix}", taken.join(", ")))
     }
 
@@ -193,7 +197,7 @@ pub(super) fn root_check() -> Check {
     if host::is_root() {
         Check::ok("root", "you are root")
     } else if host::find("sudo").is_some() {
-        Check::ok("root", "sudo runs the steps for k3s")
+        Check::ok("root", "the k3s steps will run with sudo")
     } else {
         Check::failed("root", "k3s needs root: run the command as root, or install sudo")
     }

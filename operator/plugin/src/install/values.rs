@@ -71,7 +71,7 @@ impl Values {
 fn fallback_check(urls: &[&str]) -> Option<Check> {
     if urls.contains(&FALLBACK) {
         let text = format!(
-            "Latent Holdings operates {FALLBACK}. An endpoint is trusted with your hotkey's account: --endpoint chooses others"
+            "Latent Holdings operates {FALLBACK}. An endpoint is trusted with your hotkey's account: use --endpoint to choose others"
         );
         return Some(Check::ok("fallback", text));
     }
@@ -79,7 +79,7 @@ fn fallback_check(urls: &[&str]) -> Option<Check> {
         return None;
     }
     let text = format!(
-        "your endpoints are names of the same server. To fall back on the endpoint of Latent Holdings, pass --endpoint {}",
+        "your endpoints all point to the same server. To fall back on the endpoint of Latent Holdings, pass --endpoint {}",
         PUBLIC_ENDPOINTS.join(" --endpoint ")
     );
     Some(Check::warning("fallback", text))
@@ -116,7 +116,7 @@ fn merged(helm: &Helm, flags: &[OsString]) -> Result<Value> {
     let text =
         host::run(helm.template("values", "values").args(flags)).context("Helm cannot read --set or --values")?;
     let values = text.lines().find_map(|line| line.strip_prefix("values: "));
-    Ok(serde_json::from_str(values.context("Helm has printed no values")?)?)
+    Ok(serde_json::from_str(values.context("Helm did not print any values")?)?)
 }
 
 fn endpoint_check(endpoint: &Endpoint) -> Check {
@@ -130,7 +130,7 @@ fn endpoint_check(endpoint: &Endpoint) -> Check {
     if !addresses.is_empty() && addresses.iter().all(|address| address.ip().is_loopback()) {
         return Check::warning(
             "endpoint",
-            format!("{endpoint} would be the pod itself: use the address of the machine"),
+            format!("{endpoint} would refer to the pod itself: use the machine's address"),
         );
     }
     if addresses.iter().any(|address| TcpStream::connect_timeout(address, Duration::from_secs(3)).is_ok()) {
@@ -138,7 +138,7 @@ fn endpoint_check(endpoint: &Endpoint) -> Check {
     }
     Check::warning(
         "endpoint",
-        format!("{endpoint} cannot be reached from here: check it, or name another one with --endpoint"),
+        format!("{endpoint} cannot be reached from here: check it, or choose another one with --endpoint"),
     )
 }
 

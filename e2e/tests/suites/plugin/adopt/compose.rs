@@ -90,13 +90,13 @@ fn services_move_with_their_files_and_return() -> Result<()> {
     server.adopt(
         "validator --yes",
         false,
-        &["--keep-path /state", "start when the first pod has worked", "shared, which other"],
+        &["--keep-path /state", "enabled once the first pod is working", "shared, which other"],
     )?;
     server.run("docker rm --force shared; docker cp subnet/scores/open/1 subnet-validator-1:/state/open")?;
     server.adopt(
         "validator --yes --keep-path /state",
         true,
-        &["redis:/data (", "subnet-validator-1, subnet-redis-1", "has moved"],
+        &["redis:/data (", "subnet-validator-1, subnet-redis-1", "was migrated"],
     )?;
     subnet.until_logged(POD, &json!({ "runs": [2, 2, 2] }))?;
     server.until_output(states, "exited {no 0}\nexited {no 0}")?;
@@ -112,14 +112,14 @@ fn services_move_with_their_files_and_return() -> Result<()> {
     server.until_output(states, "running {always 0}\nrunning {on-failure 3}")?;
 
     // The signer's journal is from the first move, and the old program has set weights since.
-    server.adopt("validator --yes --keep-path /state", true, &["deletes", "has moved"])?;
+    server.adopt("validator --yes --keep-path /state", true, &["deletes", "was migrated"])?;
     subnet.until_logged(POD, &json!({ "runs": [4, 4, 4] }))?;
 
     server.run("docker system prune --force --volumes; mv subnet/.env env")?;
     server.adopt(
         "subnet/validator --back --yes",
         false,
-        &["the pod keeps running", "other settings", "up --no-start"],
+        &["the pod keeps running", "different settings", "up --no-start"],
     )?;
     server.run("mv env subnet/.env")?;
     server.adopt("subnet/validator --back --yes", true, &["which was removed", "runs on this machine again"])?;
@@ -128,8 +128,8 @@ fn services_move_with_their_files_and_return() -> Result<()> {
     // After a prune, an automatic revert needs the pod's files too.
     server.run("touch subnet/scores/silent")?;
     let flags = "validator --yes --keep-path /state --skip-check=doctor --revert-after 3m";
-    let output = server.interrupt_with(flags, "The pod runs", "docker system prune --force --volumes")?;
-    ensure!(output.contains("reverted: the deadline has passed"), "{output}");
+    let output = server.interrupt_with(flags, "The pod is running", "docker system prune --force --volumes")?;
+    ensure!(output.contains("reverted: the deadline passed"), "{output}");
     server.until_output(last_start, r#"{"event": "started", "runs": [7, 7, 7]}"#)?;
     server.until_output(states, "running {always 0}\nrunning {on-failure 3}")
 }

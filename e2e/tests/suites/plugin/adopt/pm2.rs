@@ -87,7 +87,7 @@ fn validator_moves_without_its_terminal_takes_an_update_and_returns() -> Result<
     server.interrupt(&format!("{QUOTED} --yes"), "stopping", "HUP")?;
     subnet.until_logged(POD, &json!({ "runs": ["aa"] }))?;
     pm2.check_apps(false)?;
-    server.adopt(QUOTED, true, &["has moved"])?;
+    server.adopt(QUOTED, true, &["was migrated"])?;
     let history = crate::plugin::actions::succeeds(subnet, &["history", NODE])?;
     ensure!(history.lines().any(|line| line.contains("Proven") && line.contains(&first[..7])), "{history}");
     let modes = server.run("stat --format=%a .local/state/mycelium/adopt/*/*.json | sort -u")?;
@@ -98,8 +98,8 @@ fn validator_moves_without_its_terminal_takes_an_update_and_returns() -> Result<
     let before: u32 = server.run(lines)?.parse()?;
     // A reboot on the way back ends the worker. The pod is suspended by then.
     let back = format!("{QUOTED} --back --yes");
-    server.interrupt_with(&back, "the pod stops", REBOOT)?;
-    server.adopt(&back, true, &["on its way back", "runs on this machine again"])?;
+    server.interrupt_with(&back, "the pod is stopping", REBOOT)?;
+    server.adopt(&back, true, &["is being reverted", "runs on this machine again"])?;
     ensure!(
         !has_pod(subnet)? && server.run("git -C subnet rev-parse HEAD")? == second,
         "the pod runs, or the clone is old"
@@ -137,7 +137,7 @@ server = socket.create_server(('', 18195)); NAME = 'a'";
     let secret = "hotkey-owner-validator --from-file=hotkey=.bittensor/wallets/owner/hotkeys/validator";
     let create = format!("kubectl --namespace={} create secret generic {secret}", pm2.1.name());
     let output = server.interrupt_with(&flags, "Plan:", &create)?;
-    ensure!(output.contains("`import helper`") && output.contains("the old program keeps running"), "{output}");
+    ensure!(output.contains("`import helper`") && output.contains("the old process is still running"), "{output}");
     ensure!(server.run(&pid)? == before, "the old program was stopped");
 
     let flags = format!("{flags} --skip-check=libraries,doctor");
@@ -145,7 +145,7 @@ server = socket.create_server(('', 18195)); NAME = 'a'";
     ensure!(server.run(&pid)? == before, "the old program was stopped in the preparation");
 
     let output = server.interrupt(&flags, "has the copy in /code/subnet", "INT")?;
-    ensure!(output.contains("you have interrupted it"), "{output}");
+    ensure!(output.contains("you interrupted it"), "{output}");
     pm2.check_apps(true)?;
     server.until_output(RUNS, "aa")?;
 

@@ -89,7 +89,7 @@ fn lost_scores_are_reported_and_files_travel_unchanged() -> Result<()> {
     // UID 3 becomes the winner for the other validator too.
     server.run("$PYTHON bin/vote.py second 3")?;
     server.until_output(WINNERS, "3 3")?;
-    server.adopt("sn7", true, &["last weights: 0%", "other validators: 100%", "works"])?;
+    server.adopt("sn7", true, &["last weights: 0%", "other validators: 100%", "is working. To revert"])?;
 
     succeeds(&subnet, &["restart", NODE])?;
     let in_pod = "stat -c %a jobs jobs/1.open; cat data/scores; ls round.json
@@ -100,7 +100,7 @@ fn lost_scores_are_reported_and_files_travel_unchanged() -> Result<()> {
 
     server.write("bin/kubectl", KUBECTL_WITHOUT_EXEC)?;
     server.run("chmod +x bin/kubectl")?;
-    server.adopt("sn7 --back --yes", false, &["cannot return the files", "starts again"])?;
+    server.adopt("sn7 --back --yes", false, &["cannot copy the files back", "is being restarted"])?;
     server.run("rm bin/kubectl")?;
     server.until_output(&format!("kubectl -n $NAMESPACE exec {POD} -c sn7 -- cat data/scores"), "8")?;
 
@@ -116,13 +116,13 @@ fn unplanned_omission_and_silence_are_reverted() -> Result<()> {
     let (subnet, server) = start("adopt-silent", "touch silent")?;
     server.write("bin/at-exit", &format!("{ROUND} >last.json"))?;
     let flags = "sn7 --yes --skip-check=doctor --copy .subnet";
-    server.adopt(flags, false, &["the plan did not mention", "last.json", "runs on this machine again"])?;
+    server.adopt(flags, false, &["the plan did not list as skipped", "last.json", "runs on this machine again"])?;
 
     let flags = format!("{flags} --not-a-key last.json --revert-after 2m");
     server.adopt(
         &flags,
         false,
-        &["the deadline has passed while waiting for the first weights", "runs on this machine again"],
+        &["the deadline passed while waiting for the first weights", "runs on this machine again"],
     )?;
     ensure!(!has_pod(&subnet)? && server.run("pm2 pid sn7")?.parse::<u32>()? > 0);
     server.adopt("", true, &["was reverted"])?;
@@ -136,7 +136,7 @@ fn halted_chain_pending_commit_and_lost_permit_delay_the_revert() -> Result<()> 
     let (subnet, server) = start("adopt-delay", "touch silent")?;
     server.interrupt("sn7 --yes --skip-check=doctor --copy .subnet --revert-after 0", "stopping", "HUP")?;
     fault(&server, "PUT", "stall")?;
-    server.interrupt("sn7", "The pod runs", "HUP")?;
+    server.interrupt("sn7", "The pod is running", "HUP")?;
     let is_delayed = |reason| server.interrupt("sn7 --revert-after 150s", reason, "HUP");
     is_delayed("has halted")?;
 

@@ -51,7 +51,11 @@ impl Archive {
                 }
                 _ => None,
             };
-            anyhow::ensure!(listing.insert(path.into(), item).is_none(), "the archive has `{}` twice", path.display());
+            anyhow::ensure!(
+                listing.insert(path.into(), item).is_none(),
+                "the archive contains `{}` twice",
+                path.display()
+            );
             Ok(())
         })?;
         Ok(listing)

@@ -142,10 +142,10 @@ impl Comparison {
                     existing(&target) != Existing::Link && self.guard(root, &target, existing).is_none()
                 };
                 (!resolve(path, target).is_some_and(is_safe))
-                    .then_some("it is a symlink that leads out of the copied files")
+                    .then_some("it is a symlink that points outside the copied files")
             }
             (Item::Directory, Existing::Nothing) => None,
-            _ => Some("this machine has another kind of file there"),
+            _ => Some("this machine has a different type of file at that path"),
         }
     }
 

@@ -136,7 +136,7 @@ impl Download<'_> {
         let saved =
             if aside.exists() { format!(". The previous files are in {}", aside.display()) } else { String::new() };
         say(&format!(
-            "{} has returned (written: {}, removed: {}){saved}",
+            "{} was copied back (written: {}, removed: {}){saved}",
             self.path,
             changes.write.len(),
             changes.remove.len()
@@ -151,7 +151,7 @@ impl Download<'_> {
         self.archive.visit(|path, entry| {
             if changes.divert.contains_key(path) { archive::save(entry, &below(directory, path)) } else { Ok(()) }
         })?;
-        say(&format!("These files of the pod were not returned, and are saved in {}:", directory.display()));
+        say(&format!("These files from the pod were not copied back, and are saved in {}:", directory.display()));
         for (path, reason) in changes.divert.iter().take(LISTED_MAX) {
             say(&format!("  {}: {reason}", below(Path::new(self.path), path).display()));
         }

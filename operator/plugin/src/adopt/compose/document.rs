@@ -22,7 +22,7 @@ pub(super) fn of(project: &[&Container]) -> Result<Value> {
         let name = container.service();
         ensure!(
             services.insert(name.into(), service).is_none(),
-            "`{name}` has several containers, and a pod only one: scale it to 1"
+            "`{name}` runs several containers, but only one can be migrated: scale it to 1"
         );
     }
     Ok(json!({ "services": services, "networks": networks }))

@@ -40,7 +40,10 @@ impl Service {
                 one.name() == name || (one.service() == name && one.label("project") == self.own().label("project"))
             };
             stopped.push(
-                self.all.iter().find(is_meant).with_context(|| format!("--stop: Docker has no container `{name}`"))?,
+                self.all
+                    .iter()
+                    .find(is_meant)
+                    .with_context(|| format!("--stop: no Docker container named `{name}`"))?,
             );
         }
         let is_taken = |one: &Container| in_pod.iter().chain(&stopped).any(|other| other.name() == one.name());
@@ -53,11 +56,14 @@ impl Service {
                 stopped.push(watchtower);
             } else if settings.contains("revive-stopped") {
                 let question = format!(
-                    "`{name}` starts stopped containers: remove its setting revive-stopped, or pass `--stop {name}`"
+                    "`{name}` restarts stopped containers: remove its revive-stopped setting, or pass `--stop {name}`"
                 );
-                sheet.check(Check::Updaters, &question, "If it leaves this program alone");
+                sheet.check(Check::Updaters, &question, "If it does not manage this service");
             } else {
-                sheet.row("keeps", format!("{name}, which other containers may need. It starts no stopped container"));
+                sheet.row(
+                    "keeps",
+                    format!("{name}, which other containers may need. It does not restart stopped containers"),
+                );
             }
         }
         for neighbour in staying {
@@ -106,7 +112,7 @@ fn pin(container: &Container, name: &str, imported: &mut Imported, sheet: &mut S
         None => {
             let local = format!("localhost/adopted/{}:{:.12}", slug(service, 60), id.trim_start_matches("sha256:"));
             if is_followed || Loader::find(&sheet.kubectl)?.is_none() {
-                sheet.ask(format!("no registry has the image {named} of `{service}`: push it to one, and pass `--image {service}=IMAGE`"));
+                sheet.ask(format!("the image {named} of `{service}` is not in a registry: push it to one, and pass `--image {service}=IMAGE`"));
             }
             sheet.local_images.push((id.into(), local.clone()));
             own.image_pull_policy = Some("Never".into());
@@ -134,12 +140,13 @@ fn check_files(program: &Container, imported: &Imported, sheet: &mut Sheet) -> R
         let flags: Vec<_> =
             directories.iter().take(10).map(|directory| format!("--keep-path {}", directory.display())).collect();
         let question = format!(
-            "the program has written files outside its volumes, which `docker diff {}` lists, and which a pod loses.\n\
-             Keep each directory that has scores or models and no code: `{}`",
+            "the container has written files outside its volumes, which a pod loses on restart. \
+             `docker diff {}` lists them.\n\
+             Keep each directory that contains scores or models, but no code: `{}`",
             program.name(),
             flags.join(" ")
         );
-        sheet.check(Check::Files, &question, "If it needs none of the others");
+        sheet.check(Check::Files, &question, "If the remaining files are not needed");
     }
     Ok(())
 }
@@ -194,12 +201,13 @@ fn check_neighbour(neighbour: &Container, in_pod: &[&Container], sheet: &mut She
         if calls(own, neighbour) {
             let question = format!(
                 "`{service}` is connected to the container `{name}`, which stays in Docker's network: \
-                 publish its port and give the program that address, or keep this program where it is"
+                 publish its port and configure the service to use that address, or do not migrate this service"
             );
             sheet.check(Check::Neighbours, &question, "If it works without that container");
         } else if is_needed || calls(neighbour, own) {
             let question = format!(
-                "`{name}` stays, and uses `{service}`, which moves: move it too with --service, or pass `--stop {name}`"
+                "`{name}` stays in Docker, but depends on `{service}`: migrate it too with --service, \
+                 or pass `--stop {name}`"
             );
             sheet.check(Check::Neighbours, &question, "If it works without that service");
         }
@@ -210,7 +218,8 @@ fn check_neighbour(neighbour: &Container, in_pod: &[&Container], sheet: &mut She
         sources.iter().any(|source| Path::new(project).starts_with(source) || Path::new(source).starts_with(project));
     if !project.is_empty() && has_files && sources.iter().any(|source| source.ends_with("docker.sock")) {
         let question = format!(
-            "`{name}` has Docker and the project's files, so it may start the program again: pass `--stop {name}`"
+            "`{name}` has access to Docker and the project's files, so it may restart the old container: \
+             pass `--stop {name}`"
         );
         sheet.check(Check::Updaters, &question, "If it does not");
     }

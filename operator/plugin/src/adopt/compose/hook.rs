@@ -33,14 +33,14 @@ pub(super) fn reach(program: &Container, spec: &mut ImportedSpec, sheet: &mut Sh
     }
     let Some(python) = find(program.name())? else {
         let question = format!(
-            "`{}` has no Python, and only a Python program can sign without its key: pass --mount-hotkey",
+            "`{}` does not contain Python, and only Python code can sign without the hotkey file: pass --mount-hotkey",
             program.service()
         );
         sheet.check(Check::Libraries, &question, "If it signs through the sidecar's API");
         return Ok(());
     };
     if let Some(way) = add_way(&python, spec) {
-        sheet.row("hook", format!("reaches the Python in {} through {way}", python.prefix));
+        sheet.row("hook", format!("is loaded by the Python in {} through {way}", python.prefix));
     }
     Ok(())
 }

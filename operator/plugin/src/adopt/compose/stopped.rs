@@ -121,11 +121,11 @@ impl Stopped {
                 "the container `{name}` was removed: create it without starting it, such as with `{command}` in its project"
             );
         };
-        let fix = format!("run `docker {}` with the variables of the project", shell(recipe.args()));
+        let fix = format!("run `docker {}` with the project's environment variables", shell(recipe.args()));
         docker(&recipe.args()).with_context(|| format!("cannot create the removed container `{name}` ({fix})"))?;
         if Container(inspect("container", name)?).label("config-hash") != recipe.config_hash {
             docker(&["rm", "--", name])?;
-            bail!("the container `{name}` was removed, and Compose would now give it other settings: {fix}");
+            bail!("the container `{name}` was removed, and Compose would recreate it with different settings: {fix}");
         }
         docker(&["update", "--restart=no", "--", name]).map(drop)
     }
@@ -145,7 +145,7 @@ pub(in crate::adopt) fn state(containers: &[Stopped]) -> Result<OldState> {
 
 pub(in crate::adopt) fn check_unchanged(containers: &[Stopped]) -> Result<()> {
     for old in containers.iter().filter(|old| old.moved.is_some()) {
-        ensure!(!old.is_replaced()?, "`{}` was replaced since the plan: repeat the command", old.name);
+        ensure!(!old.is_replaced()?, "`{}` was replaced after the plan was made: repeat the command", old.name);
     }
     Ok(())
 }
@@ -178,7 +178,7 @@ pub(in crate::adopt) fn start(containers: &[Stopped]) -> Result<()> {
         if !old.exists()?
             && let Err(error) = old.create()
         {
-            say(&format!("warning: `{}` is not started: {error:#}", old.name));
+            say(&format!("warning: `{}` was not started: {error:#}", old.name));
             continue;
         }
         docker(&["update", &format!("--restart={}", old.restart), "--", &old.name])?;

@@ -32,13 +32,13 @@ pub(super) fn pin(pid: u32, imported: &mut Imported, sheet: &mut Sheet) -> Resul
     let spec = &mut imported.resource.spec;
     let Some(clone) = imported.decided.clone.clone() else {
         if let Some(image) = spec.containers().next().and_then(|program| program.image.as_ref()) {
-            sheet.row("code", format!("{image}, in place of the code that runs today"));
+            sheet.row("code", format!("{image}, instead of the code that is currently running"));
         }
         return Ok(None);
     };
     let commit = git(&clone, &["rev-parse", "HEAD"])?;
     if sheet.args.import.revision.as_ref().is_some_and(|revision| *revision != commit) {
-        sheet.ask(format!("the clone has another commit than --revision: pass `--revision {commit}`"));
+        sheet.ask(format!("the clone's git commit does not match --revision: pass `--revision {commit}`"));
     }
     let source = spec.source.get_or_insert_default();
     source.initial_commit = Some(commit.clone());
@@ -49,9 +49,9 @@ pub(super) fn pin(pid: u32, imported: &mut Imported, sheet: &mut Sheet) -> Resul
     if let Some(environment) = environment(pid)? {
         take_packages(&environment, &clone, spec, sheet);
     } else {
-        let question =
-            "no process of the app is Python, so its packages are not known: repeat the command while it runs";
-        sheet.check(Check::Packages, question, "If the repository's own requirements will do");
+        let question = "the app has no running Python process, so its packages cannot be detected: \
+            repeat the command while one is running";
+        sheet.check(Check::Packages, question, "If the repository's own requirements are sufficient");
     }
     Ok(Some((clone, commit)))
 }
@@ -138,10 +138,10 @@ fn take_packages(environment: &Environment, clone: &Path, spec: &mut ImportedSpe
     }
     if !differences.is_empty() {
         let question = format!(
-            "the pod cannot get {} of the packages by their versions: name their source in --install",
+            "the pod cannot install the same version of {} of the packages: specify their source with --install",
             differences.len()
         );
-        sheet.check(Check::Packages, &question, "If you have done that, or the program works anyway");
+        sheet.check(Check::Packages, &question, "If you have done that, or the app works without them");
     }
     spec.source.get_or_insert_default().initial_requirements = same;
     for container in spec.containers() {

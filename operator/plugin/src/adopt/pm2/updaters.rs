@@ -58,9 +58,8 @@ pub(super) fn to_stop(all: &[Value], imported: &Imported, sheet: &mut Sheet) -> 
             && names_program(&text)
             && !args.import.skip.iter().any(|skipped| skipped == app)
         {
-            let question = format!(
-                "`{app}` may start `{program}` again: remove `{program}` from its script, or pass `--stop {app}`"
-            );
+            let question =
+                format!("`{app}` may restart `{program}`: remove `{program}` from its script, or pass `--stop {app}`");
             sheet.check(Check::Updaters, &question, "If it does not");
         }
     }
@@ -70,15 +69,16 @@ pub(super) fn to_stop(all: &[Value], imported: &Imported, sheet: &mut Sheet) -> 
         if !is_certain {
             sheet.ask(format!(
                 "`{app}` runs in the same directory. If it is an updater, pass `--stop {app}`.\n\
-                 If the program needs it, pass `--service {app}`. To leave it running, pass `--skip {app}`"
+                 If your validator or miner needs it, pass `--service {app}`. To leave it running, \
+                 pass `--skip {app}`"
             ));
         } else if neighbours.is_empty() {
             names.push(app.clone());
         } else {
             let others = neighbours.join("`, `");
             sheet.ask(format!(
-                "the updater `{app}` also serves `{others}`, which would get no more updates. To stop it anyway, pass `--stop {app}`.\n\
-                 If it cannot start `{program}` again, pass `--skip {app}`"
+                "the updater `{app}` also updates `{others}`, which would stop receiving updates. To stop it anyway, \
+                 pass `--stop {app}`.\nIf it cannot restart `{program}`, pass `--skip {app}`"
             ));
         }
     }
@@ -88,7 +88,7 @@ pub(super) fn to_stop(all: &[Value], imported: &Imported, sheet: &mut Sheet) -> 
         let text = job.split_whitespace().map(start_of).chain([job.to_owned()]).collect::<Vec<_>>().join(" ");
         if mentions(&text, "pm2") && names_program(&text) {
             let question =
-                format!("line {number} of your crontab may start `{program}` again: remove it with `crontab -e`");
+                format!("line {number} of your crontab may restart `{program}`: remove it with `crontab -e`");
             sheet.check(Check::Updaters, &question, "If it does not");
         }
     }

@@ -86,16 +86,16 @@ impl Pod {
         let is_observed =
             self.node.as_ref().is_none_or(|node| node.status.observed_generation == node.metadata.generation);
         let is_gone = pod.is_none() && (is_observed || self.last_seen.elapsed() > OPERATOR_DELAY);
-        Ok((if is_gone { PodState::Stopped } else { PodState::Stopping }, "the pod stops".into()))
+        Ok((if is_gone { PodState::Stopped } else { PodState::Stopping }, "the pod is stopping".into()))
     }
 
     fn judge(&self, target: &Target, stage: Stage) -> (PodState, String) {
         if self.works(target) {
-            return (PodState::Working, "the pod still runs".into());
+            return (PodState::Working, "the pod is still running".into());
         }
         let pod = target.pod.as_ref().filter(|pod| pod.metadata.deletion_timestamp.is_none());
         let text = match pod.map(fault).transpose() {
-            Ok(text) => text.flatten().unwrap_or("the program starts".into()),
+            Ok(text) => text.flatten().unwrap_or("the container is starting".into()),
             Err(error) => return (PodState::Failing, format!("{error:#}")),
         };
         let running: Vec<_> = pod.into_iter().flat_map(running).collect();
@@ -103,14 +103,14 @@ impl Pod {
         let is_up = |since: Timestamp| Timestamp::now().duration_since(since) >= RUNS_AFTER;
         if running.iter().any(|(name, since)| program == Some(name) && is_up(*since)) {
             let why = format!("kubectl mycelium why {} --namespace {}", self.reference, target.node.namespace());
-            return (PodState::Running, format!("{}. `{why}` shows what it does", self.awaited()));
+            return (PodState::Running, format!("{}. `{why}` shows its progress", self.awaited()));
         }
         // A database can take long before the program starts.
         if stage == Stage::Starting
             && self.started.elapsed() > START
             && running.iter().all(|(name, _)| *name == "sidecar")
         {
-            return (PodState::Failing, format!("the pod does not start: {text}"));
+            return (PodState::Failing, format!("the pod failed to start: {text}"));
         }
         (PodState::Starting, text)
     }
@@ -176,7 +176,7 @@ impl Pod {
 
     pub(super) fn show_log(&self) {
         if let Ok(log) = self.kubectl().run(&["logs", &self.object, "--tail=15"]) {
-            output::note(&format!("The last lines of the pod:\n{}", output::without_colours(log.trim_end())));
+            output::note(&format!("Last lines of the pod's log:\n{}", output::without_colours(log.trim_end())));
         }
     }
 }

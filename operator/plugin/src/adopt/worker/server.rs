@@ -73,9 +73,9 @@ impl Server {
         loop {
             match result.recv_timeout(Duration::from_millis(100)) {
                 Err(RecvTimeoutError::Timeout) => {
-                    ensure!(self.signal().is_none(), "you have interrupted it");
+                    ensure!(self.signal().is_none(), "you interrupted it");
                     let is_late = self.record.deadline().is_some_and(Deadline::has_passed);
-                    ensure!(!is_late, "the copy has not ended by the deadline: pass a longer --revert-after");
+                    ensure!(!is_late, "the copy did not finish by the deadline: pass a longer --revert-after");
                 }
                 copied => break copied??,
             }
@@ -101,14 +101,14 @@ impl Server {
                 self.record.verdict = Some(verify::run(&self.kubectl, &self.record));
                 let target = Target::find(&self.kubectl, &self.record.node);
                 if let Err(error) = target.and_then(|target| first_start::finish(&target)) {
-                    say(&format!("warning: the spec still has the instructions for the first start: {error:#}"));
+                    say(&format!("warning: the spec still contains the first-start settings: {error:#}"));
                 }
             }
             Action::StopPod => self.pod.stop()?,
             Action::ReturnFiles => {
                 self.record.returned_generation = back::return_files(&self.kubectl, &self.record).map_err(|error| {
                     anyhow!(
-                        "cannot return the files: {error:#}. To revert without them, pass --back --skip-check=files"
+                        "cannot copy the files back: {error:#}. To revert without them, pass --back --skip-check=files"
                     )
                 })?;
             }
@@ -118,7 +118,7 @@ impl Server {
                 if let Some(error) = self.error.take() {
                     say(&format!("error: {error:#}"));
                 }
-                say(&format!("The revert has failed, so {} starts again.", self.record.node));
+                say(&format!("The revert failed, so {} is being restarted.", self.record.node));
                 self.has_resumed = true;
             }
             Action::StartOld => RETRIES.retry(|| self.record.old.start())?,
@@ -169,7 +169,7 @@ impl Host for Server {
 
     fn save(&mut self, stage: Stage) -> bool {
         if (self.record.stage, stage) == (Stage::Starting, Stage::Started) {
-            say("The pod runs. Ctrl-C now ends only this wait.");
+            say("The pod is running. From now on, Ctrl-C only stops waiting, and does not revert the migration.");
         }
         let Err(error) = self.record.enter(stage) else { return true };
         say(&format!("warning: {error:#}"));
@@ -182,15 +182,15 @@ impl Host for Server {
     fn explain(&mut self, cause: RevertCause) {
         let error = self.error.take().map(|error| format!("{error:#}"));
         let failure = match cause {
-            RevertCause::Interrupted => "you have interrupted it".into(),
+            RevertCause::Interrupted => "you interrupted it".into(),
             RevertCause::StepFailed => error.unwrap_or_default(),
             RevertCause::PodFails => self.pod.state.clone(),
             RevertCause::PodStopped => format!("{} was stopped or deleted", self.record.node),
             RevertCause::OldRuns => {
-                format!("something has started {} again: if that was an updater, pass it to --stop", self.record.name())
+                format!("something restarted {}: if that was an updater, pass it to --stop", self.record.name())
             }
             RevertCause::Silence => format!(
-                "the deadline has passed while waiting {}. If it only needs more time, pass --revert-after",
+                "the deadline passed while waiting {}. If it only needs more time, pass --revert-after",
                 self.pod.awaited()
             ),
         };
