@@ -228,7 +228,7 @@ pub(crate) async fn test(args: &Args) -> ExitCode {
 
 async fn send_test(args: &Args) -> anyhow::Result<()> {
     let notifier =
-        Notifier::new(args).context("notifications are off: set operator.notificationSecret in the chart")?;
+        Notifier::new(args).context("notifications are disabled: set operator.notificationSecret in the chart")?;
     let Notifier { namespace, secret, .. } = &notifier;
     let urls = notifier.read_urls(&Client::try_default().await?).await?;
     ensure!(
@@ -237,9 +237,10 @@ async fn send_test(args: &Args) -> anyhow::Result<()> {
          run `kubectl create secret generic {secret} -n {namespace} --from-file={URL}=FILE`"
     );
     if let Some(url) = &urls.messages {
-        let text = "Mycelium works. Problems, updates and rollbacks of your nodes will appear here.";
+        let text = "Mycelium notifications are working. Problems, \
+            updates and rollbacks of your validators and miners will appear here.";
         receiver::send(url, text).await.with_context(|| format!("`{URL}` of the Secret {namespace}/{secret}"))?;
-        writeln!(io::stdout(), "sent a test message")?;
+        writeln!(io::stdout(), "sent a test notification")?;
     }
     if let Some(url) = &urls.heartbeat {
         receiver::beat(url).await.with_context(|| format!("`{HEARTBEAT_URL}` of the Secret {namespace}/{secret}"))?;

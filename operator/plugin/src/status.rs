@@ -92,7 +92,7 @@ fn total(rows: &[&Summary]) -> Option<String> {
     let tao = rows.iter().filter_map(|row| row.tao_per_day).reduce(|sum, amount| sum + amount);
     let mut parts = Vec::from_iter(tao.map(|tao| format!("{tao:.4} TAO")));
     if let [(netuid, alpha)] = Vec::from_iter(alpha)[..] {
-        parts.push(format!("{alpha:.2} alpha of subnet {netuid}"));
+        parts.push(format!("{alpha:.2} alpha on subnet {netuid}"));
     }
     (!parts.is_empty()).then(|| parts.join(", or "))
 }

@@ -76,7 +76,7 @@ impl Total {
         // The alpha of two subnets has no common sum.
         let mut sums = Vec::from_iter(self.tao.as_ref().map(|tao| tao.text("TAO")));
         if self.alpha.len() == 1 || sums.is_empty() {
-            sums.extend(self.alpha.iter().map(|(netuid, alpha)| alpha.text(&format!("alpha of subnet {netuid}"))));
+            sums.extend(self.alpha.iter().map(|(netuid, alpha)| alpha.text(&format!("alpha on subnet {netuid}"))));
         }
         Some(format!("{} {}{plural} in the last day: {}", self.nodes, kind.as_str(), sums.join(", ")))
     }
@@ -117,7 +117,7 @@ impl Daily {
         if let Some(problem) = status.problems.iter().find(|problem| !problem.is_shared_loss())
             && health != Health::Suspended
         {
-            parts.push(format!("has the problem {}", problem.reason));
+            parts.push(format!("reports {}", problem.reason));
         }
         if let [Some(today), Some(before)] = alpha
             && change((today, before)).map_or(today > 0.0, |change| change.abs() >= CHANGE_MIN)
@@ -126,7 +126,7 @@ impl Daily {
         }
         // A shared loss has had no notification, so this is the only place that explains it.
         if let Some(problem) = status.problems.iter().find(|problem| problem.is_shared_loss()) {
-            parts.push(format!("shares a loss with its peers ({})", problem.message));
+            parts.push(format!("is affected by a subnet-wide loss ({})", problem.message));
         } else if let [Some(today), Some(before)] = &means
             && status.neuron.is_some()
             && change((today.alpha_per_day, before.alpha_per_day)).is_some_and(|change| change <= -CHANGE_MIN)

@@ -215,7 +215,7 @@ fn healthy_month_has_a_message_each_morning_and_at_most_one_other() {
     let last = &fleet.mornings[28];
     assert!(last.starts_with("Dividends of 10 validators in the last day: 4"), "{last}");
     assert!(last.contains("\nEarnings of 10 miners in the last day: 1"), "{last}");
-    for part in ["burns 92%", "burns 100%", "burns 70%", "has the problem WeightsLate"] {
+    for part in ["burns 92%", "burns 100%", "burns 70%", "reports WeightsLate"] {
         assert!(fleet.mornings.iter().any(|morning| morning.contains(part)), "{part}: {:#?}", fleet.mornings);
     }
 }
@@ -278,8 +278,5 @@ fn lasting_falls_are_told_in_their_third_epoch_and_the_next_morning() {
     );
     assert!(text.contains("n19 needs attention (EarningsFell)") && text.contains("to 27 alpha a day"), "{text}");
     let morning = fleet.mornings.last().unwrap();
-    assert!(
-        morning.contains("n0 has the problem VtrustLow") && morning.contains("n19 earned 27 instead of"),
-        "{morning}"
-    );
+    assert!(morning.contains("n0 reports VtrustLow") && morning.contains("n19 earned 27 instead of"), "{morning}");
 }

@@ -123,7 +123,7 @@ fn change(status: &NodeStatus, now: Timestamp) -> Option<Change> {
     }
     let image = entry.images.first().map_or("", String::as_str);
     let (result, health, sentence) = if is_update(entry) {
-        ("Updated", Health::Ok, format!("works with the new release {image}"))
+        ("Updated", Health::Ok, format!("was updated to {image}, and is working"))
     } else {
         let cause = entry.cause.as_deref().unwrap_or_default();
         ("RolledBack", Health::Warning, format!("was rolled back from revision {} ({image}): {cause}", entry.revision))
@@ -273,7 +273,7 @@ fn ended_problems<'a>(topics: &'a Topics, sent: &Sent, age: &mut impl FnMut(&str
     let ended: Vec<_> = told.filter(|(_, reason, _)| topics.open.iter().all(|open| open != reason)).collect();
     let has_failed = ended.iter().any(|(.., record)| record.is_failure());
     let item = |(name, reason, _): (&String, &str, _)| {
-        let sentence = if has_failed { WORKS_AGAIN.into() } else { format!("no longer has the problem {reason}") };
+        let sentence = if has_failed { WORKS_AGAIN.into() } else { format!("no longer reports {reason}") };
         let age = age(name);
         Item { topics, name: name.clone(), record: None, group: sentence.clone(), health: Health::Ok, sentence, age }
     };

@@ -42,7 +42,7 @@ impl Failure {
 impl From<oci_http::Error> for Failure {
     fn from(error: oci_http::Error) -> Self {
         if error.is_timeout() {
-            return Self::new(format!("the receiver has not responded in {} s", TIMEOUT.as_secs()));
+            return Self::new(format!("the receiver did not respond within {} s", TIMEOUT.as_secs()));
         }
         Self::new(format!("cannot reach the receiver: {}", root_cause(&error.without_url())))
     }
@@ -64,7 +64,7 @@ fn client() -> oci_http::Result<Client> {
 
 fn parse(url: &str) -> Result<Url, Failure> {
     let url = Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
-    url.ok_or_else(|| Failure::new("the value is no URL: enter one that starts with https://"))
+    url.ok_or_else(|| Failure::new("the value is not a URL: enter one that starts with https://"))
 }
 
 fn shorten(text: &str) -> String {
@@ -91,7 +91,7 @@ fn request(mut url: Url, text: &str) -> Result<(Url, Value), Failure> {
         json!({ "content": block, "allowed_mentions": { "parse": [] }, "flags": NO_PREVIEWS })
     } else if path.starts_with("/bot") {
         let chat = url.query_pairs().find(|(name, _)| name == "chat_id").filter(|_| path.ends_with("/sendMessage"));
-        let chat = chat.ok_or_else(|| Failure::new("a URL of Telegram must end with /sendMessage?chat_id=NUMBER"))?.1;
+        let chat = chat.ok_or_else(|| Failure::new("a Telegram URL must end with /sendMessage?chat_id=NUMBER"))?.1;
         // Outside of such a block, Telegram finds mentions and links by itself.
         let block = json!({ "type": "pre", "offset": 0, "length": text.encode_utf16().count() });
         json!({ "chat_id": chat, "text": text, "entities": [block] })
@@ -118,18 +118,18 @@ async fn check(mut response: Response) -> Result<(), Failure> {
         (_, _, Some(chat)) => format!("the group has become a supergroup: enter chat_id={chat} in the URL"),
         // These two are from Healthchecks.io.
         (200, "OK (not found)", _) => "the service does not know this check: copy its URL again".into(),
-        (200, "OK (rate limited)", _) | (429, ..) => "the receiver limits its rate".into(),
+        (200, "OK (rate limited)", _) | (429, ..) => "the receiver is rate-limiting requests".into(),
         (200..300, ..) if body["ok"] != false => return Ok(()),
-        (500.., ..) => format!("the receiver fails with status {status}"),
+        (500.., ..) => format!("the receiver failed with status {status}"),
         _ => format!(
-            "the receiver refuses the request with status {status}: check the URL, and that its channel still exists"
+            "the receiver rejected the request with status {status}: check the URL, and that its channel still exists"
         ),
     };
     // Telegram and Discord explain an error in a field, and Slack in one word.
     let is_word = text.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
     let explanation = body["description"].as_str().or(body["message"].as_str()).or(is_word.then_some(&*text));
     if let Some(explanation) = explanation.filter(|explanation| !explanation.is_empty()) {
-        cause = format!("{cause}. Its answer is `{}`", quote(explanation, response.url()));
+        cause = format!("{cause}. Its response was `{}`", quote(explanation, response.url()));
     }
 
     // Slack has a header, Discord also a field, and Telegram only a nested field.

@@ -62,8 +62,8 @@ pub(crate) fn seconds() -> Result<(f64, f64)> {
     subnet.deploy("validator", validator(&image))?;
     let notifications = Notifications::start(&subnet, &image)?;
     let output = plugin(&subnet, &["notify"])?;
-    ensure!(output == "sent a test message\nsent a heartbeat\n", "{output}");
-    notifications.until(&["POST", "Mycelium works"])?;
+    ensure!(output == "sent a test notification\nsent a heartbeat\n", "{output}");
+    notifications.until(&["POST", "Mycelium notifications are working"])?;
     notifications.until(&["GET"])?;
     until_working(&subnet, "miner")?;
     // The wait for a message would start with an earlier problem. The operator looks at the news every 15 seconds.

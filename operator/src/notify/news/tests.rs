@@ -81,7 +81,7 @@ fn second_problem_and_another_cause_are_news() {
         "v00 needs attention (NoIncentive): new",
         "v00 needs attention (CloseToPruning): next",
         "v00 needs attention (NoIncentive): refuses",
-        "v00 no longer has the problem CloseToPruning",
+        "v00 no longer reports CloseToPruning",
     ];
     assert_eq!(texts(play(&mut News::new(Sent::new()), 1, 0..90_000, status)), expected);
 }

@@ -110,7 +110,7 @@ async fn failure_has_the_answer_of_the_service_but_not_the_url() {
         (format!("{url}/hidden"), "status 404"),
         (format!("{url}/bothidden/sendMessage"), "chat_id=NUMBER"),
         (format!("http://hidden@{closed}/hidden"), "cannot reach"),
-        ("hidden".into(), "no URL"),
+        ("hidden".into(), "not a URL"),
         (format!("{url}/bothidden/sendMessage?chat_id=1"), "chat not found"),
         (format!("{url}/botmoved/sendMessage?chat_id=1"), "enter chat_id=-1007"),
         (format!("{url}/api/webhooks/2/hidden"), "Unknown Webhook"),
@@ -141,5 +141,5 @@ fn discord_is_asked_for_the_result() {
 async fn silent_receiver_ends_with_a_timeout() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let failure = beat(&format!("http://{}", silent.local_addr().unwrap())).await.unwrap_err();
-    assert!(failure.cause.contains("not responded in 8 s"), "{failure}");
+    assert!(failure.cause.contains("did not respond within 8 s"), "{failure}");
 }
