@@ -239,7 +239,7 @@ fn restore(subnet: &Subnet, directory: &str, wallets: &Path) -> Result<()> {
         ensure!(subnet.get(node)?["spec"]["suspend"] == true, "a practice restore has started {node}");
     }
     succeeds(subnet, &flags)?;
-    fails(subnet, &[practice, &["second", "--incomplete"]].concat(), &["exists already", "--replace"])
+    fails(subnet, &[practice, &["second", "--incomplete"]].concat(), &["already exists", "--replace"])
 }
 
 #[test]

@@ -100,7 +100,7 @@ fn flags(sidecar: &Container, args: &Args) -> Result<Vec<String>> {
     ensure!(
         args.decrypt || !flags.iter().any(|flag| flag.starts_with("--hotkey-password-file=")),
         "decrypting the hotkey again takes 512 MiB, and the running sidecar is killed if its container exceeds its \
-         memory limit: check that the limit has this room, and add --decrypt"
+         memory limit: check that the limit allows for this, and add --decrypt"
     );
     flags.extend([format!("--rate={}", args.rate), format!("--output={}", args.output)]);
     if args.python.is_some() {
@@ -116,6 +116,8 @@ fn program<'a>(containers: &'a [Container], args: &Args) -> Result<&'a str> {
             && args.container.as_ref().is_none_or(|name| *name == container.name)
     });
     Ok(&found
-        .context("no such container has the sidecar's socket: name the program's container with --container")?
+        .context(
+            "no such container has the sidecar's socket: select the validator's or miner's container with --container",
+        )?
         .name)
 }

@@ -70,7 +70,7 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
         None if node.status.phase.is_none() => {
             output::note("The status has no history. Check that the operator runs, and upgrade it.");
         }
-        None if node.status.history.is_empty() => output::note("No pod of this node has worked yet."),
+        None if node.status.history.is_empty() => output::note("No pod of this validator or miner has worked yet."),
         None => output::print(&text(&node.status, &logs, Timestamp::now())?)?,
     }
     if args.output.is_none() && node.has_state() && node.status.history.len() > 1 {
@@ -121,7 +121,7 @@ fn text(status: &NodeStatus, logs: &BTreeMap<u32, Vec<String>>, now: Timestamp) 
             writeln!(text, "\nRevision {} {failed}: {}", entry.revision, output::line(cause))?;
         }
         if let Some(block) = entry.retry_block {
-            writeln!(text, "Its next try is after block {block}.")?;
+            writeln!(text, "It will be retried after block {block}.")?;
         }
         if let Some(lines) = logs.get(&entry.revision) {
             writeln!(text, "\nLast lines of a removed pod of revision {}:", entry.revision)?;

@@ -219,7 +219,9 @@ impl<'a> Context<'a> {
                 flag.split_once('=').map_or((&**flag, None), |(name, value)| (name, Some(value.into())));
             ensure!(variables::is_name(name), "--env has an invalid name: use letters, digits and `_`");
             let value: Option<String> = value.or_else(|| env::var(name).ok());
-            let value = value.with_context(|| format!("--env {name}: your shell has no such variable: export it"))?;
+            let value = value.with_context(|| {
+                format!("--env {name}: this environment variable is not set in your shell: export it")
+            })?;
             let variable = Variable { text: Text::new(&value, Origin::Secret), place: Place::start("--env") };
             self.variables.known.insert(name.into(), variable);
         }
@@ -245,7 +247,7 @@ impl<'a> Context<'a> {
             Ok(root) if root.get("services").is_some() => {
                 ensure!(
                     self.args.git.is_none() && self.args.git_ref.is_none() && self.args.revision.is_none(),
-                    "--git is for pm2: build the image of the Compose file, and pass --image"
+                    "--git only applies to pm2: build the Compose service's image, and pass --image"
                 );
                 self.is_compose = true;
                 compose::services(root, self)

@@ -94,7 +94,8 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
 fn follow_all(logs: Vec<Log>) -> Result<ExitCode> {
     ensure!(
         logs.len() <= FOLLOWED_MAX,
-        "-f follows at most {FOLLOWED_MAX} nodes, and there are {}: enter a name, or select a namespace with -n",
+        "-f follows at most {FOLLOWED_MAX} validators and miners, but there are {}: enter a name, \
+         or select a namespace with -n",
         logs.len()
     );
     let (sender, results) = mpsc::channel();
@@ -138,8 +139,9 @@ impl Log {
 
     fn print_failed(&self) -> Result<()> {
         let last = last_lines::read(&self.kubectl, &self.node)?.pop_last();
-        let (revision, lines) =
-            last.context("the operator has removed no failed pod: --previous prints the run before a restart")?;
+        let (revision, lines) = last.context(
+            "the operator has not removed any failed pod: --previous prints the log from before the last restart",
+        )?;
         output::note(&format!("{}Last lines of a removed pod of revision {revision}:", self.prefix));
         lines[lines.len().saturating_sub(self.tail as usize)..].iter().try_for_each(|line| self.print(line))
     }
@@ -172,7 +174,7 @@ impl Log {
             match self.kubectl.get::<Node>(&[&format!("{}.{GROUP}/{}", self.node.kind, self.node.name())]) {
                 Ok(node) => self.node = node,
                 Err(error) if error.to_string().contains("(NotFound)") => {
-                    output::note(&format!("{} is deleted.", self.node.reference()));
+                    output::note(&format!("{} was deleted.", self.node.reference()));
                     return Ok(());
                 }
                 Err(_) => {}
@@ -197,7 +199,8 @@ fn stream(
     mut each: impl FnMut(&str) -> Result<()>,
 ) -> Result<()> {
     let pod = node.pod().context(
-        "the node has no pod: `kubectl mycelium why` says why, and --failed prints the last one that has failed",
+        "the validator or miner has no pod: `kubectl mycelium why` shows the cause, \
+         and --failed prints the log of the last failed pod",
     )?;
     let program = node.spec["sidecar"]["containers"][0]
         .as_str()

@@ -44,7 +44,7 @@ impl Node {
             }
             Some(("miner" | "miners" | "miner.mycelium.network", name)) => (Some("Miner"), name),
             Some((kind, _)) => {
-                bail!("`{kind}` in `{text}` is not a kind of node: use NAME, validator/NAME or miner/NAME")
+                bail!("`{kind}` in `{text}` is not a supported kind: use NAME, validator/NAME or miner/NAME")
             }
         };
         let mut nodes = Self::list(kubectl, false)?;
@@ -53,7 +53,7 @@ impl Node {
             bail!("a Validator and a Miner have the name `{name}`: use validator/{name} or miner/{name}");
         }
         nodes.pop().ok_or_else(|| {
-            anyhow!("`{text}` is not in this namespace: `kubectl mycelium status -A` lists all nodes, and -n selects a namespace")
+            anyhow!("`{text}` is not in this namespace: `kubectl mycelium status -A` lists all validators and miners, and -n selects a namespace")
         })
     }
 
@@ -102,7 +102,7 @@ impl Node {
 
     /// Runs a command of `mycelium-sidecar` in that pod. `kubectl` has the node's namespace.
     pub(crate) fn ask_sidecar<T: DeserializeOwned>(&self, kubectl: &Kubectl, args: &[&str]) -> Result<T> {
-        let pod = self.pod().context("the node has no pod, and only its sidecar has this data")?;
+        let pod = self.pod().context("the validator or miner has no pod, and only its sidecar has this data")?;
         let text = kubectl.sidecar(pod, &[args, &["--output=json"]].concat())?;
         serde_json::from_str(&text)
             .with_context(|| format!("cannot read the output of `mycelium-sidecar {}`", args.join(" ")))

@@ -20,9 +20,9 @@ pub(crate) fn run(kubectl: &Kubectl) -> Result<ExitCode> {
     let pods: List<Pod> =
         kubectl.get(&["pods", "--all-namespaces", selector, "--field-selector=status.phase=Running"])?;
     let pod = pods.items.into_iter().map(|pod| pod.metadata).find(|pod| pod.deletion_timestamp.is_none());
-    let (namespace, name) = pod
-        .and_then(|pod| pod.namespace.zip(pod.name))
-        .context("no operator runs in this cluster: install the chart, or select another cluster with --context")?;
+    let (namespace, name) = pod.and_then(|pod| pod.namespace.zip(pod.name)).context(
+        "no operator is running in this cluster: install the chart, or select another cluster with --context",
+    )?;
     let command = ["exec", &format!("pod/{name}"), "--", "mycelium-operator", "--test-notifications"];
     output::print(&(output::lines(&kubectl.in_namespace(&namespace).run(&command)?) + "\n"))?;
     Ok(ExitCode::SUCCESS)

@@ -31,7 +31,7 @@ impl Requests {
         let fates = [
             (Fate::Answered, "answered"),
             (Fate::Failed, "failed"),
-            (Fate::RefusedByProgram, "refused by the program"),
+            (Fate::RefusedByProgram, "refused by the miner"),
             (Fate::RefusedByGate, "refused by the gate"),
         ];
         let row = |(fate, label)| {
@@ -40,10 +40,10 @@ impl Requests {
         };
         let rows = Vec::from(fates.map(row));
         let hint = if day.is_empty() && requests.last_answer_time.is_some() && requests.seen.is_empty() {
-            Some("The sidecar of an earlier release does not count requests: restart the miner with a new one.")
+            Some("This sidecar is too old to count requests: restart the miner with a newer one.")
         } else if rows[3].day > 0 && rows[..3].iter().all(|row| row.day == 0) {
             Some(
-                "The gate has verified no request. Strangers cause such refusals too, but if the subnet signs in its own way, remove axon.gate.",
+                "The gate has not verified any request. Unrelated traffic can cause these refusals, but if the subnet uses its own signature scheme, remove axon.gate.",
             )
         } else {
             None

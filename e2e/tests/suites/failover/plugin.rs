@@ -68,7 +68,7 @@ fn program_moves_to_a_standby_with_its_files() -> Result<()> {
 fn pod_with_local_volumes_stays() -> Result<()> {
     let subnet = Subnet::start("pinned")?;
     deploy(&subnet, spec())?;
-    fails(&subnet, &["move", "validator"], "cannot follow the pod: set spec.replicas")?;
+    fails(&subnet, &["move", "validator"], "cannot follow the pod to another Kubernetes node: set spec.replicas")?;
     ensure!(pod(&subnet)?["metadata"]["annotations"]["mycelium.network/restart"].is_null());
     Ok(())
 }

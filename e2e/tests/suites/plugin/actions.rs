@@ -69,10 +69,12 @@ fn restart_replaces_the_pod_and_refused_commands_do_not() -> Result<()> {
     let uid = || Ok::<_, anyhow::Error>(pod(&subnet)?["metadata"]["uid"].take());
     let (first, resource) = (uid()?, subnet.get(VALIDATOR)?["metadata"].take());
     fails(&subnet, &["undo", "validator"], "no earlier working pod")?;
-    fails(&subnet, &["retry", "validator"], "nothing to try again")?;
+    fails(&subnet, &["retry", "validator"], "nothing to retry")?;
     fails(&subnet, &["approve", "validator"], "requireApproval")?;
-    fails(&subnet, &["move", "validator", "--to=nowhere"], "`nowhere` is no Kubernetes node")?;
-    ensure!(succeeds(&subnet, &["acknowledge", "validator"])?.contains("no second signer") && uid()? == first);
+    fails(&subnet, &["move", "validator", "--to=nowhere"], "`nowhere` is not a Kubernetes node")?;
+    ensure!(
+        succeeds(&subnet, &["acknowledge", "validator"])?.contains("not detected a second signer") && uid()? == first
+    );
 
     ensure!(succeeds(&subnet, &["restart", "validator"])? == "validator/validator restarted\n");
     let second = uid()?;

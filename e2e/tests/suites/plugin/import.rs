@@ -117,7 +117,7 @@ impl User {
         ensure!(of_redis("head -c 1536").is_err(), "a cut stream was accepted");
         fails(subnet, &["start", "validator"], "the copy to `redis:/data` is incomplete")?;
         of_redis("cat")?;
-        fails(subnet, &["copy", "validator", ".", "/opt"], "is on no permanent volume")?;
+        fails(subnet, &["copy", "validator", ".", "/opt"], "is not on a persistent volume")?;
         self.shell(&format!(
             "{plugin} copy validator .bittensor '~/.bittensor'; {plugin} start validator --wait=false"
         ))?;
@@ -162,7 +162,7 @@ fn compose_validator_with_redis_sets_weights_for_a_pm2_miner() -> Result<()> {
         ensure!(found.trim() == expected, "{pod} has {found}");
     }
     subnet.exec(POD, "redis", &["sh", "-c", "test -s /data/old.db && test ! -e /data/coldkey"])?;
-    fails(subnet, &["copy", "validator", ".", "~/.bittensor"], "does not wait for its data")?;
+    fails(subnet, &["copy", "validator", ".", "~/.bittensor"], "is not waiting for its data")?;
     subnet.until_condition("miner/miner", "AxonExposed", "True")?;
     Ok(())
 }

@@ -179,7 +179,7 @@ pub(super) fn equal_image_and_side_container(registry: &Registry) -> Result<()> 
     })?;
     follower.repository.add_architecture("1.0.0")?;
     let answer = follower.plugin(&["update", "validator", "--timeout=1m"])?;
-    ensure!(answer.contains("has the newest release already"), "{answer}");
+    ensure!(answer.contains("already runs the newest release"), "{answer}");
 
     follower.until_weights_of(&follower.repository.release("1.0.0", &program("pass"))?)?;
     until_verdict(&follower, "needs attention (SideContainerFailing)")?;
@@ -289,7 +289,7 @@ pub(super) fn download_and_hotfix(registry: &Registry) -> Result<Follower> {
         (pod["containers"], pod["initContainers"]) = (json!([pod["containers"][0], worker]), json!([migrate]));
     })?;
     let answer = follower.plugin(&["update", "validator", "--timeout=1m"])?;
-    ensure!(answer.contains("has the newest release already"), "{answer}");
+    ensure!(answer.contains("already runs the newest release"), "{answer}");
 
     let before = follower.subnet.get(POD)?["status"]["containerStatuses"].take();
     let restore = registry.break_image(&follower.repository.release("1.0.0", IDLES)?)?;

@@ -29,7 +29,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     target.pod()?;
     let before = signer(&target)?;
     if before.state != SignerState::ForeignSigner && before.reason != PREVIOUS_POD_ACTIVE {
-        return target.say("has found no second signer, so nothing has changed");
+        return target.say("has not detected a second signer, so nothing was changed");
     }
     output::note(&format!("acknowledging: {}", before.detail.unwrap_or_default()));
     target.kubectl.sidecar(&target.object_name(), &["signer", "acknowledge"])?;
@@ -40,13 +40,17 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
         let signer = signer(&now)?;
         let is_shown = now.node.condition(SIGNING).is_some_and(|signing| signing.status == "True");
         Ok(match signer.state {
-            SignerState::ForeignSigner => bail!("the other process still signs: {}", signer.detail.unwrap_or_default()),
+            SignerState::ForeignSigner => {
+                bail!("the other process is still signing: {}", signer.detail.unwrap_or_default())
+            }
             SignerState::Held if is_shown => Progress::Done(()),
-            SignerState::Held => Progress::Pending("the sidecar signs, and the status has yet to show that".into()),
+            SignerState::Held => {
+                Progress::Pending("the sidecar is signing, but the status does not show it yet".into())
+            }
             _ => Progress::Pending(signer.detail.unwrap_or(signer.reason)),
         })
     })?;
-    target.say("signs again")
+    target.say("is signing again")
 }
 
 fn signer(target: &Target) -> Result<SignerStatus> {

@@ -40,21 +40,26 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     let name = target.node.reference();
     ensure!(
         target.node.spec["updates"]["requireApproval"] == true,
-        "{name} needs no approval: spec.updates.requireApproval is not set"
+        "{name} does not need approval: spec.updates.requireApproval is not set"
     );
     let Release { images, digest } = target.until(&args.wait.timeout, |now| {
         let Some(condition) = now.current(IMAGE_CURRENT) else { return Ok(now.explain(IMAGE_CURRENT)) };
-        waiting(&now).map(Progress::Done).with_context(|| format!("no image waits for approval: {}", condition.message))
+        waiting(&now)
+            .map(Progress::Done)
+            .with_context(|| format!("no image is waiting for approval: {}", condition.message))
     })?;
     let image = match &images[..] {
         [one] if one.ends_with(&digest) => one.clone(),
         all => format!("{} (together {digest})", all.join(", ")),
     };
     if let Some(checked) = &args.digest {
-        ensure!(*checked == digest, "--digest: {image} waits, not {checked}: check that image, and name its digest");
+        ensure!(
+            *checked == digest,
+            "--digest: the pending image is {image}, not {checked}: check that image, and pass its digest"
+        );
     }
     if args.dry_run {
-        return target.say(&format!("waits for the approval of {image}"));
+        return target.say(&format!("is waiting for approval of {image}"));
     }
 
     target.patch_node(&json!({ "spec": { "updates": { "approvedDigest": digest } } }))?;
@@ -68,7 +73,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
         let running: Vec<_> = running.filter_map(|image| image.rsplit('@').next()).collect();
         let has_image = images.iter().all(|image| running.iter().any(|digest| image.ends_with(digest)));
         if let Some(newer) = waiting(now).filter(|newer| !has_image && newer.digest != digest) {
-            bail!("a newer image has appeared, and waits for approval: {}", newer.images.join(", "));
+            bail!("a newer image has appeared, and is waiting for approval: {}", newer.images.join(", "));
         }
         Ok(has_image)
     })?;

@@ -104,7 +104,7 @@ pub(crate) struct Request {
 pub(crate) enum CopyError {
     #[error(transparent)]
     DiskFull(DiskFull),
-    #[error("the claim `{0}` is from an earlier node, and may have newer data")]
+    #[error("the PVC `{0}` belongs to an earlier validator or miner, and may contain newer data")]
     UsedVolume(String),
     /// The files or the cluster could not be read or written.
     #[error(transparent)]
@@ -135,16 +135,16 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     let report = copy(&target, &request, io::stdin().lock(), &args.timeout).map_err(|error| match error {
         CopyError::DiskFull(full) => full.with_flag(),
         CopyError::UsedVolume(_) => anyhow!(
-            "{error}: to use that, run `start --force`. Otherwise delete the node and its claims and apply it again, or pass --merge"
+            "{error}: to use that data, run `start --force`. Otherwise delete the resource and its PVCs, and apply it again, or pass --merge"
         ),
         CopyError::Transfer(error) => error,
     })?;
     for Omission { path, cause, .. } in report.omitted {
         let level = if cause.is_harmless() { "note" } else { "warning" };
         let fix = match cause {
-            Cause::Symlink(_) => ". If the program needs it, copy it by itself".into(),
+            Cause::Symlink(_) => ". If it is needed, copy it separately".into(),
             _ if cause.is_guess() => {
-                format!(". If it has none, repeat the copy with `--not-a-key={}`", shell([&*path.to_string_lossy()]))
+                format!(". If it does not, repeat the copy with `--not-a-key={}`", shell([&*path.to_string_lossy()]))
             }
             _ => String::new(),
         };
@@ -228,7 +228,7 @@ fn send(
     if let Some(clone) = from.filter(|from| is_clone(from, to)) {
         for path in rules.leave_commit(clone)? {
             output::note(&output::line(&format!(
-                "note: your version of `{}` replaces that of the commit",
+                "note: your version of `{}` replaces the one in the git commit",
                 path.display()
             )));
         }
@@ -259,7 +259,7 @@ fn send(
         unpacked?;
     }
     let report = packed?;
-    target.say(&format!("has the copy in {} (files: {}, bytes: {})", request.to, report.files, report.bytes))?;
+    target.say(&format!("received the data in {} (files: {}, bytes: {})", request.to, report.files, report.bytes))?;
     Ok(report)
 }
 

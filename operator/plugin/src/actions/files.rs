@@ -28,7 +28,8 @@ pub(super) fn result(pod: &Pod) -> Option<&String> {
 pub(super) fn check_clean(target: &Target, is_asked: bool) -> Result<()> {
     ensure!(
         !is_asked || target.node.has_source(),
-        "--clean is for a program from git, and {} has no source: leave the flag out, as each pod has a clean image",
+        "--clean only applies to code from git, and {} has no source: remove the flag, \
+         because every pod starts from a clean image",
         target.node.reference()
     );
     Ok(())
@@ -39,8 +40,8 @@ pub(super) fn report(target: &Target, pod: &Pod, is_asked: bool) -> Result<()> {
     match result(pod) {
         Some(result) => crate::output::print(&format!("Files: {}\n", crate::output::line(result))),
         None if is_asked => bail!(
-            "the files of {} are unchanged: the change had no other code, watchdog.copyFiles is false, or the operator or the sidecar is \
-             too old for that",
+            "the files of {} are unchanged: the code did not change, watchdog.copyFiles is false, \
+             or the operator or the sidecar is too old for that",
             target.node.reference()
         ),
         None => Ok(()),

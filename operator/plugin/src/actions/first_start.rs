@@ -27,8 +27,8 @@ pub(crate) fn find_held(kubectl: &Kubectl, name: &str) -> Result<Target> {
     let target = Target::find(kubectl, name)?;
     ensure!(
         state_gate::is_mounted(&target.node) && state_gate::is_closed(kubectl, &target.node)?,
-        "{} does not wait for its data: this command works between `import --with-data` and `start`. \
-         For a node that has started, use `restore state` or `kubectl cp`",
+        "{} is not waiting for its data: this command works between `import --with-data` and `start`. \
+         Once it has started, use `restore state` or `kubectl cp`",
         target.node.reference()
     );
     Ok(target)
@@ -47,12 +47,13 @@ pub(super) fn refuse_keys(archive: File, not_a_key: &[String]) -> Result<()> {
         entry.take(keys::SEARCHED_BYTES).read_to_end(&mut content)?;
         let Some(kind) = keys::in_file(&path, &content) else { continue };
         let name = path.to_string_lossy().into_owned();
-        let found = format!("`{name}` in the archive seems to have {}: pack the files without it", kind.description());
+        let found =
+            format!("`{name}` in the archive seems to contain {}: pack the files without it", kind.description());
         if kind == Kind::Coldkey {
             bail!("{found}");
         }
         if !not_a_key.iter().any(|allowed| path.starts_with(allowed)) {
-            bail!("{found}. If it is no key of a wallet, pass `--not-a-key={}`", shell([name.as_str()]));
+            bail!("{found}. If it is not a wallet key, pass `--not-a-key={}`", shell([name.as_str()]));
         }
     }
     Ok(())

@@ -19,7 +19,7 @@ impl LocalFile {
         ensure!(path != Path::new("-"), "the result must be a file, so that it can be checked: enter its name");
         if let Ok(found) = path.symlink_metadata() {
             // A rename would also replace a device such as /dev/null.
-            ensure!(found.is_file(), "`{name}` is no regular file: enter the name of a file");
+            ensure!(found.is_file(), "`{name}` is not a regular file: enter the name of a file");
             ensure!(force, "`{name}` exists: enter another name, or add --force to replace it");
         }
         let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));

@@ -44,7 +44,7 @@ pub(crate) struct Args {
 pub(crate) enum PrepareError {
     #[error("`{name}` has failed:\n{message}")]
     Step { name: String, message: String },
-    #[error("the pod has other packages than the old program")]
+    #[error("the pod's packages differ from those in the old environment")]
     OtherPackages,
 }
 
@@ -54,7 +54,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
         Ok(full) => full.with_flag(),
         Err(error) => error,
     })?;
-    target.say("is prepared: stop the old program, and copy its data")
+    target.say("is prepared: stop the old process, and copy its data")
 }
 
 pub(crate) fn prepare(target: &Target, check: &load_check::Flags, space: Space, timeout: &Timeout) -> Result<()> {
@@ -159,7 +159,7 @@ fn progress(pod: Pod) -> Result<Progress<()>> {
         pod.spec.is_some_and(|spec| spec.containers.iter().any(|one| one.name.starts_with("download-")));
     let (name, status) = (pod.metadata.name.unwrap_or_default(), pod.status.unwrap_or_default());
     let starting = || {
-        let work = if is_preparation { "downloads its images" } else { "mounts its volumes" };
+        let work = if is_preparation { "is downloading its images" } else { "is mounting its volumes" };
         format!("pod {name} {work}")
     };
     for step in status.init_container_statuses.into_iter().flatten() {

@@ -52,7 +52,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     let has_standbys = target.node.spec["replicas"].as_u64() > Some(1);
     let wanted = if has_standbys { switch(&target, to, args.force)? } else { reschedule(&target, to)? };
     if !args.wait.is_on {
-        return target.say(&format!("moves to {wanted}"));
+        return target.say(&format!("is moving to {wanted}"));
     }
     let pod = target.until_ready(&args.wait.timeout, UP_TO_DATE, |_, pod| Ok(target.is_other(pod)))?;
     let found = machine(&pod);
@@ -85,7 +85,9 @@ fn standby<'a>(replicas: &'a [ReplicaStatus], to: Option<&str>) -> Result<&'a Re
     ready().filter(is_named).min_by_key(|one| !one.image_ready).with_context(|| {
         let names = ready().map(|one| format!("{} on {}", one.replica, one.node.as_deref().unwrap_or_default()));
         match (to, names.collect::<Vec<_>>().join(", ")) {
-            (Some(to), names) if !names.is_empty() => format!("--to: `{to}` is no ready standby: choose from {names}"),
+            (Some(to), names) if !names.is_empty() => {
+                format!("--to: `{to}` is not a ready standby: choose from {names}")
+            }
             _ => "no standby is ready".into(),
         }
     })
@@ -98,8 +100,8 @@ fn reschedule(target: &Target, to: Option<&str>) -> Result<String> {
     machines.retain(|one| name(one) != machine(pod) && to.is_none_or(|to| to == name(one)) && takes(one, pod));
     ensure!(
         !machines.is_empty(),
-        "{} ready, uncordoned and open to this pod: `kubectl get nodes` lists them",
-        to.map_or("no other Kubernetes node is".into(), |to| format!("--to: `{to}` is no Kubernetes node that is"))
+        "{} ready, uncordoned and eligible for this pod: `kubectl get nodes` lists them",
+        to.map_or("no other Kubernetes node is".into(), |to| format!("--to: `{to}` is not a Kubernetes node that is"))
     );
 
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
@@ -107,11 +109,12 @@ fn reschedule(target: &Target, to: Option<&str>) -> Result<String> {
         let Some(reach) = reach(&target.kubectl, claim)? else { continue };
         machines.retain(|one| matches(one, &reach));
         let standbys =
-            if target.node.is_validator() { "set spec.replicas to 3 and move to a standby, or " } else { "" };
+            if target.node.is_validator() { "set spec.replicas to 3 and switch over to a standby, or " } else { "" };
         ensure!(
             !machines.is_empty(),
-            "the volume of the claim `{claim}` cannot follow the pod: {standbys}use a storage class that several Kubernetes nodes can \
-             mount. `kubectl drain {}` moves the pod without its local volumes",
+            "the PVC `{claim}` cannot follow the pod to another Kubernetes node: \
+             {standbys}use a storage class that several Kubernetes nodes can mount. \
+             `kubectl drain {}` moves the pod without its local volumes",
             machine(pod)
         );
     }

@@ -88,16 +88,18 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
         ([], Some(set)) => {
             let target = Target::find(kubectl, &transfer.name)?;
             state(&target, Origin::Set(set), args)?;
-            return target
-                .say(&format!("restored from the set `{set}`, and its former files are the set `before-restore`"));
+            return target.say(&format!(
+                "restored from the set `{set}`, and its previous files are saved in the set `before-restore`"
+            ));
         }
         _ => bail!("name one local file to restore, or pass --from with a saved set"),
     };
     let name = file.display();
-    ensure!(file.is_file(), "`{name}` is no file: enter the name of a backup, or pass --from for a saved set");
+    ensure!(file.is_file(), "`{name}` is not a file: enter the name of a backup, or pass --from for a saved set");
     ensure!(
         transfer.data.is_whole(&open(file)?)?,
-        "`{name}` is damaged, incomplete, or no backup of this kind: `state` takes a .tar.gz, and `store` a snapshot"
+        "`{name}` is damaged, incomplete, or not a backup of this kind: `state` takes a .tar.gz, \
+         and `store` a snapshot"
     );
     let target = Target::find(kubectl, &transfer.name)?;
     if transfer.data == Data::State {
@@ -155,7 +157,7 @@ fn state(target: &Target, origin: Origin<'_>, args: &Args) -> Result<()> {
     let pod = target.until_ready(timeout, UP_TO_DATE, |_, pod| Ok(target.is_other(pod)))?;
     ensure!(
         target.pod.is_none() || state_volume(spec(&pod)?) == state_volume(spec(target.pod()?)?),
-        "a failover has given the program another volume in the meantime: run the command again"
+        "a failover switched the pod to another volume during the restore: run the command again"
     );
     Ok(())
 }

@@ -28,7 +28,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     let is_update = !target.has_reason(UP_TO_DATE, reason::ROLLED_BACK);
     ensure!(
         !is_update || target.has_reason(IMAGE_CURRENT, reason::UPDATE_FAILED),
-        "no change of {} is rolled back, so there is nothing to try again",
+        "{} has no rolled-back change, so there is nothing to retry",
         target.node.reference()
     );
     target.request(RETRY)?;
@@ -39,5 +39,5 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     let before = fingerprint(target.pod()?);
     let cause = if is_update { IMAGE_CURRENT } else { UP_TO_DATE };
     let pod = target.until_ready(&args.wait.timeout, cause, |_, pod| Ok(fingerprint(pod) != before))?;
-    target.say(&format!("tries the change again, with {}", images(&pod)))
+    target.say(&format!("is retrying the change, with {}", images(&pod)))
 }

@@ -35,7 +35,7 @@ pub(crate) struct Args {
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     let target = Target::find_managed(kubectl, &args.name)?;
     if !state_gate::is_closed(kubectl, &target.node)? {
-        return target.say("does not wait for this command");
+        return target.say("is not waiting for this command");
     }
     if !args.force {
         check(&target, true).map_err(|refusal| anyhow!("{refusal}, or pass --force"))?;

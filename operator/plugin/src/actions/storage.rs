@@ -128,7 +128,7 @@ fn add_sidecar(target: &Target, pod: &mut PodSpec) -> Result<()> {
     });
     pod.init_containers.get_or_insert_default().push(Container {
         name: "sidecar".into(),
-        image: Some(image.context("the operator names no sidecar image: set spec.sidecar.image")?.into()),
+        image: Some(image.context("the operator has no default sidecar image: set spec.sidecar.image")?.into()),
         image_pull_policy: of_network.image_pull_policy.map(|policy| policy.as_str().into()),
         security_context: serde_json::from_value(security)?,
         ..Container::default()

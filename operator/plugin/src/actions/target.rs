@@ -162,9 +162,10 @@ impl Target {
             }
             match now.node.status.phase {
                 None => bail!(
-                    "the operator is older than this plugin: upgrade the operator, or use the plugin of its release"
+                    "the operator is older than this plugin: upgrade the operator, \
+                     or use the plugin from the same release"
                 ),
-                Some(Phase::RollingBack) => Ok(Progress::Pending("the rollback has not ended yet".into())),
+                Some(Phase::RollingBack) => Ok(Progress::Pending("the rollback has not finished yet".into())),
                 Some(_) => Ok(Progress::Done(now)),
             }
         })
@@ -228,7 +229,7 @@ impl Target {
         let answered = [reason::ROLLED_BACK, reason::UPDATE_FAILED, reason::AWAITING_APPROVAL];
         let mut conditions = [UP_TO_DATE, cause].into_iter().filter_map(|type_| self.current(type_));
         let found = conditions.find(|found| found.status == "False" && !answered.contains(&found.reason.as_str()));
-        Progress::Pending(found.map_or("the operator has yet to act", |found| &found.message).into())
+        Progress::Pending(found.map_or("the operator has not acted yet", |found| &found.message).into())
     }
 }
 

@@ -28,7 +28,10 @@ pub(crate) struct Args {
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     let target = Target::find_managed(kubectl, &args.name)?;
     let name = target.node.reference();
-    ensure!(target.node.spec["updates"].is_object(), "{name} follows no image: add `updates: {{}}` to its spec");
+    ensure!(
+        target.node.spec["updates"].is_object(),
+        "{name} does not have auto-updates enabled: add `updates: {{}}` to its spec"
+    );
     let target = target.until_settled(&args.wait.timeout)?;
     target.request(UPDATE_NOW)?;
     if !args.wait.is_on {
@@ -48,7 +51,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
         }
     })?;
     if !is_replaced {
-        return target.say(&format!("has the newest release already: {}", images(target.pod()?)));
+        return target.say(&format!("already runs the newest release: {}", images(target.pod()?)));
     }
     let before = fingerprint(target.pod()?);
     let pod = target.until_ready(&args.wait.timeout, IMAGE_CURRENT, |_, pod| Ok(fingerprint(pod) != before))?;

@@ -43,8 +43,7 @@ impl VolumePod {
     pub(super) fn start(target: &Target, max_mib: u32, timeout: &Timeout) -> Result<Self> {
         let name = format!("mycelium-files-{:08x}", random::value::<u32>());
         let pod = storage::model_pod(target)?;
-        state_volume(&pod)
-            .context("the pod has no volume of spec.state: add that field, or use `store` for the store")?;
+        state_volume(&pod).context("the pod has no spec.state volume: add that field, or use `store` for the store")?;
         let manifest = manifest(&pod, &[VOLUME], &storage::settings(&target.node), MEMORY_MIB.max(64 + 4 * max_mib))?;
         let started = Self::create(target, name, &manifest)?;
         timeout.until(|| {

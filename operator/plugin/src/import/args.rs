@@ -211,7 +211,7 @@ fn container_directory(text: &str) -> Result<String> {
     let is_plain = path.split('/').skip(1).all(|part| !matches!(part, "" | "." | "..")) && !path.contains([':', '$']);
     ensure!(
         path.starts_with('/') && is_plain,
-        "enter the whole path of a directory in the container, such as /app/data"
+        "enter the absolute path of a directory in the container, such as /app/data"
     );
     Ok(path.into())
 }

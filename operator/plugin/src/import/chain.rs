@@ -33,7 +33,7 @@ pub(super) fn redirect(service: &mut Service, is_program: bool, has_hook: bool, 
             continue;
         };
         let level = if !is_program && of_program.contains(&variable.place) { Level::Harmless } else { level };
-        let owner = if is_program { "the program" } else { "the other services" };
+        let owner = if is_program { "the main service" } else { "the other services" };
         service.report.add(level, &variable.place, format!("`{name}` of {owner} {message}"));
         if is_replaced {
             variable.text = endpoint.clone();
@@ -82,16 +82,24 @@ fn judge(name: &str, value: &str, is_known: bool, is_program: bool) -> Option<(b
         return None;
     }
     Some(if has(&["archive"]) || value.contains("archive") {
-        (false, Level::Harmless, "stays, because it names an archive node. These calls do not use the gateway")
+        (
+            false,
+            Level::Harmless,
+            "is unchanged, because it points to an archive node. These calls do not use the gateway",
+        )
     } else if !is_program || !(is_known || (is_url && (is_ours || is_public))) {
-        (false, Level::Warning, "stays, so it does not use the gateway. If it takes a URL, enter ws://127.0.0.1:9944")
+        (
+            false,
+            Level::Warning,
+            "is unchanged, so it does not use the gateway. If it takes a URL, enter ws://127.0.0.1:9944",
+        )
     } else if value == "test" || value.contains("test.finney") {
         (
             true,
             Level::Warning,
-            "names the test chain, and is replaced by the chain of the Network: check that this is the test chain too",
+            "points to testnet, and is replaced by the Network's chain: check that the Network also uses testnet",
         )
     } else {
-        (true, Level::Harmless, "is replaced by the chain of the Network")
+        (true, Level::Harmless, "is replaced by the Network's chain")
     })
 }

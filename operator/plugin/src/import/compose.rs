@@ -18,7 +18,7 @@ use super::variables::{Environment, Scope, Variable};
 use super::{Context, yaml};
 
 const WATCHTOWER_LABEL: &str = "com.centurylinklabs.watchtower.";
-const UNKNOWN: &str = "import does not convert it. Add its counterpart to the pod template if the program needs it";
+const UNKNOWN: &str = "import does not convert it. Add its counterpart to the pod template if the service needs it";
 
 pub(super) fn services(root: &Node, context: &mut Context) -> Result<Vec<Service>> {
     let mut services = Vec::new();
@@ -43,7 +43,7 @@ pub(super) fn services(root: &Node, context: &mut Context) -> Result<Vec<Service
                 }
             }
             "include" => context.report.left_out(&node.place, key, "copy the services that you need into this file"),
-            "name" => context.report.needless(&node.place, key, "--name sets the name of the node"),
+            "name" => context.report.needless(&node.place, key, "--name sets the name of the Validator or Miner"),
             // Compose ignores these too.
             _ if key == "version" || key.starts_with("x-") => {}
             _ => context.report.left_out(&node.place, key, UNKNOWN),
@@ -135,7 +135,7 @@ impl Reader<'_, '_> {
             }
             "logging" => self.needless(node, key, "Kubernetes keeps and rotates the logs"),
             "platform" => self.needless(node, key, "Kubernetes pulls the image for its machine"),
-            "init" => self.needless(node, key, "the hook lets SIGTERM end a Python program that is process 1"),
+            "init" => self.needless(node, key, "the hook lets SIGTERM stop a Python process that runs as PID 1"),
             "ulimits" | "sysctls" => self.left_out(node, key, "set it on the Kubernetes nodes"),
             "devices" => self.left_out(node, key, "Kubernetes needs a device plugin. For a GPU, add `gpus: 1`"),
             _ if key == "extends" || key.starts_with("x-") => {}
@@ -164,7 +164,7 @@ impl Reader<'_, '_> {
             if let Some(variable) = own.or_else(|| self.context.variables.known.get(&name).cloned()) {
                 self.service.environment.insert(name, variable);
             } else {
-                let reason = format!("it has no value. To take that of your shell, pass `--env {name}`");
+                let reason = format!("it has no value. To use the value from your shell, pass `--env {name}`");
                 self.service.report.left_out(&place, &name, &reason);
             }
         }
@@ -236,7 +236,7 @@ impl Reader<'_, '_> {
             if let Some(name) = name.strip_prefix(WATCHTOWER_LABEL) {
                 self.service.watchtower.insert(name.into(), value.unwrap_or_default().reveal());
             } else {
-                self.service.report.needless(&place, &format!("labels.{name}"), "only tools for Docker read it");
+                self.service.report.needless(&place, &format!("labels.{name}"), "only Docker tools read it");
             }
         }
     }

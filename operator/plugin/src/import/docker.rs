@@ -28,15 +28,16 @@ pub(super) fn connect(selection: &mut Selection, context: &mut Context) -> Resul
     if !args.allow_host_access {
         let clone = context.repository.as_ref().and_then(|repository| repository.clone.as_ref());
         if clone.is_some_and(|clone| python::depends_on(clone, "docker")) && !args.accept.contains(&Lack::NoDocker) {
-            let message = "the repository depends on the package `docker`: if the program starts containers, \
-                           pass --allow-host-access. It can then read all keys on its machine";
+            let message = "the repository depends on the package `docker`: if the subnet's code starts containers, \
+                pass --allow-host-access. It can then read all keys on its machine";
             context.report.warn(&services[0].place, message);
         }
         let mut mounts = services[..selection.programs].iter().flat_map(|service| &service.mounts);
         return match mounts.find(|mount| is_socket(mount)) {
             Some(mount) if !args.accept.contains(&Lack::NoDocker) => Err(mount.place.error(
-                "the program uses Docker, which a pod does not have.\n\
-                 To give it the Docker of its machine, pass --allow-host-access. It can then read all keys on that machine.\n\
+                "the subnet's code uses Docker, which a pod does not have.\n\
+                 To give it access to Docker on its machine, pass --allow-host-access. \
+                 It can then read all keys on that machine.\n\
                  If it only starts another Compose file, import that file, and stop both.\n\
                  If it works without Docker, pass --accept=no-docker",
             )),
@@ -94,7 +95,8 @@ pub(super) fn connect(selection: &mut Selection, context: &mut Context) -> Resul
          or keep the hotkey in a remote signer (docs/hotkey.md)".into(),
         format!(
             "the pod stays on the machine `{machine}` (--machine), whose files it uses for {paths} (--host-path). \
-             It is in none of Docker's networks, so its containers reach no service by name, and need a route to an opened port"
+             It is not in any Docker network, so its containers cannot reach services by name, \
+             and need a route to an opened port"
         ),
     ] {
         context.report.warn(&services[0].place, message);
@@ -152,6 +154,6 @@ fn absolute(path: &Path) -> Result<PathBuf> {
 fn host_name() -> Result<String> {
     let name = fs::read_to_string("/proc/sys/kernel/hostname")
         .ok()
-        .context("this machine is no Kubernetes node: pass --machine")?;
+        .context("this machine is not a Kubernetes node: pass --machine")?;
     Ok(name.trim().to_lowercase())
 }

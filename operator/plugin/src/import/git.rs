@@ -42,7 +42,7 @@ pub(super) fn find(args: &Args, start: &Place, directory: &Path) -> Result<Optio
             git_ref = git_ref.or(upstream).or_else(|| git(directory, &["rev-parse", "HEAD"]));
             url
         }
-        _ if git_ref.is_some() => bail!("{start}: this is no clone, so --ref and --revision need `--git URL`"),
+        _ if git_ref.is_some() => bail!("{start}: this is not a git clone, so --ref and --revision need `--git URL`"),
         _ => return Ok(None),
     };
     let (repository, login) = split_login(url);

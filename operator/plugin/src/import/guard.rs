@@ -54,7 +54,7 @@ impl<'a> Guard<'a> {
             return message.into();
         }
         let place = message.split_inclusive(": ").next().filter(|place| !self.has_key(place)).unwrap_or_default();
-        format!("{place}import cannot use this value, which seems to have a secret key: remove the key")
+        format!("{place}import cannot use this value, which seems to contain a secret key: remove the key")
     }
 
     /// Removes the variables that the service must not get, and fails for any other key that the user has not asked for.
@@ -67,7 +67,10 @@ impl<'a> Guard<'a> {
             if on_disk(path).exists() {
                 service.report.defer(self.upload(path, mount, is_program));
             } else {
-                let message = format!("`{}` is missing: check that it has no key before you upload it", path.display());
+                let message = format!(
+                    "`{}` is missing: check that it does not contain a key before you upload it",
+                    path.display()
+                );
                 service.report.warn(&mount.place, message);
             }
         }
@@ -97,8 +100,8 @@ impl<'a> Guard<'a> {
         }
         if fields.iter().any(|field| self.has_key(field)) {
             bail!(
-                "{}: a name, a path or the image seems to have a secret key: remove it. \
-                 If its variable is no key of a wallet, pass `--not-a-key=NAME`",
+                "{}: a name, a path or the image seems to contain a secret key: remove it. \
+                 If its variable is not a wallet key, pass `--not-a-key=NAME`",
                 service.place
             );
         }
@@ -117,7 +120,7 @@ impl<'a> Guard<'a> {
                         let own = &service.name;
                         format!("`{own}` does not get the hotkey. If it needs it, pass `{programs} --service {own}`")
                     } else {
-                        format!("it seems to have {}, {rule}{}", key.kind.description(), key.way_out())
+                        format!("it seems to contain {}, {rule}{}", key.kind.description(), key.way_out())
                     };
                     service.report.left_out(&variable.place, &name, &reason);
                     continue;
@@ -204,7 +207,8 @@ impl<'a> Guard<'a> {
 
     /// Fails unless the service may get this key in `field`.
     fn permit(&self, key: &Key, field: &str, place: &Place, is_program: bool, removal: &str) -> Result<()> {
-        let (found, way_out) = (format!("{place}: `{field}` seems to have {}", key.kind.description()), key.way_out());
+        let (found, way_out) =
+            (format!("{place}: `{field}` seems to contain {}", key.kind.description()), key.way_out());
         if let Some(rule) = key.forbidden(is_program) {
             bail!("{found}, {rule}: {removal}{way_out}");
         }
@@ -212,13 +216,11 @@ impl<'a> Guard<'a> {
             return Ok(());
         }
         let offer = if key.kind == Kind::Hotkey {
-            "If the program needs it, pass `--mount-hotkey`".into()
+            "If the subnet's code needs it, pass `--mount-hotkey`".into()
         } else {
-            format!("If it is the hotkey and the program needs it, pass `--mount-hotkey={}`", shell([&*key.name]))
+            format!("If it is the hotkey and the subnet's code needs it, pass `--mount-hotkey={}`", shell([&*key.name]))
         };
-        bail!(
-            "{found}.\n{offer}. Each release of the program can then steal the hotkey.\nOtherwise, {removal}{way_out}"
-        )
+        bail!("{found}.\n{offer}. Any release of that code can then steal the hotkey.\nOtherwise, {removal}{way_out}")
     }
 }
 
@@ -226,11 +228,11 @@ impl Key {
     /// Why no flag gives this key to the service.
     fn forbidden(&self, is_program: bool) -> Option<&'static str> {
         if self.kind.is_cold() {
-            Some("which never goes to the cluster")
+            Some("which must never enter the cluster")
         } else if is_program {
             None
         } else {
-            Some("which only the program and the services of --service can get")
+            Some("which only the main service and those selected with --service may receive")
         }
     }
 
@@ -238,7 +240,7 @@ impl Key {
         if self.kind == Kind::Coldkey {
             return String::new();
         }
-        format!(". If it is no key of a wallet, pass `--not-a-key={}`", shell([&*self.name]))
+        format!(". If it is not a wallet key, pass `--not-a-key={}`", shell([&*self.name]))
     }
 }
 

@@ -34,7 +34,7 @@ struct Reader<'a> {
 impl<'a> Reader<'a> {
     fn not_literal(&self) -> Error {
         self.place.error(
-            "this is no literal value, and import never runs JavaScript: write the value itself, \
+            "this is not a literal value, and import never runs JavaScript: write the value itself, \
              or import the output of `pm2 jlist`",
         )
     }

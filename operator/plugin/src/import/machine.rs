@@ -35,18 +35,21 @@ pub(super) fn check(services: &mut [Service], args: &Args) {
             for port in fixed_ports(theirs).intersection(&fixed_ports(&all[index])) {
                 let (name, other) = (&service.name, &other.name);
                 messages.push(format!(
-                    "`{name}` and `{other}` listen on port {port}, which a pod has only once: give one of them another port, or keep this program where it is"
+                    "`{name}` and `{other}` listen on port {port}, but containers in a pod share their ports: give one of them another port, or do not migrate them"
                 ));
             }
         }
         if service.is_on_host_network {
             if !args.accept.contains(&Lack::NoLocalhost) {
-                messages.extend(local_servers(service, &all[index]).difference(&own).map(|port| format!(
-                    "`{}` uses a server on port {port} of localhost, which in a pod is the pod itself.\n\
-                     Let that server listen on an address of the machine and give the program that address, or keep this program where it is.\n\
-                     If the program works without that server, pass --accept=no-localhost",
-                    service.name
-                )));
+                messages.extend(local_servers(service, &all[index]).difference(&own).map(|port| {
+                    format!(
+                        "`{}` uses a server on port {port} of localhost, which in a pod is the pod itself.\n\
+                         Let that server listen on an address of the machine and configure the subnet's code to use \
+                         that address, or do not migrate it.\n\
+                         If it works without that server, pass --accept=no-localhost",
+                        service.name
+                    )
+                }));
             }
             messages.extend(closed_ports(service, &all[index], args).into_iter().map(|port| format!(
                 "`{}` listens on port {port}: if others call it, pass `--port {port}`, and otherwise `--close-port {port}`",

@@ -41,7 +41,7 @@ pub(super) fn init_containers(services: &mut [Service], args: &Args) -> Result<V
         if args.once.contains(name) {
             ensure!(
                 !is_late,
-                "{}: `{name}` depends on the program, so it cannot run before it: pass `--skip {name}`",
+                "{}: `{name}` depends on the main service, so it cannot run before it: pass `--skip {name}`",
                 service.place
             );
             awaited[index] = Some(Condition::Completed);
@@ -49,11 +49,12 @@ pub(super) fn init_containers(services: &mut [Service], args: &Args) -> Result<V
             let message = if service.life == Life::Ends && awaited[index].is_none() && !is_late {
                 awaited[index] = Some(Condition::Completed);
                 format!(
-                    "the program starts when `{name}` has succeeded: if it never ends, pass `--keep-running {name}`"
+                    "the main service starts when `{name}` has succeeded: if it never exits, \
+                     pass `--keep-running {name}`"
                 )
             } else {
                 let flag = if is_late { "--skip" } else { "--once" };
-                format!("the pod restarts `{name}` whenever it ends: if it is meant to end, pass `{flag} {name}`")
+                format!("the pod restarts `{name}` whenever it exits: if it is meant to exit, pass `{flag} {name}`")
             };
             service.report.warn(&service.place, message);
         }

@@ -181,12 +181,14 @@ fn reason(key: &str) -> (Level, &'static str) {
         | "max_restarts"
         | "restart_delay"
         | "exp_backoff_restart_delay" => {
-            (Level::Harmless, "Kubernetes always restarts the program, with a growing delay")
+            (Level::Harmless, "Kubernetes always restarts the container, with a growing delay")
         }
-        "watch" | "ignore_watch" | "update_env" => (Level::Harmless, "code and variables change only with a new pod"),
+        "watch" | "ignore_watch" | "update_env" => {
+            (Level::Harmless, "code and environment variables change only with a new pod")
+        }
         "instances" | "exec_mode" => (Level::Warning, "one process uses the hotkey"),
         "cron_restart" | "cron" => {
-            (Level::Warning, "`watchdog.restartAfterEpochs` restarts a validator that sets no weights")
+            (Level::Warning, "`watchdog.restartAfterEpochs` restarts a validator that stops setting weights")
         }
         _ if key.starts_with("env_") => (Level::Warning, "to use the section `env_NAME`, pass `--profile NAME`"),
         _ if key.contains("log") || key.ends_with("_file") || matches!(key, "time" | "output" | "error") => {

@@ -160,7 +160,9 @@ fn environment(service: &mut Service, hidden: &mut Hidden) -> Vec<Value> {
     let mut plain = Vec::new();
     for (name, variable) in &service.environment {
         if !is_name(name) {
-            service.report.warn(&variable.place, "a variable is left out: use letters, digits and `_` in its name");
+            service
+                .report
+                .warn(&variable.place, "an environment variable is left out: use letters, digits and `_` in its name");
         } else if variable.text.has_secret() {
             hidden.insert(name.clone(), variable.text.reveal());
         } else {

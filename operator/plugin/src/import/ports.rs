@@ -152,7 +152,7 @@ fn warn_of_host_network(services: &mut [Service]) {
     }
     let examples = if named.is_empty() { String::new() } else { format!(" (check {})", named.join(", ")) };
     let message = format!(
-        "`localhost` is now the pod, without servers of the machine such as Redis or Docker: pass `--port NUMBER` for each further port that others call{examples}"
+        "`localhost` now refers to the pod, so it does not reach servers on the machine such as Redis or Docker: pass `--port NUMBER` for each additional port that others connect to{examples}"
     );
     service.report.warn(&service.place, message);
 }

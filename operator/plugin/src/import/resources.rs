@@ -53,7 +53,7 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
     let mut volumes = Volumes::new(services, state, &prefix, args);
     if args.wait_for_state && volumes.state.is_none() {
         bail!(
-            "{}: --wait-for-state needs a directory that only the program writes: remove `.bittensor/miners` from the other services",
+            "{}: --wait-for-state needs a directory that only the main service writes to: remove `.bittensor/miners` from the other services",
             services[0].place
         );
     }
@@ -62,8 +62,9 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
 
     let mode = args.mount_hotkey.is_some().then_some("Mounted");
     if mode.is_some() {
-        let message = "the program gets the hotkey in a read-only wallet: turn off any script that writes the key there, or pass --wallet with other names. \
-                       Each release can steal that key, so give this subnet its own hotkey (docs/child-hotkey.md)";
+        let message = "the subnet's code receives the hotkey in a read-only wallet: \
+            turn off any script that writes the key there, or pass --wallet with other names. \
+            Any release can steal that key, so give this subnet its own hotkey (docs/child-hotkey.md)";
         context.report.warn(&services[0].place, message);
     }
     let (source, login) = source(&prefix, context)?;
@@ -130,8 +131,9 @@ fn endpoints(program: &Service, context: &mut Context) -> Vec<String> {
     let mut endpoints = chain::endpoints(program);
     endpoints.extend(machine::local_chain(program));
     if !context.is_running && endpoints.iter().any(|endpoint| chain::is_own_node(endpoint)) {
-        let message = "your own subtensor node is replaced by the Network's endpoint, which is the public one by default: \
-                       to keep your node, add it to the gateway with the chart value gateway.endpointsSecret (docs/chain-node.md)";
+        let message = "your own subtensor node is replaced by the Network's endpoint, \
+            which is the public one by default: to keep using yours, \
+            add it to the gateway with the chart value gateway.endpointsSecret (docs/chain-node.md)";
         context.report.warn(&program.place, message);
     }
     endpoints
@@ -159,7 +161,7 @@ fn adapt(
     }
     ensure!(
         context.is_compose || args.keep_path.is_empty(),
-        "--keep-path is for Compose: to keep all files of a pm2 app, run it from git"
+        "--keep-path only applies to Compose: to keep all files of a pm2 app, run it from git"
     );
     volumes::keep_paths(&mut services[0], state, &args.keep_path);
     if context.is_compose && args.with_data {
@@ -181,7 +183,10 @@ fn default_name(netuid: Option<u16>, network: &str, wallet: &Wallet) -> String {
 fn source(prefix: &str, context: &Context) -> Result<(Value, Option<(String, Value)>)> {
     let Some(repository) = &context.repository else {
         let is_unused = context.args.install.is_none() && context.args.package.is_empty();
-        ensure!(is_unused, "--install and --package are for a repository: pass `--git URL`, or change the image");
+        ensure!(
+            is_unused,
+            "--install and --package only apply to a git repository: pass `--git URL`, or change the image"
+        );
         return Ok((Value::Null, None));
     };
     let login = repository.login.clone().map(|values| (format!("{prefix}-git"), values));
@@ -196,7 +201,10 @@ fn netuid(program: &Service, args: &Args) -> Result<Option<u16>> {
     let of_file = NETUID.parse(program, "a number up to 65535", |text| text.parse().ok())?;
     match (of_file.zip(args.netuid), NETUID.find(program)) {
         (Some((of_file, of_flag)), Some((_, place))) if of_file != of_flag => {
-            bail!("{place}: the program gets the netuid {of_file}, but --netuid is {of_flag}: change one of them")
+            bail!(
+                "{place}: the subnet's code is configured for netuid {of_file}, but --netuid is {of_flag}: \
+                 change one of them"
+            )
         }
         _ => Ok(args.netuid.or(of_file)),
     }

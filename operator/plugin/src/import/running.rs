@@ -98,12 +98,20 @@ impl Running {
     fn check_flags(&self, args: &Args) -> Result<()> {
         let is_compose = self.project.is_some();
         for (flag, is_given, reason) in [
-            ("--profile", !args.profile.is_empty(), "adopt takes what runs"),
-            ("--project-name", args.project_name.is_some(), "name the program as PROJECT/SERVICE"),
+            ("--profile", !args.profile.is_empty(), "adopt reads the running configuration"),
+            ("--project-name", args.project_name.is_some(), "adopt takes the project from the name PROJECT/SERVICE"),
             ("--wait-for-state", args.wait_for_state, "adopt copies all data"),
-            ("--git", args.git.is_some(), "adopt takes the repository of the clone"),
-            ("--env-file", is_compose && !args.env_file.is_empty(), "adopt takes the variables of the containers"),
-            ("--keep-env", is_compose && !args.keep_env.is_empty(), "adopt keeps all variables of the containers"),
+            ("--git", args.git.is_some(), "adopt uses the clone's repository"),
+            (
+                "--env-file",
+                is_compose && !args.env_file.is_empty(),
+                "adopt reads the containers' environment variables",
+            ),
+            (
+                "--keep-env",
+                is_compose && !args.keep_env.is_empty(),
+                "adopt keeps all of the containers' environment variables",
+            ),
             ("--ref", is_compose && args.git_ref.is_some(), "Compose runs an image"),
             ("--revision", is_compose && args.revision.is_some(), "Compose runs an image"),
         ] {
@@ -157,7 +165,7 @@ impl Running {
     fn services(&self, start: &Place, context: &mut Context) -> Result<Vec<Service>> {
         let Some((directory, pids)) = &self.project else {
             let processes = pm2::Processes::read(&self.text, start, context.args)?;
-            let processes = processes.ok_or_else(|| start.error("pm2 has printed no list"))?;
+            let processes = processes.ok_or_else(|| start.error("pm2 did not print a process list"))?;
             context.read_variables(&processes.directory().join(".env"))?;
             context.repository = git::find(context.args, start, &processes.root())?;
             return processes.services(start, context);

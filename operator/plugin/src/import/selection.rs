@@ -58,7 +58,7 @@ pub(super) fn select(mut others: Vec<Service>, start: &Place, context: &mut Cont
         && !context.is_running
     {
         let message =
-            "import has found no virtual environment, so the pod gets the newest packages that the repository allows";
+            "import did not find a virtual environment, so the pod gets the newest packages that the repository allows";
         context.report.add(Level::Notice, &services[0].place, message);
     }
     let known_role = args.role.or_else(|| role(&services[0]));
@@ -80,17 +80,17 @@ pub(super) fn select(mut others: Vec<Service>, start: &Place, context: &mut Cont
         } else if service.image_is("autoheal") {
             report.left_out(place, name, "it needs Docker. A `livenessProbe` restarts a container that is not healthy");
         } else if service.image_is("subtensor") {
-            report.left_out(place, name, "the program uses the chain of its Network");
+            report.left_out(place, name, "the pod uses the Network's chain");
         } else if uses_wallet(&service) || (service.image.is_none() && service.build.is_none()) {
             let both = format!("`{} --service {name}`", flags_of(&services[..programs]));
             if services[..programs].iter().any(|program| program.dependencies.contains_key(name)) {
                 report.errors.push(place.error(format!(
-                    "the program depends on `{name}`, which needs a wallet too.\n\
+                    "the main service depends on `{name}`, which needs a wallet too.\n\
                      To share the hotkey, pass {both}.\n\
-                     If the program works without it, pass `--skip {name}`"
+                     If the main service works without it, pass `--skip {name}`"
                 )));
             } else if !context.is_compose && may_restart(&service, &services[0], role) {
-                let reason = format!("the steps stop it as an updater. If the program needs it, pass {both}");
+                let reason = format!("the steps stop it as an updater. If your app needs it, pass {both}");
                 if context.is_running {
                     report.needless(place, name, "it may be an updater");
                 } else {
@@ -98,9 +98,11 @@ pub(super) fn select(mut others: Vec<Service>, start: &Place, context: &mut Cont
                 }
                 updaters.push(service);
             } else if shares_data(&service, &services[0]) {
-                report.left_out(place, name, &format!("it will not see the program's volume. To keep it, pass {both}"));
+                report.left_out(place, name, &format!("it will not see the migrated volume. To keep it, pass {both}"));
             } else {
-                let reason = format!("it may be another program. Import it by itself, or share the wallet with {both}");
+                let reason = format!(
+                    "it may be another validator or miner. Import it separately, or share the wallet with {both}"
+                );
                 report.left_out(place, name, &reason);
             }
         } else {
@@ -113,14 +115,16 @@ pub(super) fn select(mut others: Vec<Service>, start: &Place, context: &mut Cont
         context.report.defer(image);
     }
     if known_role.is_none() {
-        let message =
-            format!("{} does not show what the program is: pass `--role validator` or `--role miner`", context.input());
+        let message = format!(
+            "{} does not show whether this is a validator or a miner: pass `--role validator` or `--role miner`",
+            context.input()
+        );
         context.report.errors.push(services[0].place.error(message));
     }
     mark_written(services.iter_mut().flat_map(|service| &mut service.mounts).collect());
     ensure!(
         context.repository.is_none() || args.follow.is_empty(),
-        "--follow is for images: a repository follows its branch, or that of --ref"
+        "--follow only applies to images: a repository follows its branch, or the one in --ref"
     );
     let followed = Followed::find(&watchtowers, &args.follow, &mut services)?;
     if context.repository.is_none() {
@@ -209,8 +213,9 @@ fn set_command(program: &mut Service, context: &Context) -> Result<()> {
             (pm2::command_line(&line.as_str().into(), &program.args_place)?, Vec::new());
     } else if program.life == Life::Supervises && args.image.is_empty() && !args.accept.contains(&Lack::NoPm2) {
         return Err(program.place.error(
-            "this script starts the program with pm2, which the pod does not have.\n\
-             Import the output of `pm2 jlist`, or pass the program's own command with --command. `spec.updates` installs its releases.\n\
+            "this script starts the app with pm2, which the pod does not have.\n\
+             Import the output of `pm2 jlist`, or pass the app's own command with --command. \
+             `spec.updates` installs its releases.\n\
              If the script works without pm2, pass --accept=no-pm2",
         ));
     }
@@ -272,10 +277,10 @@ fn candidates<'a>(services: &'a [Service], profiles: &[String], args: &Args) -> 
 fn guess(services: &[Service], profiles: &[String], start: &Place, args: &Args) -> Result<String> {
     let candidates = candidates(services, profiles, args);
     match candidates[..] {
-        [] => bail!("{start}: no service can be the program: choose one with --service"),
+        [] => bail!("{start}: no service looks like a validator or miner: choose one with --service"),
         [program] => Ok(program.name.clone()),
         [first, ..] => bail!(
-            "{}: several services could be the program: {}: choose one with --service",
+            "{}: several services could be the validator or miner: {}: choose one with --service",
             first.place,
             names(candidates.iter().copied())
         ),
@@ -303,7 +308,7 @@ fn set_image(service: &mut Service, is_program: bool, context: &Context) -> Resu
         None => is_program.then_some(flag.as_str()),
     });
     if let Some(place) = service.build.as_ref().filter(|_| of_flag.is_none()) {
-        service.report.left_out(place, "build", "Kubernetes builds no images. Push this one to a registry");
+        service.report.left_out(place, "build", "Kubernetes does not build images. Push this one to a registry");
     }
     service.image = of_flag
         .map(Into::into)

@@ -142,7 +142,7 @@ pub(super) fn read(path: &Path) -> Result<String> {
     let name = path.display();
     let real = fs::canonicalize(on_disk(path)).with_context(|| format!("cannot read `{name}`"))?;
     let is_key = real.parent().is_some_and(|parent| parent.ends_with("hotkeys")) || real.ends_with("coldkey");
-    ensure!(!is_key, "`{name}` is a key of a wallet, which import does not read: name another file");
+    ensure!(!is_key, "`{name}` is a wallet key, which import does not read: name another file");
     // A pipe or a device might never end.
     ensure!(real.is_file(), "`{name}` is not a regular file: name a file, or use `-` for standard input");
     let file = File::open(real).with_context(|| format!("cannot read `{name}`"))?;
@@ -157,9 +157,9 @@ pub(super) fn decode(input: impl Read) -> Result<String> {
     let start: Vec<u8> = bytes.iter().copied().filter(|byte| *byte != 0).take(MAX_BYTES).collect();
     if String::from_utf8_lossy(&start).contains("\"pm2_env\"") {
         let fix = "keep only the apps of one subnet, such as with `jq`";
-        ensure!(bytes.len() <= LIST_BYTES_MAX, "the list of pm2 is larger than 16 MiB: {fix}");
+        ensure!(bytes.len() <= LIST_BYTES_MAX, "the pm2 process list is larger than 16 MiB: {fix}");
     } else {
-        ensure!(bytes.len() <= MAX_BYTES, "it is larger than 1 MiB: remove what the program does not need");
+        ensure!(bytes.len() <= MAX_BYTES, "it is larger than 1 MiB: remove what the validator or miner does not need");
     }
     let utf16 = |unit: fn([u8; 2]) -> u16| {
         String::from_utf16(&bytes.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>()).ok()
@@ -171,7 +171,7 @@ pub(super) fn decode(input: impl Read) -> Result<String> {
     };
     let text = text.filter(|text| !text.contains('\0')).context("it is not text: save it as UTF-8")?;
     let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
-    ensure!(!(text.trim_start().starts_with('{') && is_key_file(&text)), "it is a key of a wallet: name another file");
+    ensure!(!(text.trim_start().starts_with('{') && is_key_file(&text)), "it is a wallet key: name another file");
     Ok(text)
 }
 

@@ -13,7 +13,7 @@ use crate::kubectl::Kubectl;
 use crate::output::shell;
 
 const ARCHIVE: &str = "scores.tar.gz";
-const GO_BACK: &str = "To go back:";
+const GO_BACK: &str = "To revert the migration:";
 
 /// The commands for Compose or pm2.
 pub(super) struct OldProgram {
@@ -116,7 +116,8 @@ pub(super) fn lines(nodes: &[Steps], kubectl: &Kubectl, args: &Args) -> Vec<Stri
     let mut lines: Vec<_> = nodes.iter().flat_map(|node| &node.ports).map(|port| format!("opens: {port}")).collect();
     if !args.with_data && !args.wait_for_state {
         lines.push(
-            "The program will start without its old files. If it has scores or other data, import it with --with-data."
+            "The pod will start without the old files. If they include scores or other data, \
+             import again with --with-data."
                 .into(),
         );
     } else if nodes.len() > 1 {
@@ -144,17 +145,18 @@ impl Steps {
         // kubectl finds a plugin only if its name precedes the flags.
         let flags = shell(kubectl.flags().iter().map(String::as_str));
         let run = |words: &str| format!("kubectl {words} {flags}").trim_end().to_owned();
-        let stop = ("Stop the old program and its updater. Keep its files and the wallet:", self.old.stop.clone());
+        let stop = ("Stop the old process and its updater. Keep its files and the wallet:", self.old.stop.clone());
 
         let apply = run(&format!("apply --filename={}", output_file()));
 
         let mut steps = vec![(
-            "While the old program runs, read the output. Create these Secrets, unless they exist:",
+            "While the old process is still running, review the output. Create these Secrets, \
+             unless they already exist:",
             self.secrets(kubectl),
         )];
         if let Some(diff) = self.old.diff.as_ref().filter(|_| args.with_data) {
             steps.push((
-                "Files outside of volumes will end with each restart. If this lists scores or models, import again with --keep-path DIRECTORY:",
+                "Files outside of volumes are lost on every restart. If this lists scores or models, import again with --keep-path DIRECTORY:",
                 vec![diff.clone(), "# If Docker finds no container, import again with the --project-name that `docker compose ls` shows.".into()],
             ));
         }
@@ -192,9 +194,9 @@ impl Steps {
 
         let suspend = run(&format!(r#"patch {node} --type=merge --patch='{{"spec":{{"suspend":true}}}}'"#));
         let wait = run(&format!("wait pod/{} --for=delete --timeout=10m", node.replace('/', "-")));
-        let old_scores =
-            "# This returns the scores of the day of the move. `kubectl cp` fetches newer ones from the running pod."
-                .into();
+        let old_scores = "# This resumes with the scores from before the migration. \
+            `kubectl cp` fetches newer ones from the running pod."
+            .into();
         steps.push((GO_BACK, [old_scores, suspend, wait].into_iter().chain(self.old.start.clone()).collect()));
         steps
     }
@@ -207,7 +209,7 @@ impl Steps {
         let mut commands = vec![match &self.hotkey {
             (secret, Some(file)) => create(secret, "hotkey=", file),
             (secret, None) => format!(
-                "# `{secret}` must have the program's hotkey. Import does not know its file: pass `--wallet WALLET/HOTKEY`, or take it from its volume."
+                "# `{secret}` must contain the hotkey. Import does not know its file: pass `--wallet WALLET/HOTKEY`, or take it from its volume."
             ),
         }];
         commands.extend(self.files.iter().map(|(secret, (key, path))| create(secret, key, path)));
@@ -243,8 +245,7 @@ impl Steps {
             });
         }
         if self.data.iter().any(|(_, to)| to == WORK_TREE) {
-            commands
-                .push("# Copy other files of your home directory in the same way, if the program uses them.".into());
+            commands.push("# Copy other files from your home directory in the same way, if the app uses them.".into());
         }
         commands
     }

@@ -100,7 +100,9 @@ impl Variables {
             (_, None) if matches!(scope, Scope::File(_)) => {
                 bail!("the value uses a variable that is not set: set it above, or put the value in single quotes")
             }
-            (_, None) => bail!("the variable `{name}` is not set: add it to `.env`, or pass `--env {name}=VALUE`"),
+            (_, None) => {
+                bail!("the environment variable `{name}` is not set: add it to `.env`, or pass `--env {name}=VALUE`")
+            }
         }
     }
 
@@ -139,7 +141,10 @@ fn statement(text: &str) -> Result<(Option<Entry<'_>>, &str)> {
     }
     let separator = line.find(['=', ':']);
     let name = line[..separator.unwrap_or(line.len())].trim();
-    ensure!(is_name(name), "this is no variable: write NAME=VALUE, with letters, digits and `_` in the name");
+    ensure!(
+        is_name(name),
+        "this is not a variable assignment: write NAME=VALUE, with letters, digits and `_` in the name"
+    );
     let Some(separator) = separator else { return Ok((Some((name, None)), next)) };
 
     let mut chars = text[separator + 1..].trim_start_matches([' ', '\t']).chars();

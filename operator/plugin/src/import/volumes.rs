@@ -150,7 +150,7 @@ impl Volumes {
                 service.report.left_out(
                     &mount.place,
                     "volumes",
-                    "this directory has source code. Build it into the image, or copy it with --with-data",
+                    "this directory contains source code. Build it into the image, or copy it with --with-data",
                 );
                 return None;
             }

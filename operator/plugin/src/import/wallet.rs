@@ -36,7 +36,7 @@ pub(super) fn find(program: &mut Service, args: &Args) -> Result<Wallet> {
     let key_path = program.settings().find(|(_, value)| value.contains("/hotkeys/"));
     if let (Some((setting, _)), None) = (key_path, &args.mount_hotkey) {
         let message = format!(
-            "`{setting}` names a hotkey's file, which has no secret in the pod: if the program reads the key itself, pass --mount-hotkey"
+            "`{setting}` names a hotkey's file, which has no secret in the pod: if the subnet's code reads the key itself, pass --mount-hotkey"
         );
         program.report.warn(&program.place, message);
     }
@@ -92,7 +92,10 @@ fn check_hotkey_file(file: &Path, program: &mut Service, args: &Args) -> Result<
     let name = file.display();
     match on_disk(file).canonicalize() {
         Ok(real) if real.ends_with("coldkey") && !real.ends_with("hotkeys/coldkey") => {
-            bail!("{}: `{name}` is a link to a coldkey, which never goes to the cluster: use a hotkey", program.place)
+            bail!(
+                "{}: `{name}` is a link to a coldkey, which must never enter the cluster: use a hotkey",
+                program.place
+            )
         }
         // The user may have the key only in a variable.
         Err(_) if args.mount_hotkey.is_some() => {

@@ -98,17 +98,18 @@ impl Followed {
             let (watchtower, is_named) =
                 (watchtowers.iter().find(|one| one.updates(service)), named.contains(&service.name));
             if is_named && is_pinned(service) {
-                return Err(service
-                    .place
-                    .error("the image has a digest, so --follow finds no other: name a tag with --image"));
+                return Err(service.place.error(
+                    "the image is pinned to a digest, so --follow cannot find updates: specify a tag with --image",
+                ));
             }
             if (watchtower.is_none() && !is_named) || images.contains(&service.image) {
                 continue;
             }
             if images.len() == MAX_IMAGES {
-                service
-                    .report
-                    .warn(&service.place, format!("this service gets no updates: a pod follows {MAX_IMAGES} images"));
+                service.report.warn(
+                    &service.place,
+                    format!("this service is not auto-updated: a pod follows at most {MAX_IMAGES} images"),
+                );
                 continue;
             }
             images.push(service.image.clone());
@@ -125,7 +126,8 @@ impl Followed {
     /// The owner's updater can be a script or a container that import does not see.
     pub(super) fn mention_program(&self, program: &mut Service) {
         if !self.services.contains(&0) && !is_pinned(program) {
-            let message = format!("the program gets no updates: to follow its tag, pass `--follow {}`", program.name);
+            let message =
+                format!("the main service is not auto-updated: to follow its tag, pass `--follow {}`", program.name);
             program.report.add(Level::Notice, &program.place, message);
         }
     }

@@ -53,11 +53,11 @@ pub(super) fn report(kubectl: &Kubectl, nodes: &[Node]) -> Option<String> {
         Some(condition) => text(&condition["message"]),
         // The condition is about the operator's reads, which get their turn while a few busy programs wait.
         None if metrics.iter().any(|one| is_used_up(one)) => {
-            "calls wait at the gateway: make fewer, or use your own node"
+            "calls are queued at the gateway: make fewer calls, or use your own subtensor node"
         }
         None => return None,
     };
-    Some(format!("\nThe rate limit is short: {cause}\n{}", users(&metrics.join("\n"), &pods(""))))
+    Some(format!("\nYou are hitting the rate limit: {cause}\n{}", users(&metrics.join("\n"), &pods(""))))
 }
 
 /// Whether the clients of one gateway wait long, or take about all calls that it allows.
@@ -75,7 +75,8 @@ fn users(metrics: &str, pods: &[Value]) -> String {
     }
     let mut rates = Vec::from_iter(by_address);
     if rates.is_empty() {
-        return "No gateway has named its users. That needs the right to list pods and to get pods/proxy.".into();
+        return "Cannot list the gateway's clients. This requires permission to list pods and to get pods/proxy."
+            .into();
     }
     rates.sort_by(|a, b| b.1.total_cmp(&a.1));
     let total: f64 = rates.iter().map(|(_, rate)| rate).sum();

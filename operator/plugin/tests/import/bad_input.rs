@@ -13,7 +13,7 @@ fn wrong_values_name_their_line() {
         ("command: run ${TOKEN", "is not closed"),
         ("command: run ${TOKEN/a/b}", "is invalid: write"),
         ("command: run 'a", "a quote is not closed"),
-        ("command: run --netuid 8", "the netuid 8, but --netuid is 7"),
+        ("command: run --netuid 8", "for netuid 8, but --netuid is 7"),
         ("command: run --wallet.name ../hidden", "`--wallet.name` is invalid"),
         ("env_file: .env", "`.env` is missing: create it"),
         ("env_file: .", "is not a regular file"),
@@ -73,7 +73,7 @@ fn hotkeys_are_not_read() {
             let project = Project::validator(&lines.replace("FILE", file));
             project.write(".bittensor/wallets/w/hotkeys/h", "A=hidden").write("copy", r#"{"secretSeed": "hidden"}"#);
             std::os::unix::fs::symlink(".bittensor/wallets/w/hotkeys/h", project.0.path().join("link")).unwrap();
-            project.fails(ARGS, "compose.yaml:4: ", "is a key of a wallet");
+            project.fails(ARGS, "compose.yaml:4: ", "is a wallet key");
         }
     }
 }

@@ -220,12 +220,12 @@ fn updates_follow_the_scope_of_watchtower() {
 #[test]
 fn only_our_chain_is_redirected() {
     for (name, value, expected, warning) in [
-        ("BT_SUBTENSOR_NETWORK", "test", "GATEWAY", "check that this is the test chain too"),
+        ("BT_SUBTENSOR_NETWORK", "test", "GATEWAY", "check that the Network also uses testnet"),
         ("CHAIN_ENDPOINT", "ws://subtensor:9944", "GATEWAY", "is replaced"),
         ("RPC", "wss://entrypoint-finney.opentensor.ai:443", "GATEWAY", "is replaced"),
         ("NETWORK", "finney", "finney", "does not use the gateway"),
         ("BT_NETWORK", "finney", "GATEWAY", "is replaced"),
-        ("EVM_CHAIN_URL", "wss://evm.example", "wss://evm.example", "stays"),
+        ("EVM_CHAIN_URL", "wss://evm.example", "wss://evm.example", "is unchanged"),
         ("SUBTENSOR_ARCHIVE", "wss://old.example", "wss://old.example", "archive node"),
     ] {
         let imported = Project::validator(&format!("environment: ['{name}={value}']")).import(&[

@@ -133,7 +133,11 @@ fn flag_follows_an_image_without_watchtower() {
     assert_eq!(imported.spec().get("updates"), None);
     imported.says("note", "compose.yaml:3", "`--follow validator`");
     assert_eq!(import(&project, &["--follow=validator"]).spec()["updates"], json!({}));
-    project.fails(&["compose.yaml", "--netuid=7", "--profile=*", "--follow=shipper"], "compose.yaml:", "has a digest");
+    project.fails(
+        &["compose.yaml", "--netuid=7", "--profile=*", "--follow=shipper"],
+        "compose.yaml:",
+        "is pinned to a digest",
+    );
 }
 
 #[test]

@@ -59,7 +59,7 @@ fn update_is_approved_undone_and_tried_again() -> Result<()> {
     let template = json!({ "spec": { "containers": [container], "imagePullSecrets": [{ "name": "login" }] } });
     deploy(&subnet, json!({ "updates": updates, "template": template }))?;
     until_proven(&subnet, &old)?;
-    fails(&subnet, &["approve", "validator"], "no image waits")?;
+    fails(&subnet, &["approve", "validator"], "no image is waiting")?;
     let runs = |digest: &str| {
         let image = pod(&subnet)?["status"]["containerStatuses"][0]["imageID"].to_string();
         ensure!(image.contains(digest), "the pod runs {image}");
@@ -100,7 +100,7 @@ fn sidecar_signs_again_after_the_acknowledgement() -> Result<()> {
         ["mycelium-devchain", "tx", "--from", &seed, "serve-axon", "--netuid=7", "--ip=10.0.0.1", "--port=8091"];
     subnet.exec("chain", "chain", &serve)?;
     until_reason(&subnet, "Signing", "ForeignSigner")?;
-    ensure!(succeeds(&subnet, &["acknowledge", "validator"])?.contains("signs again"));
+    ensure!(succeeds(&subnet, &["acknowledge", "validator"])?.contains("is signing again"));
     ensure!(condition_of(&subnet.get(VALIDATOR)?, "Signing")?.0 == "True");
     Ok(())
 }

@@ -144,12 +144,12 @@ server = socket.create_server(('', 18195)); NAME = 'a'";
     server.interrupt(&flags, "waiting:", "INT")?;
     ensure!(server.run(&pid)? == before, "the old program was stopped in the preparation");
 
-    let output = server.interrupt(&flags, "has the copy in /code/subnet", "INT")?;
+    let output = server.interrupt(&flags, "received the data in /code/subnet", "INT")?;
     ensure!(output.contains("you interrupted it"), "{output}");
     pm2.check_apps(true)?;
     server.until_output(RUNS, "aa")?;
 
-    let output = server.interrupt_with(&flags, "has the copy in /code/subnet", REBOOT)?;
+    let output = server.interrupt_with(&flags, "received the data in /code/subnet", REBOOT)?;
     ensure!(output.contains("deletes"), "{output}");
     pm2.check_apps(false)?;
     server.adopt(&flags, false, &["is being stopped and copied", "this is no server", "the migration was reverted"])?;

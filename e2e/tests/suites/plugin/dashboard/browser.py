@@ -226,7 +226,7 @@ def fleet(page: Page, namespace: str, _folder: Path) -> None:
         create(namespace, {"apiVersion": "v1", "kind": "Event", "metadata": {"name": "hostile"}} | event)
         row.click()
         expect(page.locator("#timeline")).to_contain_text("<b>bold</b>" + HOSTILE)
-        expect(page.locator("#timeline")).to_contain_text("the node has no pod")
+        expect(page.locator("#timeline")).to_contain_text("the validator or miner has no pod")
         expect(page.locator("main :is(img, script, b)")).to_have_count(0)
         assert page.evaluate("window.hacked") is None
         fits_a_phone(page)

@@ -60,7 +60,7 @@ impl<W: Write> Packer<W> {
         let fix = if self.rules.is_in_use {
             "make its files readable for your user"
         } else {
-            "stop the old program, and read the files of other users with sudo or `docker cp`"
+            "stop the old process, and read other users' files with sudo or `docker cp`"
         };
         walked.with_context(|| format!("cannot copy `{}` ({fix})", from.display()))?;
         self.finish()
@@ -101,7 +101,7 @@ impl<W: Write> Packer<W> {
 
     pub(super) fn pack_stream(mut self, input: impl Read) -> Result<Report> {
         const DAMAGED: &str =
-            "standard input is no whole tar archive: check the command before the `|`, and do not compress it";
+            "standard input is not a complete tar archive: check the command before the `|`, and do not compress it";
         let mut archive = tar::Archive::new(input);
         for entry in archive.entries()? {
             // The library's message quotes the input.
@@ -266,7 +266,7 @@ impl<W: Write> Packer<W> {
         let mut content = Hashing::new(start.chain(&mut rest));
         archive.append_data(&mut header, plain(self.to.join(path)), &mut content)?;
         let sha256 = content.finish();
-        ensure!(rest.limit() == 0, "`{}` ends early: repeat the copy", path.display());
+        ensure!(rest.limit() == 0, "`{}` is truncated: repeat the copy", path.display());
         Ok(Some(Item::File { bytes, modified: header.mtime()?, sha256 }))
     }
 

@@ -28,8 +28,9 @@ pub(in crate::actions) fn destination(
 ) -> Result<(PathBuf, Container)> {
     let named = split_container(text);
     let container = containers(pod).find(|one| named.is_none_or(|(name, _)| one.name == name));
-    let container =
-        container.with_context(|| format!("`{text}` names no container of the pod: use a name of its template"))?;
+    let container = container.with_context(|| {
+        format!("`{text}` does not match a container in the pod: use a container name from the template")
+    })?;
     let home = container.env.iter().flatten().rfind(|variable| variable.name == "HOME");
     let path = path_in_pod(text, Path::new(home.and_then(|home| home.value.as_deref()).unwrap_or("/root")));
 
@@ -58,7 +59,7 @@ pub(in crate::actions) fn destination(
     ensure!(
         permanent.iter().any(|own| path.starts_with(own))
             && !path.components().any(|part| part == Component::ParentDir),
-        "`{}` is on no permanent volume of the container: choose a path in one of [{}]",
+        "`{}` is not on a persistent volume in the container: choose a path in one of [{}]",
         path.display(),
         permanent.join(", ")
     );

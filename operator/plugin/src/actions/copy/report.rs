@@ -67,11 +67,11 @@ impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Environment => f.write_str("it is a virtual environment"),
-            Self::Wallet => f.write_str("it has your wallets"),
+            Self::Wallet => f.write_str("it contains your wallets"),
             Self::ImportFile => f.write_str("it is an input or output of import, with secrets"),
-            Self::SuspectedWallets => f.write_str("it seems to have wallets"),
+            Self::SuspectedWallets => f.write_str("it seems to contain wallets"),
             Self::SuspectedKey { kind, bytes } => {
-                write!(f, "this file of {} seems to have {}", format_size(*bytes), kind.description())
+                write!(f, "this file of {} seems to contain {}", format_size(*bytes), kind.description())
             }
             Self::Symlink(target) => {
                 write!(f, "it is a symlink to `{}`, outside the copied directory", target.display())

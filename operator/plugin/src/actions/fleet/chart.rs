@@ -90,7 +90,7 @@ pub(super) fn compare(kubectl: &Kubectl, directory: &Directory) -> Result<Option
     let command =
         shell(["kubectl", "mycelium", "install", "--values", &directory.path_of(&chart.values).to_string_lossy()]);
     let differs = installed.is_some_and(|installed| settings(installed) != saved);
-    Ok(differs.then(|| format!("This installation has other chart values. To use the saved ones: {command}")))
+    Ok(differs.then(|| format!("This installation has different chart values. To use the saved ones: {command}")))
 }
 
 /// A practice restore gets no notification URLs: it would send false alerts, and its heartbeat would hide a real outage.

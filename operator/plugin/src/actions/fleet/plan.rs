@@ -163,7 +163,10 @@ impl Plan {
         if saved.field("spec") != live.field("spec")
             || entries.any(|(key, value)| live.field("data").get(key).is_some_and(|now| now != value))
         {
-            self.notes.insert(format!("The {} `{name}` exists with other content, and keeps it.", saved.kind));
+            self.notes.insert(format!(
+                "The {} `{name}` already exists with different content, and is left unchanged.",
+                saved.kind
+            ));
         }
         Ok(())
     }
@@ -226,6 +229,6 @@ fn step(target: &Target, saved: &Saved, request: &Request<'_>) -> Result<Step> {
     match existing {
         None => Ok(Step::Create),
         Some(_) if request.replace => Ok(Step::Replace),
-        Some(what) => bail!("{what} exists already: pass --replace to overwrite its data"),
+        Some(what) => bail!("{what} already exists: pass --replace to overwrite its data"),
     }
 }

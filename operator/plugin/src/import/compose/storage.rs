@@ -71,7 +71,7 @@ impl Reader<'_, '_> {
             && env::home_dir().is_some_and(|home| home != Path::new("/root"))
         {
             let message =
-                "`$HOME` in the target becomes /root: if the program expects your own path, pass `--env HOME`";
+                "`$HOME` in the target becomes /root: if the service expects your own path, pass `--env HOME`";
             self.service.report.warn(&node.place, message);
         }
         let target = target.strip_prefix("~/").map_or(PathBuf::from(target), |rest| Path::new("/root").join(rest));

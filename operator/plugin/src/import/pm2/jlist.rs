@@ -65,8 +65,8 @@ impl Processes {
         };
         // The parser's message could quote a secret.
         let list = Vec::<Entry>::deserialize(&mut serde_json::Deserializer::from_str(&text[begin..])).ok();
-        let list =
-            list.ok_or_else(|| start.error("the list of pm2 is incomplete: save the whole output of `pm2 jlist`"))?;
+        let list = list
+            .ok_or_else(|| start.error("the pm2 process list is incomplete: save the whole output of `pm2 jlist`"))?;
         let mut all: Vec<_> = list.into_iter().map(|entry| Process { pid: entry.pid, ..entry.pm2_env }).collect();
 
         narrow(&mut all, |process| process.fields["pmx_module"] != true);
@@ -238,8 +238,10 @@ impl Process {
             [(Level::Notice, "the machine and pm2", of_machine), (Level::Warning, "your shell", of_shell)]
         {
             if !names.is_empty() {
-                let message =
-                    format!("variables of {owner} are left out, unless --keep-env names them: {}", names.join(","));
+                let message = format!(
+                    "environment variables from {owner} are left out, unless --keep-env names them: {}",
+                    names.join(",")
+                );
                 service.report.add(level, &place, message);
             }
         }

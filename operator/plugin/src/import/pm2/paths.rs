@@ -31,7 +31,7 @@ pub(super) fn relocate(
             service.report.add(
                 Level::Harmless,
                 &service.place,
-                "the path of Python is replaced by `python3` of the container",
+                "the Python path is replaced by the container's `python3`",
             );
             *program = "python3".into();
         }
@@ -54,7 +54,7 @@ pub(super) fn relocate(
         if is_kept {
             service.container["workingDir"] = json!(Path::new(WORK_TREE).join(directory.trim_start_matches("./")));
         } else {
-            service.report.left_out(&place, "cwd", "the program starts in the directory of its image or repository");
+            service.report.left_out(&place, "cwd", "the app starts in the directory of its image or repository");
         }
     }
     if words.iter().map(Text::reveal).any(|word| word.contains("bin/activate") || word.contains("conda activate")) {
@@ -116,14 +116,14 @@ fn move_to_pod(words: &mut [Text], service: &mut Service, clone: &Path) {
         }
     }
     if home.is_some_and(|home| home.join(".netrc").exists()) {
-        let message = "`~/.netrc` is not copied: if the program needs one of its logins, \
-                       such as that of `wandb login`, set its variable with --env";
+        let message = "`~/.netrc` is not copied: if the app needs one of its logins, \
+            such as the one from `wandb login`, set the matching environment variable with --env";
         service.report.warn(&service.place, message);
     }
     if !left.is_empty() {
         let names = Vec::from_iter(left).join(", ");
         let message = format!(
-            "a path in {names} is not copied: only the clone and the home directory `{HOME}` are permanent, so copy it there"
+            "a path in {names} is not copied: only the clone and the home directory `{HOME}` are persistent, so copy it there"
         );
         service.report.warn(&service.place, message);
     }

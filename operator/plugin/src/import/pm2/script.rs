@@ -115,7 +115,7 @@ fn started(mut words: impl Iterator<Item = Text>, place: &Place, context: &mut C
         } else if app.script.0.is_empty() {
             app.script = word;
         } else {
-            return Err(place.error("`pm2 start` has a second script: put `--` before the arguments of the program"));
+            return Err(place.error("`pm2 start` has a second script: put `--` before the script's arguments"));
         }
     }
     let script = app.script.reveal();
