@@ -110,8 +110,8 @@ network:
   # Allow private and loopback axon addresses and short probe intervals. Intended for private networks. Always enabled if
   # `devchain.enabled` is true.
   allowPrivateAddresses: false
-  # Minimum stake weight, in alpha, that a validator needs in order to be accepted. Stake weight is alpha stake plus weighted root
-  # stake.
+  # Minimum stake weight, in alpha, that a validator needs to become ready, to use the store and to pass an axon gate.
+  # Stake weight is alpha stake plus weighted root stake.
   minimumStake: "1000"
   # Up to 8 stake tiers for leader elections, each with `name`, `minimumStake` and `weight`. If the group's leader fails, a
   # validator from the tier with the highest weight takes over.

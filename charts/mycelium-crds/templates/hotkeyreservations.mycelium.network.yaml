@@ -40,21 +40,21 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          Reserves a hotkey for one Validator or Miner, so that no second process signs
-          with the hotkey on a subnet. The operator creates and deletes these objects.
+          Reserves a hotkey for one Validator or Miner, to prevent two processes from
+          signing with it on the same subnet. The operator creates and deletes these objects.
         properties:
           spec:
             description: |-
               Reservation of a hotkey for one Validator or Miner.
 
-              The name is a hash of genesis hash, netuid and hotkey. If two resources use the same hotkey, only one of them can
-              create the object, because creating an object is atomic.
+              The object's name is a hash of the genesis hash, netuid and hotkey. Object creation is atomic, so only one resource
+              can reserve a hotkey on a subnet.
             properties:
               genesisHash:
                 description: Genesis hash of the chain.
                 type: string
               holder:
-                description: The Validator or Miner that may run the hotkey.
+                description: The Validator or Miner that is allowed to use the hotkey.
                 properties:
                   kind:
                     description: "Kind of the resource: `Validator` or `Miner`."
@@ -67,8 +67,8 @@ spec:
                     type: string
                   uid:
                     description: >-
-                      Kubernetes uid of the resource. A resource that is deleted and created again
-                      has a new uid.
+                      Kubernetes UID of the resource. It changes if the resource is deleted and
+                      recreated.
                     type: string
                 required:
                 - kind
@@ -81,8 +81,8 @@ spec:
                 type: string
               netuid:
                 description: |-
-                  Id of the subnet on which the holder may run the hotkey. Absent in a reservation of an earlier release, whose
-                  holder alone signs with the hotkey.
+                  ID of the subnet on which the holder may use the hotkey. Absent in reservations created by earlier Mycelium
+                  releases, which give the holder exclusive use of the hotkey.
                 format: uint16
                 maximum: 65535.0
                 minimum: 0.0

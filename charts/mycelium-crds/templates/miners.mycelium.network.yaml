@@ -73,36 +73,37 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          A miner of a subnet. The operator runs a Miner as one pod with one hotkey and
-          one volume.
+          A Bittensor miner on one subnet. The operator runs it as one pod with one
+          hotkey and one volume.
         properties:
           spec:
             description: Desired state of the Miner.
             properties:
               allowHostAccess:
                 description: |-
-                  Accept a `template` with privileged containers, capabilities such as `SYS_ADMIN`, host paths such as the Docker socket,
-                  `hostPID` or `shareProcessNamespace`. Such a container can read the hotkeys of all pods on its Kubernetes node: use
-                  `signer.remote`, or a Kubernetes node for this pod alone. Default: false.
+                  Allow `template` to use privileged containers, capabilities such as `SYS_ADMIN`, host paths such as the Docker
+                  socket, `hostPID` or `shareProcessNamespace`. Such a container can read the hotkey of every pod on its
+                  Kubernetes node, so use `signer.remote` or a dedicated Kubernetes node. Default: false.
                 type: boolean
               axon:
                 default:
                   exposure: ClusterIP
                   port: 8091
-                description: "Port of the axon, and how peers reach the axon. Default: exposure `ClusterIP` and port 8091."
+                description: "Configures the axon port and how it is exposed to peers. Default: exposure `ClusterIP` and port 8091."
                 properties:
                   address:
                     description: |-
-                      IP address that peers connect to: that of a router with NAT, of your own route with `Static`, or of a `LoadBalancer` that reports
-                      only a name. Without `publish`, it replaces the address that a program with `wallet` publishes, except with these two exposures.
+                      IP address that peers connect to. Set it behind a NAT router, with `Static` exposure, or for a load balancer
+                      that reports only a hostname. If `publish` is false, it overrides the address that your code publishes through
+                      `wallet`, unless the exposure is `Static` or `LoadBalancer`.
                     maxLength: 45
                     minLength: 2
                     nullable: true
                     type: string
                   drainSeconds:
                     description: |-
-                      Seconds for which the open requests of a miner can continue before its program gets SIGTERM, 0 to 3600. They are added to the
-                      grace period of the pod. Default: 30.
+                      Seconds that a miner's in-flight requests are given to finish before the container receives SIGTERM, 0 to 3600.
+                      This time is added to the pod's termination grace period. Default: 30.
                     format: uint32
                     maximum: 3600.0
                     minimum: 0.0
@@ -112,12 +113,12 @@ spec:
                     description: |-
                       How peers reach the axon:
 
-                      - `None`: peers cannot reach the axon.
-                      - `ClusterIP`: through a Service inside the cluster.
+                      - `None`: the axon is not exposed.
+                      - `ClusterIP`: through a Service, from inside the cluster only.
                       - `NodePort`: on a port of every Kubernetes node.
                       - `HostPort`: on a port of the Kubernetes node that runs the pod.
-                      - `LoadBalancer`: through a load balancer of the cloud provider.
-                      - `Static`: at `address`, which must route to the pod by means outside the cluster.
+                      - `LoadBalancer`: through your cloud provider's load balancer.
+                      - `Static`: at `address`. You are responsible for routing that address to the pod.
                     enum:
                     - None
                     - ClusterIP
@@ -128,8 +129,8 @@ spec:
                     type: string
                   externalPort:
                     description: |-
-                      Port that peers connect to, if a router forwards it to another one. It is only published, and opens nothing. Default: the node
-                      port, or `port`.
+                      Port that peers connect to, when a router forwards it to a different port. This changes the published port but
+                      does not open one. Default: the NodePort, or `port`.
                     format: int32
                     maximum: 65535.0
                     minimum: 1.0
@@ -137,14 +138,16 @@ spec:
                     type: integer
                   gate:
                     description: |-
-                      Let the sidecar verify the requests of peers. Your container gets verified requests only. Default: the container
-                      gets all requests.
+                      Enables the axon gate: the sidecar verifies incoming requests and forwards only the verified ones to your
+                      container. Default: your container receives all requests.
 
                       Example: `{}`
                     nullable: true
                     properties:
                       maxBodyMiB:
-                        description: "Largest request in MiB, 1 to 256. The sidecar's default memory limit grows by 16 times this value. Default: 8."
+                        description: |-
+                          Maximum request body size in MiB, 1 to 256. The sidecar's default memory limit increases by 16 times this value.
+                          Default: 8.
                         format: uint32
                         maximum: 256.0
                         minimum: 1.0
@@ -152,25 +155,25 @@ spec:
                         type: integer
                       port:
                         default: 9103
-                        description: "Port of the pod on which the gate listens. Peers still connect to `axon.port`. Default: 9103."
+                        description: "Pod port that the gate listens on. Peers still connect to `axon.port`. Default: 9103."
                         format: int32
                         maximum: 65535.0
                         minimum: 1024.0
                         type: integer
                       schemes:
                         description: |-
-                          Accepted schemes of signed requests:
+                          Request signing schemes that the gate accepts:
 
-                          - `Btauth`: `btauth/1` of the Bittensor SDK.
-                          - `FiberPlain`: requests of Fiber without encryption.
-                          - `FiberEncrypted`: requests of Fiber with an encrypted body.
-                          - `Dendrite`: requests of the `Dendrite` of the Bittensor SDK 9 and 10.
+                          - `Btauth`: the Bittensor SDK's `btauth/1`.
+                          - `FiberPlain`: unencrypted Fiber requests.
+                          - `FiberEncrypted`: Fiber requests with an encrypted body.
+                          - `Dendrite`: `Dendrite` requests from Bittensor SDK 9 and 10.
                           - `Epistula`: requests with Epistula headers.
 
-                          If the list has both schemes of Fiber, the first one counts where a signature is valid in both. Default: the first
-                          three, in this order. With `wallet`, all five.
+                          If a signature is valid in both Fiber schemes, the scheme listed first is used. Default: the first three in this
+                          order, or all five if `wallet` is set.
                         items:
-                          description: A scheme of signed requests.
+                          description: A request signing scheme.
                           enum:
                           - Btauth
                           - FiberPlain
@@ -183,9 +186,7 @@ spec:
                         nullable: true
                         type: array
                       upstreamPort:
-                        description: |-
-                          Port on which your container gets the verified requests. The container should listen on 127.0.0.1 only. Default:
-                          `axon.port`.
+                        description: "Container port that the gate forwards verified requests to. Bind it to 127.0.0.1 only. Default: `axon.port`."
                         format: int32
                         maximum: 65535.0
                         minimum: 1.0
@@ -197,14 +198,14 @@ spec:
                       rule: "!has(self.upstreamPort) || self.upstreamPort != self.port"
                   loadBalancerClass:
                     description: |-
-                      Controller that creates the load balancer. Kubernetes cannot change it: set `exposure` to `ClusterIP` in between. Default: that of
-                      the cloud provider.
+                      Load balancer class of the axon's Service. Kubernetes does not allow changing it in place, so switch `exposure`
+                      to `ClusterIP` first. Default: the cloud provider's load balancer.
                     maxLength: 317
                     minLength: 1
                     nullable: true
                     type: string
                   nodePort:
-                    description: "Port on every Kubernetes node, only with exposure `NodePort`. Default: Kubernetes chooses a free port."
+                    description: "Port to open on every Kubernetes node. Requires `exposure: NodePort`. Default: Kubernetes chooses a free port."
                     format: int32
                     maximum: 65535.0
                     minimum: 1.0
@@ -212,21 +213,22 @@ spec:
                     type: integer
                   port:
                     default: 8091
-                    description: "Port on which your container serves the axon, and to which peers connect, 1 to 65535. Default: 8091."
+                    description: "Port that your container serves the axon on and that peers connect to, 1 to 65535. Default: 8091."
                     format: int32
                     maximum: 65535.0
                     minimum: 1.0
                     type: integer
                   publish:
                     description: |-
-                      Publish the address of the axon on the chain, and publish it again when it changes. The address is `address`, that
-                      of the load balancer, or that of the Kubernetes node that runs the pod. Default: false.
+                      Publish the axon's address on chain, and update it whenever it changes. The address comes from `address`, the
+                      load balancer, or the Kubernetes node that runs the pod. Default: false.
                     type: boolean
                   serviceAnnotations:
                     additionalProperties:
                       type: string
                     description: |-
-                      Annotations of the axon's Service, such as those that give a load balancer a fixed address. Default: none.
+                      Annotations to add to the axon's Service, for example to assign a static IP address to a load balancer.
+                      Default: none.
 
                       Example: `{service.beta.kubernetes.io/aws-load-balancer-scheme: internet-facing}`
                     type: object
@@ -246,20 +248,22 @@ spec:
                   rule: self.exposure != 'None' || !has(self.publish) || !self.publish
               coldkey:
                 description: |-
-                  SS58 address of the coldkey that must own the hotkey on the chain. Never enter the coldkey itself.
-                  Default: the owner is not checked.
+                  SS58 address of the coldkey that is expected to own the hotkey. Enter only the public address, never the private
+                  key. Default: the owner is not checked.
                 nullable: true
                 pattern: ^[1-9A-HJ-NP-Za-km-z]{46,50}$
                 type: string
               failover:
-                description: "What happens if the pod's Kubernetes node dies or is drained. Default: the pod continues on another one."
+                description: |-
+                  Configures what happens when the pod's Kubernetes node fails or is drained. Default: the pod fails over to
+                  another Kubernetes node.
                 nullable: true
                 properties:
                   emptyStateAfterSeconds:
                     description: |-
-                      Seconds for which the pod waits for its Kubernetes node if the volume of `state` cannot move, 30 to 2592000. Then it starts
-                      elsewhere with an empty state. Default: 10 minutes, and a validator also waits until its weights have reached half of
-                      the subnet's activity cutoff.
+                      Seconds to wait for a lost Kubernetes node when the `state` volume cannot be moved, 30 to 2592000. After this
+                      time, the pod starts elsewhere with an empty volume. Default: 10 minutes. By default, a validator also waits
+                      until the age of its weights reaches half the subnet's activity cutoff (typically about 8 hours).
                     format: uint32
                     maximum: 2592000.0
                     minimum: 30.0
@@ -267,13 +271,15 @@ spec:
                     type: integer
                   enabled:
                     default: true
-                    description: "Continue on another Kubernetes node, with new volumes if the old ones cannot move. Default: true."
+                    description: |-
+                      Fail over to another Kubernetes node. New volumes are created if the existing ones cannot be moved.
+                      Default: true.
                     type: boolean
                 type: object
               failoverAfterSeconds:
                 description: |-
-                  Seconds for which the pod's Kubernetes node must be silent before the pod moves, 60 to 86400. A pod that still renews its
-                  signing lease never moves. Default: the pod moves as soon as that lease has expired.
+                  Seconds that the pod's Kubernetes node must be unreachable before a failover, 60 to 86400. A pod that is still
+                  renewing its signing Lease never fails over. Default: fail over as soon as the Lease expires.
 
                   Example: `300`
                 format: uint32
@@ -283,7 +289,7 @@ spec:
                 type: integer
               hotkey:
                 description: |-
-                  SS58 address of the hotkey. Required if the hotkey file is encrypted, and if the hotkey stays outside the cluster.
+                  SS58 address of the hotkey. Required if the hotkey file is encrypted or is stored outside the cluster.
                   Default: the address in the hotkey file.
 
                   Example: `5GrwvaEF5zXb26Fz9rcQpDWS57CtERHpNehXCPcNoHGKutQY`
@@ -292,14 +298,15 @@ spec:
                 type: string
               hotkeySecretRef:
                 description: |-
-                  Secret that contains the hotkey file. Only the sidecar can read it, unless `wallet.mode` is `Mounted`. Another hotkey
-                  replaces the pod, and has a volume of its own. Required, unless `signer.remote` or `signer.delegate` is set.
+                  Secret that contains the hotkey file. Only the sidecar can read it, unless `wallet.mode` is `Mounted`. Changing
+                  the hotkey replaces the pod, and each hotkey uses a separate volume. Required unless `signer.remote` or
+                  `signer.delegate` is set.
                 nullable: true
                 properties:
                   key:
                     default: hotkey
                     description: |-
-                      Key of the Secret that contains the hotkey file, a copy of `~/.bittensor/wallets/NAME/hotkeys/HOTKEY`.
+                      Key in the Secret that holds the hotkey file, a copy of `~/.bittensor/wallets/NAME/hotkeys/HOTKEY`.
                       Default: `hotkey`.
                     maxLength: 253
                     minLength: 1
@@ -311,8 +318,9 @@ spec:
                     type: string
                   passwordKey:
                     description: |-
-                      Key of the Secret that contains the password of an encrypted hotkey file. The sidecar then needs a memory limit of
-                      at least 640Mi, which is the default in this case, and you enter the address of the hotkey in `hotkey`.
+                      Key in the Secret that holds the password for an encrypted hotkey file. You must also set `spec.hotkey` to the
+                      hotkey's address. Decryption requires a sidecar memory limit of at least 640Mi, which becomes the default when
+                      this field is set.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -323,7 +331,7 @@ spec:
               networkRef:
                 default:
                   name: default
-                description: "Network of the subnet to mine on. Cannot be changed: each subnet needs a Miner with a name of its own."
+                description: "Network that defines the subnet to mine on. Cannot be changed: create a separate Miner for each subnet."
                 properties:
                   name:
                     default: default
@@ -337,24 +345,23 @@ spec:
                   rule: self == oldSelf
               paused:
                 description: |-
-                  Leave this Miner alone: the operator changes none of its objects, and does not restart its pod. The status is still
-                  updated. Default: false.
+                  Pause reconciliation of this Miner. The operator does not modify its objects or restart its pod, but still
+                  updates the status. Default: false.
                 type: boolean
               sidecar:
-                description: Overrides of the Network's sidecar settings.
+                description: Overrides for the Network's sidecar settings.
                 nullable: true
                 properties:
                   caBundle:
                     description: |-
-                      ConfigMap with certificates of your own authorities in PEM format, which the sidecar accepts in addition to the
-                      public ones. The ConfigMap must be in the namespace of the node. Default key: `ca.crt`. Default: the Network's
-                      `sidecar.caBundle`.
+                      ConfigMap with PEM-encoded CA certificates that the sidecar trusts in addition to the public CAs. It must be in
+                      the same namespace as this resource. Default key: `ca.crt`. Default: the Network's `sidecar.caBundle`.
 
                       Example: `{name: company-ca}`
                     nullable: true
                     properties:
                       key:
-                        description: "Key in the Secret or ConfigMap. Default: see the field with this reference."
+                        description: "Key in the Secret or ConfigMap. Default: see the parent field."
                         maxLength: 253
                         minLength: 1
                         nullable: true
@@ -369,8 +376,9 @@ spec:
                     type: object
                   chainPort:
                     description: |-
-                      Port on 127.0.0.1 at which your containers reach the chain, 1024 to 65535. Default: none if the Network has endpoints of its
-                      own. Otherwise 9944, or 28473 if the pod has `hostNetwork` or uses port 9944 itself.
+                      Port on 127.0.0.1 where your containers can connect to the chain, 1024 to 65535. Default: disabled if the
+                      Network sets its own endpoints. Otherwise 9944, or 28473 if the pod uses `hostNetwork` or already uses
+                      port 9944.
                     format: uint16
                     maximum: 65535.0
                     minimum: 1024.0
@@ -378,8 +386,8 @@ spec:
                     type: integer
                   containers:
                     description: |-
-                      Names of the containers in `template` that can use the sidecar, and so sign with the hotkey. Each of them has
-                      idempotency keys and request rates of its own. Default: the first container.
+                      Names of the containers in `template` that can access the sidecar, and can therefore sign with the hotkey.
+                      Idempotency keys and rate limits apply per container. Default: the first container.
                     items:
                       type: string
                     maxItems: 32
@@ -387,9 +395,8 @@ spec:
                     type: array
                   env:
                     description: |-
-                      Environment variables of the sidecar, such as those of a proxy. The variables `MYCELIUM_…` of
-                      `mycelium-sidecar run --help` set options that have no field here. They are
-                      added to those of the Network's `sidecar.env`.
+                      Environment variables for the sidecar, such as proxy settings, in addition to the Network's `sidecar.env`. For
+                      options without a field here, use the `MYCELIUM_…` variables listed by `mycelium-sidecar run --help`.
 
                       Example: `[{name: HTTPS_PROXY, value: "http://proxy.example:3128"}]`
                     items:
@@ -474,21 +481,21 @@ spec:
                     type: array
                   httpPort:
                     description: |-
-                      Port of the pod for the sidecar's status, probes and metrics, 1024 to 65535. Its name is `mycelium-http`. Default:
-                      28471 with `wallet`, otherwise 9100.
+                      Pod port for the sidecar's status, health probes and metrics, 1024 to 65535. The port is named `mycelium-http`.
+                      Default: 28471 with `wallet`, otherwise 9100.
                     format: uint16
                     maximum: 65535.0
                     minimum: 1024.0
                     nullable: true
                     type: integer
                   image:
-                    description: "Image of the sidecar. Default: the image of the Network's `sidecar.image`."
+                    description: "Sidecar image. Default: the Network's `sidecar.image`."
                     maxLength: 512
                     minLength: 1
                     nullable: true
                     type: string
                   log:
-                    description: "Log filter of the sidecar, such as `info` or `info,sidecar_consensus=debug`. Default: `info`."
+                    description: "Sidecar log filter, for example `info` or `info,sidecar_consensus=debug`. Default: `info`."
                     maxLength: 512
                     minLength: 1
                     nullable: true
@@ -505,8 +512,8 @@ spec:
                     type: string
                   peerPort:
                     description: |-
-                      Port of the pod for the validator group and store clients, 1024 to 65535. Its name is `mycelium-peer`. The Service of a
-                      Validator always has port 9101 for it. Default: 28472 with `wallet`, otherwise 9101.
+                      Pod port for the validator group and store clients, 1024 to 65535. The port is named `mycelium-peer`, and a
+                      Validator's Service always exposes it as port 9101. Default: 28472 with `wallet`, otherwise 9101.
                     format: uint16
                     maximum: 65535.0
                     minimum: 1024.0
@@ -514,9 +521,8 @@ spec:
                     type: integer
                   probeIntervalSeconds:
                     description: |-
-                      Seconds between two probes of the same axon. 0 turns the probes off. Minimum 60, unless the Network allows private
-                      addresses. Default: the Network's
-                      `sidecar.probeIntervalSeconds`.
+                      Seconds between probes of each axon, or 0 to disable probing. The minimum is 60 unless the Network allows
+                      private addresses. Default: the Network's `sidecar.probeIntervalSeconds`.
 
                       Example: `300`
                     format: uint32
@@ -643,14 +649,15 @@ spec:
                 type: object
               signer:
                 description: |-
-                  What the sidecar signs, and with which key. Default: the hotkey in `hotkeySecretRef`, and a policy that suits all
-                  subnets.
+                  Configures which key the sidecar signs with and what it is allowed to sign. Default: the hotkey in
+                  `hotkeySecretRef`, with a policy suitable for any subnet.
                 nullable: true
                 properties:
                   acceptForeignBefore:
                     description: |-
-                      Continue to sign although another process signed with this hotkey, if the sidecar found this before the given
-                      block. Stop the other process first. The condition `Signing` gives the block. Default: the sidecar stops signing.
+                      Resumes signing after another process has used this hotkey, provided that the sidecar detected it before this
+                      block. Stop the other process first, then enter the block shown in the `Signing` condition. Default: the sidecar
+                      stops signing when it detects another signer.
 
                       Example: `4512345`
                     format: uint64
@@ -660,17 +667,17 @@ spec:
                     type: integer
                   delegate:
                     description: >-
-                      Account that submits extrinsics for the hotkey, so that the hotkey can stay
-                      outside the cluster.
+                      Account that submits extrinsics on the hotkey's behalf, so that you can store
+                      the hotkey outside the cluster.
                     nullable: true
                     properties:
                       grant:
                         default: Weights
                         description: |-
-                          Permission that the hotkey has given to the account:
+                          Permission that the hotkey has granted to the delegate account:
 
-                          - `Weights`: weight delegate of one subnet. Needs a chain with spec version 494 or later.
-                          - `Proxy`: proxy, for the calls that the type of the proxy allows.
+                          - `Weights`: set weights on one subnet. Requires runtime spec version 494 or later.
+                          - `Proxy`: submit the calls that the proxy type allows.
 
                           Default: `Weights`.
                         enum:
@@ -678,12 +685,10 @@ spec:
                         - Proxy
                         type: string
                       secretRef:
-                        description: |-
-                          Secret that contains the key file of the account. Several subnets can share it. Default key:
-                          `hotkey`.
+                        description: "Secret that contains the delegate account's key file. It can be shared across subnets. Default key: `hotkey`."
                         properties:
                           key:
-                            description: "Key in the Secret or ConfigMap. Default: see the field with this reference."
+                            description: "Key in the Secret or ConfigMap. Default: see the parent field."
                             maxLength: 253
                             minLength: 1
                             nullable: true
@@ -701,14 +706,15 @@ spec:
                     type: object
                   policy:
                     description: |-
-                      What your containers can have signed. The first policy restarts the pod. Later changes apply while the pod runs.
-                      Default: weights, axons, commitments and messages, with rates that suit all subnets.
+                      Restricts what the sidecar signs for your containers. Adding a policy restarts the pod; later edits apply
+                      without a restart. Default: weights, axons, commitments and messages are allowed, with rate limits suitable for
+                      any subnet.
                     nullable: true
                     properties:
                       calls:
-                        description: "Calls to the chain: `SetWeights`, `CommitWeights`, `ServeAxon`, `SetCommitment`. Default: all."
+                        description: "Allowed chain calls: `SetWeights`, `CommitWeights`, `ServeAxon`, `SetCommitment`. Default: all."
                         items:
-                          description: A call to the chain that a policy can allow.
+                          description: A chain call that a policy can allow.
                           enum:
                           - SetWeights
                           - CommitWeights
@@ -719,17 +725,19 @@ spec:
                         nullable: true
                         type: array
                       domains:
-                        description: "Purposes of signed messages, at most 64. Default: `bytes` with the form `Bytes`, and `app` with the form `Prefixed`."
+                        description: |-
+                          Up to 64 signing domains, which separate signed messages by purpose. Default: `bytes` with the form `Bytes`, and
+                          `app` with the form `Prefixed`.
                         items:
-                          description: A purpose of signed messages.
+                          description: "A signing domain: a named purpose and format for signed messages."
                           properties:
                             form:
                               description: |-
-                                What is signed:
+                                How the message is encoded before signing:
 
-                                - `Bytes`: the message between `<Bytes>` and `</Bytes>`, as wallets in browsers do.
-                                - `Prefixed`: the message after `mycelium:message:v1:` and the name of the domain.
-                                - `Raw`: the message itself, if it starts with `prefix`.
+                                - `Bytes`: wrapped in `<Bytes>` and `</Bytes>`, as in browser wallets.
+                                - `Prefixed`: prefixed with `mycelium:message:v1:` and the domain name.
+                                - `Raw`: unchanged. The message must start with `prefix`.
                               enum:
                               - Bytes
                               - Prefixed
@@ -741,7 +749,9 @@ spec:
                               minLength: 1
                               type: string
                             prefix:
-                              description: Start of all messages of a `Raw` domain, at least 4 characters.
+                              description: >-
+                                Prefix that every message in a `Raw` domain must start with, at least 4
+                                characters.
                               maxLength: 256
                               minLength: 4
                               nullable: true
@@ -768,8 +778,8 @@ spec:
                         type: integer
                       messagePatterns:
                         description: |-
-                          Regular expressions for the messages of `wallet`, at most 32. A message must match one of them as a whole. Default: all
-                          messages.
+                          Up to 32 regular expressions that restrict the messages signed through `wallet`. The entire message must match
+                          at least one. Default: all messages are allowed.
 
                           Example: `['[0-9]+\.5\w+\.5\w+\..*']`
                         items:
@@ -780,11 +790,11 @@ spec:
                         type: array
                       otherCalls:
                         description: |-
-                          Calls that `wallet` can submit in addition to `calls`, at most 32. Default: none.
+                          Up to 32 calls that can be submitted through `wallet` in addition to `calls`. Default: none.
 
                           Example: `[{name: System.remark}]`
                         items:
-                          description: A call to the chain that is refused unless the policy names it.
+                          description: A chain call that is refused unless the policy lists it.
                           properties:
                             contract:
                               description: >-
@@ -814,22 +824,24 @@ spec:
                         type: array
                       rates:
                         description: |-
-                          How often each container can request signatures.
+                          Rate limits for signing requests, applied per container.
 
                           Example: `{weights: {burst: 4, everySeconds: 60}}`
                         nullable: true
                         properties:
                           axon:
-                            description: "Axons. Default: 3 at once, then one every 300 seconds. With `wallet`: 64, then one a second."
+                            description: |-
+                              Rate limit for publishing the axon. Default: a burst of 3, then one every 300 seconds. With `wallet`, a burst of
+                              64, then one per second.
                             nullable: true
                             properties:
                               burst:
-                                description: Number of signatures at once.
+                                description: Maximum number of signatures in a burst.
                                 format: uint32
                                 minimum: 1.0
                                 type: integer
                               everySeconds:
-                                description: Seconds until the next signature, such as `60` or `0.5`.
+                                description: Seconds between signatures once the burst is used up, for example `60` or `0.5`.
                                 format: double
                                 maximum: 1000000000.0
                                 minimum: 1.0e-6
@@ -839,16 +851,18 @@ spec:
                             - everySeconds
                             type: object
                           commitment:
-                            description: "Commitments. Default: 4 at once, then one every 60 seconds. With `wallet`: 64, then one a second."
+                            description: |-
+                              Rate limit for commitments. Default: a burst of 4, then one every 60 seconds. With `wallet`, a burst of 64, then
+                              one per second.
                             nullable: true
                             properties:
                               burst:
-                                description: Number of signatures at once.
+                                description: Maximum number of signatures in a burst.
                                 format: uint32
                                 minimum: 1.0
                                 type: integer
                               everySeconds:
-                                description: Seconds until the next signature, such as `60` or `0.5`.
+                                description: Seconds between signatures once the burst is used up, for example `60` or `0.5`.
                                 format: double
                                 maximum: 1000000000.0
                                 minimum: 1.0e-6
@@ -859,17 +873,17 @@ spec:
                             type: object
                           message:
                             description: |-
-                              Messages and signed requests. Default: 1024 at once, then one every 0.01 seconds. With `wallet`: 10000, then
-                              10000 a second.
+                              Rate limit for messages and signed requests. Default: a burst of 1024, then one every 0.01 seconds. With
+                              `wallet`, a burst of 10000, then 10000 per second.
                             nullable: true
                             properties:
                               burst:
-                                description: Number of signatures at once.
+                                description: Maximum number of signatures in a burst.
                                 format: uint32
                                 minimum: 1.0
                                 type: integer
                               everySeconds:
-                                description: Seconds until the next signature, such as `60` or `0.5`.
+                                description: Seconds between signatures once the burst is used up, for example `60` or `0.5`.
                                 format: double
                                 maximum: 1000000000.0
                                 minimum: 1.0e-6
@@ -879,16 +893,16 @@ spec:
                             - everySeconds
                             type: object
                           other:
-                            description: "Calls in `otherCalls`. Default: 16 at once, then one every 12 seconds."
+                            description: "Rate limit for the calls in `otherCalls`. Default: a burst of 16, then one every 12 seconds."
                             nullable: true
                             properties:
                               burst:
-                                description: Number of signatures at once.
+                                description: Maximum number of signatures in a burst.
                                 format: uint32
                                 minimum: 1.0
                                 type: integer
                               everySeconds:
-                                description: Seconds until the next signature, such as `60` or `0.5`.
+                                description: Seconds between signatures once the burst is used up, for example `60` or `0.5`.
                                 format: double
                                 maximum: 1000000000.0
                                 minimum: 1.0e-6
@@ -898,16 +912,18 @@ spec:
                             - everySeconds
                             type: object
                           weights:
-                            description: "Weights. Default: 4 at once, then one every 60 seconds. With `wallet`: 64, then one a second."
+                            description: |-
+                              Rate limit for setting weights. Default: a burst of 4, then one every 60 seconds. With `wallet`, a burst of 64,
+                              then one per second.
                             nullable: true
                             properties:
                               burst:
-                                description: Number of signatures at once.
+                                description: Maximum number of signatures in a burst.
                                 format: uint32
                                 minimum: 1.0
                                 type: integer
                               everySeconds:
-                                description: Seconds until the next signature, such as `60` or `0.5`.
+                                description: Seconds between signatures once the burst is used up, for example `60` or `0.5`.
                                 format: double
                                 maximum: 1000000000.0
                                 minimum: 1.0e-6
@@ -919,7 +935,7 @@ spec:
                         type: object
                       weights:
                         description: |-
-                          Limits of weights.
+                          Constraints that weights must satisfy before the sidecar signs them.
 
                           Example: `{minCount: 8, maxShare: 0.2}`
                         nullable: true
@@ -932,7 +948,7 @@ spec:
                             nullable: true
                             type: integer
                           maxShare:
-                            description: "Maximum share of one neuron, above 0 and up to 1. Default: 1."
+                            description: "Maximum fraction of the total weight that one neuron can receive, greater than 0 and at most 1. Default: 1."
                             format: double
                             maximum: 1.0
                             minimum: 1.0e-6
@@ -946,7 +962,7 @@ spec:
                             nullable: true
                             type: integer
                           versionKey:
-                            description: "The only accepted version key. Default: any."
+                            description: "Version key that the weights must use. Default: any."
                             format: uint64
                             maximum: 9007199254740991.0
                             minimum: 0.0
@@ -959,14 +975,14 @@ spec:
                     type: object
                   policyRef:
                     description: |-
-                      ConfigMap with the policy as a JSON file, instead of `policy`. Changes apply within a minute, without a restart.
-                      Default key: `policy.json`.
+                      ConfigMap that contains the policy as JSON, as an alternative to `policy`. Changes apply within a minute,
+                      without a restart. Default key: `policy.json`.
 
                       Example: `{name: signer-policy}`
                     nullable: true
                     properties:
                       key:
-                        description: "Key in the Secret or ConfigMap. Default: see the field with this reference."
+                        description: "Key in the Secret or ConfigMap. Default: see the parent field."
                         maxLength: 253
                         minLength: 1
                         nullable: true
@@ -980,7 +996,7 @@ spec:
                     - name
                     type: object
                   remote:
-                    description: Signer on another machine that holds the hotkey.
+                    description: Remote signer that holds the hotkey on another machine.
                     nullable: true
                     properties:
                       address:
@@ -990,16 +1006,18 @@ spec:
                         pattern: ^.+:[0-9]{1,5}$
                         type: string
                       id:
-                        description: "Public id of the remote signer, which `signer serve` prints: 64 hexadecimal digits."
+                        description: >-
+                          The remote signer's public ID (64 hexadecimal digits), as printed by `signer
+                          serve`.
                         pattern: ^[0-9a-f]{64}$
                         type: string
                       identitySecretRef:
                         description: |-
-                          Secret that contains the TLS key of this node. `mycelium-sidecar signer identity FILE` creates the key.
-                          Default key: `identity`.
+                          Secret that contains the TLS key that identifies this validator or miner to the remote signer. Create the key
+                          with `mycelium-sidecar signer identity FILE`. Default key: `identity`.
                         properties:
                           key:
-                            description: "Key in the Secret or ConfigMap. Default: see the field with this reference."
+                            description: "Key in the Secret or ConfigMap. Default: see the parent field."
                             maxLength: 253
                             minLength: 1
                             nullable: true
@@ -1026,8 +1044,9 @@ spec:
                     type: object
                   strictLease:
                     description: |-
-                      Send no weights while the sidecar cannot write its Lease, so that two pods never set weights at the same time. A change
-                      restarts the pod. Default: weights continue while the API server does not answer.
+                      Stop submitting weights whenever the sidecar cannot renew its Lease, so that two pods never set weights at the
+                      same time. Changing this field restarts the pod. Default: weights are still submitted while the API server is
+                      unreachable.
                     type: boolean
                 type: object
                 x-kubernetes-validations:
@@ -1035,25 +1054,26 @@ spec:
                   rule: "!has(self.policy) || !has(self.policyRef)"
               source:
                 description: |-
-                  Run your program from a git repository, without an image of your own. Applies to the containers in `sidecar.containers`, and
-                  implies `state`. Default: the image has the program.
+                  Runs the subnet's code from a git repository, so that you do not need to build an image. Applies to the
+                  containers in `sidecar.containers` and implies `state`. Default: the code comes from the container image.
 
                   Example: `{repository: "https://git.example/owner/subnet.git"}`
                 nullable: true
                 properties:
                   initialCommit:
                     description: |-
-                      Full hash of the commit that the first pod runs, in place of the newest one of `ref`. It gets exactly the versions of
-                      `initialRequirements`, and later commits keep packages that their lock file does not name. `adopt` sets it to the commit of
-                      your clone until the migration has succeeded.
+                      Full hash of the commit for the first pod to run, instead of the latest commit on `ref`. It is installed with
+                      the exact versions in `initialRequirements`, and later commits do not remove packages missing from their lock
+                      file. `adopt` sets this field to your clone's commit until the migration succeeds.
                     nullable: true
                     pattern: ^([0-9a-f]{40}|[0-9a-f]{64})$
                     type: string
                   initialRequirements:
                     description: |-
-                      Python packages that an empty virtual environment gets before the installation, at most 1000. They keep their versions unless
-                      a commit needs others, and stay installed if its lock file does not name them. `import` enters those of your old environment.
-                      For a package that is not from an index, write `NAME@./PATH` with a path in the repository, or `NAME@URL`.
+                      Up to 1000 Python packages to preinstall in a new virtual environment. Their versions change only if a commit
+                      requires it, and they remain installed even if its lock file omits them. `import` fills in this list from your
+                      existing environment. For a package that is not on an index, use `NAME@./PATH` (relative to the repository) or
+                      `NAME@URL`.
 
                       Example: `["numpy==2.0.2", "protocol@./lib"]`
                     items:
@@ -1065,8 +1085,8 @@ spec:
                     type: array
                   install:
                     description: |-
-                      Shell commands that install a commit into the virtual environment. Default: `uv.lock` or `poetry.lock`, or else
-                      `requirements.txt` and the project itself.
+                      Shell commands that install a commit into the virtual environment. Default: install from `uv.lock` or
+                      `poetry.lock` if present, otherwise install `requirements.txt` and the project itself.
 
                       Example: `uv pip install -r requirements/validator.txt`
                     maxLength: 8192
@@ -1075,7 +1095,7 @@ spec:
                     type: string
                   packages:
                     description: |-
-                      Debian packages for the installation and the program, at most 64. The containers must run as root.
+                      Up to 64 Debian packages needed to install or run the code. The containers must run as root.
 
                       Example: `[ffmpeg]`
                     items:
@@ -1086,23 +1106,23 @@ spec:
                     type: array
                   ref:
                     description: |-
-                      A branch, a tag, or the full hash of a commit. With `updates`, the pod follows it. Otherwise it keeps the commit that the
-                      operator has found first. Default: the default branch.
+                      Branch, tag or full commit hash to run. If `updates` is set, the pod tracks this ref. Otherwise it is pinned to
+                      the commit that the operator first resolved. Default: the default branch.
                     maxLength: 200
                     minLength: 1
                     nullable: true
                     type: string
                   repository:
-                    description: >-
-                      URL of the repository, without credentials. It starts with `https://` or
-                      `http://`, or with `git://` if `ref` is a hash.
+                    description: |-
+                      Repository URL, without credentials. Must start with `https://` or `http://`. `git://` is allowed only if `ref`
+                      is a commit hash.
                     maxLength: 512
                     minLength: 1
                     type: string
                   secretRef:
-                    description: >-
-                      Secret with the keys `username` and `password` for a private repository.
-                      Neither the installation nor the program gets them.
+                    description: |-
+                      Secret with `username` and `password` keys for a private repository. The credentials are not exposed to the
+                      install commands or the subnet's code.
                     nullable: true
                     properties:
                       name:
@@ -1118,19 +1138,21 @@ spec:
                 type: object
               state:
                 description: |-
-                  Persistent volume for the files of your program, such as its scores. Applies to the containers in
-                  `sidecar.containers`. `storage.retention` also applies to this volume. Default: the files end with the pod.
+                  Persistent volume for your own files, such as scores. It is mounted in the containers in `sidecar.containers`
+                  and follows `storage.retention`. Default: files are lost when the pod is replaced.
 
                   Example: `{}`
                 nullable: true
                 properties:
                   checkpoint:
-                    description: "How the data is copied to the standbys of a Validator with `replicas`. Default: every minute, up to 16 MiB."
+                    description: |-
+                      Configures the checkpoints that copy a Validator's data to its standbys when `replicas` is set. Default: every
+                      minute, up to 16 MiB.
                     nullable: true
                     properties:
                       intervalSeconds:
                         default: 60
-                        description: "Seconds between two checkpoints, 1 to 86400. Default: 60."
+                        description: "Seconds between checkpoints, 1 to 86400. Default: 60."
                         format: uint32
                         maximum: 86400.0
                         minimum: 1.0
@@ -1138,8 +1160,8 @@ spec:
                       maxMiB:
                         default: 16
                         description: |-
-                          Largest size of the directory in MiB, 1 to 256. A larger one is not copied, and the condition `StateCopied` says so.
-                          Default: 16.
+                          Maximum size of a checkpoint in MiB, 1 to 256. The `StateCopied` condition reports data that is too large to
+                          copy. Default: 16.
                         format: uint32
                         maximum: 256.0
                         minimum: 1.0
@@ -1147,8 +1169,9 @@ spec:
                     type: object
                   exclude:
                     description: |-
-                      Up to 64 gitignore patterns for files that backups, checkpoints and rollbacks leave out. They are relative to each data
-                      directory: `path`, the git checkout, the home directory, and each PVC in `template`. With standbys, a change restarts the pod.
+                      Up to 64 gitignore patterns for files to exclude from backups, checkpoints and rollbacks. Patterns are relative
+                      to each data directory: `path`, the git checkout, the home directory and each PVC in `template`. If you use
+                      standbys, changing this list restarts the pod.
 
                       Example: `["models/", "*.ckpt"]`
                     items:
@@ -1160,16 +1183,17 @@ spec:
                   path:
                     default: ~/.bittensor/miners
                     description: |-
-                      Directory of the volume in your container. Starts with `/` or `~/`. `~` is the variable `HOME` of the container in
-                      `template`, or `/root`. Default: `~/.bittensor/miners`, where programs from the subnet template keep their scores.
+                      Path of the volume in your container. Must start with `/` or `~/`, where `~` is the container's `HOME`
+                      environment variable in `template`, or `/root` if unset. Default: `~/.bittensor/miners`, where code based on the
+                      subnet template stores its scores.
                     maxLength: 512
                     minLength: 1
                     type: string
                   size:
                     default: 1Gi
                     description: |-
-                      Size of the volume. An existing volume grows if its storage class supports expansion, and never shrinks. Default: `1Gi`, which
-                      stands for `30Gi` with `source`.
+                      Volume size. You can increase it if the StorageClass supports expansion. An existing volume never shrinks.
+                      Default: `1Gi`. If `source` is set, `1Gi` is treated as `30Gi`.
                     nullable: false
                     x-kubernetes-int-or-string: true
                   storageClassName:
@@ -1189,16 +1213,16 @@ spec:
                   retention: Retain
                   size: 1Gi
                 description: |-
-                  Persistent volume for the journal of the extrinsics that the sidecar signs. The journal prevents a new pod from
-                  submitting an extrinsic twice.
+                  Persistent volume for the sidecar's journal of signed extrinsics. The journal prevents a new pod from submitting
+                  the same extrinsic again.
                 properties:
                   retention:
                     default: Retain
                     description: |-
                       What happens to the volumes when the resource is deleted:
 
-                      - `Retain`: the volumes are kept. A new resource of the same kind and name uses the volume of its hotkey again.
-                      - `Delete`: the volumes are deleted.
+                      - `Retain`: keep the volumes. A new resource with the same kind, name and hotkey reuses them.
+                      - `Delete`: delete the volumes.
 
                       Default: `Retain`.
                     enum:
@@ -1207,7 +1231,9 @@ spec:
                     type: string
                   size:
                     default: 1Gi
-                    description: "Size of the volume. An existing volume grows if its storage class supports expansion, and never shrinks. Default: `1Gi`."
+                    description: |-
+                      Volume size. You can increase it if the StorageClass supports expansion. An existing volume never shrinks.
+                      Default: `1Gi`.
                     nullable: false
                     x-kubernetes-int-or-string: true
                   storageClassName:
@@ -1224,14 +1250,14 @@ spec:
                   rule: "!isQuantity(string(oldSelf.size)) || isQuantity(string(self.size))"
               suspend:
                 default: false
-                description: "Stop the pod and keep everything else, including the status. Default: false."
+                description: "Stop the pod. All other objects and the status are preserved. Default: false."
                 type: boolean
               template:
                 description: |-
-                  Template of your pod. The operator adds the sidecar, its volumes and the socket.
+                  Pod template for your containers. The operator adds the sidecar with its volumes and socket.
 
-                  Reserved for the sidecar: the container name `sidecar`, volume names that start with `mycelium-`, and the Secret
-                  of the hotkey, unless `wallet.mode` is `Mounted`.
+                  The container name `sidecar` and volume names starting with `mycelium-` are reserved. The template cannot
+                  reference the hotkey Secret unless `wallet.mode` is `Mounted`.
                 properties:
                   metadata:
                     description: Labels and annotations of the pod.
@@ -4562,34 +4588,34 @@ spec:
                 type: object
               updates:
                 description: |-
-                  Update the image of a container from its registry, or the commit of `source`, and go back if the new one does not work.
-                  Default: no updates.
+                  Enables auto-update of a container image, or of the git commit if `source` is set. An update that fails is
+                  rolled back. Default: disabled.
 
                   Example: `{}`
                 nullable: true
                 properties:
                   additionalImages:
                     description: >-
-                      Other images of the template to follow, at most 8. Images that are not listed
-                      stay as they are.
+                      Up to 8 other images in the template to auto-update. Unlisted images are not
+                      updated.
                     items:
                       description: |-
-                        Another image that `updates` follows.
+                        An additional image to auto-update.
 
                         Example: `{container: worker}`
                       properties:
                         container:
-                          description: Name of a container in `template` that has the image.
+                          description: Name of a container in `template` that uses the image.
                           maxLength: 63
                           minLength: 1
                           type: string
                         tag:
-                          description: "Tag to follow. Default: the tag of the image."
+                          description: "Image tag to track. Default: the tag of the image."
                           nullable: true
                           pattern: ^[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$
                           type: string
                         versions:
-                          description: Follow the highest tag in this range of versions.
+                          description: Version range to track. The operator selects the highest matching tag.
                           maxLength: 128
                           minLength: 1
                           nullable: true
@@ -4604,21 +4630,21 @@ spec:
                     type: array
                   approvedDigest:
                     description: |-
-                      Digest of the image that you approve: `sha256:` and 64 hexadecimal digits, or the hash of a commit. A release of several
-                      images has one digest for all of them, in `status.updates.availableDigest`.
+                      The approved update: an image digest (`sha256:` followed by 64 hexadecimal digits) or a git commit hash. For a
+                      release with several images, use the combined digest in `status.updates.availableDigest`.
                     nullable: true
                     pattern: ^((sha256:)?[0-9a-f]{64}|[0-9a-f]{40})$
                     type: string
                   container:
                     description: |-
-                      Name of the container in `template`. All containers with the same image move together.
-                      Default: the first container of `sidecar.containers`, or of the template.
+                      Name of the container in `template` to update. Containers that use the same image are updated together.
+                      Default: the first container in `sidecar.containers`, or else in the template.
                     maxLength: 63
                     minLength: 1
                     nullable: true
                     type: string
                   delaySeconds:
-                    description: "Seconds for which an image must have been the newest one before the pod gets it, at most 30 days. Default: 0."
+                    description: "Seconds that an image must remain the latest before it is deployed, up to 30 days. Default: 0."
                     format: uint32
                     maximum: 2592000.0
                     minimum: 0.0
@@ -4626,8 +4652,8 @@ spec:
                     type: integer
                   intervalSeconds:
                     description: |-
-                      Seconds between two checks of the registry, 10 to 86400. A raised version key of the subnet starts a check earlier.
-                      Default: 300.
+                      Seconds between checks for updates, 10 to 86400. The operator checks sooner when the subnet raises its version
+                      key. Default: 300.
                     format: uint32
                     maximum: 86400.0
                     minimum: 10.0
@@ -4635,8 +4661,9 @@ spec:
                     type: integer
                   paths:
                     description: |-
-                      Only with `source`: files or directories of the repository, at most 16. A commit is installed only if one of them differs from
-                      the running commit, or the subnet has raised its version key. Default: each commit is installed.
+                      Up to 16 files or directories in the repository to watch. A git commit is installed only if one of them differs
+                      from the running commit, or if the subnet has raised its version key. Requires `source`. Default: every commit
+                      is installed.
 
                       Example: `[my_subnet/__init__.py]`
                     items:
@@ -4646,19 +4673,24 @@ spec:
                     maxItems: 16
                     type: array
                   plainHttp:
-                    description: "Connect to the registry without TLS, also with the credentials of the pull secret. Default: false."
+                    description: |-
+                      Connect to the registry without TLS. Credentials from the image pull secret are also sent unencrypted.
+                      Default: false.
                     type: boolean
                   requireApproval:
-                    description: "Update only to the image with `approvedDigest`. The condition `ImageCurrent` names the digest that waits. Default: false."
+                    description: |-
+                      Deploy an update only if it matches `approvedDigest`. The `ImageCurrent` condition shows the digest awaiting
+                      approval. Default: false.
                     type: boolean
                   tag:
-                    description: "Tag to follow. Default: the tag of the container's image."
+                    description: "Image tag to track. Default: the tag of the container's image."
                     nullable: true
                     pattern: ^[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$
                     type: string
                   versions:
                     description: |-
-                      Follow the highest tag in this range of versions. Tags have the form `1.4.2` or `v1.4.2`, and others are ignored.
+                      Version range to track. The operator selects the highest matching tag of the form `1.4.2` or `v1.4.2`, and
+                      ignores other tags.
 
                       Example: `">=1.4, <3"`
                     maxLength: 128
@@ -4667,11 +4699,12 @@ spec:
                     type: string
                   waitForFirstPod:
                     description: |-
-                      Start no update until the first pod has set weights or served, has failed, or has been silent for five epochs, or until the
-                      subnet raises its version key. So the first update has a working pod to go back to. Default: false.
+                      Postpone updates until the first pod has set weights or served requests, so that there is a working revision to
+                      roll back to. The wait also ends if the pod fails, if it does neither for five epochs (typically 6 hours), or if
+                      the subnet raises its version key. Default: false.
                     type: boolean
                   window:
-                    description: "Time of the week in which updates start. A rollback does not wait for it. Default: any time."
+                    description: "Weekly maintenance window in which updates may start. Rollbacks ignore the window. Default: any time."
                     nullable: true
                     properties:
                       days:
@@ -4690,9 +4723,9 @@ spec:
                         maxItems: 7
                         type: array
                       end:
-                        description: >-
-                          Time at which the window closes, as `HH:MM` in UTC. If this is not after
-                          `start`, it closes on the next day.
+                        description: |-
+                          Time at which the window closes, as `HH:MM` in UTC. If it is at or before `start`, the window closes the next
+                          day.
                         pattern: ^([01][0-9]|2[0-3]):[0-5][0-9]$
                         type: string
                       start:
@@ -4709,8 +4742,8 @@ spec:
                   rule: "!has(self.tag) || !has(self.versions)"
               wallet:
                 description: |-
-                  Give a wallet to a program that uses the Bittensor SDK or Fiber, so that the program runs unmodified. Applies to the
-                  containers in `sidecar.containers`. Default: no wallet, so the program must use the sidecar's API.
+                  Provides a wallet so that code written for the Bittensor SDK or Fiber runs unmodified. Applies to the containers
+                  in `sidecar.containers`. Default: no wallet, so your code must use the sidecar API.
 
                   Example: `{}`
                 nullable: true
@@ -4718,7 +4751,7 @@ spec:
                   hotkey:
                     default: default
                     description: |-
-                      Name of the hotkey's file in the wallet, as in `--wallet.hotkey`: letters, digits, dots, dashes and underscores.
+                      Hotkey name, as in `--wallet.hotkey`. May contain letters, digits, dots, dashes and underscores.
                       Default: `default`.
                     maxLength: 64
                     pattern: ^[A-Za-z0-9_][A-Za-z0-9._-]*$
@@ -4726,10 +4759,12 @@ spec:
                   mode:
                     default: Sidecar
                     description: |-
-                      What the wallet contains:
+                      How the wallet signs:
 
-                      - `Sidecar`: public keys only. A hook in Python sends messages and calls to the sidecar, which signs them.
-                      - `Mounted`: the hotkey. Your program signs, in any language, and can read the key.
+                      - `Sidecar`: the wallet contains only public keys. A Python hook forwards messages and calls to the sidecar for
+                        signing.
+                      - `Mounted`: the wallet contains the hotkey. This works with any language, but your code can read the private
+                        key.
 
                       Default: `Sidecar`.
                     enum:
@@ -4738,22 +4773,24 @@ spec:
                     type: string
                   name:
                     default: default
-                    description: "Name of the wallet, as in `--wallet.name`: letters, digits, dots, dashes and underscores. Default: `default`."
+                    description: |-
+                      Wallet name, as in `--wallet.name`. May contain letters, digits, dots, dashes and underscores.
+                      Default: `default`.
                     maxLength: 64
                     pattern: ^[A-Za-z0-9_][A-Za-z0-9._-]*$
                     type: string
                   path:
                     default: ~/.bittensor/wallets
                     description: |-
-                      Directory with the wallets of your program, as in `--wallet.path`. Starts with `/` or `~/`. Default:
-                      `~/.bittensor/wallets`.
+                      Wallet directory in your container, as in `--wallet.path`. Must start with `/` or `~/`.
+                      Default: `~/.bittensor/wallets`.
                     maxLength: 512
                     minLength: 1
                     type: string
                   pythonPrefixes:
                     description: |-
-                      Prefixes of Python installations that get the hook, in addition to `/usr/local`, `/usr` and `/opt/conda`.
-                      `python -c 'import sys; print(sys.base_prefix)'` prints the prefix.
+                      Python installation prefixes to add the hook to, in addition to `/usr/local`, `/usr` and `/opt/conda`. To find
+                      the prefix, run `python -c 'import sys; print(sys.base_prefix)'`.
 
                       Example: `[/opt/conda/envs/subnet]`
                     items:
@@ -4764,25 +4801,27 @@ spec:
                     type: array
                   strict:
                     description: |-
-                      Use wallets and networks exactly as your program names them. Otherwise, in the mode `Sidecar`, the first wallet that does
-                      not exist falls back to this hotkey, and `finney` leads to the Network's chain, unless that is the test network.
-                      Default: false.
+                      Use wallet and network names exactly as your code specifies them. If false, `Sidecar` mode substitutes this
+                      hotkey for the first missing wallet that your code opens, and redirects `finney` to the Network's chain unless
+                      that chain is testnet. Default: false.
                     type: boolean
                 type: object
               watchdog:
-                description: "When a pod that does not serve is rolled back or restarted. Default: a changed pod is rolled back after 75 blocks."
+                description: |-
+                  Configures when the operator rolls back or restarts a miner that is not serving. Default: a change is rolled
+                  back after 75 blocks (15 minutes).
                 nullable: true
                 properties:
                   copyFiles:
                     description: |-
-                      Copy the program's files before another image or commit starts, and give that copy to a rollback. The copy has up to 2 GiB, and
-                      is on the volume of `state`. Default: true.
+                      Copy your files before a new image or git commit starts, so that a rollback can restore them. The copy is stored
+                      on the `state` volume and is limited to 2 GiB. Default: true.
                     nullable: true
                     type: boolean
                   restartAfterEpochs:
                     description: |-
-                      Epochs without weights after which the pod restarts, 1 to 100. Half an epoch is added. Only for validators. Default: the
-                      pod does not restart.
+                      Restart the pod after this many epochs without weights, 1 to 100. The operator allows an extra half epoch, so 2
+                      typically means 3 hours. Validators only. Default: disabled.
                     format: uint32
                     maximum: 100.0
                     minimum: 1.0
@@ -4790,8 +4829,8 @@ spec:
                     type: integer
                   restartAfterSeconds:
                     description: |-
-                      Seconds for which the condition `Serving` is false before the pod restarts, 60 to 86400. Choose more than the program needs to
-                      load. Only for miners. Default: the pod does not restart.
+                      Restart the pod after the `Serving` condition has been false for this many seconds, 60 to 86400. Choose a value
+                      longer than your miner's startup time. Miners only. Default: disabled.
                     format: uint32
                     maximum: 86400.0
                     minimum: 60.0
@@ -4805,21 +4844,23 @@ spec:
                     type: boolean
                   restoreFiles:
                     description: |-
-                      Whether an automatic rollback restores the files from before the update. If false, it saves a copy of the current files and
-                      keeps them, as `undo` does. Choose false if the files must match a database on another volume. Default: true.
+                      Restore the pre-update files during an automatic rollback. If false, the rollback saves a copy of the current
+                      files and leaves them in place, as `undo` does. Set it to false if the files must match a database on another
+                      volume. Default: true.
                     nullable: true
                     type: boolean
                   retries:
                     description: |-
-                      Try a change again that the operator has rolled back: after five epochs, and then with doubling pauses. A validator release
-                      that crashed also gets an earlier retry. Default: true.
+                      Automatically retry a change that was rolled back: first after five epochs (typically 6 hours), then at doubling
+                      intervals. A validator release that crashed is also retried once before that. Default: true.
                     nullable: true
                     type: boolean
                   trialEpochs:
                     description: |-
-                      Epochs in which a changed pod must set weights, or a miner's axon must answer, 0 to 100. Half an epoch is added. After
-                      that, the last working pod returns. With 0, a ready pod is enough. Default: until the validator's last weights
-                      are about to expire, and 75 blocks for a miner.
+                      Number of epochs within which a changed pod must set weights, or a miner's axon must respond, 0 to 100. The
+                      operator allows an extra half epoch, then rolls back. An epoch is typically 72 minutes. With 0, the pod only
+                      needs to become ready. Default: until a validator's last weights are about to expire, or 75 blocks (15 minutes)
+                      for a miner.
                     format: uint32
                     maximum: 100.0
                     minimum: 0.0
@@ -4854,35 +4895,35 @@ spec:
             default:
               observedGeneration: -1
             description: >-
-              Observed state of the Validator or Miner. The chain's values are updated even
-              while the pod is stopped.
+              Observed state of the Validator or Miner. Chain data is updated even while the
+              pod is stopped.
             nullable: true
             properties:
               checkpoint:
-                description: Last copy of `spec.state` for the standbys.
+                description: Latest checkpoint of `spec.state` for the standbys.
                 nullable: true
                 properties:
                   bytes:
-                    description: Size of the copy.
+                    description: Checkpoint size in bytes.
                     format: uint64
                     minimum: 0.0
                     type: integer
                   claim:
-                    description: Name of the claim whose directory was copied.
+                    description: Name of the PVC that the checkpoint was taken from.
                     nullable: true
                     type: string
                   failingSince:
-                    description: Time since which later copies have failed.
+                    description: Time when subsequent checkpoints started to fail.
                     format: date-time
                     nullable: true
                     type: string
                   outdated:
                     description: |-
-                      Whether they have failed for three intervals, or lack data that the validator keeps writing.
-                      A move then waits for the volume, as it does without a copy.
+                      Whether checkpoints have failed for three intervals, or omit data that the validator is actively writing. If
+                      true, a failover waits for the volume as if there were no checkpoint.
                     type: boolean
                   time:
-                    description: Last time at which the copy was equal to the directory.
+                    description: Last time that the checkpoint matched the validator's files.
                     format: date-time
                     type: string
                 required:
@@ -4890,7 +4931,7 @@ spec:
                 - time
                 type: object
               conditions:
-                description: Conditions of the node. `Ready` gives the first problem to fix.
+                description: Current conditions. `Ready` reports the first problem to fix.
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
@@ -4956,7 +4997,7 @@ spec:
                     nullable: true
                     type: string
                   nodeId:
-                    description: Raft node id. A validator that loses its disk gets a new id.
+                    description: Raft node ID. A validator that loses its disk is assigned a new ID.
                     type: string
                   restoredIndex:
                     description: Index of the last log entry that the sidecar restored from disk when it started.
@@ -4979,42 +5020,56 @@ spec:
                 - term
                 type: object
               history:
-                description: The last 10 revisions, oldest first, and an older one if the pod runs it.
+                description: The last 10 revisions, oldest first, plus the running revision if it is older.
                 items:
-                  description: All that a pod has run, and the result.
+                  description: >-
+                    A revision of the pod (its template, images and sidecar) and the outcome of
+                    running it.
                   properties:
                     cause:
-                      description: Why the last trial has failed.
+                      description: Why the last trial failed.
                       nullable: true
                       type: string
                     change:
-                      description: "What was new: `First`, `Edit`, `Release`, `EditAndRelease`, `Shared` (the Network or the sidecar), or `Tag` (a tag has moved)."
+                      description: |-
+                        What created the revision: `First` (the initial pod), `Edit` (a spec change), `Release` (an auto-update),
+                        `EditAndRelease` (both), `Shared` (a Network or sidecar change), or `Tag` (a tag points to a different image).
                       type: string
                     images:
-                      description: >-
-                        Images of the program, the first container first. A commit of `source` comes
-                        before them.
+                      description: |-
+                        Your containers' images, starting with the first container. If `source` is set, the git commit is listed before
+                        them.
                       items:
                         type: string
                       type: array
                     result:
                       description: |-
-                        `Trial`, `Proven`, `Replaced` (during its trial), `RollingBack`, `RolledBack` (until its next try), `Final` (rolled back
-                        until you retry it), `Kept` (a rollback does not help), or `Failed` (and replaced since).
+                        Outcome of the revision:
+
+                        - `Trial`: being tested.
+                        - `Proven`: passed its trial.
+                        - `Replaced`: superseded during its trial.
+                        - `RollingBack`: failed, and the rollback is in progress.
+                        - `RolledBack`: rolled back until the next automatic retry.
+                        - `Final`: rolled back until you retry it.
+                        - `Kept`: failed, but remains deployed because rolling back does not help.
+                        - `Failed`: failed, and has since been superseded.
                       type: string
                     retryBlock:
-                      description: Block from which the revision is tried again.
+                      description: Earliest block at which the operator retries the revision.
                       format: uint64
                       minimum: 0.0
                       nullable: true
                       type: integer
                     revision:
-                      description: Number of the revision, from 1.
+                      description: Revision number, starting at 1.
                       format: uint32
                       minimum: 0.0
                       type: integer
                     time:
-                      description: Time of the result. Absent for results of an earlier release.
+                      description: >-
+                        Time when the result was recorded. Absent if an earlier Mycelium release
+                        recorded it.
                       format: date-time
                       nullable: true
                       type: string
@@ -5025,34 +5080,34 @@ spec:
                   type: object
                 type: array
               hotkey:
-                description: SS58 address of the hotkey that the node runs.
+                description: SS58 address of the hotkey in use.
                 nullable: true
                 type: string
               lostCommits:
-                description: >-
-                  Commits of weights that the chain has dropped, one for each mechanism in which
-                  it has applied no newer weights.
+                description: |-
+                  Weight commits that the chain dropped, one per mechanism. An entry is removed once the chain applies newer
+                  weights.
                 items:
-                  description: Committed weights that the chain has dropped.
+                  description: A weight commit that the chain dropped.
                   properties:
                     block:
-                      description: Block that contains the commit.
+                      description: Block that contains the weight commit.
                       format: uint64
                       minimum: 0.0
                       type: integer
                     mechanism:
-                      description: Mechanism of the weights.
+                      description: ID of the mechanism that the weights were for.
                       format: uint8
                       maximum: 255.0
                       minimum: 0.0
                       type: integer
                     message:
-                      description: Cause and fix.
+                      description: Human-readable description of the cause and how to fix it.
                       type: string
                     reason:
                       description: |-
-                        The check of the reveal that has failed, such as `IncorrectWeightVersionKey`. Absent if the commit has expired, or if the cause
-                        is unknown.
+                        Error that caused the reveal to fail, for example `IncorrectWeightVersionKey`. Absent if the weight commit
+                        expired or the cause is unknown.
                       nullable: true
                       type: string
                   required:
@@ -5062,14 +5117,16 @@ spec:
                   type: object
                 type: array
               netuid:
-                description: Id of the subnet.
+                description: Subnet ID.
                 format: uint16
                 maximum: 65535.0
                 minimum: 0.0
                 nullable: true
                 type: integer
               neuron:
-                description: Neuron of the hotkey on the chain. Absent while the hotkey is not registered.
+                description: >-
+                  On-chain state of the hotkey's neuron. Absent while the hotkey is not
+                  registered.
                 nullable: true
                 properties:
                   active:
@@ -5082,9 +5139,9 @@ spec:
                     nullable: true
                     type: integer
                   alphaPerDay:
-                    description: >-
-                      The last epoch's earnings as alpha a day. For a validator, these are its
-                      dividends before they are shared with delegators and parents.
+                    description: |-
+                      The last epoch's earnings, extrapolated to alpha per day. For a validator, these are dividends before they are
+                      shared with delegators and parent hotkeys.
                     nullable: true
                     type: string
                   alphaStake:
@@ -5127,12 +5184,12 @@ spec:
                     description: Dividends, 0 to 1.
                     type: string
                   emission:
-                    description: >-
-                      The chain's value for the alpha of the last epoch. With several mechanisms, it
-                      is less than the pay.
+                    description: |-
+                      Emission in alpha for the last epoch, as reported by the chain. On subnets with several mechanisms, this is
+                      lower than the actual earnings.
                     type: string
                   immuneUntilBlock:
-                    description: Block at which the immunity of the neuron ends. Absent afterwards.
+                    description: Block at which the neuron's immunity period ends. Absent once it has ended.
                     format: uint64
                     minimum: 0.0
                     nullable: true
@@ -5141,21 +5198,21 @@ spec:
                     description: Incentive in mechanism 0, from 0 to 1.
                     type: string
                   lastWeightsBlock:
-                    description: >-
-                      Block at which the hotkey last set weights, 0 for never. With several
-                      mechanisms, the one with the oldest weights counts.
+                    description: |-
+                      Block at which the hotkey last set weights, or 0 if it never has. With several mechanisms, this refers to the
+                      mechanism with the oldest weights.
                     format: uint64
                     minimum: 0.0
                     type: integer
                   lastWeightsTime:
                     description: >-
-                      Time of `lastWeightsBlock`. If the operator has seen that block late, this
-                      assumes 12 seconds for each block since.
+                      Time of `lastWeightsBlock`. Estimated at 12 seconds per block if the operator
+                      observed the block late.
                     format: date-time
                     nullable: true
                     type: string
                   mechanisms:
-                    description: Values in each mechanism. Absent if the subnet has only one.
+                    description: Per-mechanism values. Absent if the subnet has only one mechanism.
                     items:
                       description: A neuron in one mechanism of its subnet.
                       properties:
@@ -5166,12 +5223,12 @@ spec:
                           description: Incentive, 0 to 1.
                           type: string
                         lastWeightsBlock:
-                          description: Block at which the hotkey last set weights, 0 for never.
+                          description: Block at which the hotkey last set weights, or 0 if it never has.
                           format: uint64
                           minimum: 0.0
                           type: integer
                         mechanism:
-                          description: Number of the mechanism.
+                          description: Mechanism ID.
                           format: uint8
                           maximum: 255.0
                           minimum: 0.0
@@ -5190,22 +5247,22 @@ spec:
                       type: object
                     type: array
                   newlyRegistered:
-                    description: >-
-                      Whether the hotkey was registered in the last three epochs, so that its first
-                      weights may not be revealed yet.
+                    description: |-
+                      Whether the hotkey was registered within the last three epochs (typically 3.6 hours), in which case its first
+                      weights may not have been revealed yet.
                     type: boolean
                   paidMiners:
                     description: >-
-                      Number of miners that the last epoch has paid, without those of the subnet's
-                      owner.
+                      Number of miners that received emissions in the last epoch, excluding the
+                      subnet owner's miners.
                     format: uint32
                     minimum: 0.0
                     nullable: true
                     type: integer
                   rank:
                     description: >-
-                      Place among the paid miners by pay, from 1. Absent if the neuron is not one of
-                      them.
+                      Rank by earnings among the miners that received emissions, starting at 1.
+                      Absent for all other neurons.
                     format: uint32
                     minimum: 0.0
                     nullable: true
@@ -5216,26 +5273,22 @@ spec:
                     minimum: 0.0
                     type: integer
                   replacedAfterRegistrations:
-                    description: >-
-                      Number of registrations that replace other neurons before this one. Absent if
-                      no registration can replace it now.
+                    description: |-
+                      Number of neurons that new registrations would deregister before this one. Absent if this neuron cannot
+                      currently be deregistered.
                     format: uint32
                     minimum: 0.0
                     nullable: true
                     type: integer
                   stake:
-                    description: Stake weight in alpha, by which the chain ranks the validators.
+                    description: Stake weight in alpha, which the chain uses to rank validators.
                     type: string
                   subnetBurn:
-                    description: >-
-                      The part of the miners' emission that the subnet burned in the last epoch, from
-                      0 to 1.
+                    description: Fraction of miner emissions that the subnet burned in the last epoch, 0 to 1.
                     nullable: true
                     type: string
                   taoPerDay:
-                    description: >-
-                      Its value in TAO, at the moving price of the subnet. Absent while the subnet
-                      has no such price.
+                    description: "`alphaPerDay` converted to TAO at the subnet's moving price. Absent if the subnet has no moving price."
                     nullable: true
                     type: string
                   taoStake:
@@ -5262,13 +5315,13 @@ spec:
                     nullable: true
                     type: integer
                   weightsDueBlock:
-                    description: Block after which the validator is late with its next weights.
+                    description: Block after which the validator's next weights are considered late.
                     format: uint64
                     minimum: 0.0
                     nullable: true
                     type: integer
                   weightsDueTime:
-                    description: Time of `weightsDueBlock`, with 12 seconds for each block.
+                    description: Estimated time of `weightsDueBlock`, at 12 seconds per block.
                     format: date-time
                     nullable: true
                     type: string
@@ -5295,32 +5348,32 @@ spec:
                 nullable: true
                 type: integer
               outdatedStart:
-                description: >-
-                  The outdated copy from which the program has started after a move. Its claim
-                  has newer files.
+                description: |-
+                  The outdated checkpoint that the validator started from after a failover or switchover. The PVC in `claim`
+                  contains newer files.
                 nullable: true
                 properties:
                   bytes:
-                    description: Size of the copy.
+                    description: Checkpoint size in bytes.
                     format: uint64
                     minimum: 0.0
                     type: integer
                   claim:
-                    description: Name of the claim whose directory was copied.
+                    description: Name of the PVC that the checkpoint was taken from.
                     nullable: true
                     type: string
                   failingSince:
-                    description: Time since which later copies have failed.
+                    description: Time when subsequent checkpoints started to fail.
                     format: date-time
                     nullable: true
                     type: string
                   outdated:
                     description: |-
-                      Whether they have failed for three intervals, or lack data that the validator keeps writing.
-                      A move then waits for the volume, as it does without a copy.
+                      Whether checkpoints have failed for three intervals, or omit data that the validator is actively writing. If
+                      true, a failover waits for the volume as if there were no checkpoint.
                     type: boolean
                   time:
-                    description: Last time at which the copy was equal to the directory.
+                    description: Last time that the checkpoint matched the validator's files.
                     format: date-time
                     type: string
                 required:
@@ -5329,30 +5382,33 @@ spec:
                 type: object
               phase:
                 description: |-
-                  Phase of the pod:
-                  - `Starting`: it is the first one, so there is nothing to go back to.
-                  - `Working`: it has the last revision that has worked. `problems` says whether it still does.
-                  - `OnTrial`: it has a new revision.
-                  - `RollingBack`: it has failed or was undone, and is about to be replaced.
-                  - `RollbackOnTrial`: it has the old revision again, and must show that it still works.
-                  - `Kept`: it has failed, and stays because a rollback does not help.
-                  - `Absent`, `Stopping`, `Lost`: it does not exist, is ending, or waits for its Kubernetes node.
+                  Lifecycle phase of the pod:
+
+                  - `Starting`: no pod has worked yet, so there is no revision to roll back to.
+                  - `Working`: running the last known working revision. See `problems` for its current health.
+                  - `OnTrial`: testing a new revision.
+                  - `RollingBack`: the revision failed or was undone, and the pod is about to be replaced.
+                  - `RollbackOnTrial`: checking that the previous revision still works after a rollback.
+                  - `Kept`: the revision failed, but remains deployed because rolling back does not help.
+                  - `Absent`: the pod does not exist.
+                  - `Stopping`: the pod is terminating.
+                  - `Lost`: the pod's Kubernetes node is unavailable.
                 nullable: true
                 type: string
               pod:
-                description: Pod of the node.
+                description: State of the validator's or miner's pod.
                 nullable: true
                 properties:
                   files:
                     description: >-
-                      What the pod has done with the program's files after an update or a rollback,
-                      or why there is no copy of them.
+                      What happened to your files in the last update or rollback, or why they could
+                      not be copied.
                     nullable: true
                     type: string
                   image:
                     description: |-
-                      Image of the program, or its repository and commit with `source`. Unlike `history`, it also covers a first pod that has not
-                      worked yet.
+                      Your container's image, or the repository and git commit if `source` is set. Unlike `history`, this is also
+                      reported for a first pod that has not worked yet.
                     nullable: true
                     type: string
                   name:
@@ -5364,8 +5420,8 @@ spec:
                     type: string
                   pending:
                     description: |-
-                      Reason why the pod does not match the spec, such as `OneAtATime`. The condition `UpToDate` explains the reason.
-                      Absent if the pod matches the spec.
+                      Reason why the pod does not match the spec yet, for example `OneAtATime`. See the `UpToDate` condition for
+                      details. Absent if the pod is up to date.
                     nullable: true
                     type: string
                   phase:
@@ -5377,17 +5433,17 @@ spec:
                 type: object
               problems:
                 description: >-
-                  Problems of the node, with causes before their results. The first one is the
-                  one to fix.
+                  Current problems, with root causes listed before their symptoms. Fix the first
+                  one first.
                 items:
-                  description: A problem of a node.
+                  description: A problem affecting a validator or miner.
                   properties:
                     cause:
-                      description: Tells apart the causes that one reason can have, for programs.
+                      description: Machine-readable detail that distinguishes different causes of the same reason.
                       nullable: true
                       type: string
                     health:
-                      description: "How urgent it is: `failing`, `warning` or `suspended`."
+                      description: "Severity: `failing`, `warning` or `suspended`."
                       enum:
                       - failing
                       - warning
@@ -5395,10 +5451,10 @@ spec:
                       - ok
                       type: string
                     message:
-                      description: Cause and fix.
+                      description: Human-readable description of the cause and how to fix it.
                       type: string
                     reason:
-                      description: A name in `CamelCase`, for programs.
+                      description: Machine-readable identifier in `CamelCase`.
                       type: string
                   required:
                   - health
@@ -5412,27 +5468,27 @@ spec:
                   description: One replica of a Validator.
                   properties:
                     imageReady:
-                      description: Whether the Kubernetes node has pulled the images of the program.
+                      description: Whether the Kubernetes node has pulled the validator's images.
                       type: boolean
                     node:
                       description: Kubernetes node that runs the pod.
                       nullable: true
                       type: string
                     pod:
-                      description: Name of the pod. Absent while there is none.
+                      description: Name of the pod, if it exists.
                       nullable: true
                       type: string
                     ready:
                       description: Whether the pod is ready.
                       type: boolean
                     replica:
-                      description: Number of the replica, from 0.
+                      description: Replica index, starting at 0.
                       format: uint8
                       maximum: 255.0
                       minimum: 0.0
                       type: integer
                     role:
-                      description: "`active` if the replica runs the program, or else `standby`."
+                      description: "`active` if this replica runs your validator, otherwise `standby`."
                       type: string
                   required:
                   - imageReady
@@ -5442,41 +5498,43 @@ spec:
                   type: object
                 type: array
               requests:
-                description: Requests of validators. Only for a miner with an axon.
+                description: Statistics for requests from validators. Present only on miners with an axon.
                 nullable: true
                 properties:
                   counted:
-                    description: Whether the sidecar sees the requests. Only the axon gate does.
+                    description: Whether the sidecar is counting requests. This requires the axon gate.
                     type: boolean
                   lastAnswerTime:
-                    description: Time of the last answer to a validator.
+                    description: Time when the miner last answered a validator.
                     format: date-time
                     nullable: true
                     type: string
                   lastRefusalTime:
-                    description: Time at which the program last refused a validator, such as with status 403.
+                    description: >-
+                      Time when the miner last rejected a validator's request, for example with HTTP
+                      403.
                     format: date-time
                     nullable: true
                     type: string
                   lastTooLargeTime:
-                    description: Time of the last request above `axon.gate.maxBodyMiB`.
+                    description: Time of the last request that exceeded `axon.gate.maxBodyMiB`.
                     format: date-time
                     nullable: true
                     type: string
                   loss:
-                    description: Present while the miner answers nothing, or much less than it did.
+                    description: Present while the miner is answering no requests, or far fewer than usual.
                     nullable: true
                     properties:
                       answered:
-                        description: Answers among the last verified requests.
+                        description: Share of recent verified requests that were answered.
                         properties:
                           part:
-                            description: Number of the requests that are meant.
+                            description: Number of matching requests.
                             format: uint32
                             minimum: 0.0
                             type: integer
                           total:
-                            description: Number of all requests.
+                            description: Total number of requests.
                             format: uint32
                             minimum: 0.0
                             type: integer
@@ -5485,23 +5543,25 @@ spec:
                         - total
                         type: object
                       cause:
-                        description: The main result of the lost requests, such as `404`.
+                        description: Most common result of the unanswered requests, for example `404`.
                         type: string
                       since:
-                        description: Time at which the operator has found the loss.
+                        description: Time when the operator detected the drop in answered requests.
                         format: date-time
                         type: string
                       usual:
-                        description: Answers among the requests before the loss. Absent if there were too few.
+                        description: >-
+                          Share of requests that were answered before the drop. Absent if there were too
+                          few requests.
                         nullable: true
                         properties:
                           part:
-                            description: Number of the requests that are meant.
+                            description: Number of matching requests.
                             format: uint32
                             minimum: 0.0
                             type: integer
                           total:
-                            description: Number of all requests.
+                            description: Total number of requests.
                             format: uint32
                             minimum: 0.0
                             type: integer
@@ -5516,34 +5576,39 @@ spec:
                     type: object
                   reachable:
                     description: >-
-                      Whether the operator can connect to the address on the chain. Absent without
-                      such an address.
+                      Whether the operator can connect to the axon address published on chain. Absent
+                      if no address is published.
                     nullable: true
                     type: boolean
                   refuses:
-                    description: Whether a working pod has refused a validator. Refusals then fail no trial.
+                    description: |-
+                      Whether a working pod has rejected a validator's request. If true, rejections do not cause a new pod to fail its
+                      trial.
                     type: boolean
                   results:
                     description: |-
-                      What became of the requests of a week, oldest first. Each period has its end in seconds since 1970 and its counts, such as
-                      `1767225600,answered=24,500=2`. A semicolon ends it. The keys are those of `serving.requests.results` in the sidecar's status.
+                      Request counts for the last week, as semicolon-terminated periods, oldest first. Each period contains its end as
+                      a Unix timestamp and a count per result, for example `1767225600,answered=24,500=2`. The result names match
+                      `serving.requests.results` in the sidecar's status.
                     type: string
                   seen:
-                    description: Start of the sidecar, and its counts that `results` has, in the same format.
+                    description: >-
+                      The sidecar's start time and the counts already included in `results`, in the
+                      same format.
                     type: string
                   serverErrors:
                     description: >-
-                      Server errors among the last responses of the last working pod. A trial
-                      compares the new pod with them.
+                      Share of server errors in the last working pod's recent responses. Used as the
+                      baseline for a new pod on trial.
                     nullable: true
                     properties:
                       part:
-                        description: Number of the requests that are meant.
+                        description: Number of matching requests.
                         format: uint32
                         minimum: 0.0
                         type: integer
                       total:
-                        description: Number of all requests.
+                        description: Total number of requests.
                         format: uint32
                         minimum: 0.0
                         type: integer
@@ -5558,10 +5623,14 @@ spec:
                     nullable: true
                     properties:
                       cause:
-                        description: What the largest of them received when the warning began, such as `500`.
+                        description: >-
+                          Result that the largest unserved validator received when the warning began, for
+                          example `500`.
                         type: string
                       percent:
-                        description: Their percentage of the stake of all validators that have asked in the last day.
+                        description: |-
+                          Stake held by the unserved validators, as a percentage of the stake of all validators that sent requests in the
+                          last day.
                         format: uint8
                         maximum: 255.0
                         minimum: 0.0
@@ -5572,7 +5641,7 @@ spec:
                     type: object
                 type: object
               revision:
-                description: Number of the revision in `history` that the pod runs.
+                description: Revision that the pod is running, as numbered in `history`.
                 format: uint32
                 minimum: 0.0
                 nullable: true
@@ -5601,28 +5670,26 @@ spec:
                 - version
                 type: object
               updates:
-                description: Images that `spec.updates` has found. Absent without that field.
+                description: Auto-update status. Present only if `spec.updates` is set.
                 nullable: true
                 properties:
                   alsoAvailable:
-                    description: The other new images of the same release.
+                    description: Other new images in the same release.
                     items:
                       type: string
                     type: array
                   available:
-                    description: >-
-                      Newest image in the registry, if it is another one. The condition
-                      `ImageCurrent` shows what it waits for.
+                    description: |-
+                      Latest image in the registry, if it differs from `image`. The `ImageCurrent` condition explains why it has not
+                      been deployed.
                     nullable: true
                     type: string
                   availableDigest:
-                    description: >-
-                      The value of `approvedDigest` that approves all images of the release that
-                      waits.
+                    description: Value to set in `approvedDigest` to approve all images in the pending release.
                     nullable: true
                     type: string
                   availableSince:
-                    description: Time since which that release has waited.
+                    description: Time since which the release has been pending.
                     format: date-time
                     nullable: true
                     type: string
@@ -5632,37 +5699,35 @@ spec:
                       type: string
                     type: array
                   image:
-                    description: >-
-                      Image that the pod runs or gets, with its digest. With `source`, this and the
-                      other fields have `URL:REF@COMMIT`.
+                    description: |-
+                      Image that the pod is running or is about to run, including its digest. If `source` is set, this and the related
+                      fields use the format `URL:REF@COMMIT`.
                     nullable: true
                     type: string
                 type: object
               wallet:
-                description: Wallet of the program. Absent without `spec.wallet`.
+                description: State of the wallet. Present only if `spec.wallet` is set.
                 nullable: true
                 properties:
                   fallback:
                     description: >-
-                      The wallet that your program reads and that does not exist, as `WALLET/HOTKEY`.
-                      It falls back to the node's hotkey.
+                      The missing wallet that your code opened, as `WALLET/HOTKEY`. This resource's
+                      hotkey is used in its place.
                     nullable: true
                     type: string
                   lastRefusal:
-                    description: >-
-                      The last message or call of this pod that was not signed. Updated at most once
-                      a minute.
+                    description: This pod's most recent refused signing request. Updated at most once a minute.
                     nullable: true
                     properties:
                       count:
-                        description: Number of refusals from the start of the sidecar up to this one.
+                        description: Number of refusals since the sidecar started, up to this one.
                         format: int64
                         type: integer
                       message:
-                        description: What was refused, and the fix.
+                        description: What was refused and how to fix it.
                         type: string
                       reason:
-                        description: Reason, as one word.
+                        description: Machine-readable reason for the refusal.
                         type: string
                       reportedAt:
                         description: Time at which the operator reported the refusal in an Event.
@@ -5680,9 +5745,9 @@ spec:
                     - time
                     type: object
                   libraries:
-                    description: Python libraries that the hook has found in your program.
+                    description: Python libraries that the hook detected in your container.
                     items:
-                      description: A Python library whose signatures the hook sends to the sidecar.
+                      description: A Python library whose signing requests the hook forwards to the sidecar.
                       properties:
                         name:
                           description: Name of the package.
@@ -5705,79 +5770,79 @@ spec:
                 - mode
                 type: object
               watchdog:
-                description: Whether the pod works, and when the operator gives it up.
+                description: Whether the pod is working, and the deadline for a rollback or restart.
                 nullable: true
                 properties:
                   appliedBlock:
                     description: >-
-                      Block of the newest weights, or their commit, that this node has set and the
+                      Block at which this Validator set or committed the latest weights that the
                       chain has applied.
                     format: uint64
                     minimum: 0.0
                     nullable: true
                     type: integer
                   countingSinceBlock:
-                    description: "Block since which the pod could have worked: its start, or the end of a hindrance."
+                    description: "Block at which the watchdog timer started: when the pod started, or when the last external problem ended."
                     format: uint64
                     minimum: 0.0
                     nullable: true
                     type: integer
                   deadlineBlock:
                     description: >-
-                      Block at which the operator rolls the pod back or restarts it, unless the pod
-                      works by then.
+                      Block at which the operator rolls back or restarts the pod if it is still not
+                      working.
                     format: uint64
                     minimum: 0.0
                     nullable: true
                     type: integer
                   deadlineRule:
-                    description: >-
-                      The rule behind `deadlineTime`, or else behind `deadlineBlock`, such as
-                      `WeightsExpire`. `kubectl mycelium why` explains it.
+                    description: |-
+                      Rule that determines `deadlineTime`, or `deadlineBlock` if no time is set, for example `WeightsExpire`. Run
+                      `kubectl mycelium why` for an explanation.
                     nullable: true
                     type: string
                   deadlineTime:
                     description: >-
-                      Time at which the operator rolls back a pod that is not ready, unless the pod
-                      has started by then.
+                      Time at which the operator rolls back an unready pod if it has still not
+                      started.
                     format: date-time
                     nullable: true
                     type: string
                   hinderedSinceBlock:
-                    description: Block at which the hindrance began.
+                    description: Block at which the problem in `hindrance` began.
                     format: uint64
                     minimum: 0.0
                     nullable: true
                     type: integer
                   hindrance:
                     description: >-
-                      Cause outside the pod that keeps it from working, such as the chain. There is
-                      no deadline while it lasts.
+                      External problem that prevents the pod from working, such as a chain outage. No
+                      deadline applies while it lasts.
                     nullable: true
                     type: string
                   intervalBlocks:
                     description: >-
-                      Usual number of blocks between two weights. Absent until one pod has set
-                      weights twice.
+                      Typical number of blocks between weight submissions. Absent until a single pod
+                      has set weights twice.
                     format: uint64
                     minimum: 0.0
                     nullable: true
                     type: integer
                   newestWeightsBlock:
-                    description: Block of the validator's newest weights or commit, in any mechanism.
+                    description: Block of the validator's latest weights or weight commit, in any mechanism.
                     format: uint64
                     minimum: 0.0
                     nullable: true
                     type: integer
                   nextCheckTime:
                     description: >-
-                      Time by which the operator looks at the deadline again. If it is a minute late,
-                      the count starts again.
+                      Time by which the operator next checks the deadline. If the check is a minute
+                      late, the watchdog timer is reset.
                     format: date-time
                     nullable: true
                     type: string
                   proof:
-                    description: How a pod has shown that it works.
+                    description: "How the pod passed its trial: by becoming ready (`Ready`), serving its axon (`Axon`) or setting weights (`Weights`)."
                     enum:
                     - Ready
                     - Axon
@@ -5785,50 +5850,50 @@ spec:
                     nullable: true
                     type: string
                   recounted:
-                    description: Whether a hindrance has started the count again since the last weights.
+                    description: Whether an external problem has reset the watchdog timer since the last weights.
                     type: boolean
                   resumedTime:
-                    description: End of the last such outage of the operator.
+                    description: Time when the operator last resumed after missing `nextCheckTime`.
                     format: date-time
                     nullable: true
                     type: string
                   run:
-                    description: Hash of the pod and its images, once its program has started.
+                    description: Hash of the pod and its images. Set once your container has started.
                     nullable: true
                     type: string
                   sentBlock:
-                    description: >-
-                      Block of the newest weights or commit that this node has sent. Only those are
-                      measured.
+                    description: |-
+                      Block of the latest weights or weight commit submitted by this Validator. Only its own submissions are used to
+                      measure `intervalBlocks` and `warmUpBlocks`.
                     format: uint64
                     minimum: 0.0
                     nullable: true
                     type: integer
                   slowed:
                     description: |-
-                      Whether calls have waited for the rate limit of the endpoint since the last weights. That doubles the limits of
-                      `spec.watchdog`, and those of a start.
+                      Whether chain calls have been rate-limited since the last weights. If true, the `spec.watchdog` limits and the
+                      startup timeouts are doubled.
                     type: boolean
                   startedBlock:
-                    description: Block at which the program has started.
+                    description: Block at which your container started.
                     format: uint64
                     minimum: 0.0
                     nullable: true
                     type: integer
                   versionKey:
-                    description: Version key of the subnet. Only read for `spec.updates`.
+                    description: The subnet's version key. Read only when `spec.updates` is set.
                     format: uint64
                     minimum: 0.0
                     nullable: true
                     type: integer
                   versionKeyBlock:
-                    description: Block at which the operator has seen the version key rise.
+                    description: Block at which the operator saw the version key increase.
                     format: uint64
                     minimum: 0.0
                     nullable: true
                     type: integer
                   warmUpBlocks:
-                    description: Blocks from the start of a pod to its first weights.
+                    description: Number of blocks between a pod starting and first setting weights.
                     format: uint64
                     minimum: 0.0
                     nullable: true
@@ -5836,29 +5901,31 @@ spec:
                 type: object
               week:
                 description: >-
-                  Earnings, vtrust or rank, and restarts of the last week. Absent until the
-                  hotkey is registered.
+                  History of earnings, vtrust or rank, and restarts over the last week. Absent
+                  until the hotkey is registered.
                 nullable: true
                 properties:
                   baseline:
-                    description: "The level that earnings are compared with, as a row of `epochs`: the best that lasted for three days in the last month."
+                    description: |-
+                      Baseline for detecting a drop in earnings: the best level sustained for three days in the last month. Uses the
+                      row format of `epochs`.
                     type: string
                   baselineResetTime:
-                    description: >-
-                      Start of the last fall that lowered the baseline. Earlier epochs cannot raise
-                      it again.
+                    description: |-
+                      Start of the last drop in earnings that lowered the baseline. Epochs before this time cannot raise the baseline
+                      again.
                     format: date-time
                     nullable: true
                     type: string
                   diskFilling:
-                    description: Whether the disk of the sidecar's volume will soon be full.
+                    description: Whether the disk that holds the sidecar's volume is running out of space.
                     type: boolean
                   earningsFall:
-                    description: Present for up to a day after a large loss of earnings.
+                    description: Present for up to a day after a large drop in earnings.
                     nullable: true
                     properties:
                       cause:
-                        description: Why earnings have fallen.
+                        description: Main cause of the drop in earnings.
                         enum:
                         - Burn
                         - SubnetEmission
@@ -5869,7 +5936,7 @@ spec:
                         nullable: true
                         type: string
                       explanation:
-                        description: The cause in words, with its figures.
+                        description: Human-readable explanation of the cause, with figures.
                         nullable: true
                         type: string
                       since:
@@ -5882,7 +5949,7 @@ spec:
                         nullable: true
                         type: string
                       usualAlphaPerDay:
-                        description: Alpha a day before the fall.
+                        description: Earnings in alpha per day before the drop.
                         type: string
                     required:
                     - since
@@ -5897,24 +5964,26 @@ spec:
                   epochs:
                     default: ""
                     description: |-
-                      At most 180 rows, oldest first, each with a semicolon at its end. Commas separate the columns: time in seconds since 1970, number
-                      of epochs, restarts, alpha a day, TAO a day, percent of the disk in use, rank, vtrust, the other validators' vtrust, stake,
-                      the alpha a day of all other validators or miners, and the part of the miners' emission that is burned.
+                      Up to 180 semicolon-terminated rows, oldest first. The comma-separated columns are: Unix timestamp, number of
+                      epochs, restarts, alpha per day, TAO per day, disk usage in percent, rank, vtrust, the other validators' vtrust,
+                      stake, alpha per day of all other validators or miners, and the fraction of miner emissions burned.
                     type: string
                   lowVtrust:
-                    description: Present while the vtrust is well below that of the other validators.
+                    description: >-
+                      Present while this validator's vtrust is well below the other validators'
+                      vtrust.
                     nullable: true
                     properties:
                       epochs:
-                        description: Their number.
+                        description: Number of consecutive epochs with low vtrust.
                         format: uint32
                         minimum: 0.0
                         type: integer
                       others:
-                        description: Median vtrust of the other validators in the last one.
+                        description: Median vtrust of the other validators in the latest of these epochs.
                         type: string
                       since:
-                        description: Time of the first one.
+                        description: Time of the first epoch with low vtrust.
                         format: date-time
                         type: string
                     required:
@@ -5927,30 +5996,32 @@ spec:
                     nullable: true
                     properties:
                       restarts:
-                        description: Restarts of the program's containers in it.
+                        description: Number of times that your containers have restarted in this pod.
                         format: uint32
                         minimum: 0.0
                         type: integer
                       revision:
-                        description: Number of its revision.
+                        description: Revision that the pod is running.
                         format: uint32
                         minimum: 0.0
                         nullable: true
                         type: integer
                       startedTime:
-                        description: Last start of the program. Absent while it does not run.
+                        description: Time when your container last started. Absent while it is not running.
                         format: date-time
                         nullable: true
                         type: string
                       uid:
-                        description: Uid of the pod.
+                        description: Kubernetes UID of the pod.
                         type: string
                     required:
                     - restarts
                     - uid
                     type: object
                   vtrustJudgedFromBlock:
-                    description: Block from which the vtrust is judged. A new validator needs some epochs.
+                    description: >-
+                      Block at which low-vtrust checks begin. A new validator needs several epochs to
+                      build up vtrust.
                     format: uint64
                     minimum: 0.0
                     nullable: true

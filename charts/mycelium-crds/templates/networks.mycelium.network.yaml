@@ -53,7 +53,9 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: A subnet of a chain, and the common settings of its validators and miners.
+        description: >-
+          A Bittensor subnet on a specific chain, with the settings shared by its
+          validators and miners.
         properties:
           spec:
             description: Desired state of the Network.
@@ -61,17 +63,17 @@ spec:
               allowPrivateAddresses:
                 default: false
                 description: |-
-                  Accept private and loopback axon addresses, short probe intervals, and the chain's own key for timelocked weights. For
-                  networks that are not on the internet. Default: false.
+                  Allow private and loopback axon addresses and short probe intervals, and trust the key that the chain reports
+                  for timelocked weights. Intended for private networks. Default: false.
                 type: boolean
               chain:
                 default: {}
-                description: "Endpoints and identity of the chain. Default: the chain of the gateway."
+                description: "Endpoints and identity of the chain. Default: the chain that the gateway connects to."
                 properties:
                   archiveEndpoints:
                     description: |-
-                      WebSocket endpoints of archive nodes (`wss://` or `ws://`), at most 8. The sidecars use them only for old
-                      blocks, whose state the nodes of `endpoints` have discarded. Default: none, so requests for old blocks fail.
+                      Up to 8 WebSocket endpoints of archive nodes (`wss://` or `ws://`). Sidecars use them only for old blocks that
+                      the subtensor nodes in `endpoints` have pruned. Default: none, so requests for old blocks fail.
                     items:
                       maxLength: 512
                       minLength: 6
@@ -85,8 +87,8 @@ spec:
                         endpoint.startsWith('wss://'))
                   endpoints:
                     description: |-
-                      WebSocket endpoints of the chain (`wss://` or `ws://`), at most 8, in order of preference. Each pod connects to them
-                      by itself. Default: the gateway, which all Networks share (`gateway` in the chart).
+                      Up to 8 WebSocket chain endpoints (`wss://` or `ws://`), in order of preference. Each pod connects to them
+                      directly. Default: the gateway shared by all Networks (`gateway` in the chart values).
                     items:
                       maxLength: 512
                       minLength: 6
@@ -100,15 +102,17 @@ spec:
                         endpoint.startsWith('wss://'))
                   genesisHash:
                     description: |-
-                      Expected genesis hash of the chain: `0x` and 64 hexadecimal digits. The nodes stay on their chain until an endpoint
-                      serves the subnet on a chain with this hash. Default: the genesis hash of the first chain that the operator reads.
+                      Expected genesis hash of the chain: `0x` followed by 64 hexadecimal digits. Validators and miners remain on
+                      their current chain until an endpoint serves the subnet on a chain with this hash. Default: the genesis hash of
+                      the first chain that the operator reads.
                     nullable: true
                     pattern: ^0x[0-9a-f]{64}$
                     type: string
                   subnetRegisteredAt:
                     description: |-
-                      Block in which the subnet was registered. If the chain gives the netuid to another subnet, the nodes submit nothing until
-                      this field has the block that the condition `ChainSynced` names. Default: the first subnet that the operator reads.
+                      Block in which the subnet was registered. If the netuid is reassigned to a different subnet, validators and
+                      miners stop submitting extrinsics until you set this field to the block shown in the `ChainSynced` condition.
+                      Default: the registration block that the operator first observes.
                     format: uint64
                     minimum: 0.0
                     nullable: true
@@ -118,33 +122,38 @@ spec:
                 default:
                   timing: Lan
                   voters: 3
-                description: Raft group of the validators.
+                description: Configures the validators' Raft group.
                 properties:
                   abandon:
                     description: |-
-                      Id of a group that has lost its majority for good, as in `status.group.clusterId`. The validator with the newest data
-                      starts a new group with this data, and the others join it. Changes that only the lost validators have are gone.
-                      The condition `LeaderElected` shows the complete command when this is necessary. Ignored while the group has a leader, and
-                      for all other ids. After a change of `join`, it lets the validators leave a group whose store has keys. Default: none.
+                      Recovers from a permanent loss of quorum. Set it to the group ID in `status.group.clusterId`; the
+                      `LeaderElected` condition shows the full command when it is needed. The validator with the most recent data
+                      starts a new group from that data, and the others join it. Writes that reached only the lost validators are
+                      lost. Ignored if the group has a leader or the ID does not match.
+
+                      After you change `join`, this field also confirms that the validators may leave a group whose store is not
+                      empty. Default: none.
                     maxLength: 64
                     nullable: true
                     type: string
                   addresses:
-                    description: >-
-                      Addresses at which the owners in `external` reach the Validators of this
-                      Network, at most 64. Each Validator needs one.
+                    description: |-
+                      Up to 64 addresses that the members in `external` use to reach this Network's Validators. Every Validator needs
+                      an entry.
                     items:
-                      description: Validator with its address for other clusters.
+                      description: A validator and the address that other clusters use to reach it.
                       properties:
                         address:
                           description: >-
-                            Host and port at which other clusters reach port 9101 of the validator, such as
-                            `store.example:9101`.
+                            Host and port that other clusters use to reach the validator's port 9101, for
+                            example `store.example:9101`.
                           maxLength: 260
                           pattern: ^.+:[1-9][0-9]{0,4}$
                           type: string
                         hotkey:
-                          description: SS58 address of the hotkey. All other hotkeys at this address are rejected.
+                          description: >-
+                            SS58 address of the validator's hotkey. A peer that presents a different hotkey
+                            at this address is rejected.
                           pattern: ^[1-9A-HJ-NP-Za-km-z]{47,48}$
                           type: string
                       required:
@@ -158,16 +167,17 @@ spec:
                     x-kubernetes-list-type: map
                   external:
                     description: |-
-                      Validators of other owners that may join this group, at most 32. Each of them can read all keys. Default: none.
+                      Up to 32 validators run by other owners that are allowed to join this group. They can read every key in the
+                      store. Default: none.
 
                       Example: `[{hotkey: 5FHneW46xGXgs5mUiveU4sbTyGBzmstUspZC92UhjJM694ty, address: "partner.example:9101"}]`
                     items:
-                      description: Validator of another owner in the group.
+                      description: A group member run by another owner.
                       properties:
                         address:
                           description: >-
-                            Host and port at which all members reach port 9101 of the validator, such as
-                            `partner.example:9101`.
+                            Host and port that all members use to reach the validator's port 9101, for
+                            example `partner.example:9101`.
                           maxLength: 260
                           pattern: ^.+:[1-9][0-9]{0,4}$
                           type: string
@@ -178,8 +188,8 @@ spec:
                         vote:
                           default: false
                           description: |-
-                            Whether the validator may vote and lead. A voter can damage the store, so trust its owner. Default: false, so it only
-                            receives the data.
+                            Allow the validator to vote and become leader. A voter can corrupt the store, so enable this only for owners you
+                            trust. Default: false, so the validator only replicates the data.
                           type: boolean
                       required:
                       - address
@@ -192,30 +202,34 @@ spec:
                     x-kubernetes-list-type: map
                   join:
                     description: |-
-                      Group of another owner that the Validators join. Its founder decides on members, votes, tiers, minimum stake and the rules of
-                      the store. Default: the Validators form their own group.
+                      Makes the Validators join another owner's group. That group's founder controls membership, voting rights, tiers,
+                      the minimum stake and the store's access rules. Default: the Validators form their own group.
                     nullable: true
                     properties:
                       id:
-                        description: "Id of the group: `status.group.clusterId` of the founder's Network."
+                        description: Group ID, from `status.group.clusterId` in the founder's Network.
                         maxLength: 63
                         minLength: 1
                         pattern: ^[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$
                         type: string
                       validators:
-                        description: "Validators of the founder, 1 to 64: its `group.addresses`. These hotkeys are trusted to sign the list of members."
+                        description: |-
+                          The founder's validators, copied from the founder's `group.addresses` (1 to 64 entries). These hotkeys are
+                          trusted to sign the membership list.
                         items:
-                          description: Validator with its address for other clusters.
+                          description: A validator and the address that other clusters use to reach it.
                           properties:
                             address:
                               description: >-
-                                Host and port at which other clusters reach port 9101 of the validator, such as
-                                `store.example:9101`.
+                                Host and port that other clusters use to reach the validator's port 9101, for
+                                example `store.example:9101`.
                               maxLength: 260
                               pattern: ^.+:[1-9][0-9]{0,4}$
                               type: string
                             hotkey:
-                              description: SS58 address of the hotkey. All other hotkeys at this address are rejected.
+                              description: >-
+                                SS58 address of the validator's hotkey. A peer that presents a different hotkey
+                                at this address is rejected.
                               pattern: ^[1-9A-HJ-NP-Za-km-z]{47,48}$
                               type: string
                           required:
@@ -232,12 +246,13 @@ spec:
                   timing:
                     default: Lan
                     description: |-
-                      Time after which a silent leader is replaced:
+                      How long the group waits before replacing an unresponsive leader:
 
                       - `Lan`: 1 second, for validators in one cluster or region.
                       - `Wan`: 5 seconds, for validators in several regions.
 
-                      Can only be changed to `Wan`. The store is then unavailable for some seconds. Default: `Lan`.
+                      You can change `Lan` to `Wan`, but not back. The change makes the store unavailable for a few seconds.
+                      Default: `Lan`.
                     enum:
                     - Lan
                     - Wan
@@ -247,7 +262,7 @@ spec:
                       rule: self == oldSelf || self == 'Wan'
                   voters:
                     default: 3
-                    description: "Number of voters: 3, 5 or 7. The other validators are learners. Default: 3."
+                    description: "Number of voting members: 3, 5 or 7. The remaining validators are non-voting learners. Default: 3."
                     format: uint8
                     maximum: 255.0
                     minimum: 0.0
@@ -264,19 +279,21 @@ spec:
                     self.timing == 'Wan' || (!has(self.join) && (!has(self.external) ||
                     size(self.external) == 0))
               local:
-                description: "Deprecated: use `allowPrivateAddresses`. Private addresses are accepted if one of the two fields is true."
+                description: "Deprecated: use `allowPrivateAddresses`. Private addresses are allowed if either field is true."
                 nullable: true
                 type: boolean
               minimumStake:
                 default: "0"
-                description: "Minimum stake weight of an accepted validator, in alpha. Default: 0."
+                description: |-
+                  Minimum stake weight, in alpha, that a validator needs to become ready, to use the store and to pass an axon
+                  gate. It does not affect which weights the chain accepts. Default: 0.
                 maximum: 18446744073.0
                 minimum: 0.0
                 nullable: false
                 pattern: ^[0-9]{1,10}(\.[0-9]{1,9})?$
                 x-kubernetes-int-or-string: true
               netuid:
-                description: "Id of the subnet, 0 to 65535. Cannot be changed: create a new Network for another subnet."
+                description: "Subnet ID, 0 to 65535. Cannot be changed: create a separate Network for each subnet."
                 format: uint16
                 maximum: 65535.0
                 minimum: 0.0
@@ -286,14 +303,14 @@ spec:
                   rule: self == oldSelf
               rollout:
                 description: >-
-                  How fast changes of the Network, and new versions of the sidecar, reach the
-                  nodes.
+                  Controls how Network changes and sidecar upgrades are rolled out to validators
+                  and miners.
                 nullable: true
                 properties:
                   minersAtOnce:
                     description: |-
-                      Number of miners that a change takes down at the same time. One miner tries each change first. Validators always restart one after the other. Default: 10 percent
-                      of the miners, but at least one.
+                      Maximum number of miners that restart at the same time during a rollout. Each change is tested on one miner
+                      first. Validators always restart one at a time. Default: 10 percent of the miners, but at least one.
                     format: uint32
                     maximum: 10000.0
                     minimum: 1.0
@@ -301,24 +318,24 @@ spec:
                     type: integer
                   paused:
                     description: |-
-                      Stop the rollout: no pod restarts because of a change of the Network or a new version of the sidecar. Changes of a
-                      single Validator or Miner still apply. Default: false.
+                      Pause the rollout, so that Network changes and sidecar upgrades do not restart any pod. Edits to an individual
+                      Validator or Miner are still applied. Default: false.
                     type: boolean
                 type: object
               sidecar:
                 default: {}
-                description: Default settings of the sidecars. A Validator or Miner can override them.
+                description: Default sidecar settings. Each Validator or Miner can override them.
                 properties:
                   caBundle:
                     description: |-
-                      ConfigMap with certificates of your own authorities in PEM format, which the sidecar accepts in addition to the
-                      public ones. The ConfigMap must be in the namespace of the node. Default key: `ca.crt`.
+                      ConfigMap with PEM-encoded CA certificates that the sidecar trusts in addition to the public CAs. It must exist
+                      in the namespace of each Validator or Miner. Default key: `ca.crt`.
 
                       Example: `{name: company-ca}`
                     nullable: true
                     properties:
                       key:
-                        description: "Key in the Secret or ConfigMap. Default: see the field with this reference."
+                        description: "Key in the Secret or ConfigMap. Default: see the parent field."
                         maxLength: 253
                         minLength: 1
                         nullable: true
@@ -333,8 +350,8 @@ spec:
                     type: object
                   env:
                     description: |-
-                      Environment variables of the sidecar, such as those of a proxy. The variables `MYCELIUM_…` of
-                      `mycelium-sidecar run --help` set options that have no field here.
+                      Environment variables for the sidecar, such as proxy settings. For options without a field here, use the
+                      `MYCELIUM_…` variables listed by `mycelium-sidecar run --help`.
 
                       Example: `[{name: HTTPS_PROXY, value: "http://proxy.example:3128"}]`
                     items:
@@ -418,13 +435,13 @@ spec:
                     maxItems: 64
                     type: array
                   image:
-                    description: "Image of the sidecar. Default: the operator's default image."
+                    description: "Sidecar image. Default: the sidecar image configured in the operator."
                     maxLength: 512
                     minLength: 1
                     nullable: true
                     type: string
                   imagePullPolicy:
-                    description: When the kubelet pulls an image.
+                    description: "Image pull policy. Default: `Always` for the `latest` tag, otherwise `IfNotPresent`."
                     enum:
                     - Always
                     - IfNotPresent
@@ -433,7 +450,8 @@ spec:
                     type: string
                   imagePullSecrets:
                     description: |-
-                      Secrets with the credentials of the registry of `image`. Each Secret must be in the namespaces of the nodes.
+                      Image pull secrets for `image`. They must exist in every namespace that contains this Network's Validators or
+                      Miners.
 
                       Example: `[{name: registry-credentials}]`
                     items:
@@ -461,8 +479,8 @@ spec:
                     type: string
                   probeIntervalSeconds:
                     description: |-
-                      Seconds between two probes of the same axon. 0 turns the probes off. Minimum 60, unless the Network allows private
-                      addresses. Default: 60.
+                      Seconds between probes of each axon, or 0 to disable probing. The minimum is 60 unless the Network allows
+                      private addresses. Default: 60.
 
                       Example: `300`
                     format: uint32
@@ -590,17 +608,20 @@ spec:
                     type: object
                 type: object
               store:
-                description: Access to the keys of the validators' store.
+                description: >-
+                  Configures the validators' shared key-value store, including its size and
+                  access rules.
                 properties:
                   bindings:
-                    description: "Additional rights, at most 64. Default: none."
+                    description: "Up to 64 rules that grant permissions in addition to the built-in ones. Default: none."
                     items:
                       description: |-
-                        Rights of a role or a hotkey. A prefix is the start of a key: `{hotkey}` and `{uid}` stand for the caller, and the empty prefix
-                        means all keys. `{uid}` needs a separator after it, such as `/`. Its keys are deleted when the UID gets another hotkey.
+                        Grants a role or hotkey access to key prefixes. An empty prefix matches all keys. `{hotkey}` and `{uid}` expand to
+                        the caller's hotkey and UID. `{uid}` must be followed by a separator such as `/`, and keys under it are deleted when
+                        the UID is reassigned to another hotkey.
                       properties:
                         read:
-                          description: Prefixes of the keys that the callers may read, at most 32.
+                          description: Up to 32 key prefixes that the caller can read.
                           items:
                             maxLength: 256
                             pattern: ^([^{}]|\{hotkey\}|\{uid\})*$
@@ -609,12 +630,13 @@ spec:
                           type: array
                         to:
                           description: |-
-                            Role (`validator`, `miner` or `observer`) or SS58 address of a hotkey. The roles above a role get the same rights. Validators
-                            are above miners, and miners above observers, which are all other callers. `validator` includes those of other owners.
+                            Role (`validator`, `miner` or `observer`) or SS58 hotkey address to grant access to. Higher roles inherit the
+                            permissions: validators rank above miners, and miners above observers (all other callers). `validator` includes
+                            other owners' validators.
                           pattern: ^(owner|validator|miner|observer|[1-9A-HJ-NP-Za-km-z]{47,48})$
                           type: string
                         write:
-                          description: Prefixes of the keys that the callers may read and change, at most 32.
+                          description: Up to 32 key prefixes that the caller can read and write.
                           items:
                             maxLength: 256
                             pattern: ^([^{}]|\{hotkey\}|\{uid\})*$
@@ -627,12 +649,14 @@ spec:
                     maxItems: 64
                     type: array
                   deny:
-                    description: "Keys that some callers can neither read nor change, at most 64. A denial wins over all rights. Default: none."
+                    description: |-
+                      Up to 64 rules that deny read and write access to keys. Deny rules take precedence over all permissions.
+                      Default: none.
                     items:
-                      description: Keys that a role or a hotkey cannot use.
+                      description: Denies a role or hotkey access to key prefixes.
                       properties:
                         keys:
-                          description: Prefixes of the keys, at most 32.
+                          description: Up to 32 key prefixes to deny access to.
                           items:
                             maxLength: 256
                             pattern: ^([^{}]|\{hotkey\}|\{uid\})*$
@@ -641,9 +665,9 @@ spec:
                           minItems: 1
                           type: array
                         to:
-                          description: >-
-                            Role (`owner`, `validator`, `miner` or `observer`) or SS58 address of a hotkey.
-                            The roles below a role lose the same rights.
+                          description: |-
+                            Role (`owner`, `validator`, `miner` or `observer`) or SS58 hotkey address to deny access to. The rule also
+                            applies to all lower roles.
                           pattern: ^(owner|validator|miner|observer|[1-9A-HJ-NP-Za-km-z]{47,48})$
                           type: string
                       required:
@@ -654,33 +678,33 @@ spec:
                     type: array
                   limits:
                     description: |-
-                      Limits of roles or hotkeys, at most 64. Default: 10000 keys with 4096 KiB and 1000 requests per second for validators,
-                      and 100 keys with 64 KiB and 50 requests per second for miners and observers. Owners have no limits.
+                      Up to 64 quotas for roles or hotkeys. Default: 10000 keys, 4096 KiB and 1000 requests per second for validators;
+                      100 keys, 64 KiB and 50 requests per second for miners and observers; unlimited for owners.
                     items:
-                      description: How much a caller may store, and how often it may send requests.
+                      description: Storage quota and rate limit for a role or hotkey.
                       properties:
                         keys:
-                          description: "Maximum number of keys of each caller. Default: the limit of the role."
+                          description: "Maximum number of keys per caller. Default: the role's limit."
                           format: uint32
                           minimum: 0.0
                           nullable: true
                           type: integer
                         kibibytes:
-                          description: "Maximum size of the keys and values of each caller, in KiB. Default: the limit of the role."
+                          description: "Maximum total size of keys and values per caller, in KiB. Default: the role's limit."
                           format: uint32
                           minimum: 0.0
                           nullable: true
                           type: integer
                         requestsPerSecond:
-                          description: "Maximum number of requests per second of each caller to each validator. Default: the limit of the role."
+                          description: "Maximum requests per second that a caller can send to each validator. Default: the role's limit."
                           format: uint32
                           minimum: 1.0
                           nullable: true
                           type: integer
                         to:
-                          description: >-
-                            Role (`owner`, `validator`, `miner` or `observer`) or SS58 address of a hotkey.
-                            Limits of a hotkey win over those of its role.
+                          description: |-
+                            Role (`owner`, `validator`, `miner` or `observer`) or SS58 hotkey address to limit. A hotkey's limits override
+                            its role's limits.
                           pattern: ^(owner|validator|miner|observer|[1-9A-HJ-NP-Za-km-z]{47,48})$
                           type: string
                       required:
@@ -689,7 +713,7 @@ spec:
                     maxItems: 64
                     type: array
                   owners:
-                    description: "SS58 addresses of hotkeys that may read and change all keys, at most 16. Default: none."
+                    description: "SS58 addresses of up to 16 hotkeys with read and write access to all keys. Default: none."
                     items:
                       pattern: ^[1-9A-HJ-NP-Za-km-z]{47,48}$
                       type: string
@@ -697,34 +721,36 @@ spec:
                     type: array
                   remote:
                     description: |-
-                      Store that the Miners of this Network use, for a cluster without the Validators of this store. Default: the store of the
-                      Network's own Validators.
+                      Connects this Network's Miners to a store whose Validators run in another cluster. Default: the store hosted by
+                      this Network's Validators.
                     nullable: true
                     properties:
                       forValidators:
-                        description: "Whether the containers of the Validators use this store too, instead of that of their own group. Default: false."
+                        description: "Also connect the Validators' containers to the remote store, instead of their own group's store. Default: false."
                         type: boolean
                       group:
-                        description: "Id of the group: `status.group.clusterId` of the Network in the other cluster."
+                        description: Group ID, from the Network's `status.group.clusterId` in the other cluster.
                         maxLength: 253
                         minLength: 1
                         type: string
                       validators:
                         description: >-
-                          Validators of the group, 1 to 64. If one of them fails, the Miners use the next
-                          one.
+                          Validators that host the store (1 to 64 entries). If one fails, the Miners try
+                          the next.
                         items:
-                          description: Validator with its address for other clusters.
+                          description: A validator and the address that other clusters use to reach it.
                           properties:
                             address:
                               description: >-
-                                Host and port at which other clusters reach port 9101 of the validator, such as
-                                `store.example:9101`.
+                                Host and port that other clusters use to reach the validator's port 9101, for
+                                example `store.example:9101`.
                               maxLength: 260
                               pattern: ^.+:[1-9][0-9]{0,4}$
                               type: string
                             hotkey:
-                              description: SS58 address of the hotkey. All other hotkeys at this address are rejected.
+                              description: >-
+                                SS58 address of the validator's hotkey. A peer that presents a different hotkey
+                                at this address is rejected.
                               pattern: ^[1-9A-HJ-NP-Za-km-z]{47,48}$
                               type: string
                           required:
@@ -740,18 +766,18 @@ spec:
                     type: object
                   retentionBlocks:
                     description: |-
-                      Number of blocks after which the keys and leases of a deregistered hotkey are deleted. Keys in `shared/` stay. Default: 7200,
-                      which is one day.
+                      Number of blocks to retain a deregistered hotkey's keys and leases before deleting them. Keys under `shared/`
+                      are not deleted. Default: 7200 (one day).
                     format: uint32
                     minimum: 1.0
                     nullable: true
                     type: integer
                   sizeMiB:
                     description: |-
-                      Size of all keys and values in MiB, 8 to 1024. Miners and validators of other owners can use half of it together. Above 64,
-                      the sidecars of Validators get 4 times this size as their memory limit, and volumes of 16 times this size, unless
-                      `sidecar.resources` or `storage.size` has another value. A new memory limit restarts the validators one after the other.
-                      Delete keys before you lower the size. Default: 64.
+                      Maximum total size of keys and values in MiB, 8 to 1024. Miners and other owners' validators can use up to half
+                      of it combined. Above 64, each Validator's sidecar memory limit becomes 4 times this size and its volume 16
+                      times this size, unless overridden by `sidecar.resources` or `storage.size`. Changing the memory limit triggers
+                      a rolling restart of the validators. Delete keys before you reduce the size. Default: 64.
                     format: uint32
                     maximum: 1024.0
                     minimum: 8.0
@@ -759,22 +785,23 @@ spec:
                     type: integer
                   snapshots:
                     description: |-
-                      Snapshots of all keys, which each validator writes on a schedule. Default: none.
+                      Enables scheduled snapshots of the whole store. Each validator writes its own. Default: disabled.
 
                       Example: `{intervalSeconds: 3600, keep: 48}`
                     nullable: true
                     properties:
                       claim:
                         description: |-
-                          Volume claim for the snapshots, in the namespace of the validators. It needs the access mode `ReadWriteMany`, because
-                          all validators mount it. A change restarts the validators one after the other. Default: the volume of each validator.
+                          Name of a PersistentVolumeClaim (PVC) for the snapshots, in the validators' namespace. All validators mount it,
+                          so it must be `ReadWriteMany`. Changing it triggers a rolling restart of the validators. Default: each
+                          validator's own volume.
                         maxLength: 253
                         minLength: 1
                         nullable: true
                         type: string
                       intervalSeconds:
                         default: 86400
-                        description: "Seconds between two snapshots, 60 to 2592000. Default: 86400, which is one day."
+                        description: "Seconds between snapshots, 60 to 2592000. Default: 86400 (one day)."
                         format: uint32
                         maximum: 2592000.0
                         minimum: 60.0
@@ -789,9 +816,9 @@ spec:
                     type: object
                   tlsSecret:
                     description: |-
-                      Secret with `tls.crt` and `tls.key`, in the namespace of the validators. With this certificate, etcd clients can read the
-                      store on port 9101 with a token of `mycelium-sidecar store token`. Another name restarts the validators one after the other,
-                      and a renewed certificate does not. Default: tokens are not accepted.
+                      Name of a Secret with `tls.crt` and `tls.key` in the validators' namespace. Allows etcd clients to read the
+                      store on port 9101 using a token from `mycelium-sidecar store token`. Changing the name triggers a rolling
+                      restart of the validators; renewing the certificate does not. Default: tokens are not accepted.
                     maxLength: 253
                     nullable: true
                     pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
@@ -800,12 +827,12 @@ spec:
               tiers:
                 default: []
                 description: |-
-                  Stake tiers of the validators, at most 8. If the leader of the group fails, a validator of the tier with the
-                  highest weight takes over. Default: no tiers, so only the stake counts.
+                  Up to 8 stake tiers that prioritise validators in leader elections. If the group's leader fails, a validator
+                  from the tier with the highest weight takes over. Default: no tiers, so priority depends only on stake.
                 items:
                   description: >-
-                    A stake tier. A validator belongs to the tier with the highest weight whose
-                    minimum stake it reaches.
+                    A stake tier. Each validator is assigned to the highest-weighted tier whose
+                    minimum stake it meets.
                   properties:
                     minimumStake:
                       description: Minimum stake weight of the tier, in alpha.
@@ -821,8 +848,8 @@ spec:
                       type: string
                     weight:
                       description: >-
-                        Election weight, 0 to 1000000. Validators of a tier with a higher weight
-                        campaign for leadership first.
+                        Election priority, 0 to 1000000. Validators in a tier with a higher weight
+                        stand for election first.
                       format: uint32
                       maximum: 1000000.0
                       minimum: 0.0
@@ -840,8 +867,8 @@ spec:
               verificationTtlSeconds:
                 default: 60
                 description: |-
-                  Age in seconds at which a sidecar checks for newer chain data before it verifies a validator, 1 to 86400. While the
-                  chain cannot be read, the last data stays valid for one hour. Default: 60.
+                  Seconds that a sidecar uses cached chain data to verify validators before it checks for newer data, 1 to 86400.
+                  If the chain is unreachable, cached data remains valid for one hour. Default: 60.
                 format: uint32
                 maximum: 86400.0
                 minimum: 1.0
@@ -868,9 +895,9 @@ spec:
                     nullable: true
                     type: string
                   endpointsHash:
-                    description: >-
-                      Hash of the endpoints that the nodes use. The condition `EndpointsAccepted`
-                      shows whether they are those of the spec.
+                    description: |-
+                      Hash of the endpoints that validators and miners are using. The `EndpointsAccepted` condition shows whether they
+                      match the spec.
                     nullable: true
                     type: string
                   genesisHash:
@@ -896,7 +923,7 @@ spec:
                     nullable: true
                     type: integer
                   tempo:
-                    description: Number of blocks between two epochs.
+                    description: Epoch length in blocks.
                     format: uint16
                     maximum: 65535.0
                     minimum: 0.0
@@ -904,7 +931,7 @@ spec:
                     type: integer
                 type: object
               conditions:
-                description: Conditions of the Network. `Ready` gives the first problem to fix.
+                description: Current conditions. `Ready` reports the first problem to fix.
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
@@ -956,8 +983,8 @@ spec:
                 x-kubernetes-list-type: map
               group:
                 description: >-
-                  Raft group of the validators. Absent until a registered validator can bootstrap
-                  the group.
+                  State of the validators' Raft group. Absent until a registered validator can
+                  bootstrap the group.
                 nullable: true
                 properties:
                   bootstrapMember:
@@ -971,7 +998,7 @@ spec:
                       the group.
                     type: boolean
                   clusterId:
-                    description: Id of the group.
+                    description: Group ID.
                     type: string
                   founded:
                     description: "Deprecated: use `bootstrapped`."
@@ -983,24 +1010,26 @@ spec:
                     type: string
                   hasKeys:
                     default: false
-                    description: >-
-                      Whether the replicated store contains keys. A group without keys is replaced
-                      without a question if it loses its majority.
+                    description: |-
+                      Whether the replicated store contains any keys. A group with an empty store is replaced automatically if it
+                      loses quorum.
                     type: boolean
                   joinedThrough:
-                    description: Validators of the founder, if the group is that of another owner.
+                    description: The founder's validators, if this Network joined another owner's group.
                     items:
-                      description: Validator with its address for other clusters.
+                      description: A validator and the address that other clusters use to reach it.
                       properties:
                         address:
                           description: >-
-                            Host and port at which other clusters reach port 9101 of the validator, such as
-                            `store.example:9101`.
+                            Host and port that other clusters use to reach the validator's port 9101, for
+                            example `store.example:9101`.
                           maxLength: 260
                           pattern: ^.+:[1-9][0-9]{0,4}$
                           type: string
                         hotkey:
-                          description: SS58 address of the hotkey. All other hotkeys at this address are rejected.
+                          description: >-
+                            SS58 address of the validator's hotkey. A peer that presents a different hotkey
+                            at this address is rejected.
                           pattern: ^[1-9A-HJ-NP-Za-km-z]{47,48}$
                           type: string
                       required:
@@ -1018,7 +1047,7 @@ spec:
                     nullable: true
                     type: string
                   leaderlessSince:
-                    description: Time since which the group has had no leader.
+                    description: Time when the group lost its leader.
                     format: date-time
                     nullable: true
                     type: string
@@ -1037,7 +1066,7 @@ spec:
                           description: "`namespace/name` of the Validator."
                           type: string
                         replica:
-                          description: Number of the replica. Absent for replica 0.
+                          description: Replica index. Absent for replica 0.
                           format: uint8
                           maximum: 255.0
                           minimum: 0.0
@@ -1051,7 +1080,7 @@ spec:
                     type: array
                     x-kubernetes-list-type: atomic
                   previous:
-                    description: Ids of the groups that this one replaces, oldest first.
+                    description: IDs of the groups that this group replaced, oldest first.
                     items:
                       type: string
                     type: array
@@ -1064,13 +1093,13 @@ spec:
                   voters:
                     description: The last known voters.
                     items:
-                      description: A voter of the group.
+                      description: A voting member of the group.
                       properties:
                         hotkey:
                           description: SS58 address of the validator's hotkey.
                           type: string
                         name:
-                          description: "`namespace/name` of the Validator, also if it was deleted."
+                          description: "`namespace/name` of the Validator, even if it has been deleted."
                           nullable: true
                           type: string
                       required:

@@ -54,7 +54,8 @@ pub struct NetworkSpec {
     /// Deprecated: use `allowPrivateAddresses`. Private addresses are allowed if either field is true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local: Option<bool>,
-    /// Minimum stake weight, in alpha, that a validator needs in order to be accepted. Default: 0.
+    /// Minimum stake weight, in alpha, that a validator needs to become ready, to use the store and to pass an axon
+    /// gate. It does not affect which weights the chain accepts. Default: 0.
     #[serde(default)]
     pub minimum_stake: TaoAmount,
     /// Seconds that a sidecar uses cached chain data to verify validators before it checks for newer data, 1 to 86400.
