@@ -12,6 +12,10 @@ use tokio::net::{TcpListener, UnixListener};
 /// Permissions of the unix socket: this user, and the group that the containers of the pod share.
 const SOCKET_MODE: u32 = 0o660;
 
+/// How many connections the kernel queues until they are accepted. A burst overflows Tokio's default of 128, and Linux then delays
+/// or resets the connections of well-behaved clients too. This is the default limit of Linux.
+const BACKLOG: i32 = 4096;
+
 /// Listens on an address. `[::]` stands for all IPv4 and IPv6 addresses, also on machines without IPv6.
 pub(crate) async fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
     let listener = match TcpListener::bind(address).await {
@@ -20,6 +24,7 @@ pub(crate) async fn listen(address: SocketAddr) -> std::io::Result<TcpListener> 
         }
         bound => bound,
     }?;
+    socket2::SockRef::from(&listener).listen(BACKLOG)?;
     // The kernel would buffer megabytes for each client that does not read, and the container pays for them. Connections inherit
     // this limit. It does not count data that is on its way, so fast clients do not slow down.
     #[cfg(target_os = "linux")]
@@ -49,6 +54,17 @@ pub(crate) fn bind_socket(flag: &str, path: &Path) -> anyhow::Result<UnixListene
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn burst_of_connections_is_queued() {
+        let listener = listen((Ipv4Addr::LOCALHOST, 0).into()).await.unwrap();
+        let address = listener.local_addr().unwrap();
+        // Nothing accepts them, so a connection that does not fit in the queue times out.
+        let connect = |_| std::net::TcpStream::connect_timeout(&address, std::time::Duration::from_secs(10));
+        let streams: Result<Vec<_>, _> = (0..500).map(connect).collect();
+        assert!(streams.is_ok(), "{streams:?}");
+    }
 
     #[tokio::test]
     async fn stale_socket_is_replaced_and_live_socket_is_not() {
