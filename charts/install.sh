@@ -44,7 +44,7 @@ check_builder() {
     elif have podman; then builder=podman
     elif have buildah; then builder=buildah
     elif have docker; then builder=docker # The checks below show Docker's own error.
-    else fail 'nothing can build the images: install Docker, or install Podman or buildah'; fi
+    else fail 'no image builder found: install Docker, Podman or buildah'; fi
   fi
   case $builder in
     docker)
@@ -74,10 +74,10 @@ check_cluster() {
   for tool in kubectl helm; do
     have $tool || fail "$tool is not installed: install it, and add it to PATH"
   done
-  context=$(kubectl config current-context) || fail 'kubectl has no cluster: choose one with kubectl config use-context, or set KUBECONFIG'
-  [[ $registry != kind || $context == kind-* ]] || fail "REGISTRY=kind needs a cluster of kind, but the context is \`$context\`: name a registry"
+  context=$(kubectl config current-context) || fail 'kubectl has no current context: choose one with kubectl config use-context, or set KUBECONFIG'
+  [[ $registry != kind || $context == kind-* ]] || fail "REGISTRY=kind needs a kind cluster, but the context is \`$context\`: name a registry"
   version=$(kube get --raw /version) || fail "the cluster \`$context\` does not respond: check it with kubectl cluster-info"
-  [[ $version =~ $format ]] || fail "the cluster \`$context\` reports no version of Kubernetes: check it with kubectl version"
+  [[ $version =~ $format ]] || fail "the cluster \`$context\` did not report its Kubernetes version: check it with kubectl version"
   kubernetes=${BASH_REMATCH[1]}
   [ "${BASH_REMATCH[2]}" -ge $KUBERNETES_MINOR_MIN ] ||
     fail "the cluster \`$context\` runs Kubernetes $kubernetes: upgrade it to 1.$KUBERNETES_MINOR_MIN or newer"
@@ -87,7 +87,7 @@ check_cluster() {
   platform=${PLATFORM:-$(kube get nodes --output='jsonpath={range .items[*]}linux/{.status.nodeInfo.architecture}{"\n"}{end}' | sort -u | xargs)}
   case $platform in
     linux/amd64 | linux/arm64) ;;
-    *) fail "cannot build one image for the processors \`$platform\`: set PLATFORM to linux/amd64 or linux/arm64, and run Mycelium on those nodes" ;;
+    *) fail "cannot build one image for the architectures \`$platform\`: set PLATFORM to linux/amd64 or linux/arm64, and run Mycelium on the matching Kubernetes nodes" ;;
   esac
 }
 
@@ -96,9 +96,9 @@ check_k3s() {
   local nodes own uids='--output=jsonpath={.items[*].metadata.uid}'
   k3s=$(command -v k3s) || fail 'REGISTRY=k3s needs k3s on this machine: run the command on the server, or name a registry'
   nodes=$(kube get nodes "$uids")
-  [[ $nodes != *' '* ]] || fail "REGISTRY=k3s gives the images to one machine, but \`$context\` has several: name a registry"
+  [[ $nodes != *' '* ]] || fail "REGISTRY=k3s loads the images on only one machine, but \`$context\` has several: name a registry"
   own=$(as_root env -u KUBECONFIG "$k3s" kubectl get nodes "$uids") || fail 'k3s does not respond: check it with systemctl status k3s'
-  [ "$nodes" = "$own" ] || fail "the cluster \`$context\` is not the k3s of this machine: choose that cluster, or name a registry"
+  [ "$nodes" = "$own" ] || fail "the cluster \`$context\` is not the k3s cluster on this machine: choose that cluster, or name a registry"
 }
 
 # owner OBJECT: name and namespace of the Helm release that has created it, or nothing
@@ -153,7 +153,7 @@ check_values() {
     images+=("--set-string=$part.image.repository=$prefix/$part")
   done
   manifest=$(chart template --kube-version "$kubernetes.0") ||
-    fail "Helm refuses the values: correct SET or VALUES, such as SET='gateway.endpoints={wss://my-node.example},network.netuid=1'"
+    fail "Helm rejected the chart values: correct SET or VALUES, such as SET='gateway.endpoints={wss://my-node.example},network.netuid=1'"
   parts=(operator sidecar)
   [[ $manifest != *"$prefix/devchain:"* ]] || parts+=(devchain)
 }
@@ -197,7 +197,7 @@ hand_over() {
     'Linux aarch64') platform=linux/arm64 ;;
     *) return 0 ;;
   esac
-  say 'The first build takes long. The machine changes only after it.'
+  say 'The first build takes a long time. Nothing is installed until it finishes.'
   build_target plugin --output "$programs"
   "$plugin" --version >/dev/null 2>&1 || return 0
   options=(install ${VALUES:+--values "$VALUES"} ${SET:+--set "$SET"} "--description=$(commit)")
@@ -228,10 +228,10 @@ publish() {
     TMPDIR=$scratch kind load docker-image --name "${context#kind-}" "$name:$id" >&2
   elif [ "$registry" = k3s ]; then
     load_into_k3s "$name:$id" "mycelium-$1-$id.tar" >&2 ||
-      fail "cannot give $name:$id to k3s: see the output above, and repeat the command, which keeps the build"
+      fail "cannot load $name:$id into k3s: see the output above, and repeat the command, which reuses the build"
   else
     "$builder" push "$name:$id" >&2 ||
-      fail "cannot push $name:$id: run \`$builder login ${registry%%/*}\` and repeat the command, which keeps the build. The cluster was not changed"
+      fail "cannot push $name:$id: run \`$builder login ${registry%%/*}\` and repeat the command, which reuses the build. The cluster was not changed"
   fi
   images+=("--set-string=$1.image.repository=$name,$1.image.tag=$id")
 }
@@ -251,7 +251,7 @@ server=$(kube config view --minify --output='jsonpath={.clusters[0].cluster.serv
 say "Cluster: $context at $server, Kubernetes $kubernetes"
 say "Release: ${action:-install} $release in the namespace $namespace"
 say "Images:  ${parts[*]} for $platform, with $builder, to $registry"
-say 'The first build takes long. The cluster changes only after it.'
+say 'The first build takes a long time. The cluster is not changed until it finishes.'
 
 images=()
 for part in "${parts[@]}"; do

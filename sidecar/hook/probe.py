@@ -125,7 +125,7 @@ def _set_weights(task: Task) -> str:
         return "the hook already uses another socket: remove the import of the library from `sitecustomize`"
     name = next(filter(find_spec, _LIBRARIES), None)
     if name is None:
-        return f"none of {', '.join(_LIBRARIES)} is installed: name the Python of the program's environment"
+        return f"none of {', '.join(_LIBRARIES)} is installed: pass your validator's Python interpreter with --python"
     try:
         result = _LIBRARIES[name](task)
     except hook.HookError as error:

@@ -82,7 +82,7 @@ impl Doctor {
         match (self.kind, subject) {
             (NodeKind::Miner, _) => {
                 for check in Check::OF_VALIDATOR {
-                    report.add(check, Err(NotPassed::skipped("a miner sets no weights")));
+                    report.add(check, Err(NotPassed::skipped("miners do not set weights")));
                 }
             }
             (NodeKind::Validator, Some(subject)) => {

@@ -36,7 +36,7 @@ pub enum AxonExposure {
 #[x_kube(validation = Rule::new("self.exposure == 'NodePort' || !has(self.nodePort)")
     .message("axon.nodePort is only allowed with axon.exposure NodePort: remove the port, or change the exposure"))]
 #[x_kube(validation = Rule::new("self.exposure != 'None' || !has(self.publish) || !self.publish")
-    .message("axon.publish needs an axon that peers can reach: set axon.exposure to another value than None"))]
+    .message("axon.publish needs an axon that peers can reach: set axon.exposure to a value other than None"))]
 #[serde(rename_all = "camelCase")]
 pub struct AxonSpec {
     /// How peers reach the axon:
@@ -136,7 +136,7 @@ impl AxonSpec {
 /// Example: `{upstreamPort: 8000, schemes: [Btauth]}`
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(validation = Rule::new("!has(self.upstreamPort) || self.upstreamPort != self.port")
-    .message("axon.gate.upstreamPort is the port of the gate itself: enter the port of your container"))]
+    .message("axon.gate.upstreamPort must differ from the gate's own port: set it to your container's port"))]
 #[serde(rename_all = "camelCase")]
 pub struct AxonGateSpec {
     /// Pod port that the gate listens on. Peers still connect to `axon.port`. Default: 9103.

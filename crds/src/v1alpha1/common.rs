@@ -84,7 +84,7 @@ impl KeyRef {
 #[x_kube(validation = Rule::new("has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)")
     .message("storage.storageClassName cannot be changed: recreate the resource and its PersistentVolumeClaim"))]
 #[x_kube(validation = Rule::new("!isQuantity(string(oldSelf.size)) || isQuantity(string(self.size))")
-    .message("storage.size is no quantity: enter a size such as 10Gi"))]
+    .message("storage.size is not a valid quantity: enter a size such as 10Gi"))]
 #[serde(rename_all = "camelCase")]
 pub struct StorageSpec {
     /// Volume size. You can increase it if the StorageClass supports expansion. An existing volume never shrinks.

@@ -153,9 +153,9 @@ pub struct TierSpec {
 /// The Raft group of a Network's validators.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(validation = Rule::new("!has(self.join) || !has(self.external) || size(self.external) == 0")
-    .message("group has join and external: only the founder of a group lists members, so remove one of them"))]
+    .message("group.join and group.external are mutually exclusive: only the founder of a group lists members, so remove one of them"))]
 #[x_kube(validation = Rule::new("self.timing == 'Wan' || (!has(self.join) && (!has(self.external) || size(self.external) == 0))")
-    .message("a group with several owners needs more time for its messages: set group.timing to Wan"))]
+    .message("a group with several owners needs longer timeouts: set group.timing to Wan"))]
 #[serde(rename_all = "camelCase")]
 pub struct GroupSpec {
     /// Number of voting members: 3, 5 or 7. The remaining validators are non-voting learners. Default: 3.

@@ -12,7 +12,7 @@ use super::KeyRef;
 /// Example: `{policy: {calls: [SetWeights, CommitWeights], weights: {maxShare: 0.1}}}`
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, KubeSchema)]
 #[x_kube(validation = Rule::new("!has(self.policy) || !has(self.policyRef)")
-    .message("signer.policy and signer.policyRef exclude each other: remove one of them"))]
+    .message("signer.policy and signer.policyRef are mutually exclusive: remove one of them"))]
 #[serde(rename_all = "camelCase")]
 pub struct SignerSpec {
     /// Restricts what the sidecar signs for your containers. Adding a policy restarts the pod; later edits apply

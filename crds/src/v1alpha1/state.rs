@@ -13,7 +13,7 @@ use super::CheckpointSpec;
 #[x_kube(validation = Rule::new("has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)")
     .message("state.storageClassName cannot be changed: remove state, delete its PersistentVolumeClaim, and add state again"))]
 #[x_kube(validation = Rule::new("!isQuantity(string(oldSelf.size)) || isQuantity(string(self.size))")
-    .message("state.size is no quantity: enter a size such as 10Gi"))]
+    .message("state.size is not a valid quantity: enter a size such as 10Gi"))]
 #[serde(rename_all = "camelCase")]
 pub struct StateSpec {
     /// Path of the volume in your container. Must start with `/` or `~/`, where `~` is the container's `HOME`

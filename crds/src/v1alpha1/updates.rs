@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 /// Example: `{versions: "^1.4", delaySeconds: 3600}`
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, KubeSchema)]
 #[x_kube(validation = Rule::new("!has(self.tag) || !has(self.versions)")
-    .message("updates has tag and versions: remove one of them"))]
+    .message("updates.tag and updates.versions are mutually exclusive: remove one of them"))]
 #[serde(rename_all = "camelCase")]
 pub struct UpdatesSpec {
     /// Name of the container in `template` to update. Containers that use the same image are updated together.
@@ -80,7 +80,7 @@ pub struct UpdatesSpec {
 /// Example: `{container: worker}`
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, KubeSchema)]
 #[x_kube(validation = Rule::new("!has(self.tag) || !has(self.versions)")
-    .message("an additional image has tag and versions: remove one of them"))]
+    .message("an additional image cannot have both tag and versions: remove one of them"))]
 #[serde(rename_all = "camelCase")]
 pub struct AdditionalImage {
     /// Name of a container in `template` that uses the image.

@@ -47,17 +47,17 @@ use super::{
 #[x_kube(validation = Rule::new("has(self.hotkeySecretRef) || (has(self.signer) && (has(self.signer.remote) || has(self.signer.delegate)))")
     .message("hotkeySecretRef is required: name the Secret with the hotkey file, or set signer.remote or signer.delegate"))]
 #[x_kube(validation = Rule::new("!has(self.hotkeySecretRef) || !has(self.signer) || !(has(self.signer.remote) || has(self.signer.delegate))")
-    .message("hotkeySecretRef excludes signer.remote and signer.delegate, which keep the hotkey outside the cluster: remove one of them"))]
+    .message("hotkeySecretRef cannot be combined with signer.remote or signer.delegate, which keep the hotkey outside the cluster: remove one of them"))]
 #[x_kube(validation = Rule::new("has(self.hotkey) || (has(self.hotkeySecretRef) && !has(self.hotkeySecretRef.passwordKey))")
     .message("hotkey is required if the hotkey file is encrypted or outside the cluster: enter the SS58 address of the hotkey"))]
 #[x_kube(validation = Rule::new("!has(self.wallet) || self.wallet.mode != 'Mounted' || has(self.hotkeySecretRef)")
-    .message("wallet.mode Mounted gives the hotkey file to your program: set hotkeySecretRef instead of signer.remote or signer.delegate, or use mode Sidecar"))]
+    .message("wallet.mode Mounted requires a hotkey file to mount in your container: set hotkeySecretRef instead of signer.remote or signer.delegate, or use mode Sidecar"))]
 #[x_kube(validation = Rule::new("!has(self.wallet) || self.wallet.mode != 'Mounted' || !has(self.axon) || !has(self.axon.publish) || !self.axon.publish")
-    .message("wallet.mode Mounted excludes axon.publish, because the sidecar submits nothing: let your program publish the axon, or use mode Sidecar"))]
+    .message("wallet.mode Mounted cannot be combined with axon.publish, because the sidecar does not submit transactions: let the subnet's code publish the axon, or use mode Sidecar"))]
 #[x_kube(validation = Rule::new("!has(self.wallet) || self.wallet.mode != 'Mounted' || !has(self.failoverAfterSeconds)")
-    .message("wallet.mode Mounted excludes failoverAfterSeconds, because the program on a silent Kubernetes node can still sign: remove failoverAfterSeconds, or use mode Sidecar"))]
+    .message("wallet.mode Mounted cannot be combined with failoverAfterSeconds, because a container on an unreachable Kubernetes node can still sign: remove failoverAfterSeconds, or use mode Sidecar"))]
 #[x_kube(validation = Rule::new("!has(self.replicas) || self.replicas == 1 || !has(self.signer) || !has(self.signer.delegate) || has(self.signer.remote)")
-    .message("replicas needs the hotkey, because standbys are members of the group: add signer.remote, or set replicas to 1"))]
+    .message("more than one replica requires the hotkey, because standbys are members of the group: add signer.remote, or set replicas to 1"))]
 #[serde(rename_all = "camelCase")]
 pub struct ValidatorSpec {
     /// Network that defines the subnet to validate on. Cannot be changed: create a separate Validator for each subnet.

@@ -219,19 +219,19 @@ def test_weights_need_policy_signature_and_dry_run(doctor: Doctor) -> None:
 @pytest.mark.slow
 def test_encryption_needs_a_current_beacon_with_our_key(make_doctor: MakeDoctor) -> None:
     doctor = make_doctor(commit_reveal=True, tempo=200)
-    assert re.match("blocked: .*no pulse", doctor(LOCAL)["encryption"])
+    assert re.match("blocked: .*no drand pulse", doctor(LOCAL)["encryption"])
     commit(doctor.world, [25])
     doctor.world.chain.make_blocks(400)
     checks = doctor(LOCAL)
     assert checks["encryption"].startswith("passed")
     assert checks["weights"] == "passed: the chain accepts commit_timelocked_weights"
-    assert re.match("failed: .*cannot open", doctor()["encryption"])
+    assert re.match("failed: .*cannot decrypt", doctor()["encryption"])
     doctor.world.chain.inject("late_beacon")
     doctor.world.chain.make_blocks(650)
     assert re.match("failed: .*rounds late", doctor(LOCAL)["encryption"])
 
 
-@pytest.mark.parametrize(("last_round", "result"), [(9000, "failed: 0 of 3 waiting commits"), (150, "blocked")])
+@pytest.mark.parametrize(("last_round", "result"), [(9000, "failed: 0 of 3 pending weight commits"), (150, "blocked")])
 def test_round_must_agree_with_a_waiting_commit(make_doctor: MakeDoctor, last_round: int, result: str) -> None:
     # An epoch has 150 rounds, and has just begun.
     doctor = make_doctor(commit_reveal=True, tempo=900)
@@ -297,7 +297,7 @@ def test_library_needs_python_hook_and_a_known_release(doctor: Doctor) -> None:
 def test_library_is_not_blamed_for_a_refused_read(doctor: Doctor) -> None:
     doctor.world.chain.inject("rate_limit", per_second=0, code=-32004, retry_after=600, methods=["state_getMetadata"])
     checks = doctor("--python", python("substrate-interface"))
-    assert re.match("blocked: the endpoint has not answered .* try again", checks["library"])
+    assert re.match("blocked: the endpoint did not answer .* try again", checks["library"])
 
 
 WITH_KEY = """

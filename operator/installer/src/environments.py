@@ -166,7 +166,7 @@ def _install_with_old(settings: Settings, release: Release, base: Path | None) -
     except commands.InstallError as error:
         if not base and not requirements:
             raise
-        print(f"warning: {error}\nthe next try starts with an empty environment")
+        print(f"warning: {error}\nthe next attempt starts with an empty environment")
         return False
     return True
 

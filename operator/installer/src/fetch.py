@@ -37,7 +37,7 @@ def fetch(settings: Settings, release: Release) -> None:
         git += ["-c", "credential.helper=", "-c", f"credential.{url.scheme}://{url.netloc}.helper={HELPER}"]
 
     what = f"cannot fetch commit {release.commit} from {settings.repository}"
-    fix = "if this lasts, check source.secretRef, and set source.ref if the owner has removed the commit"
+    fix = "if this persists, check source.secretRef, and set source.ref if the owner has removed the commit"
     create = ["init", "--quiet", "--bare", *release.object_format()]
     download = ["fetch", "--depth=1", "--no-tags", "--", settings.repository, f"{release.commit}:refs/heads/fetched"]
     commands.run([*git, *create], what, fix, cwd=settings.fetched, env=env)

@@ -17,8 +17,8 @@ def git(settings: Settings, *arguments: str, stdin: str = "") -> str:
     command = ["git", "-c", "gc.autoDetach=false", "-c", "core.logAllRefUpdates=false", *arguments]
     result = subprocess.run(command, cwd=settings.tree, input=os.fsencode(stdin), capture_output=True, check=False)
     if result.returncode:
-        fix = f"if this lasts, delete {settings.tree}/.git"
-        raise commands.failure(f"`git {arguments[0]}` has failed", result.stderr.decode(errors="replace"), fix)
+        fix = f"if this persists, delete {settings.tree}/.git"
+        raise commands.failure(f"`git {arguments[0]}` failed", result.stderr.decode(errors="replace"), fix)
     return os.fsdecode(result.stdout)
 
 

@@ -22,7 +22,7 @@ INTERRUPT_SECONDS = 15
 def run(settings: Settings, command: list[str]) -> int:
     """Return the exit code of the program."""
     if not (settings.venv / "bin/python").exists():
-        raise InstallError("the program has removed .venv: turn its updater off, and run `kubectl mycelium restart`")
+        raise InstallError("the subnet's code removed .venv: disable its updater and run `kubectl mycelium restart`")
     packages.install(settings)
     variables = environments.variables(settings)
     # Otherwise `uv run` needs the package index at each start.

@@ -46,7 +46,7 @@ def prepare(settings: Settings, release: Release) -> None:
         tree.add_commit(settings, release)
         if _changes_no_path(settings, release):
             Path(os.environ["SOURCE_RESULT"]).write_text(UNCHANGED)
-            print("the commit changes none of updates.paths")
+            print("the commit does not change any file in updates.paths")
             return
         try:
             with _keeping_room(settings):
@@ -54,7 +54,7 @@ def prepare(settings: Settings, release: Release) -> None:
         except (NoRoomError, commands.FullVolumeError):
             commands.remove(settings.root / "cache")
             git(settings, "clean", "-qffdx")
-            print("the volume has no room beside the running program, so the commit is installed after the stop")
+            print("the volume has no room for both versions, so the commit will be installed after the old pod stops")
 
 
 def _install(settings: Settings, release: Release) -> None:
@@ -63,10 +63,10 @@ def _install(settings: Settings, release: Release) -> None:
     if environments.find(settings, release.commit):
         return
     if settings.install is not None:
-        print("source.install runs after the stop, because it can change the program's files")
+        print("source.install will run after the old pod stops, because it can change files that are in use")
         return
     if git(settings.other, "--no-optional-locks", "diff-index", "--patch", "HEAD", "--", *RECIPES):
-        print("the work tree has edited dependencies, so the commit is installed there, after the stop")
+        print("the work tree has edited dependencies, so the commit will be installed there after the old pod stops")
         return
     environments.prune(settings, release)
     for name in ("cache", "tools"):

@@ -41,7 +41,7 @@ async fn endpoint(gateway: &Endpoint) -> Found<(ChainConnection, DryRun)> {
         return Err(NotPassed::failed(ChainProblem::FinalityStalled { block: finalized }));
     }
     let Some(dry_run) = DryRun::open(&connection).await? else {
-        return Err(NotPassed::failed(format!("the chain has only {finalized} final blocks: wait for a few more")));
+        return Err(NotPassed::failed(format!("the chain has only {finalized} finalised blocks: wait for a few more")));
     };
     Ok((format!("block {finalized} is final on the chain {}", connection.genesis_hash()), (connection, dry_run)))
 }
@@ -49,7 +49,7 @@ async fn endpoint(gateway: &Endpoint) -> Found<(ChainConnection, DryRun)> {
 async fn first(mut heads: Heads) -> Result<Head, NotPassed> {
     match timeout(CALL_DEADLINE, heads.next()).await {
         Ok(Some(head)) => Ok(head?),
-        _ => Err(NotPassed::failed("the node announces no blocks: use another endpoint")),
+        _ => Err(NotPassed::failed("the subtensor node is not announcing new blocks: use another endpoint")),
     }
 }
 
@@ -59,7 +59,7 @@ async fn runtime(connection: &ChainConnection, netuid: NetUid) -> Found<()> {
         return Err(NotPassed::failed(format!("runtime {version} has no {name}: upgrade Mycelium")));
     }
     reads.events(At::Head).await?;
-    Ok((format!("runtime {version} has all that weights need, and its events can be read"), ()))
+    Ok((format!("runtime {version} supports setting weights, and its events can be read"), ()))
 }
 
 async fn subnet(dry_run: &DryRun, network: &NetworkConfig) -> Found<Metagraph> {
@@ -100,6 +100,6 @@ async fn funds(connection: &ChainConnection, neuron: &Neuron) -> Checked {
     let balance = Reads::over(connection.clone()).balance((*neuron.hotkey.as_bytes()).into(), At::Head).await?;
     match funds_warning(neuron, balance.value.free) {
         Some(warning) => Err(NotPassed::warning(warning)),
-        None => Ok(format!("the hotkey has another coldkey, and at most {BALANCE_MAX} TAO on its own account")),
+        None => Ok(format!("the hotkey is separate from its coldkey, and holds at most {BALANCE_MAX} TAO")),
     }
 }

@@ -45,7 +45,7 @@ pub(crate) enum Python {
 pub(super) async fn check(subject: &Subject<'_>, unanswered_reads: &AtomicU64) -> Checked {
     let Subject { doctor, dry_run, signatory, .. } = subject;
     let Some(python) = &doctor.python else {
-        return Err(NotPassed::skipped("not checked: name the program's Python with --python"));
+        return Err(NotPassed::skipped("not checked: pass your validator's Python interpreter with --python"));
     };
     let unanswered_before = unanswered_reads.load(Ordering::Relaxed);
     let (Received { libraries, call }, errors) = probe(subject, python).await.map_err(NotPassed::blocked)?;
@@ -55,10 +55,10 @@ pub(super) async fn check(subject: &Subject<'_>, unanswered_reads: &AtomicU64) -
         // The SDKs turn such a read into errors of all kinds.
         if unanswered_reads.load(Ordering::Relaxed) > unanswered_before {
             return Err(NotPassed::blocked(format!(
-                "the endpoint has not answered a read of {libraries}: try again, or use another endpoint"
+                "the endpoint did not answer a request from {libraries}: try again, or use another endpoint"
             )));
         }
-        let cause = errors.trim().lines().next_back().unwrap_or("it has ended without an error: check --python");
+        let cause = errors.trim().lines().next_back().unwrap_or("Python exited without an error: check --python");
         return Err(NotPassed::failed(format!("no weights from {libraries}: {cause}")));
     };
 
@@ -106,7 +106,7 @@ async fn probe(subject: &Subject<'_>, python: &Python) -> anyhow::Result<(Receiv
     let errors = tokio::select! {
         never = socket.serve(listener) => match never {},
         ended = timeout(DEADLINE, running) => ended.ok().with_context(|| {
-            format!("Python has not ended after {} s: try again, or use another endpoint", DEADLINE.as_secs())
+            format!("Python did not finish within {} s: try again, or use another endpoint", DEADLINE.as_secs())
         })??,
     };
     let received = std::mem::take(&mut *socket.received.lock());

@@ -86,11 +86,11 @@ impl From<ChainError> for NotPassed {
             }
             // The error itself would name the doctor's gateway.
             ChainError::Behind { .. } => Self::failed(
-                "the node's newest block is minutes old: use another endpoint, or correct the clock of this machine",
+                "the subtensor node's latest block is minutes old: use another endpoint, or correct this machine's clock",
             ),
-            ChainError::StateDiscarded { .. } => {
-                Self::blocked("the node has discarded the state of a recent block: use a node that keeps 256 blocks")
-            }
+            ChainError::StateDiscarded { .. } => Self::blocked(
+                "the subtensor node has discarded the state of a recent block: use one that keeps 256 blocks",
+            ),
             _ => Self::blocked(format!("{}: check the endpoint, or use another one", error.chain())),
         }
     }

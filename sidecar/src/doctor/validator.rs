@@ -14,7 +14,7 @@ const DISAGREEING_COMMITS_MIN: usize = 3;
 /// The chain checks the permit of a commit only at its reveal, so the dry run does not cover it.
 pub(super) async fn permit(Subject { dry_run, neuron, test, .. }: &Subject<'_>) -> Checked {
     if !test.needs_permit() {
-        return Ok("the hotkey of the subnet's owner needs no permit".to_owned());
+        return Ok("the subnet owner's hotkey does not need a validator permit".to_owned());
     }
     let (stake, threshold) = (neuron.total_stake, dry_run.stake_threshold().await?);
     if stake < threshold && !test.is_of_owner() {
@@ -22,9 +22,9 @@ pub(super) async fn permit(Subject { dry_run, neuron, test, .. }: &Subject<'_>) 
     }
     if !neuron.validator_permit {
         let fix = "add stake, and wait for the next epoch";
-        return Err(NotPassed::failed(format!("no validator permit with the stake weight {stake}: {fix}")));
+        return Err(NotPassed::failed(format!("no validator permit (stake weight {stake}): {fix}")));
     }
-    Ok(format!("validator permit with the stake weight {stake}"))
+    Ok(format!("the hotkey has a validator permit (stake weight {stake})"))
 }
 
 pub(super) async fn encryption(subject: &Subject<'_>) -> Checked {
@@ -34,19 +34,19 @@ pub(super) async fn encryption(subject: &Subject<'_>) -> Checked {
     };
     if rounds_late > ROUNDS_LATE_MAX {
         return Err(NotPassed::failed(format!(
-            "the chain's beacon is {rounds_late} rounds late, which delays all reveals: try again later"
+            "the chain's drand beacon is {rounds_late} rounds late, which delays all reveals: try again later"
         )));
     }
-    let rounds = format!("{agreeing} of {waiting} waiting commits agree with round {round}");
+    let rounds = format!("{agreeing} of {waiting} pending weight commits agree with round {round}");
     if agreeing == 0 && waiting >= DISAGREEING_COMMITS_MIN {
         return Err(NotPassed::failed(format!("{rounds}: upgrade Mycelium, or report this")));
     }
     match opens {
-        Some(true) => Ok(format!("the chain's beacon opens a test commit, and {rounds}")),
+        Some(true) => Ok(format!("the chain's drand beacon decrypts a test commit, and {rounds}")),
         Some(false) => Err(NotPassed::failed(
-            "the chain's beacon cannot open a test commit: upgrade Mycelium, or set --allow-private-addresses for a local chain",
+            "the chain's drand beacon cannot decrypt a test commit: upgrade Mycelium, or set --allow-private-addresses for a local chain",
         )),
-        None => Err(NotPassed::blocked("the chain stores no pulse of its beacon: try again after its first reveal")),
+        None => Err(NotPassed::blocked("the chain has no drand pulse yet: try again after its first reveal")),
     }
 }
 
@@ -65,9 +65,9 @@ pub(super) fn judge(subject: &Subject<'_>, call: &str, verdict: DryRunVerdict) -
         )),
         DryRunVerdict::Accepted => Ok(format!("the chain accepts {call}")),
         DryRunVerdict::TooFast => {
-            Ok(format!("the chain accepts the signature of {call}, and stops at the rate limit of the last weights"))
+            Ok(format!("the chain accepts the signature of {call}, then stops at the weights rate limit"))
         }
-        DryRunVerdict::BlockFull => Err(NotPassed::blocked("the block of the dry run was full: try again")),
+        DryRunVerdict::BlockFull => Err(NotPassed::blocked("the block used for the dry run was full: try again")),
         DryRunVerdict::Rejected { name, fix } => {
             Err(NotPassed::failed(format!("the chain rejects {call} with {name}: {fix}")))
         }
@@ -76,7 +76,9 @@ pub(super) fn judge(subject: &Subject<'_>, call: &str, verdict: DryRunVerdict) -
 
 pub(super) fn version_key(subject: &Subject<'_>) -> NotPassed {
     let lowest = subject.test.weights.version_key;
-    NotPassed::skipped(format!("not checked, because the program is not started: its key must be at least {lowest}"))
+    NotPassed::skipped(format!(
+        "not checked, because doctor does not start your validator: its version key must be at least {lowest}"
+    ))
 }
 
 fn beacon(subject: &Subject<'_>) -> Beacon {

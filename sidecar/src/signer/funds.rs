@@ -15,7 +15,7 @@ pub(crate) fn funds_warning(neuron: &Neuron, balance: Tao) -> Option<String> {
         return None;
     };
     Some(format!(
-        "{state}, and a program can take its funds with the signed hash of a limit order: {fix}, or limit the messages with \
-         messagePatterns and domains of the signer policy"
+        "{state}, and the subnet's code could take its funds by having a limit order's hash signed: {fix}, or restrict \
+         messagePatterns and domains in the signer policy"
     ))
 }

@@ -89,7 +89,7 @@ fn mistakes_are_found_before_the_build() {
         assert_refused(&laptop(""), &[REGISTRY, ENDPOINTS, variable], words);
     }
     for (answer, words) in [
-        ("*current-context) exit 1;;", "kubectl has no cluster"),
+        ("*current-context) exit 1;;", "kubectl has no current context"),
         ("*/version) exit 1;;", "does not respond"),
         (r#"*/version) echo '{"gitVersion":"v1.32.9"}';;"#, "runs Kubernetes 1.32"),
         ("*can-i*) exit 1;;", "administrator"),
@@ -97,7 +97,7 @@ fn mistakes_are_found_before_the_build() {
     ] {
         assert_refused(&laptop(answer), &usual, words);
     }
-    for (tool, words) in [("helm", "helm is not installed"), ("docker", "install Podman or buildah")] {
+    for (tool, words) in [("helm", "helm is not installed"), ("docker", "no image builder found")] {
         let machine = laptop("");
         fs::remove_file(machine.bin().join(tool)).unwrap();
         assert_refused(&machine, &usual, words);
@@ -184,7 +184,7 @@ fn without_the_plugin_k3s_gets_the_images_only_if_it_is_the_whole_cluster() {
     }
 
     assert_refused(&server("own other"), &variables, "has several: name a registry");
-    assert_refused(&server("other"), &variables, "is not the k3s of this machine");
+    assert_refused(&server("other"), &variables, "is not the k3s cluster on this machine");
     assert_refused(&laptop(""), &variables, "needs k3s on this machine");
 }
 

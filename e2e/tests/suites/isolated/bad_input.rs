@@ -99,7 +99,11 @@ fn api_server_rejects_invalid_manifests() -> Result<()> {
         &["axon.publish needs an axon that peers can reach"],
     )?;
     let both = json!({ "policy": {}, "policyRef": { "name": "x" } });
-    refused(&world, &change(good(), |v| v["spec"]["signer"] = both), &["signer.policy and signer.policyRef exclude"])
+    refused(
+        &world,
+        &change(good(), |v| v["spec"]["signer"] = both),
+        &["signer.policy and signer.policyRef are mutually exclusive"],
+    )
 }
 
 #[test]

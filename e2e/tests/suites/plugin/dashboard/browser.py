@@ -88,7 +88,7 @@ def validator(page: Page, _namespace: str, folder: Path) -> None:
     started = time.monotonic()
     with dashboard("-n", "quickstart", "--no-browser", KUBECTL_PATH=recorder) as address:
         page.goto(address)
-        expect(page.get_by_role("heading")).to_have_text(re.compile(r"\d+ nodes on 3 subnets"))
+        expect(page.get_by_role("heading")).to_have_text(re.compile(r"\d+ validators and \d+ miners on 3 subnets"))
         assert "token" not in page.url
         assert " exec " not in calls.read_text()
         fits_a_phone(page)
@@ -128,7 +128,7 @@ def validator(page: Page, _namespace: str, folder: Path) -> None:
             expect(page.locator("#weights .miner")).to_have_count(2)
             flags.write_text("")
             expect(page.get_by_role("alert")).to_be_empty()
-    expect(page.get_by_role("alert")).to_contain_text("The dashboard does not answer")
+    expect(page.get_by_role("alert")).to_contain_text("The dashboard is not responding")
 
 
 def access(page: Page, namespace: str, folder: Path) -> None:
@@ -172,7 +172,7 @@ def access(page: Page, namespace: str, folder: Path) -> None:
         tab.close()
         expect(page.locator("#weights")).to_contain_text(re.compile("The weights cannot be read.*forbidden"))
         expect(page.locator("#timeline")).to_contain_text(re.compile("The Events cannot be read.*forbidden"))
-        expect(page.locator("#log")).to_contain_text(re.compile("The last lines cannot be read.*forbidden", re.I))
+        expect(page.locator("#log")).to_contain_text(re.compile("The logs cannot be read.*forbidden", re.I))
         expect(page.locator("#group")).to_contain_text("Leader: val-")
         # The spec can hold secrets.
         assert "validator.py" not in get(address, f"/data/{VAL_1}", Authorization=token)[1]

@@ -42,13 +42,17 @@ export function fleetView({ fleet: { data: rows }, namespace }, query) {
       "div.card.empty",
       h("h1", { tabindex: -1 }, `No validators or miners in ${namespace ? `the namespace ${namespace}` : "this cluster"}`),
       namespace && h("p", h("code", "kubectl mycelium dashboard -A"), " shows all namespaces."),
-      h("p", h("code", "kubectl mycelium import FILE"), " turns a Compose or pm2 file into a node."),
+      h("p", h("code", "kubectl mycelium import FILE"), " generates manifests from a Compose or pm2 file."),
     );
   }
   const filter = query.get("filter") ?? "";
   const health = query.get("health");
   const shown = rows.filter((row) => (!health || row.health === health) && matches(row, filter));
   const count = (number, noun) => `${number} ${noun}${number === 1 ? "" : "s"}`;
+  const counts = ["Validator", "Miner"].flatMap((kind) => {
+    const number = rows.filter((row) => row.kind === kind).length;
+    return number > 0 ? [count(number, kind.toLowerCase())] : [];
+  });
   const subnets = new Set(rows.map((row) => row.netuid).filter((netuid) => netuid != null)).size;
 
   const chip = (state) => {
@@ -72,7 +76,7 @@ export function fleetView({ fleet: { data: rows }, namespace }, query) {
   return h(
     "div.fleet",
     { "data-key": "fleet" },
-    h("h1", { tabindex: -1 }, count(rows.length, "node"), subnets > 0 && ` on ${count(subnets, "subnet")}`),
+    h("h1", { tabindex: -1 }, counts.join(" and "), subnets > 0 && ` on ${count(subnets, "subnet")}`),
     totals !== "" && h("p.muted", totals),
     h(
       "div.toolbar",
@@ -81,7 +85,7 @@ export function fleetView({ fleet: { data: rows }, namespace }, query) {
     ),
     shown.length
       ? kinds.map(card)
-      : h("p.card.empty", "No node matches. ", h("a", { href: "#/" }, "Show all nodes")),
+      : h("p.card.empty", "No validator or miner matches the filter. ", h("a", { href: "#/" }, "Show all")),
   );
 }
 

@@ -58,10 +58,10 @@ async function poll() {
       signal: AbortSignal.any([current.signal, AbortSignal.timeout(TIMEOUT_MS)]),
     });
     if (response.ok) last = { ...(await response.json()), path, arrival: Date.now() };
-    failure = response.ok ? null : ["This page has no valid token.", "Open the address that kubectl mycelium dashboard has printed."];
+    failure = response.ok ? null : ["This page has no valid token.", "Open the URL printed by kubectl mycelium dashboard."];
   } catch {
     if (current.signal.aborted) return;
-    failure = ["The dashboard does not answer.", "Start kubectl mycelium dashboard again."];
+    failure = ["The dashboard is not responding.", "Start kubectl mycelium dashboard again."];
   }
   const isLoading = Object.values(last?.node ?? {}).some((part) => part?.readAt === null && !part.error);
   timer = setTimeout(poll, isLoading && !failure ? LOADING_POLL_MS : POLL_MS);
@@ -84,7 +84,7 @@ function renderFreshness() {
   const age = readAt ? secondsSince(readAt, last.now) + secondsSince(last.arrival, Date.now()) : 0;
   let problem = failure;
   if (last?.fleet.error) problem ??= ["The cluster cannot be read.", last.fleet.error];
-  if (age > OLD_SECONDS) problem ??= ["The data is old.", "The dashboard waits for the cluster."];
+  if (age > OLD_SECONDS) problem ??= ["The data is out of date.", "Waiting for the cluster to respond."];
   if (last?.operatorOutage) problem ??= ["The operator is down.", last.operatorOutage];
   const [title, text] = problem ?? [];
   const alert = problem && notice("warning", h("strong", title, readAt && " This is the last known state."), h("p", text));

@@ -18,7 +18,7 @@ const OLD_SECONDS = 120;
 
 /** `node` is undefined until its first response arrives. */
 export function nodeView({ fleet, now }, path, node, width) {
-  const back = h("a.back", { href: "#/" }, "← All nodes");
+  const back = h("a.back", { href: "#/" }, "← All validators and miners");
   const row = fleet.data.find((row) => pathOf(row) === path);
   if (!row) {
     const text = "It was deleted, or its namespace is not part of this dashboard.";
@@ -58,7 +58,7 @@ function cards(node, isMiner, now, width) {
   const history = card("timeline", "Timeline", gaps, timeline(node, now, inner, member));
   const past = card("week", "Last week", week(node, isMiner, now, inner));
   const requests = isMiner && card("requests", "Requests", requestTable(node));
-  const log = card("log", "Log", gap("last lines", node.log, now), node.log.data && h("pre", node.log.data.join("\n") || "The log is empty."));
+  const log = card("log", "Log", gap("logs", node.log, now), node.log.data && h("pre", node.log.data.join("\n") || "The log is empty."));
   const { replicas, updates } = node.status;
   const others = [
     node.group && card("group", "Group", group(node, member), gap("members", node.group, now)),
@@ -77,12 +77,12 @@ function gap(name, { data, readAt, error }, now) {
   const age = secondsSince(readAt, now);
   if (!error && age < OLD_SECONDS) return null;
   const title = data ? `The ${name} are from ${duration(age)} ago.` : `The ${name} cannot be read.`;
-  return notice("warning", h("strong", title), h("p", error ?? "The dashboard waits for newer ones."));
+  return notice("warning", h("strong", title), h("p", error ?? "Waiting for newer data."));
 }
 
 function requestTable({ requests, status }) {
-  const reach = status.requests?.reachable === false && h("p.note", "The operator cannot connect to the address on the chain.");
-  if (!requests) return [h("p.muted", "Only the ", h("code", "axon.gate"), " can count requests."), reach];
+  const reach = status.requests?.reachable === false && h("p.note", "The operator cannot connect to the axon address published on the chain.");
+  if (!requests) return [h("p.muted", "Enable ", h("code", "axon.gate"), " to count requests."), reach];
   const line = ({ label, hour, day, cause }) =>
     h("tr", h("td.figure", label), [hour, day].map((count) => h("td.figure", count.toLocaleString("en"))), h("td", h("small", cause)));
   return [table(["Result", "Hour", "Day", "Main cause"], requests.rows.map(line)), requests.hint && h("p.note", requests.hint), reach];
@@ -102,7 +102,7 @@ function group({ status, group }, member) {
     );
   const leads = leader ? ["Leader: ", member(leader), `, in term ${term}.`] : "The group has no leader.";
   return [
-    role && h("p.muted", `Own role: ${roles[role] ?? role}. `, leads),
+    role && h("p.muted", `This validator's role: ${roles[role] ?? role}. `, leads),
     group.data && table(["Member", "Replica", "Role", "Health"], group.data.members.map(line)),
   ];
 }
@@ -111,7 +111,7 @@ function replicaTable({ replicas, checkpoint }, now) {
   const cells = (one) => [one.replica, one.role, one.node ?? "–", one.ready ? "yes" : "no"];
   return [
     table(["Replica", "Role", "Machine", "Ready"], replicas.map((one) => h("tr", cells(one).map((text) => h("td", text))))),
-    checkpoint && h("p.note", `The copy of the program's state is ${duration(secondsSince(checkpoint.time, now))} old.`),
+    checkpoint && h("p.note", `The latest checkpoint of the validator's state is ${duration(secondsSince(checkpoint.time, now))} old.`),
   ];
 }
 
@@ -122,7 +122,7 @@ function revisions({ history, revision }, now) {
       h("dt", `${one.revision}. ${one.change}: ${one.result}`, age, one.revision === revision && " (running)"),
       (one.images ?? []).map((image) => h("dd", h("code", { title: image }, image.replace(/@(?:sha256:)?(.{7}).*/, "@$1")))),
       one.cause && h("dd", `Failure: ${one.cause}`),
-      one.retryBlock && h("dd", `Next try: after block ${one.retryBlock}`),
+      one.retryBlock && h("dd", `Next attempt: after block ${one.retryBlock}`),
     ];
   };
   return h("dl", [...history].reverse().map(item));

@@ -27,11 +27,11 @@ export function plot({ miners, mechanism, block, isEstimate }, width) {
   const legend = (kind, text) => h(`span.key.${kind}`, text);
   const source = isEstimate
     ? "The consensus is an estimate: the stake-weighted median of the active validators' weights."
-    : "The consensus is that of the last epoch.";
+    : "The consensus is from the last epoch.";
   return h(
     "figure",
     isEstimate && h("h3", `Mechanism ${mechanism}`),
-    !hasWeights && h("p", "The chain has no weights of this validator."),
+    !hasWeights && h("p", "This validator has no weights on the chain."),
     !hasConsensus && h("p", "There is no consensus: no epoch has had weights yet, or the subnet uses Null consensus."),
     miners.length > 0 && [
       h("div.legend", legend("weight", "Weight"), hasConsensus && [legend("excess", "Above the consensus"), legend("consensus", "Consensus")]),
@@ -39,7 +39,7 @@ export function plot({ miners, mechanism, block, isEstimate }, width) {
       apart.map((miner) => h("p", h("strong", "Too large for the plot. "), describe(miner))),
     ],
     hasWeights && hasConsensus && differences(miners),
-    h("figcaption.note", `Weights at block ${block}, without commits that are not yet revealed. `, hasConsensus && source),
+    h("figcaption.note", `Weights at block ${block}, excluding weight commits that are not yet revealed. `, hasConsensus && source),
   );
 }
 

@@ -18,7 +18,7 @@ export function timeline(node, now, width, member) {
   const items = merge(entries).map((entry) => item(entry, now));
   const older = items.slice(NEWEST);
   return [
-    entries.length ? strip(entries, now, width) : node.events.data && h("p", "Nothing has happened lately."),
+    entries.length ? strip(entries, now, width) : node.events.data && h("p", "No recent activity."),
     h("ol.entries", items.slice(0, NEWEST)),
     older.length > 0 && h("details", h("summary", `${older.length} older`), h("ol.entries", older)),
     h("p.note", "The sidecar keeps submissions for 48 hours. Kubernetes keeps Events, such as updates, rollbacks and failovers, for one hour by default."),
@@ -120,6 +120,6 @@ function strip(entries, now, width) {
     const label = age ? `−${duration(age).replace(/(\D)0[mh]$/, "$1")}` : "now";
     return [h("line.grid", { x1: x(age), x2: x(age), y2: bottom }), h(age ? "text.middle" : "text.end", { x: age ? x(age) : width, y: bottom + 14 }, label)];
   };
-  const label = `Entries of the last ${duration(span)}`;
+  const label = `Activity in the last ${duration(span)}`;
   return h("svg.chart", { viewBox: `0 0 ${width} ${bottom + 20}`, role: "img", "aria-label": label }, [0, 0.25, 0.5, 0.75, 1].map(tick), lanes.map(lane));
 }

@@ -13,7 +13,7 @@ const MARK_WIDTH = 11;
 const number = (value) => value.toLocaleString("en", { maximumSignificantDigits: 3, notation: value >= 1e5 ? "compact" : "standard" });
 
 export function week({ epochs, status }, isMiner, now, width) {
-  if (epochs.length < 2) return h("p.muted", "The chart starts with the second epoch.");
+  if (epochs.length < 2) return h("p.muted", "The chart appears after two epochs have been recorded.");
   const end = new Date(now).getTime();
   const rows = epochs.map((epoch) => ({ ...epoch, time: new Date(epoch.time).getTime() }));
   const start = Math.min(rows[0].time, end - 60e3);
