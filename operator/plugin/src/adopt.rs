@@ -56,7 +56,7 @@ enum Check {
     Updaters,
     /// There are no dependencies between the migrated services and those left on the host.
     Neighbours,
-    /// The migration does not switch from your own subtensor node to the public endpoint.
+    /// The migration does not leave testnet, or switch from your own subtensor node to the public endpoint.
     Endpoint,
     /// With --back, the host has the same code version that the pod last ran.
     Code,

@@ -42,7 +42,7 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use serde_json::json;
 
 pub(crate) use self::args::{Args, Role};
-pub(crate) use self::chain::is_own_node;
+pub(crate) use self::chain::{is_own_node, is_testnet};
 pub(crate) use self::git::{root as clone_of, split_login};
 use self::guard::Guard;
 pub(crate) use self::machine::CHAIN_PORTS;

@@ -14,7 +14,6 @@ use sidecar_util::chain::WeightRow;
 use sidecar_util::{Endpoint, Neuron};
 
 use crate::host;
-use crate::import::is_own_node;
 use crate::kubectl::{Kubectl, List, own_errors};
 
 const SIDECAR: &str = "mycelium-sidecar";
@@ -92,14 +91,14 @@ impl Chain {
         Ok(Self { description, endpoint, is_local, forward: Some(forward), metrics })
     }
 
-    /// Whether the pod is known to use another subtensor node than the public ones.
-    pub(super) fn is_own_node(&self, kubectl: &Kubectl) -> bool {
-        let Some(path) = &self.metrics else { return is_own_node(&self.description) };
+    /// Whether the pod is known to use an endpoint of this kind.
+    pub(super) fn uses(&self, is_of_kind: fn(&str) -> bool, kubectl: &Kubectl) -> bool {
+        let Some(path) = &self.metrics else { return is_of_kind(&self.description) };
         let metrics = kubectl.run(&["get", "--raw", path]).unwrap_or_default();
         let mut in_use = metrics
             .lines()
             .filter_map(|line| line.strip_prefix("mycelium_gateway_endpoint_in_use")?.strip_suffix(" 1"));
-        in_use.any(is_own_node)
+        in_use.any(is_of_kind)
     }
 
     pub(super) fn weights(&self, netuid: u16) -> Result<SubnetWeights> {

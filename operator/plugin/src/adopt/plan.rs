@@ -21,7 +21,7 @@ use super::chain::Chain;
 use super::hotkey::{self, Hotkey};
 use super::record::{self, Move, Stage};
 use super::{Args, Check, data};
-use crate::import::{Imported, Running, is_own_node};
+use crate::import::{Imported, Running, is_own_node, is_testnet};
 use crate::kubectl::{Kubectl, List};
 use crate::node::Node;
 use crate::output;
@@ -236,7 +236,14 @@ fn describe_node(imported: &Imported, hotkey: Option<&Hotkey>, chain: &Chain, sh
     let before =
         if named.is_empty() { "the subnet's default endpoint".into() } else { Vec::from_iter(named).join(" or ") };
     sheet.row("chain", format!("{before} now, {} after the migration", chain.description));
-    if decided.endpoints.iter().any(|url| is_own_node(url)) && !chain.is_own_node(&sheet.kubectl) {
+    let leaves = |is_of_kind: fn(&str) -> bool| {
+        decided.endpoints.iter().any(|url| is_of_kind(url)) && !chain.uses(is_of_kind, &sheet.kubectl)
+    };
+    if leaves(is_testnet) {
+        let question = "the old process uses testnet, but the pod would use another endpoint, and could overwrite \
+            your mainnet weights or axon: create a Network for testnet, and select it with --network (docs/testnet.md)";
+        sheet.check(Check::Endpoint, question, "If the pod's endpoint is on the right chain");
+    } else if leaves(is_own_node) {
         let question = "the pod would use the public endpoint instead of your own subtensor node: \
             add it to the gateway with the chart value gateway.endpointsSecret (docs/chain-node.md)";
         sheet.check(Check::Endpoint, question, "To use the public endpoint, which is rate-limited");

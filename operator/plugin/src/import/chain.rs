@@ -53,6 +53,11 @@ fn is_public(value: &str) -> bool {
     value.contains(".opentensor.ai") || value.contains(".sub.latent.to") || value == "finney"
 }
 
+/// Whether an endpoint is the public testnet.
+pub(crate) fn is_testnet(endpoint: &str) -> bool {
+    endpoint == "test" || endpoint.contains("test.finney")
+}
+
 /// Whether an endpoint is a subtensor node that the user runs or rents.
 pub(crate) fn is_own_node(endpoint: &str) -> bool {
     !is_public(endpoint) && (endpoint == "local" || endpoint.contains(':'))
@@ -93,7 +98,7 @@ fn judge(name: &str, value: &str, is_known: bool, is_program: bool) -> Option<(b
             Level::Warning,
             "is unchanged, so it does not use the gateway. If it takes a URL, enter ws://127.0.0.1:9944",
         )
-    } else if value == "test" || value.contains("test.finney") {
+    } else if is_testnet(value) {
         (
             true,
             Level::Warning,

@@ -56,6 +56,8 @@ printf '#!/bin/sh\nexport CONTAINERD_ADDRESS=%s\nexec "$@"\n' "$CONTAINERD" >bin
 for image in "$SDK_IMAGE" "$REDIS_IMAGE"; do k3s ctr --namespace k8s.io images export - "$image" | docker load; done
 cd subnet; "$COMPOSE" up --detach
 "#;
+/// The validator only sleeps, so that it never connects.
+const ON_TESTNET: &str = r#"cd subnet; CHAIN=test PROGRAM='import time; time.sleep(3600)' "$COMPOSE" up --detach"#;
 
 fn start(subnet: &Subnet) -> Result<Server> {
     let mut server = Server::of(subnet)?;
@@ -131,5 +133,12 @@ fn services_move_with_their_files_and_return() -> Result<()> {
     let output = server.interrupt_with(flags, "The pod is running", "docker system prune --force --volumes")?;
     ensure!(output.contains("reverted: the deadline passed"), "{output}");
     server.until_output(last_start, r#"{"event": "started", "runs": [7, 7, 7]}"#)?;
-    server.until_output(states, "running {always 0}\nrunning {on-failure 3}")
+    server.until_output(states, "running {always 0}\nrunning {on-failure 3}")?;
+
+    // Neither a supporting service's files nor testnet are left behind without a question.
+    server.run(ON_TESTNET)?;
+    server.run("docker cp subnet/scores subnet-redis-1:/dumps")?;
+    let checks = ["`redis` has written files in /dumps,", "the old process uses testnet"];
+    server.adopt("validator --dry-run", false, &checks)?;
+    Ok(())
 }

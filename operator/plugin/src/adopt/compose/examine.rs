@@ -32,6 +32,9 @@ impl Service {
         let is_public = |port: &String| !port.contains("127.0.0.1");
         sheet.serves = imported.ports.iter().any(is_public);
         check_files(self.own(), imported, sheet)?;
+        for supporting in in_pod.iter().filter(|one| one.runs() && one.name() != self.own().name()) {
+            check_supporting_files(supporting, imported, sheet)?;
+        }
         hook::reach(self.own(), &mut imported.resource.spec, sheet)?;
 
         let mut stopped = Vec::new();
@@ -125,20 +128,23 @@ fn pin(container: &Container, name: &str, imported: &mut Imported, sheet: &mut S
 }
 
 /// Docker keeps the files of a container when it restarts, and Kubernetes does not.
-fn check_files(program: &Container, imported: &Imported, sheet: &mut Sheet) -> Result<()> {
-    let mut kept: Vec<&str> = items(&program.0["Mounts"]).map(|mount| text(&mount["Destination"])).collect();
+fn unsaved_directories(container: &Container, imported: &Imported) -> Result<Vec<String>> {
+    let mut kept: Vec<&str> = items(&container.0["Mounts"]).map(|mount| text(&mount["Destination"])).collect();
     for transfer in &imported.transfers {
         if let DataOrigin::Container { service, path } = &transfer.from
-            && service == program.service()
+            && service == container.service()
         {
             kept.push(path);
         }
     }
-    let changes = docker(&["diff", "--", program.name()])?;
-    let directories = lost_directories(&changes, &kept);
+    let changes = docker(&["diff", "--", container.name()])?;
+    Ok(lost_directories(&changes, &kept).iter().take(10).map(|directory| directory.display().to_string()).collect())
+}
+
+fn check_files(program: &Container, imported: &Imported, sheet: &mut Sheet) -> Result<()> {
+    let directories = unsaved_directories(program, imported)?;
     if !directories.is_empty() {
-        let flags: Vec<_> =
-            directories.iter().take(10).map(|directory| format!("--keep-path {}", directory.display())).collect();
+        let flags: Vec<_> = directories.iter().map(|directory| format!("--keep-path {directory}")).collect();
         let question = format!(
             "the container has written files outside its volumes, which a pod loses on restart. \
              `docker diff {}` lists them.\n\
@@ -147,6 +153,22 @@ fn check_files(program: &Container, imported: &Imported, sheet: &mut Sheet) -> R
             flags.join(" ")
         );
         sheet.check(Check::Files, &question, "If the remaining files are not needed");
+    }
+    Ok(())
+}
+
+/// `--keep-path` only applies to the main service, so the others need a volume in the Compose file.
+fn check_supporting_files(container: &Container, imported: &Imported, sheet: &mut Sheet) -> Result<()> {
+    let directories = unsaved_directories(container, imported)?;
+    if !directories.is_empty() {
+        let (service, name, directories) = (container.service(), container.name(), directories.join(", "));
+        let question = format!(
+            "`{service}` has written files in {directories}, outside its volumes, which would not be migrated. \
+             `docker diff {name}` lists them.\n\
+             To keep them, stop the container, copy them to the host with `docker cp`, mount that copy in the \
+             Compose file, and start the service again"
+        );
+        sheet.check(Check::Files, &question, "If these files are not needed");
     }
     Ok(())
 }
