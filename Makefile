@@ -277,6 +277,16 @@ else
 	@e2e/benches/page.py check $(REPORT) $(filter-out $(BENCHES),$(subst $(COMMA), ,$(ONLY)))
 endif
 
+NOISY_REPORTS := $(foreach run,1 2 3 4 5,$(CURDIR)/target/bench/noisy-$(run).json)
+
+.PHONY: bench-noisy
+bench-noisy: ## Run the noisy measurements five times, and write their medians and ranges to docs/benchmarks.md
+	@rm -f $(NOISY_REPORTS)
+	@for report in $(NOISY_REPORTS); do \
+	  $(MAKE) --no-print-directory measure PROFILE=release ONLY="$$(e2e/benches/page.py noisy-names)" REPORT=$$report; \
+	done
+	@e2e/benches/page.py write-noisy $(NOISY_REPORTS)
+
 .PHONY: measure
 measure: build package $(GO) $(PM2) $(VENV)/.test
 	@# The whole workspace is named so that the dependencies keep the features, and the builds, of the tests.

@@ -39,11 +39,26 @@ def test_no_figure_of_an_earlier_run_stays():
     assert page.endswith("| a <!-- a --> | **the measurement failed** |\n")
 
 
+NOISY = "| a <!-- noisy: a --> | old | old | target |"
+
+
+def test_noisy_row_compares_each_run_with_its_own_baseline():
+    reports = [{"a": COMPARED | {"ours": ours, "baseline": other}} for ours, other in [(8, 4), (30, 2), (6, 2)]]
+    assert PAGE["filled_noisy"](NOISY, reports) == "| a <!-- noisy: a --> | 3 times (8 ms) | 2 to 15 times | target |"
+    assert PAGE["filled"](NOISY, reports[0]) == NOISY
+
+
+def test_noisy_row_does_not_leave_out_a_failed_run():
+    with pytest.raises(SystemExit, match="a run lacks a"):
+        PAGE["filled_noisy"](NOISY, [{"a": ALONE}, {}])
+
+
 def test_each_row_has_a_measurement():
     sources = "".join(file.read_text() for file in (ROOT / "e2e").glob("**/benches/**/*.rs"))
     rows = [row for page in PAGE["PAGES"] for row in PAGE["ROW"].finditer(page.read_text())]
     names = [name for row in rows for name in row["names"].split()]
     assert names
+    names += [row["name"] for row in PAGE["NOISY_ROW"].finditer(PAGE["BENCHMARKS"].read_text())]
     # The benchmark of updates joins the kind of release and the measure.
     parts = [name.removeprefix("updates_").rsplit("_", 1) if name.startswith("updates_") else [name] for name in names]
     assert [words for words in parts if any(f'"{word}"' not in sources for word in words)] == []

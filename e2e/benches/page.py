@@ -6,21 +6,28 @@
 A row whose first cell ends with `<!-- NAME -->` shows the result with that name. Its other cells are Mycelium's
 figure and, as far as the table has columns for them, the other side and the limit. A row with several
 names has one cell for each, with the figures of both sides.
+
+A noisy row is marked `<!-- noisy: NAME -->` instead. `page.py noisy-names` lists those, and
+`page.py write-noisy REPORT...` writes their median and range over several runs.
 """
 
 import json
 import os
 import platform
 import re
+import statistics
 import sys
 from datetime import datetime, timezone
 from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGES = [ROOT / "docs/benchmarks.md", ROOT / "README.md"]
+BENCHMARKS = ROOT / "docs/benchmarks.md"
+PAGES = [BENCHMARKS, ROOT / "README.md"]
 ROW = re.compile(r"^(?P<label>\|[^|\n]*<!-- (?P<names>[\w ]+) --> )\|(?P<cells>.*)$", re.MULTILINE)
 RUN = re.compile(r"(?<=<!-- run -->\n).*")
+NOISY_ROW = re.compile(r"(?P<label><!-- noisy: (?P<name>\w+) --> )(\|[^|\n]*){2}")
+NOISY_RUNS = re.compile(r"(?<=<!-- noisy-runs -->\n).*")
 UNITS = {"1/s": "a second", "us": "µs"}
 
 
@@ -87,9 +94,36 @@ def filled(page: str, results: dict[str, dict[str, Any]]) -> str:
     return RUN.sub(lambda _: machine(), ROW.sub(row, page))
 
 
+def spread(runs: list[dict[str, Any]]) -> tuple[str, str]:
+    """The median and the range of a ratio. Each run is compared with its own baseline."""
+    ratios = [run["ours"] if run["baseline"] is None else run["ours"] / run["baseline"] for run in runs]
+    median = figure(statistics.median(ratios), "times")
+    if runs[0]["baseline"] is not None:
+        median += f" ({figure(statistics.median(run['ours'] for run in runs), runs[0]['unit'])})"
+    return median, f"{figure(min(ratios), '')} to {figure(max(ratios), 'times')}"
+
+
+def filled_noisy(page: str, reports: list[dict[str, dict[str, Any]]]) -> str:
+    """The page with the noisy rows of these runs. Leaving out a failed run would flatter the range."""
+
+    def row(found: re.Match[str]) -> str:
+        name = found["name"]
+        if any(name not in report for report in reports):
+            sys.exit(f"error: a run lacks {name}, so the page is unchanged: repeat `make bench-noisy`")
+        median, extremes = spread([report[name] for report in reports])
+        return f"{found['label']}| {median} | {extremes} "
+
+    return NOISY_RUNS.sub(lambda _: f"{machine()} Each row covers {len(reports)} runs.", NOISY_ROW.sub(row, page))
+
+
+def read(report: Path) -> dict[str, dict[str, Any]]:
+    """The results of a report, by name."""
+    return {result["name"]: result for result in json.loads(report.read_text())}
+
+
 def check(report: Path, prefixes: list[str]) -> None:
     """Exit with an error if a prefix has selected no measurement."""
-    measured = [result["name"] for result in json.loads(report.read_text())]
+    measured = read(report)
     for prefix in prefixes:
         if not any(name.startswith(prefix) for name in measured):
             sys.exit(f"error: ONLY has `{prefix}`, which starts no measurement's name: choose from docs/benchmarks.md")
@@ -102,17 +136,21 @@ def main() -> None:
         case ["names"]:
             print(",".join(sorted(names)))
         case ["write", report] if Path(report).exists():
-            results = {result["name"]: result for result in json.loads(Path(report).read_text())}
+            results = read(Path(report))
             for page in PAGES:
                 page.write_text(filled(page.read_text(), results))
             if missing := sorted(names - set(results)):
                 sys.exit(f"error: {report} lacks {', '.join(missing)}: the output above has the causes")
         case ["write", report]:
             sys.exit(f"error: {report} does not exist, so the pages are unchanged: run `make bench`")
+        case ["noisy-names"]:
+            print(",".join(found["name"] for found in NOISY_ROW.finditer(BENCHMARKS.read_text())))
+        case ["write-noisy", *reports] if reports:
+            BENCHMARKS.write_text(filled_noisy(BENCHMARKS.read_text(), [read(Path(report)) for report in reports]))
         case ["check", report, *prefixes]:
             check(Path(report), prefixes)
         case _:
-            sys.exit("usage: page.py names | page.py write REPORT | page.py check REPORT PREFIX...")
+            sys.exit(__doc__)
 
 
 if __name__ == "__main__":

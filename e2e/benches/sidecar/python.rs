@@ -48,7 +48,7 @@ pub(crate) fn hook_signatures() -> Bench<'static> {
         let baseline = Some(Baseline { name: "bittensor-wallet with a local key", value });
         // Known: each signature is a request to the sidecar, which takes several times as long as the signature itself.
         // The ratio is highest when the program and the sidecar run on the same core.
-        Ok(vec![Measured { name: NAME, unit: "ms", ours, baseline, bar: Some((Good::Below, 7.0)) }])
+        Ok(vec![Measured { name: NAME, unit: "ms", ours, baseline, bar: None }])
     })
 }
 

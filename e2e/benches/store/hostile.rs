@@ -109,7 +109,7 @@ pub(crate) fn measure() -> anyhow::Result<Vec<Measured>> {
             Measured { name: rss, unit: "MB", ours: peak, baseline: None, bar: Some((Good::Below, 200.0)) },
             // Known: on two cores, the validators wait for a processor while they serve the miners.
             // The slowest 1% of the puts decide on both sides, so the ratio varies by a factor of two.
-            Measured { name: ratio, unit: "ms", ours: hostile, baseline, bar: Some((Good::Below, 16.0)) },
+            Measured { name: ratio, unit: "ms", ours: hostile, baseline, bar: None },
         ])
     })
 }

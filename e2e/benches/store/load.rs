@@ -13,19 +13,21 @@ use crate::size::{key, puts, start_s};
 use crate::wait;
 
 /// Results of [`ratios`].
-pub(crate) const RATIOS: [&str; 5] = [
+pub(crate) const RATIOS: [&str; 4] = [
     "store_put_64_ratio",
     "store_put_1_latency_ratio",
     "store_linear_read_64_ratio",
     "store_serializable_read_64_ratio",
-    "store_watch_latency_p99_ratio",
 ];
+
+/// Result of [`watch`].
+pub(crate) const WATCH: &str = "store_watch_latency_p99_ratio";
 
 /// Results of [`many_keys`].
 pub(crate) const MANY_KEYS: [&str; 2] = ["store_rss_mb", "store_start_100k_s"];
 
 /// Arguments of the load generator for each ratio, the line of its report with the result, and the bar. `key` has a value.
-const LOADS: [(&str, &str, (Good, f64)); 5] = [
+const LOADS: [(&str, &str, (Good, f64)); 4] = [
     (
         "--clients=64 --conns=6 put --val-size=256 --key-size=16 --key-space-size=10000 --total=8000",
         "Requests/sec:",
@@ -34,9 +36,13 @@ const LOADS: [(&str, &str, (Good, f64)); 5] = [
     ("put --val-size=256 --key-size=16 --key-space-size=10000 --total=1000", "Average:", (Good::Below, 1.8)),
     ("--clients=64 --conns=6 range key --total=16000", "Requests/sec:", (Good::Above, 1.15)),
     ("--clients=64 --conns=6 range key --consistency=s --total=32000", "Requests/sec:", (Good::Above, 1.15)),
-    // Known: the slowest 1% of the puts decide. With a few hundred puts, one pause of the machine would be the result.
-    ("--clients=6 --conns=6 watch-latency --streams=6 --val-size=256 --put-total=2000", "99% in", (Good::Below, 1.5)),
 ];
+
+/// Arguments and line for [`watch`]. With a few hundred puts, one pause of the machine would decide the result.
+const WATCH_LOAD: (&str, &str) =
+    ("--clients=6 --conns=6 watch-latency --streams=6 --val-size=256 --put-total=2000", "99% in");
+
+const ETCD: &str = "etcd 3.7.3";
 
 /// Number of runs of each load. The median counts.
 const ROUNDS: usize = 5;
@@ -66,10 +72,21 @@ pub(crate) fn ratios() -> anyhow::Result<Vec<Measured>> {
                 }
             }
             let [ours, etcd] = times.map(median);
-            let baseline = Some(Baseline { name: "etcd 3.7.3", value: etcd });
+            let baseline = Some(Baseline { name: ETCD, value: etcd });
             results.push(Measured { name, unit: "ms", ours, baseline, bar: Some(bar) });
         }
         Ok(results)
+    })
+}
+
+/// One round of the delay of a watch. It varies too much for a bar, so `make bench-noisy` repeats it.
+pub(crate) fn watch() -> anyhow::Result<Vec<Measured>> {
+    wait(async {
+        let (sidecars, etcd) = (Group::sidecars(NO_CHAIN).await?, Group::etcd().await?);
+        let (arguments, line) = WATCH_LOAD;
+        let ours = time_ms(&sidecars.urls(), arguments, line)?;
+        let baseline = Some(Baseline { name: ETCD, value: time_ms(&etcd.urls(), arguments, line)? });
+        Ok(vec![Measured { name: WATCH, unit: "ms", ours, baseline, bar: None }])
     })
 }
 
@@ -77,7 +94,7 @@ pub(crate) fn ratios() -> anyhow::Result<Vec<Measured>> {
 pub(crate) fn many_keys() -> anyhow::Result<Vec<Measured>> {
     wait(async {
         let mut group = Group::sidecars(NO_CHAIN).await?;
-        for (arguments, line, _) in LOADS {
+        for (arguments, line) in LOADS.into_iter().map(|(arguments, line, _)| (arguments, line)).chain([WATCH_LOAD]) {
             time_ms(&group.urls(), arguments, line)?;
         }
         fill(&group).await?;

@@ -18,6 +18,7 @@ use e2e::bench::{Bench, run};
 fn main() -> ExitCode {
     run(vec![
         Bench::new(&load::RATIOS, load::ratios),
+        Bench::new(&[load::WATCH], load::watch),
         Bench::new(&load::MANY_KEYS, load::many_keys),
         Bench::new(&size::NAMES, size::measure),
         Bench::new(&hostile::NAMES, hostile::measure),
