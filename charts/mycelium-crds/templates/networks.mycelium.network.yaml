@@ -272,9 +272,9 @@ spec:
                       rule: self in [3, 5, 7]
                 type: object
                 x-kubernetes-validations:
-                - message: "group has join and external: only the founder of a group lists members, so remove one of them"
+                - message: "group.join and group.external are mutually exclusive: only the founder of a group lists members, so remove one of them"
                   rule: "!has(self.join) || !has(self.external) || size(self.external) == 0"
-                - message: "a group with several owners needs more time for its messages: set group.timing to Wan"
+                - message: "a group with several owners needs longer timeouts: set group.timing to Wan"
                   rule: >-
                     self.timing == 'Wan' || (!has(self.join) && (!has(self.external) ||
                     size(self.external) == 0))

@@ -204,7 +204,7 @@ spec:
                         type: integer
                     type: object
                     x-kubernetes-validations:
-                    - message: "axon.gate.upstreamPort is the port of the gate itself: enter the port of your container"
+                    - message: "axon.gate.upstreamPort must differ from the gate's own port: set it to your container's port"
                       rule: "!has(self.upstreamPort) || self.upstreamPort != self.port"
                   loadBalancerClass:
                     description: |-
@@ -254,7 +254,7 @@ spec:
                   rule: self.exposure == 'LoadBalancer' || !has(self.loadBalancerClass)
                 - message: "axon.nodePort is only allowed with axon.exposure NodePort: remove the port, or change the exposure"
                   rule: self.exposure == 'NodePort' || !has(self.nodePort)
-                - message: "axon.publish needs an axon that peers can reach: set axon.exposure to another value than None"
+                - message: "axon.publish needs an axon that peers can reach: set axon.exposure to a value other than None"
                   rule: self.exposure != 'None' || !has(self.publish) || !self.publish
               coldkey:
                 description: |-
@@ -1072,7 +1072,7 @@ spec:
                     type: boolean
                 type: object
                 x-kubernetes-validations:
-                - message: "signer.policy and signer.policyRef exclude each other: remove one of them"
+                - message: "signer.policy and signer.policyRef are mutually exclusive: remove one of them"
                   rule: "!has(self.policy) || !has(self.policyRef)"
               source:
                 description: |-
@@ -1228,7 +1228,7 @@ spec:
                   rule: >-
                     has(self.storageClassName) == has(oldSelf.storageClassName) &&
                     (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
-                - message: "state.size is no quantity: enter a size such as 10Gi"
+                - message: "state.size is not a valid quantity: enter a size such as 10Gi"
                   rule: "!isQuantity(string(oldSelf.size)) || isQuantity(string(self.size))"
               storage:
                 default:
@@ -1268,7 +1268,7 @@ spec:
                   rule: >-
                     has(self.storageClassName) == has(oldSelf.storageClassName) &&
                     (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
-                - message: "storage.size is no quantity: enter a size such as 10Gi"
+                - message: "storage.size is not a valid quantity: enter a size such as 10Gi"
                   rule: "!isQuantity(string(oldSelf.size)) || isQuantity(string(self.size))"
               suspend:
                 default: false
@@ -4646,7 +4646,7 @@ spec:
                       - container
                       type: object
                       x-kubernetes-validations:
-                      - message: "an additional image has tag and versions: remove one of them"
+                      - message: "an additional image cannot have both tag and versions: remove one of them"
                         rule: "!has(self.tag) || !has(self.versions)"
                     maxItems: 8
                     type: array
@@ -4760,7 +4760,7 @@ spec:
                     type: object
                 type: object
                 x-kubernetes-validations:
-                - message: "updates has tag and versions: remove one of them"
+                - message: "updates.tag and updates.versions are mutually exclusive: remove one of them"
                   rule: "!has(self.tag) || !has(self.versions)"
               wallet:
                 description: |-
@@ -4899,19 +4899,19 @@ spec:
               rule: >-
                 has(self.hotkeySecretRef) || (has(self.signer) && (has(self.signer.remote) ||
                 has(self.signer.delegate)))
-            - message: "hotkeySecretRef excludes signer.remote and signer.delegate, which keep the hotkey outside the cluster: remove one of them"
+            - message: "hotkeySecretRef cannot be combined with signer.remote or signer.delegate, which keep the hotkey outside the cluster: remove one of them"
               rule: "!has(self.hotkeySecretRef) || !has(self.signer) || !(has(self.signer.remote) || has(self.signer.delegate))"
             - message: "hotkey is required if the hotkey file is encrypted or outside the cluster: enter the SS58 address of the hotkey"
               rule: >-
                 has(self.hotkey) || (has(self.hotkeySecretRef) &&
                 !has(self.hotkeySecretRef.passwordKey))
-            - message: "wallet.mode Mounted gives the hotkey file to your program: set hotkeySecretRef instead of signer.remote or signer.delegate, or use mode Sidecar"
+            - message: "wallet.mode Mounted requires a hotkey file to mount in your container: set hotkeySecretRef instead of signer.remote or signer.delegate, or use mode Sidecar"
               rule: "!has(self.wallet) || self.wallet.mode != 'Mounted' || has(self.hotkeySecretRef)"
-            - message: "wallet.mode Mounted excludes axon.publish, because the sidecar submits nothing: let your program publish the axon, or use mode Sidecar"
+            - message: "wallet.mode Mounted cannot be combined with axon.publish, because the sidecar does not submit transactions: let the subnet's code publish the axon, or use mode Sidecar"
               rule: "!has(self.wallet) || self.wallet.mode != 'Mounted' || !has(self.axon) || !has(self.axon.publish) || !self.axon.publish"
-            - message: "wallet.mode Mounted excludes failoverAfterSeconds, because the program on a silent Kubernetes node can still sign: remove failoverAfterSeconds, or use mode Sidecar"
+            - message: "wallet.mode Mounted cannot be combined with failoverAfterSeconds, because a container on an unreachable Kubernetes node can still sign: remove failoverAfterSeconds, or use mode Sidecar"
               rule: "!has(self.wallet) || self.wallet.mode != 'Mounted' || !has(self.failoverAfterSeconds)"
-            - message: "replicas needs the hotkey, because standbys are members of the group: add signer.remote, or set replicas to 1"
+            - message: "more than one replica requires the hotkey, because standbys are members of the group: add signer.remote, or set replicas to 1"
               rule: "!has(self.replicas) || self.replicas == 1 || !has(self.signer) || !has(self.signer.delegate) || has(self.signer.remote)"
           status:
             default:
