@@ -63,15 +63,15 @@ pub struct Measured {
 }
 
 impl Measured {
-    /// Baseline divided by `ours`: how many times faster Mycelium is. If the bar is a maximum, `ours` divided by the baseline. Both
-    /// values must be times.
+    /// `ours` divided by the baseline. If the bar is a minimum, the inverse: how many times faster Mycelium is. Both values must be
+    /// times.
     pub fn ratio(&self) -> Option<f64> {
         let baseline = self.baseline.as_ref()?.value;
-        Some(if self.has_maximum() { self.ours / baseline } else { baseline / self.ours })
+        Some(if self.has_minimum() { baseline / self.ours } else { self.ours / baseline })
     }
 
-    fn has_maximum(&self) -> bool {
-        matches!(self.bar, Some((Good::Below, _)))
+    fn has_minimum(&self) -> bool {
+        matches!(self.bar, Some((Good::Above, _)))
     }
 
     /// Whether the bar is met.
@@ -94,7 +94,7 @@ impl Measured {
             "baseline_name": self.baseline.as_ref().map(|baseline| baseline.name),
             "ratio": self.ratio().map(rounded),
             "bar": self.bar.map(|(_, bar)| bar),
-            "bar_is_maximum": self.has_maximum(),
+            "bar_is_maximum": matches!(self.bar, Some((Good::Below, _))),
             "pass": self.passes(),
         })
     }
@@ -104,10 +104,10 @@ impl std::fmt::Display for Measured {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{:<34} {:>10.2} {:<4}", self.name, self.ours, self.unit)?;
         if let (Some(baseline), Some(ratio)) = (&self.baseline, self.ratio()) {
-            let relation = match (self.has_maximum(), self.unit) {
-                (true, "MB") => "as large as",
-                (true, _) => "as long as",
-                (false, _) => "faster than",
+            let relation = match (self.has_minimum(), self.unit) {
+                (false, "MB") => "as large as",
+                (false, _) => "as long as",
+                (true, _) => "faster than",
             };
             write!(f, " {ratio:.2} times {relation} {} ({:.2} {})", baseline.name, baseline.value, self.unit)?;
         }
@@ -228,6 +228,7 @@ mod tests {
         assert!(measured(1.0, Some(2.0), Some((Good::Below, 0.5))).passes());
         assert!(!measured(3.1, None, Some((Good::Below, 3.0))).passes());
         assert!(measured(1e9, None, None).passes());
+        assert!(measured(8.0, Some(2.0), None).to_string().contains("4.00 times as long as"));
     }
 
     #[test]
