@@ -186,7 +186,7 @@ test: $(TESTED) $(if $(ONLY),$(GO)) ## Test all crates, the Python package and t
 	@.ci/test $(or $(ONLY),$(TESTS))
 
 test-all: TESTS := all
-test-all: $(TESTED) $(GO) ## Also test other clients, and Kubernetes as root. A part takes at most 15 minutes (ONLY=parts in CONTRIBUTING.md)
+test-all: $(TESTED) $(GO) ## Also test other clients, and Kubernetes as root. Most parts take under 15 minutes (ONLY=parts in CONTRIBUTING.md)
 	@.ci/test $(or $(ONLY),$(TESTS))
 
 test-long: TESTS := long
