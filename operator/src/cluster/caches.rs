@@ -177,10 +177,10 @@ impl<K: Cached> Cache<K> {
         self.insert(object, None);
     }
 
-    /// Returns whether something changed that reconciles can see.
+    /// Returns whether the object may have a change that no reconcile has seen.
     fn insert(&self, object: &K, applied: Option<u64>) -> bool {
         let (key, version) = (key(object), version(object));
-        let known = |entry: &Entry<K::Facts>| entry.version != 0 && entry.version >= version;
+        let known = |entry: &Entry<K::Facts>| entry.version != 0 && entry.version == version;
         if applied.is_none() && self.content.lock().entries.get(&key).is_some_and(|entry| known(entry)) {
             return false;
         }
@@ -191,7 +191,8 @@ impl<K: Cached> Cache<K> {
         let entry = Box::new(Entry { version, live, applied, facts: object.facts() });
         let mut content = self.content.lock();
         match content.entries.get_mut(&key) {
-            Some(before) if before.version > version => false,
+            // The response to a later write has brought this change into the cache, but has not triggered a reconcile.
+            Some(before) if before.version > version => true,
             Some(before) => {
                 let changed = before.live != entry.live || before.facts != entry.facts;
                 *before = entry;
@@ -278,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_that_is_older_than_a_response_changes_nothing() {
+    fn an_event_that_is_older_than_a_response_is_reported_but_not_stored() {
         let (cache, events) = (Cache::<Service>::default(), RefCell::new(Vec::new()));
         let handle = |event: Event<Service>| {
             cache.handle(&event, |what| {
@@ -292,7 +293,7 @@ mod tests {
         };
         assert_eq!(handle(Event::Apply(service("axon-a", 5, 1))), ["put axon-a"]);
         cache.put(&service("axon-a", 7, 2));
-        assert!(handle(Event::Apply(service("axon-a", 6, 1))).is_empty());
+        assert_eq!(handle(Event::Apply(service("axon-a", 6, 3))), ["put axon-a"]);
         assert!(handle(Event::Delete(service("axon-a", 6, 1))).is_empty());
         assert!(handle(Event::Apply(service("axon-a", 7, 2))).is_empty(), "the operator's own write is no change");
         let port = |service: Service| service.spec.unwrap().ports.unwrap()[0].port;

@@ -48,12 +48,17 @@ where
         let known = |object: &Guarded<K>| {
             self.store.get(&ObjectRef::from_obj(object)).map(|known| version(&*known)).filter(|version| *version != 0)
         };
+        // Responses and events arrive on different threads, so the versions are compared under the lock.
+        let mut writer = self.writer.lock();
         match event {
             // The operator's own writes arrive twice: as a response and as an event.
-            watcher::Event::Apply(object) if known(object).is_some_and(|known| known >= version(object)) => return,
+            watcher::Event::Apply(object) if known(object) == Some(version(object)) => return,
+            // The response to a later write has brought this change into the store, but has not triggered a reconcile.
+            watcher::Event::Apply(object) if known(object).is_some_and(|known| known > version(object)) => {}
             watcher::Event::Delete(object) if known(object).is_some_and(|known| known > version(object)) => return,
-            event => self.writer.lock().apply_watcher_event(event),
+            event => writer.apply_watcher_event(event),
         }
+        drop(writer);
         match event {
             watcher::Event::Apply(object) | watcher::Event::Delete(object) => notify(object),
             watcher::Event::InitDone => {
@@ -232,9 +237,56 @@ impl StoredNode for Miner {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+    use std::sync::Barrier;
     use std::time::Duration;
 
     use super::*;
+    use crate::fixtures;
+
+    fn network(version: u64) -> Network {
+        let mut network = fixtures::network();
+        network.metadata.resource_version = Some(version.to_string());
+        network
+    }
+
+    /// Passes the event of a version to the store, and returns whether it triggers a reconcile.
+    fn triggers(networks: &Watched<Network>, version: u64) -> bool {
+        let is_triggered = Cell::new(false);
+        networks.handle(&watcher::Event::Apply(DeserializeGuard(Ok(network(version)))), |_| is_triggered.set(true));
+        is_triggered.get()
+    }
+
+    fn stored_version(networks: &Watched<Network>) -> u64 {
+        version(&*networks.store.state()[0])
+    }
+
+    #[test]
+    fn an_edit_triggers_a_reconcile_although_the_response_to_a_later_write_arrives_first() {
+        let networks = fixtures::watched(vec![network(5)]);
+        networks.put(network(7));
+        assert!(triggers(&networks, 6), "the reconcile that wrote version 7 had read version 5");
+        assert_eq!(stored_version(&networks), 7);
+        assert!(!triggers(&networks, 7), "the operator's own write is not a change");
+    }
+
+    #[test]
+    fn a_response_does_not_replace_a_newer_edit_that_arrives_at_the_same_time() {
+        let networks = fixtures::watched(vec![network(1)]);
+        for round in 1..2000 {
+            let (written, edited) = (2 * round, 2 * round + 1);
+            let start = Barrier::new(2);
+            std::thread::scope(|scope| {
+                scope.spawn(|| {
+                    start.wait();
+                    networks.put(network(written));
+                });
+                start.wait();
+                assert!(triggers(&networks, edited));
+            });
+            assert_eq!(stored_version(&networks), edited);
+        }
+    }
 
     #[tokio::test]
     async fn the_initial_list_wakes_all_waiters() {
