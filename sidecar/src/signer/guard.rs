@@ -228,6 +228,8 @@ pub(crate) struct Guard {
     epoch_max: u64,
     /// What the store said last, if it was nothing good.
     error: Option<String>,
+    /// The last error in taking a lease that is free or missing. Unlike `error`, it outlasts the read before each attempt.
+    acquire_error: Option<String>,
     /// The extrinsics of the last known record, with the changes of this process. They also outlast a lease that was deleted.
     attempts: Vec<AttemptRecord>,
     /// Open requests: those of the previous holder until they are taken, then those for the next one.
@@ -251,6 +253,7 @@ impl Guard {
             doubtful: false,
             epoch_max: 0,
             error: None,
+            acquire_error: None,
             attempts: Vec::new(),
             handover: None,
             contact: Contact::Working,
@@ -270,16 +273,18 @@ impl Guard {
     /// # Errors
     /// Why not. After [`NotHeld::Expired`], the next request renews the lease.
     pub(crate) fn held(&self, now: Moment) -> Result<Permit, NotHeld> {
-        let unreachable = |other| self.error.clone().map_or(other, |error| NotHeld::Unreachable { error });
+        let unreachable = |error: &Option<String>| error.clone().map(|error| NotHeld::Unreachable { error });
         match &self.belief {
             LeaseState::Standby => Err(NotHeld::Standby),
             _ if self.stopping => Err(NotHeld::Released),
             LeaseState::Theirs { record: LeaseRecord { holder: Some(holder), epoch, .. }, .. } => {
                 Err(NotHeld::Foreign { holder: holder.clone(), epoch: *epoch })
             }
-            LeaseState::Ours(_) if self.time_left(now).is_zero() => Err(unreachable(NotHeld::Expired)),
+            LeaseState::Ours(_) if self.time_left(now).is_zero() => {
+                Err(unreachable(&self.error).unwrap_or(NotHeld::Expired))
+            }
             LeaseState::Ours(tenure) => Ok(Permit { epoch: tenure.record.epoch }),
-            _ => Err(unreachable(NotHeld::Starting)),
+            _ => Err(unreachable(&self.acquire_error).unwrap_or(NotHeld::Starting)),
         }
     }
 
@@ -507,11 +512,13 @@ impl Guard {
             }
             Answer::Written(record) => {
                 self.doubtful = false;
+                self.acquire_error = None;
                 self.written(ticket, record, now);
             }
             Answer::Conflict => self.doubtful = true,
             // A write without an answer may have been done, or may be done yet.
             Answer::Unavailable(error) | Answer::Failed(error) => {
+                self.acquire_error = Some(error.clone());
                 self.error = Some(error);
                 self.doubtful = true;
             }
@@ -524,6 +531,9 @@ impl Guard {
             return;
         };
         self.epoch_max = self.epoch_max.max(record.epoch);
+        if !self.lapse(&record).is_zero() {
+            self.acquire_error = None;
+        }
         let mine = record.holder.as_ref() == Some(&self.identity);
         // A lease without any holder so far has replaced a deleted one.
         if !mine && record.epoch > 0 {

@@ -39,6 +39,8 @@ struct ApiServer {
     versions: AtomicU64,
     faults: Mutex<VecDeque<Fault>>,
     down: Mutex<Option<Fault>>,
+    /// The fault of all writes, which then take a second.
+    read_only: Mutex<Option<Fault>>,
     calls: Mutex<Vec<Method>>,
 }
 
@@ -59,7 +61,11 @@ impl ApiServer {
         let (method, path) = (request.method().clone(), request.uri().path().to_owned());
         let bytes = request.into_body().collect_bytes().await.unwrap();
         self.calls.lock().push(method.clone());
-        let fault = self.down.lock().or_else(|| self.faults.lock().pop_front());
+        let write_fault = self.read_only.lock().filter(|_| method != Method::GET);
+        if write_fault.is_some() {
+            seconds(1).await;
+        }
+        let fault = write_fault.or(*self.down.lock()).or_else(|| self.faults.lock().pop_front());
         match fault {
             Some(Fault::Status(code)) => return respond(code, &failure(code)),
             Some(Fault::Lost) => return std::future::pending().await,
@@ -324,6 +330,28 @@ async fn without_the_api_server_a_strict_lease_permits_messages_only() {
         seconds(10).await;
         assert_eq!((sidecar.reason(), sidecar.lease.tenure().unwrap().1), ("Held", 1), "{fault:?}");
         assert!(matches!(restarted.lease.permit_message().await, Err(NotHeld::Foreign { .. })), "{fault:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn messages_are_signed_without_a_break_while_a_free_lease_cannot_be_written() {
+    // The Lease was deleted, and the sidecar may not create it. Or it exists, and the disk of the API server is full or hangs.
+    for (exists, fault) in [(false, Fault::Status(403)), (true, Fault::Status(500)), (true, Fault::Lost)] {
+        let (server, client) = ApiServer::start();
+        if exists {
+            server.put(&json!({}));
+        }
+        *server.read_only.lock() = Some(fault);
+        let sidecar = Sidecar::start(&client, "a");
+        seconds(5).await;
+        for _ in 0..100 {
+            tokio::time::sleep(Duration::from_millis(300)).await;
+            assert_eq!(sidecar.reason(), "LeaseUnreachable", "{fault:?}");
+            assert_eq!(sidecar.lease.permit_message().await, Ok(Permit { epoch: 0 }), "{fault:?}");
+            assert!(sidecar.lease.permit_extrinsic(&attempt(1)).await.is_err(), "{fault:?}");
+        }
+        *server.read_only.lock() = None;
+        sidecar.held().await;
     }
 }
 
