@@ -43,5 +43,6 @@ def outcome(result: Any) -> tuple[bool, str]:  # noqa: ANN401
 
 
 def log(event: str, **fields: object) -> None:
-    """Print one line of JSON."""
-    print(json.dumps({"event": event, **fields}), flush=True)
+    """Print one line of JSON in a single write, so that the output of other threads cannot end up inside it."""
+    sys.stdout.write(json.dumps({"event": event, **fields}) + "\n")
+    sys.stdout.flush()

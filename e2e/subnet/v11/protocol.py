@@ -27,5 +27,6 @@ def configure(parser: argparse.ArgumentParser) -> tuple[argparse.Namespace, bt.W
 
 
 def log(event: str, **fields: object) -> None:
-    """Print one line of JSON."""
-    print(json.dumps({"event": event, **fields}), flush=True)
+    """Print one line of JSON in a single write, so that the output of other threads cannot end up inside it."""
+    sys.stdout.write(json.dumps({"event": event, **fields}) + "\n")
+    sys.stdout.flush()

@@ -198,12 +198,19 @@ impl Subnet {
     /// Waits until the program of a pod has printed a line of JSON with these fields, and returns the line.
     pub(crate) fn until_logged(&self, pod: &str, fields: &Value) -> Result<Value> {
         let fields = fields.as_object().context("the fields are no object")?;
-        wait_until(PATIENCE, &format!("{pod} to print {fields:?}"), || {
+        let result = wait_until(PATIENCE, &format!("{pod} to print {fields:?}"), || {
             let log = self.run(&["logs", pod])?;
             let mut lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
             let found = lines.find(|line| fields.iter().all(|(name, value)| line[name] == *value));
             found.with_context(|| command::tail(&log))
-        })
+        });
+        // The cause is often in the first lines, and the logs disappear with the namespace.
+        if result.is_err()
+            && let Ok(logs) = self.run(&["logs", pod, "--all-containers", "--timestamps", "--limit-bytes=30000"])
+        {
+            eprintln!("The logs of {pod} begin with:\n{logs}");
+        }
+        result
     }
 
     /// Waits until the validator has a correct answer of the miner, and the chain and kubectl have its weights.
