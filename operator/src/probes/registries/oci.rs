@@ -13,7 +13,7 @@ use oci_client::manifest::{
 };
 use oci_client::secrets::RegistryAuth;
 use oci_http::{Client, Method, RequestBuilder, Response, Url};
-use semver::VersionReq;
+use semver::{Version, VersionReq};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
@@ -70,6 +70,36 @@ struct TagPage<'a> {
     /// A list of strings would take many times the memory of the page. Some registries send `null` for a page without tags.
     #[serde(borrow)]
     tags: Option<&'a RawValue>,
+}
+
+/// What a check needs from one page of tags.
+#[derive(Default)]
+struct PageSummary<'a> {
+    count: usize,
+    last: Option<&'a str>,
+    highest: Option<(Version, &'a str)>,
+    highest_in_range: Option<(Version, &'a str)>,
+}
+
+impl<'a> PageSummary<'a> {
+    /// Scans a JSON list of tags. The list can have millions of entries, so other tasks get a turn in between.
+    async fn scan(raw_tags: &'a str, range: &VersionReq) -> Self {
+        let mut page = Self::default();
+        // A tag has no quote and no backslash.
+        for tag in raw_tags.split('"').skip(1).step_by(2).filter(|tag| tag.len() <= NAME_BYTES_MAX) {
+            page.count += 1;
+            page.last = Some(tag);
+            if page.count % PAGE == 0 {
+                tokio::task::yield_now().await;
+            }
+            let Some(version) = version(tag) else { continue };
+            if range.matches(&version) {
+                page.highest_in_range = page.highest_in_range.max(Some((version.clone(), tag)));
+            }
+            page.highest = page.highest.max(Some((version, tag)));
+        }
+        page
+    }
 }
 
 #[derive(Deserialize)]
@@ -186,18 +216,15 @@ impl<'a> Repository<'a> {
             let next = next_query(&response);
             let body = self.read(response, "page of tags", PAGE_MIB_MAX).await?;
             let raw_tags = self.parse::<TagPage<'_>>(&body)?.tags.map_or("", RawValue::get);
-            // A tag has no quote and no backslash.
-            let tags = || raw_tags.split('"').skip(1).step_by(2).filter(|tag| tag.len() <= NAME_BYTES_MAX);
-            let versions = || tags().filter_map(|tag| Some((version(tag)?, tag)));
-            let in_range = versions().filter(|(version, _)| range.matches(version)).max();
-            highest.extend(versions().max().into_iter().chain(in_range).map(|(_, tag)| tag.to_owned()));
+            let page = PageSummary::scan(raw_tags, range).await;
+            highest.extend(page.highest.into_iter().chain(page.highest_in_range).map(|(_, tag)| tag.to_owned()));
 
             // Only the query of a link is used, so the login goes to no other address. It can have an opaque token.
             let mut following = first.clone();
-            match (next, tags().last()) {
+            match (next, page.last) {
                 (Some(query), _) => following.set_query(Some(&query)),
                 // A registry need not send the link.
-                (None, Some(last)) if tags().count() == PAGE => {
+                (None, Some(last)) if page.count == PAGE => {
                     following.query_pairs_mut().append_pair("last", last);
                     if following == url {
                         return Ok(highest);

@@ -152,3 +152,14 @@ async fn each_response_has_a_limit() {
         }
     }
 }
+
+#[tokio::test]
+async fn other_tasks_run_while_a_long_page_of_tags_is_scanned() {
+    let tags = json!([vec!["main"; 2 * PAGE], TAGS.into()].concat()).to_string();
+    // The test's runtime has only one thread.
+    let other = tokio::spawn(async {});
+    let page = PageSummary::scan(&tags, &"^1".parse().unwrap()).await;
+    assert!(other.is_finished());
+    assert_eq!(page.highest.unwrap().1, "2.0.0");
+    assert_eq!(page.highest_in_range.unwrap().1, "v1.10.1");
+}
