@@ -38,8 +38,10 @@ fn gather(machines: &Machines, world: &World) -> Result<String> {
     let machine = text(&first.context("the first gateway has no pod")?["spec"]["nodeName"]).to_owned();
     let operators = until_spread(machines, "operator")?;
     let other = operators.iter().find(|pod| pod["spec"]["nodeName"] != machine).context("no other operator")?;
-    // The replica that stays gets the Lease long before the new one has started.
+    // A replacement can start before the deleted pod gets SIGTERM, and would then compete for the Lease.
+    machines.allow_only(&[])?;
     world.run(&["--namespace", SYSTEM, "delete", "pod", text(&other["metadata"]["name"])])?;
+    world.run(&["uncordon", text(&other["spec"]["nodeName"])])?;
     until_spread(machines, "operator")?;
     machines.restore()?;
     let active = world.kubectl.json(&["--namespace", SYSTEM, "get", "pod", &world.operator_pod()?])?;
