@@ -210,7 +210,19 @@ pub(crate) fn outdated_checkpoint() -> Result<()> {
                 Ok(())
             })
         };
-        python(fleet, &format!("import os; {NOTE}.write_bytes(os.urandom(20 << 20))"))?;
+        // A large new file counts as a download until it changes.
+        // Checkpoints ignore logs, so they never see this file while it is partly written.
+        let write = format!(
+            "import os; new = {NOTE}.with_suffix('.log'); new.write_bytes(os.urandom(20 << 20)); new.rename({NOTE})"
+        );
+        python(fleet, &write)?;
+        fleet.until("a checkpoint that skips the file", || {
+            let validator = fleet.get("validator", "a")?;
+            let copied = condition(&validator, "StateCopied");
+            ensure!(copied["reason"] == "StaticFilesSkipped", "{copied}");
+            Ok(())
+        })?;
+        python(fleet, &write)?;
         until_status("/checkpoint/outdated", json!(true))?;
 
         fleet.until_drained(fleet.machines.drain(&old.machine)?)?;
