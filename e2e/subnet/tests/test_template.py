@@ -118,11 +118,14 @@ def test_subnet_runs_with_a_remote_signer(make_world: Callable[..., World]) -> N
 def test_program_gets_the_address_that_the_sidecar_publishes(world: World) -> None:
     miner = world.node(world.miner)
     miner.publish_axon(f"{MINER_IP}:8091")
+    until("the axon on the chain", lambda: world.chain.neurons()[1].axon)
     lookup = "__import__('bittensor').utils.networking.get_external_ip()"
     assert miner.driver("bittensor-10", "blocking")(lookup) == MINER_IP
 
     mining = miner.run(python("bittensor-10"), SUBNET / "miner.py", "--axon.ip", MINER_IP, "--axon.port", free_port())
     assert mining.event("axon")["success"]
-    # The one extrinsic is the commitment, because the sidecar publishes no loopback address.
     assert mining.event("commitment")["success"]
-    assert world.extrinsics(world.miner) == 1
+    # The sidecar publishes its address again with the program's version. The program only submits its commitment.
+    until("the second publication", lambda: miner.sidecar.log.read_text().count("published the axon") == 2)
+    assert world.chain.neurons()[1].axon == f"{MINER_IP}:8091"
+    assert world.extrinsics(world.miner) == 3
