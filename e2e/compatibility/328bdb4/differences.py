@@ -15,6 +15,9 @@ ACCEPTED = {
     "test_hostile.py::test_hostile_release_gets_nothing": (
         "the hook refuses a transfer with a forged signature itself, so the error is the sidecar's and not the chain's"
     ),
+    "test_failures.py::test_unsupported_library_ends_the_import[unknown version]": (
+        "the hook warns about an unknown major version of a library, so a program that failed at import now runs"
+    ),
 }
 
 

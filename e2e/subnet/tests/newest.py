@@ -20,7 +20,7 @@ pytestmark = pytest.mark.long
 
 PIP_TIMEOUT_S = 900
 # The packages of each environment, with the prefix of their version. Without a prefix, a new major version is tried
-# too, and fails until the hook supports it.
+# too.
 ENVIRONMENTS = {
     "bittensor": {"bittensor": "", "bittensor-core": ""},
     "bittensor-10": {"bittensor": "10."},
