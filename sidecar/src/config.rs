@@ -143,7 +143,8 @@ fn wallet(args: &RunArgs) -> Result<Option<WalletConfig>, ValueError> {
         Some(args::WalletMode::Mounted) => WalletMode::Mounted,
     };
     if mode == WalletMode::Mounted && args.keys.hotkey.is_some() {
-        let expected = "gives the hotkey to the program: use --hotkey-file, without a remote signer or a delegate";
+        let expected =
+            "gives the hotkey to the subnet's code: use --hotkey-file, without a remote signer or a delegate";
         return Err(ValueError::new("--wallet-mode", "mounted", expected));
     }
     Ok(Some(WalletConfig {

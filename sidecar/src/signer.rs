@@ -322,7 +322,7 @@ impl Signer {
             }
         };
         if self.is_mounted() {
-            *self.submitter.lock() = Err("the program has the hotkey (--wallet-mode mounted)".to_owned());
+            *self.submitter.lock() = Err("the subnet's code holds the hotkey (--wallet-mode mounted)".to_owned());
             return self.lease.keep(&*store, stop).await;
         }
         // The release contains what the submitter has left.

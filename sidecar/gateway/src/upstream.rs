@@ -200,7 +200,7 @@ impl Upstream {
                 self.metrics.reject("budget");
                 Err(match &*self.link.borrow() {
                     Link::Connected(_) => error::busy(
-                        "the endpoint accepts too few calls for all clients. Make fewer calls, or use your own node",
+                        "the endpoint accepts too few calls for all clients. Make fewer calls, or run your own subtensor node",
                     ),
                     Link::Limited { reason } => error::busy(reason),
                     Link::Missing { reason, .. } => error::unavailable(reason),

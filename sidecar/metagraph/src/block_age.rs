@@ -62,7 +62,7 @@ impl BlockAge {
 }
 
 async fn is_development_chain(rpc: &Rpc) -> Result<bool, ChainError> {
-    match rpc.call("the node's health", "system_health", params([])).await {
+    match rpc.call("the subtensor node's health", "system_health", params([])).await {
         Ok(Health { is_syncing, should_have_peers }) => Ok(!is_syncing && !should_have_peers),
         // All nodes have this method. Only the proxies of public chains hide it.
         Err(ChainError::Rpc { .. }) => Ok(false),

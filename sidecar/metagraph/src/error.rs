@@ -30,7 +30,7 @@ pub enum ChainError {
     #[error("`{endpoint}` denied access (HTTP {status}): correct the API key in the address, or use another endpoint")]
     AccessDenied { endpoint: Endpoint, status: u16 },
     /// A proxy has no node that can respond.
-    #[error("the node behind `{endpoint}` is unavailable (HTTP {status}): it restarts or is overloaded")]
+    #[error("the subtensor node behind `{endpoint}` is unavailable (HTTP {status}): it is restarting or overloaded")]
     NodeUnavailable { endpoint: Endpoint, status: u16 },
     /// The node's best block is too old.
     #[error("{}", ChainProblem::Behind { endpoint: endpoint.clone() })]
@@ -40,14 +40,14 @@ pub enum ChainError {
     Disconnected { operation: &'static str },
     #[error("no response to the request for {operation} within {} s", after.as_secs_f64())]
     Timeout { operation: &'static str, after: Duration },
-    #[error("the node rejected the request for {operation}")]
+    #[error("the subtensor node rejected the request for {operation}")]
     Rpc {
         operation: &'static str,
         #[source]
         source: Cause,
     },
     /// The node's pool does not accept an extrinsic.
-    #[error("the node rejected the extrinsic: {detail}")]
+    #[error("the subtensor node rejected the extrinsic: {detail}")]
     Extrinsic {
         /// The chain's name of the error, if the response is about the extrinsic.
         name: Option<String>,
@@ -74,7 +74,7 @@ pub enum ChainError {
         /// Response of the node.
         detail: String,
     },
-    #[error("the chain has no block {block}: it does not exist yet, or this node is still syncing")]
+    #[error("the chain has no block {block}: it does not exist yet, or the subtensor node is still syncing")]
     NoBlock {
         /// Number or hash of the block.
         block: String,
@@ -262,8 +262,8 @@ impl std::fmt::Display for ChainProblem {
             Self::NoEndpoint => write!(f, "no chain endpoint is configured: add at least one ws:// or wss:// address"),
             Self::EndpointDown { endpoint, error } => write!(
                 f,
-                "chain endpoint `{endpoint}` is unavailable: {error}; check the address and the node (the connection \
-                 is retried automatically)"
+                "chain endpoint `{endpoint}` is unavailable: {error}; check the address and the subtensor node (the \
+                 connection is retried automatically)"
             ),
             Self::AccessDenied { endpoint, status } => write!(
                 f,
@@ -281,11 +281,12 @@ impl std::fmt::Display for ChainProblem {
             Self::SubnetReplaced { netuid, expected, found } => write!(
                 f,
                 "netuid {netuid} belongs to another subnet, which was registered in block {found}, expected block \
-                 {expected}: stop this node, or accept that subnet by setting `spec.chain.subnetRegisteredAt` of the Network \
-                 to {found} (without Kubernetes: `subnet_registered_at` in the network file, or --subnet-registered-at)"
+                 {expected}: stop this validator or miner, or accept the new subnet by setting the Network's \
+                 `spec.chain.subnetRegisteredAt` to {found} (without Kubernetes: `subnet_registered_at` in the network \
+                 file, or --subnet-registered-at)"
             ),
             Self::Refused { error } => {
-                write!(f, "the chain's node does not provide the required data: {error}; use another node")
+                write!(f, "the subtensor node does not provide the required data: {error}; use another endpoint")
             }
             Self::Decode { error } => write!(
                 f,
@@ -299,21 +300,23 @@ impl std::fmt::Display for ChainProblem {
             Self::RateLimited { endpoint } => write!(
                 f,
                 "the rate limit of chain endpoint `{endpoint}` is exceeded: requests are limited to one per second; \
-                 configure another endpoint, or use your own node"
+                 configure another endpoint, or run your own subtensor node"
             ),
             Self::FinalityStalled { block } => write!(
                 f,
                 "no block after block {block} has become final, although the chain creates new blocks: check the \
-                 node's peers; if they are connected, the chain's validators do not agree"
+                 subtensor node's peers; if they are connected, the problem is in the chain's own consensus"
             ),
             Self::Stale { block } => write!(
                 f,
-                "no new block after block {block}: check the node and its peers; if they work, the chain has stopped"
+                "no new block after block {block}: check the subtensor node and its peers; if they work, the chain \
+                 has stopped"
             ),
             Self::Behind { endpoint } => write!(
                 f,
-                "chain endpoint `{endpoint}` is behind: its newest block is more than {} minutes old; wait until the node \
-                 has caught up, or add another endpoint; if the node is current, correct the clock of this machine",
+                "chain endpoint `{endpoint}` is behind: its newest block is more than {} minutes old; wait until the \
+                 subtensor node has caught up, or add another endpoint; if it is already in sync, correct the clock of \
+                 this machine",
                 BLOCK_AGE_MAX.as_secs() / 60
             ),
         }

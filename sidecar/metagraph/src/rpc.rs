@@ -330,7 +330,7 @@ pub(crate) fn refused<E: Into<Cause>>(operation: &'static str) -> impl Fn(E) -> 
 
 /// Carries a [`ChainError`] through subxt, which returns it in a box.
 #[derive(Debug, thiserror::Error)]
-#[error("the call failed before the node responded")]
+#[error("the call failed before the subtensor node responded")]
 struct CarriedError(Mutex<Option<ChainError>>);
 
 impl From<ChainError> for subxt::rpcs::Error {
@@ -521,7 +521,7 @@ mod tests {
         for (status, part) in [
             ("401 Unauthorized", "correct the API key"),
             ("403 Forbidden", "correct the API key"),
-            ("503 Service Unavailable", "it restarts or is overloaded"),
+            ("503 Service Unavailable", "it is restarting or overloaded"),
         ] {
             let (_, error) = rejected(status, &limiter).await;
             assert!(error.is_connection_lost() && error.to_string().contains(part), "{error}");

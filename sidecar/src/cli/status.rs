@@ -45,7 +45,7 @@ fn render(body: &StatusBody, output: Output) -> String {
             let libraries = wallet.libraries.iter().map(|library| format!(", {} {}", library.name, library.version));
             let found =
                 wallet.python.as_ref().map(|python| format!("Python {python}") + &libraries.collect::<String>());
-            rows.push(("HOOK", found.unwrap_or_else(|| "not loaded: start the program with `exec`".to_owned())));
+            rows.push(("HOOK", found.unwrap_or_else(|| "not loaded: start the subnet's code with `exec`".to_owned())));
             rows.extend(wallet.fallback.clone().map(|name| ("FALLBACK", name)));
             let last = wallet.last_refusal.as_ref().map(|last| format!(", last: {}", last.detail));
             rows.push(("REFUSALS", format!("{}{}", wallet.refusals, last.unwrap_or_default())));

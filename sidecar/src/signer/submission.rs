@@ -188,7 +188,7 @@ impl Signer {
     /// Rejects a request without a query to the chain.
     fn admit(&self, caller: Caller, operation: Operation, request: &Request) -> Result<(), Refusal> {
         if self.is_mounted() {
-            let expected = "means that the sidecar submits nothing: submit with the hotkey of the program's wallet";
+            let expected = "disables submissions through the sidecar: sign with the hotkey in the mounted wallet";
             return Err(Refusal::Policy(ValueError::new("--wallet-mode", "mounted", expected)));
         }
         let policy = self.policy();

@@ -49,7 +49,7 @@ fn new_subnet_with_the_netuid_is_not_used_until_it_is_accepted() {
     assert_eq!(pod.until("the problem after a restart", has_problem("SubnetReplaced")).chain.block, None);
     is_refused(&pod, "belongs to another subnet");
 
-    let block = error.split("of the Network to ").nth(1).unwrap().split(' ').next().unwrap();
+    let block = error.split("subnetRegisteredAt` to ").nth(1).unwrap().split(' ').next().unwrap();
     pod.configure(&NetworkConfig { subnet_registered_at: Some(block.parse().unwrap()), ..network(&chain) });
     until("the neurons of the new subnet", || knows_stranger(&pod).then_some(()));
     until("the signer", || (state(&pod) == Some(SignerState::Held)).then_some(()));

@@ -212,7 +212,7 @@ fn program_with_a_mounted_key_is_no_foreign_signer() {
     pod.run_with(&["--wallet-mode=mounted"]);
     is_signing(&pod);
     assert_eq!(wallet(&pod).mode, WalletMode::Mounted);
-    assert_refused(&set_weights(&pod, "a"), "the sidecar submits nothing");
+    assert_refused(&set_weights(&pod, "a"), "disables submissions through the sidecar");
     assert_refused(&sign(&pod, b"hello"), "`mounted`");
     let program = Program::connect(&chain);
     let client = sidecar_metagraph::extrinsics::ExtrinsicClient::over(program.connection.clone());

@@ -92,7 +92,7 @@ async fn read_status(upstream: &mut Stream) -> Result<[u8; 12], Cause> {
     let mut start = [0; 12];
     upstream.read_exact(&mut start).await?;
     if NO_NODE.contains(&start.as_slice()) {
-        return Err(format!("it has no node ({})", start.escape_ascii()).into());
+        return Err(format!("no subtensor node is available behind it ({})", start.escape_ascii()).into());
     }
     Ok(start)
 }

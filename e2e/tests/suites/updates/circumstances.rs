@@ -107,7 +107,7 @@ file.write_text(('' if text.startswith('v2') else text) + 'a')";
         ensure!(text.contains("KeyError: 'token-123'"), "{text}");
     }
     let public = subnet.run(&["get", "validators,pods,configmaps,events", "--output=json"])?;
-    ensure!(!public.contains("token-123") && public.contains("its files from before the update"), "{public}");
+    ensure!(!public.contains("token-123") && public.contains("before the update were restored"), "{public}");
     let operator = format!("--as=system:serviceaccount:{SYSTEM}:mycelium-operator");
     let refusal = subnet.run(&["label", "secret", "validator", "a=b", &operator]).err();
     ensure!(

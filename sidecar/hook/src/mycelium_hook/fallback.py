@@ -133,7 +133,7 @@ def _claim(name: str) -> bool:
     if not _is_same_wallet(name, chosen):
         reports.refusal(
             f"SecondWallet: the wallet `{name}` does not exist, and `{chosen}` already falls back to the hotkey: "
-            "give the node's wallet the name that the program signs with, and supply the files of its other wallets"
+            "set the wallet name to the one that the subnet's code signs with, and mount the files of the other wallets"
         )
         return False
     return True

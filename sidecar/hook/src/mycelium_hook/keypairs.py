@@ -50,9 +50,9 @@ def report_secret(hotkey: Any) -> None:
     if not _secret_is_reported and _has_secret(hotkey):
         _secret_is_reported = True
         reports.refusal(
-            "HotkeyExposed: the program has the secret of the hotkey, although the wallet mode is `Sidecar`. The hook "
-            "does not use that secret, and the program continues: remove the key from its variables, files and image, "
-            "or use the wallet mode `Mounted`"
+            "HotkeyExposed: the subnet's code has the hotkey's private key, although the wallet mode is `Sidecar`. The "
+            "hook does not use that key, and the code keeps running: remove the key from the container's environment "
+            "variables, files and image, or use the wallet mode `Mounted`"
         )
 
 

@@ -148,8 +148,8 @@ def _check_chain(genesis_hash: str) -> None:
     if own != genesis_hash:
         raise refuse(
             "OtherChain",
-            f"the program is connected to the chain with the genesis hash {genesis_hash}, and the sidecar submits to "
-            f"{own}: give both an endpoint of the same chain",
+            f"the subnet's code is connected to the chain with the genesis hash {genesis_hash}, but the sidecar "
+            f"submits to {own}: give both an endpoint of the same chain",
         )
 
 

@@ -257,15 +257,15 @@ const RULES: &[Rule] = &[
     Rule(
         "TemporarilyBanned",
         Wait(Blocks(25)),
-        "the node has rejected this extrinsic recently and does not accept it yet: try again later",
+        "the subtensor node recently rejected this extrinsic, and does not accept it yet: try again later",
     ),
-    Rule("AlreadyImported", Wait(Blocks(1)), "the node already has the extrinsic: wait for its inclusion"),
+    Rule("AlreadyImported", Wait(Blocks(1)), "the subtensor node already has the extrinsic: wait for its inclusion"),
     Rule(
         "PriorityTooLow",
         Wait(Blocks(2)),
         "other extrinsics of this key keep taking the nonce: try again, or check whether a second process floods the pool",
     ),
-    Rule("ImmediatelyDropped", Wait(Blocks(2)), "the node's pool is full: try again later"),
+    Rule("ImmediatelyDropped", Wait(Blocks(2)), "the subtensor node's transaction pool is full: try again later"),
 ];
 
 fn rule(name: &str) -> Option<&'static Rule> {
@@ -525,7 +525,7 @@ impl SubmitError {
             Self::Genesis { .. } => "correct the endpoint or the genesis hash",
             Self::Busy { .. } => "wait for the results of the submissions in progress",
             Self::Journal { .. } => "use a writable journal directory that no other process uses",
-            Self::Unreachable { .. } => "check the endpoint and the node",
+            Self::Unreachable { .. } => "check the endpoint and its subtensor node",
         }
     }
 

@@ -52,7 +52,7 @@ pub(crate) struct ServeArgs {
 pub(super) async fn run(args: ServeArgs) -> anyhow::Result<()> {
     let _telemetry = telemetry::start(args.log_format, &args.log, None)?;
     if args.wallet_mode == Some(WalletMode::Mounted) {
-        let expected = "gives the hotkey to the program, so it needs no remote signer: use `sidecar`";
+        let expected = "gives the hotkey to the subnet's code, so it needs no remote signer: use `sidecar`";
         return Err(ValueError::new("--wallet-mode", "mounted", expected).into());
     }
     let config = ServerConfig {

@@ -73,13 +73,13 @@ fn switch(args: &SwitchArgs) -> anyhow::Result<String> {
     if let Some(number) = args.clean {
         let name = format!("unclean-{number}");
         sets.put_source_aside(&name).with_context(unfinished)?;
-        results.push(format!("the commit is installed anew, and the earlier /code is in {SHOWN}/{name}"));
+        results.push(format!("the git commit is installed from scratch, and the previous /code is in {SHOWN}/{name}"));
     }
     Ok(results.join("; "))
 }
 
 fn not_exchanged(error: &anyhow::Error) -> String {
-    format!("the program keeps the files that it finds, because they cannot be exchanged: {error:#}")
+    format!("the container starts with the current files, because they cannot be exchanged: {error:#}")
 }
 
 /// Each step can be repeated, as after a reboot.
@@ -96,11 +96,12 @@ fn begin(sets: &Sets, code: Code, id: &str, settings: &Settings) -> String {
         Err(error) => format!("there is no copy of the files, because {error:#}"),
     };
     let copied = format!("a rollback gets the copy of the files in {SHOWN}/{COPY}");
-    let restored =
-        format!("the program has its files from before the update, and the newer ones are in {SHOWN}/{ASIDE}");
-    let kept = format!("the program keeps the newer files, and {SHOWN}/{ASIDE} has a copy of them");
+    let restored = format!("the files from before the update were restored, and the newer ones are in {SHOWN}/{ASIDE}");
+    let kept = format!("the container keeps the newer files, and a copy is in {SHOWN}/{ASIDE}");
     match code {
-        Code::Returning if sets.has(ASIDE, id) => exchange(ASIDE, COPY, "the program has its own files back".into()),
+        Code::Returning if sets.has(ASIDE, id) => {
+            exchange(ASIDE, COPY, "this revision's own files were restored".into())
+        }
         Code::New | Code::Returning => {
             let result = if sets.has(COPY, id) {
                 copied
@@ -121,7 +122,7 @@ fn begin(sets: &Sets, code: Code, id: &str, settings: &Settings) -> String {
         }
         Code::Old if sets.has(COPY, id) => exchange(COPY, ASIDE, restored),
         Code::Old if sets.has(ASIDE, id) => restored,
-        Code::Old => "the program keeps the newer files, because there is no copy from before the update".into(),
+        Code::Old => "the container keeps the newer files, because there is no copy from before the update".into(),
         Code::Undone if sets.has(ASIDE, id) => kept,
         Code::Undone => copy(ASIDE, &kept),
     }

@@ -151,7 +151,7 @@ impl Policy {
         if let Some(other) = named.iter().find(|netuid| !netuids.is_empty() && !netuids.contains(netuid)) {
             let allowed: Vec<String> = netuids.iter().map(ToString::to_string).collect();
             let expected = format!(
-                "in {} is not the subnet of this signer ({}): correct the netuid of the program, or of the Network",
+                "in {} is not the subnet of this signer ({}): correct the netuid in the container or in the Network",
                 call.name,
                 allowed.join(", ")
             );

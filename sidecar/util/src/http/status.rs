@@ -97,7 +97,7 @@ pub struct ChainStatus {
 
 /// The advice for a node with [`ChainStatus::hotkey_successor`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the hotkey was swapped for {successor} on this subnet: give this node the new hotkey")]
+#[error("the hotkey was swapped for {successor} on this subnet: configure the new hotkey")]
 pub struct HotkeySwapped {
     /// The new hotkey.
     pub successor: Hotkey,

@@ -582,7 +582,8 @@ impl Worker {
             Ok(Some(found)) => return self.include(job, link, tips, found).await,
             Ok(None) => {}
             Err(error @ ChainError::NoBlock { .. }) if tips.finalized.number >= job.last_block() => {
-                let why = format!("the node no longer has the blocks that could contain the extrinsic ({error})");
+                let why =
+                    format!("the subtensor node has pruned the blocks that could contain the extrinsic ({error})");
                 return self.lose_track(job, why).await;
             }
             Err(error) => return Err(error.into()),
