@@ -145,6 +145,6 @@ def test_full_disk_refuses_a_restore_and_allows_a_rollback(volume: Path, tmp_pat
 
 
 def test_archive_of_a_backup_of_version_1_opens(tmp_path: Path) -> None:
-    (sample,) = Path(__file__).parent.glob("unreleased/backup.v1/files/*.tar.gz")
+    (sample,) = Path(__file__).parent.glob("70e15b6f/backup.v1/files/*.tar.gz")
     state(tmp_path, "import", "--all", stdin=sample.read_bytes())
     assert (tmp_path / "scores").read_text() == "old\n"

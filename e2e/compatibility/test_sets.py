@@ -82,7 +82,7 @@ def test_gateway_key_keeps_its_id(tmp_path: Path) -> None:
 
 
 def test_set_of_version_2_keeps_its_revision_and_its_scope(tmp_path: Path) -> None:
-    volume = unpack(SAMPLES.with_name("unreleased") / "sets.v2.tar.gz", tmp_path)
+    volume = unpack(SAMPLES.with_name("70e15b6f") / "sets.v2.tar.gz", tmp_path)
     state(volume, "switch", "--to=old", "--id=1")
     assert read(volume, ["scores", f"{SOURCE}/subnet/scores", f"{SOURCE}/home/scores"]) == {"of-1"}
     assert read(volume, ["model.ckpt"]) == {"of-2"}

@@ -253,10 +253,10 @@ mod tests {
 
     #[test]
     fn record_and_inventory_of_version_2_open() {
-        let text = include_str!("../../../../e2e/compatibility/unreleased/adopt.v2/move.json");
+        let text = include_str!("../../../../e2e/compatibility/70e15b6f/adopt.v2/move.json");
         let sample: Value = serde_json::from_str(text).unwrap();
         assert_eq!(serde_json::to_value(Move::parse(sample.clone()).unwrap()).unwrap(), sample);
-        let text = include_str!("../../../../e2e/compatibility/unreleased/adopt.v2/copied-1.json");
+        let text = include_str!("../../../../e2e/compatibility/70e15b6f/adopt.v2/copied-1.json");
         assert!(serde_json::from_str::<Inventory>(text).unwrap()[Path::new("scores")].has_stamp(0, 1_800_000_000));
     }
 

@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn backup_of_version_1_opens() {
-        let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/../../e2e/compatibility/unreleased/backup.v1");
+        let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/../../e2e/compatibility/70e15b6f/backup.v1");
         let directory = Directory::open(sample.as_ref()).unwrap();
         assert_eq!(directory.index.files().filter(|file| directory.verify(file).is_ok()).count(), 4);
         let saved = directory.index.nodes["real/validator/plain"].complete.as_ref().unwrap();

@@ -145,7 +145,7 @@ fn history_and_status_of_2f496c57_open_whole() {
 
 #[test]
 fn weeks_with_peers_and_burn_open_whole() {
-    let text = include_str!("../../../../../e2e/compatibility/unreleased/status.json");
+    let text = include_str!("../../../../../e2e/compatibility/70e15b6f/status.json");
     for stored in serde_json::from_str::<serde_json::Map<_, _>>(text).unwrap().values() {
         let status: crds::v1alpha1::NodeStatus = serde_json::from_value(stored.clone()).unwrap();
         assert_eq!(json!([status.week, status.requests]), json!([stored["week"], stored["requests"]]));
