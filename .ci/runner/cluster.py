@@ -41,10 +41,10 @@ class Batch:
 
 
 STEPS = {
-    # In each run of CI, so only what would cost users most.
+    # In each run of CI. `make up` ends when the chain has revealed weights, and the tour then reads that new cluster.
+    "tour": [Batch(["tour::"])],
+    # The faults that would cost users most.
     "day": [
-        # The tour shows a new cluster, and other suites register more miners.
-        Batch(["tour::"]),
         Batch(["isolated::lease::", "wallet::programs::sdk_10_without_key"], threads=3),
         Batch(["updates::good_release"]),
         Batch(["failover::day::"], on=On.MACHINES),

@@ -48,11 +48,12 @@ STEPS: dict[str, Callable[[Step], object]] = {
 # These need root, and the packages of `make test-packages`.
 PRIVILEGED = {*cluster.STEPS, "judges-all", "two-clusters", "upgrade", "installs", "publish"} - {"kind-install"}
 
-# The parts of `make test-all`. `.ci/run` runs the first four, and has a fixed budget: a test that enters them pushes
+# The parts of `make test-all`. `.ci/run` runs the first three, and has a fixed budget: a test that enters them pushes
 # another one out.
 ALL = {
     "quick": ["rust", "python", "compatibility", "subnet"],
     "runner": ["runner"],
+    "tour": ["tour"],
     "weights": ["rust-weights"],
     "day": ["day"],
     "slow": ["rust-slow", "python-slow", "subnet-slow"],
@@ -111,7 +112,7 @@ GROUPS = {
     "rest": [name for name in ALL if name != "quick"],
     "unit": ["quick", "runner", "weights", "slow", "sdk", "schemathesis", "store", "docs"],
     "e2e": ["release", "cluster-all", "failover"],
-    "cluster": ["day", "operator", "plugin"],
+    "cluster": ["tour", "day", "operator", "plugin"],
     "cluster-all": ["cluster", "machines", "cluster-long"],
     "failover": ["day", "machines", "failover-long", "failover-releases"],
     "dockerfile": ["images", "dockerfile-long"],

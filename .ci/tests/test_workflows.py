@@ -40,7 +40,7 @@ def test_jobs_have_a_timeout_and_only_read_by_default():
 def test_push_runs_the_steps_of_ci_run():
     steps = [step for step in WORKFLOWS["checks.yml"]["jobs"]["test"]["steps"] if "run" in step]
     commands = [step["run"] + (f" ONLY='{step['env']['ONLY']}'" if "env" in step else "") for step in steps]
-    expected = re.findall(r"(?m)^step (.*)", (ROOT / ".ci/run").read_text())
+    expected = re.findall(r"(?m)^step (.*?)(?: [>|].*)?$", (ROOT / ".ci/run").read_text())
     # The action `prepare-tests` installs the packages.
     assert ["make test-packages", *commands] == [f"make {step}" for step in expected]
 

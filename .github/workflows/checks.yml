@@ -28,12 +28,12 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/prepare-tests
-      - run: make check
       - run: make lint
+      - run: make check
       - run: make test
       - run: make test-all
         env:
-          ONLY: runner weights day
+          ONLY: runner tour
       - uses: actions/upload-artifact@v7
         if: failure()
         with:
