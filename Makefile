@@ -3,6 +3,8 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
+# Prerequisites run in the order in which they are listed, so that checks and downloads fail before the long compilation.
+.NOTPARALLEL:
 
 # Programs of the cluster, tools and base images. They are slow to build, so another checkout finds them here.
 export MYCELIUM_HOME ?= $(HOME)/.cache/mycelium
@@ -49,9 +51,10 @@ install: ## Build and push the images, and install or upgrade Mycelium in the cu
 # ---- without a cluster -------------------------------------------------------------------------
 
 .PHONY: demo
-demo: preflight-build package ## Show keyless validators, elections and the store, as processes. Needs no root (KEEP=1 keeps them running)
+demo: TO_COMPILE := the sidecar, the development chain and the Python package
+demo: COMPILE_MINUTES := 10 to 25
+demo: preflight-build $(VENV)/.demo announce package ## Show keyless validators, elections and the store, as processes. Needs no root (KEEP=1 keeps them running)
 	@$(BUILD) --bin mycelium-devchain --bin mycelium-sidecar
-	@$(VENV)/bin/pip install --quiet --constraint python/requirements-test.txt pydantic
 	@$(VENV)/bin/pip install --quiet --force-reinstall --no-deps "$$(ls -t $(BIN)/wheels/*-abi3-*.whl | head -1)"
 	@PYTHONPATH=e2e/subnet/tests:e2e/devchain/python exec $(VENV)/bin/python e2e/demo.py $(if $(filter-out 0,$(KEEP)),--keep)
 
@@ -63,7 +66,9 @@ CHOSEN_CLUSTER := $(or $(CLUSTER),$(if $(wildcard $(KIND_KUBECONFIG)),kind,local
 STARTED := $(shell date +%s 2>/dev/null)
 
 .PHONY: up
-up: $(if $(filter kind,$(CHOSEN_CLUSTER)),,preflight build package) ## Start Kubernetes, a chain, the operator and three subnets, and wait for revealed weights (NODES=3, CLUSTER=local|kind, STORE=mycelium)
+up: TO_COMPILE := Mycelium, etcd and CoreDNS
+up: COMPILE_MINUTES := 15 to 30
+up: $(if $(filter kind,$(CHOSEN_CLUSTER)),,preflight $(VENV)/.build announce build package) ## Start Kubernetes, a chain, the operator and three subnets, and wait for revealed weights (NODES=3, CLUSTER=local|kind, STORE=mycelium)
 ifeq ($(CHOSEN_CLUSTER),kind)
 	@e2e/kind.sh up
 else
@@ -90,12 +95,12 @@ kubeconfig: ## Print the path of the cluster's kubeconfig
 .PHONY: preflight preflight-build preflight-tests
 preflight:
 	@[ "$$(uname -s)" = Linux ] || { echo 'error: a cluster without Docker needs Linux: run `make up CLUSTER=kind`' >&2; exit 1; }
-	@CLUSTER=$(CHOSEN_CLUSTER) e2e/preflight.sh
+	@e2e/preflight.sh
 preflight-build:
 	@e2e/preflight.sh build
 preflight-tests:
 	@e2e/preflight.sh build
-	@CLUSTER=$(or $(CLUSTER),local) .ci/test --preflight $(or $(ONLY),$(TESTS))
+	@.ci/test --preflight $(or $(ONLY),$(TESTS))
 
 # ---- building ------------------------------------------------------------------------------------
 
@@ -107,6 +112,11 @@ MATURIN = PATH=$(VENV)/bin:$$PATH maturin build --quiet --manifest-path
 REPRODUCIBLE := RUSTFLAGS=--remap-path-prefix=$(or $(CARGO_HOME),$(HOME)/.cargo)=/cargo
 # A wheel for users: on Linux, Zig links it for glibc 2.17 and newer.
 PORTABLE := --release --out $(CARGO_TARGET_DIR)/wheels $(if $(filter Linux,$(shell uname)),--zig --compatibility manylinux2014)
+
+# Each target that starts with a long compilation sets both variables.
+.PHONY: announce
+announce:
+	@echo 'Compiling $(TO_COMPILE). From scratch, this takes $(COMPILE_MINUTES) minutes on two cores.'
 
 .PHONY: build
 build: ## Build the programs
@@ -148,11 +158,6 @@ sdist: $(VENV)/.build ## Build the source package for Python, and a wheel from i
 	@# In another folder, pip does not find the settings and build results of this one.
 	@cd / && env -u CARGO_TARGET_DIR $(VENV)/bin/pip wheel --quiet --no-deps --wheel-dir $(CARGO_TARGET_DIR)/sdist $(CARGO_TARGET_DIR)/sdist/*.tar.gz
 
-$(VENV)/.build: python/requirements-build.txt
-	@python3 -m venv $(VENV)
-	@$(VENV)/bin/pip install --quiet -r $<
-	@touch $@
-
 .PHONY: release
 release: ## Publish images and charts to an OCI registry (REGISTRY=registry.example/mycelium, TAG=0.2.0)
 	@: $(if $(REGISTRY),,$(error REGISTRY is not set: name a registry and a path in it, such as REGISTRY=registry.example/mycelium))
@@ -177,20 +182,23 @@ generate-etcd: ## Generate the messages of etcd's API from sidecar/etcd/api/prot
 
 # ---- tests -----------------------------------------------------------------------------------------
 
-# `ONLY` names parts or steps. `.ci/test --list` shows them, and when each has last run.
-TESTED := preflight-tests build package $(VENV)/.test $(NEXTEST) $(HELM) $(HELM_4) $(COMPOSE)
+# The prerequisites of all test targets. The argument lists further tools.
+TESTED = preflight-tests $(VENV)/.test $(VENV)/.libraries $(NEXTEST) test-tools $(1) announce build package
+test test-all test-long unit e2e: TO_COMPILE := all programs and their tests
+test test-all test-long unit e2e: COMPILE_MINUTES := 15 to 30
 
+# `ONLY` names parts or steps. `.ci/test --list` shows them, and when each has last run.
 .PHONY: test test-all test-long
 test: TESTS := quick
-test: $(TESTED) $(if $(ONLY),$(GO)) ## Test all crates, the Python package and the hook in short forms, without root (TEST_SEED=0)
+test: $(call TESTED,$(if $(ONLY),$(GO))) ## Test all crates, the Python package and the hook in short forms, without root (TEST_SEED=0)
 	@.ci/test $(or $(ONLY),$(TESTS))
 
 test-all: TESTS := all
-test-all: $(TESTED) $(GO) ## Also test other clients, and Kubernetes as root. Most parts take under 15 minutes (ONLY=parts in CONTRIBUTING.md)
+test-all: $(call TESTED,$(GO)) ## Also test other clients, and Kubernetes as root. Most parts take under 15 minutes (ONLY=parts in CONTRIBUTING.md)
 	@.ci/test $(or $(ONLY),$(TESTS))
 
 test-long: TESTS := long
-test-long: $(TESTED) $(GO) ## Run all tests, with a new seed. A part takes up to two hours (ONLY=parts in CONTRIBUTING.md)
+test-long: $(call TESTED,$(GO)) ## Run all tests, with a new seed. A part takes up to two hours (ONLY=parts in CONTRIBUTING.md)
 	@.ci/test --new-seed $(or $(ONLY),$(TESTS))
 
 # The steps of `.ci/test` call most of the following targets. Contributors call them to select single cases.
@@ -199,7 +207,7 @@ test-long: $(TESTED) $(GO) ## Run all tests, with a new seed. A part takes up to
 .PHONY: unit e2e
 unit: TESTS := unit
 e2e: TESTS := e2e
-unit e2e: $(TESTED) $(GO)
+unit e2e: $(call TESTED,$(GO))
 	@.ci/test $(or $(ONLY),$(TESTS))
 
 # The whole workspace is named so that the dependencies keep the features, and the builds, of the tests.
@@ -227,7 +235,7 @@ seeds:
 
 # Run unmodified clients against the development chain (ONLY=part of a name, GATEWAY=1).
 .PHONY: conformance
-conformance: build
+conformance: $(VENV)/.interpreter build
 	@$(BUILD) --bin conformance-subxt
 	@e2e/conformance/run.py $(if $(ONLY),--only "$(ONLY)") $(if $(GATEWAY),--gateway)
 
@@ -255,8 +263,8 @@ subnets: build package $(VENV)/.test $(UV) $(PM2) $(TOOLS)/python/3.9/bin/python
 
 # Judge the store with etcd's own client and checker (ONLY=etcdctl|access|etcd-client|history|planted|group|perf|scans|roles|outside|tokens|clients|outages|update, BEFORE=older sidecar for update).
 .PHONY: judge
-judge: build $(GO)
-	@MYCELIUM_SIDECAR_BEFORE=$(BEFORE) e2e/judges/run.py $(if $(ONLY),--only $(ONLY))
+judge: $(VENV)/.interpreter $(GO) build
+	@MYCELIUM_SIDECAR_BEFORE=$(BEFORE) $(VENV)/bin/python e2e/judges/run.py $(if $(ONLY),--only $(ONLY))
 
 # ---- measurements ------------------------------------------------------------------------------------
 
@@ -307,7 +315,7 @@ check: $(DENY) $(GO) $(HELM) $(SHELLCHECK) $(VENV)/.test ## Run the quick checks
 	@$(VENV)/bin/python .ci/charts $(HELM)
 	@.ci/lint $(SHELLCHECK)
 	@$(VENV)/bin/mypy --strict .ci/test .ci/runner
-	@$(VENV)/bin/mypy --strict e2e/benches/page.py
+	@$(VENV)/bin/mypy --strict e2e/benches/page.py e2e/interpreter.py
 	@cd e2e/compatibility && MYPYPATH=../devchain/python:../../python/python $(VENV)/bin/mypy --strict --follow-imports=silent .
 	@cd python && $(VENV)/bin/mypy
 	@cd python && $(VENV)/bin/pyright --pythonpath $(VENV)/bin/python
@@ -352,7 +360,38 @@ advisories: $(DENY) ## Report dependencies with known vulnerabilities (needs the
 
 # ---- tools ---------------------------------------------------------------------------------------------
 
+# The script runs every time, and changes this file only if it replaces the environment.
+.PHONY: always
+$(VENV)/.interpreter: always
+	@e2e/interpreter.py $(if $(filter-out demo package wheel,$(MAKECMDGOALS)),,--without-tests)
+
+$(VENV)/.build: python/requirements-build.txt $(VENV)/.interpreter
+	@$(VENV)/bin/pip install --quiet -r $<
+	@touch $@
+
+# Each Bittensor library has an environment of its own, which is patched to work with the development chain.
+LIBRARY_SOURCES := $(wildcard e2e/conformance/environments/requirements-*.txt) e2e/beacon.py
+
+$(VENV)/.demo: python/requirements-test.txt $(LIBRARY_SOURCES) $(VENV)/.build
+	@echo 'Installing the Bittensor SDK, with the beacon key of the development chain'
+	@$(VENV)/bin/pip install --quiet --constraint $< pydantic
+	@e2e/conformance/run.py --python bittensor-11 >/dev/null
+	@touch $@
+
+# The libraries that `make test` uses. Other parts install theirs when they run.
+$(VENV)/.libraries: $(LIBRARY_SOURCES) $(VENV)/.interpreter
+	@echo 'Installing the Bittensor libraries'
+	@printf '%s\n' bittensor-10 bittensor-11 substrate-interface turbobt | xargs -P 2 -n 1 e2e/conformance/run.py --python >/dev/null
+	@touch $@
+
+# A plain `cargo test` finds these links without the variables of this file.
+.PHONY: test-tools
+test-tools: $(HELM) $(HELM_4) $(COMPOSE) ## Install Helm and Docker Compose for `cargo test`
+	@mkdir -p $(MYCELIUM_HOME)/test-tools
+	@ln -sf $(HELM) $(COMPOSE) $(MYCELIUM_HOME)/test-tools
+
 $(VENV)/.test: python/requirements-test.txt .ci/requirements.txt $(VENV)/.build
+	@echo 'Installing the Python packages of the tests'
 	@$(VENV)/bin/pip install --quiet -r $< -r .ci/requirements.txt
 	@touch $@
 

@@ -222,7 +222,7 @@ def main() -> int:
     directory = Path(tempfile.mkdtemp(prefix="mycelium-demo-"))
     status, end = 130, "Interrupted. All processes have stopped"
     try:
-        stage("Installing the Bittensor SDK, with the beacon key of the development chain")
+        # `make demo` has installed the SDK. Any other caller installs it here, while Ctrl-C can still interrupt it.
         python(SDK)
         # From here on, a signal only ends a wait. An exception during the start or the stop of a process would lose it.
         for number in STOP_SIGNALS:

@@ -1,17 +1,19 @@
 #!/bin/sh
-# Checks whether this machine meets the requirements of `make up`. Reports all missing requirements at once, each with a fix. Changes nothing.
+# Checks whether this machine meets the requirements of a make target. Reports all missing requirements at once, each with a fix. Changes nothing.
 #
-# With the argument `build`, it checks only what `make demo` needs, and with `quick` also what `make test` needs.
+# Usage: preflight.sh [GOAL]
+#   build   `make demo`
+#   quick   `make test`
+#   up      `make up` without Docker, which is the default. kind.sh checks the requirements of CLUSTER=kind.
+#   tests   The tests with a cluster. They need root and all packages, because they install nothing.
 #
-# With the argument `tests`, it also requires root, the packages that `make up` installs and those that only tests use,
-# because tests install nothing.
-#
-# Environment: CLUSTER (local or kind), MYCELIUM_HOME, CARGO_TARGET_DIR.
+# Environment: CLUSTER, MYCELIUM_HOME, CARGO_TARGET_DIR.
 set -u
 
 root=$(CDPATH='' cd -- "$(dirname -- "$0")/.." && pwd)
 home=${MYCELIUM_HOME:-${HOME:-/root}/.cache/mycelium}
 target=${CARGO_TARGET_DIR:-$root/target}
+goal=${1:-up}
 missing=0
 
 miss() {
@@ -28,28 +30,15 @@ at_least() {
 
 number() { sed -n 's/^[^0-9]*\([0-9][0-9.]*\).*/\1/p' | head -n 1; }
 
-# free_gb DIRECTORY: free space where the directory is or will be
-free_gb() {
-  folder=$1
-  while [ ! -d "$folder" ]; do folder=$(dirname -- "$folder"); done
-  df -Pk "$folder" | awk 'NR == 2 { print int($4 / 1048576) }'
-}
-
 # installed PROGRAM: also searches the sbin directories, which are not in every PATH
 installed() { have "$1" || [ -x "/usr/sbin/$1" ] || [ -x "/sbin/$1" ]; }
 
-# ---- which cluster ------------------------------------------------------------------------------
-kind=${CLUSTER:-}
-case $kind in
+needs_cluster() { [ "$goal" = up ] || [ "$goal" = tests ]; }
+
+case ${CLUSTER:-local} in
   local | kind) ;;
-  '')
-    if [ -e "$home/cluster/state.json" ]; then kind=local
-    elif [ -e "$home/kind.kubeconfig" ]; then kind=kind
-    else kind=local; fi
-    ;;
-  *) miss "invalid value CLUSTER=$kind" 'choose CLUSTER=local (processes on this machine) or CLUSTER=kind (Docker)' ;;
+  *) miss "invalid value CLUSTER=$CLUSTER" 'choose CLUSTER=local (processes on this machine) or CLUSTER=kind (Docker)' ;;
 esac
-case ${1:-} in build | quick) kind=none ;; esac
 
 # ---- build -----------------------------------------------------------------------------------------
 rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' "$root/Cargo.toml" | head -n 1)
@@ -60,19 +49,19 @@ elif ! at_least "$(cd "$root" && cargo --version 2>/dev/null | number)" "$rust";
 fi
 if ! have cc; then
   miss 'no C compiler (cc) is installed' 'apt-get install gcc libc6-dev'
+elif ! echo '#include <stdio.h>' | cc -E - >/dev/null 2>&1; then
+  miss 'the headers of the C library are not installed' 'apt-get install libc6-dev'
 fi
 if ! have python3; then
-  miss 'Python is not installed (python3)' 'apt-get install python3 python3-venv python3-pip'
+  miss 'Python is not installed (python3)' 'apt-get install python3-venv'
 else
   at_least "$(python3 --version 2>&1 | number)" 3.10 || miss "$(python3 --version 2>&1) is too old: the minimum is 3.10" 'install a newer python3'
   python3 -c 'import ensurepip, venv' 2>/dev/null || miss 'the Python module venv is not installed' 'apt-get install python3-venv'
-  python3 -m pip --version >/dev/null 2>&1 || miss 'pip is not installed' 'apt-get install python3-pip'
 fi
 
 # ---- runtime ---------------------------------------------------------------------------------------
-# kind.sh checks the requirements of CLUSTER=kind.
-if [ "$kind" = local ]; then
-  if [ "$(id -u)" -ne 0 ] && [ "${1:-}" = tests ]; then
+if needs_cluster; then
+  if [ "$(id -u)" -ne 0 ] && [ "$goal" = tests ]; then
     miss 'the tests with a cluster need root' 'run them as root, or run make test'
   elif [ "$(id -u)" -ne 0 ]; then
     have sudo || miss 'root is required to create containers and networks, and sudo is not installed' 'install sudo, or use CLUSTER=kind with Docker'
@@ -87,7 +76,7 @@ if [ "$kind" = local ]; then
   [ -x /usr/lib/cni/bridge ] || packages="$packages containernetworking-plugins"
   if ! have apt-get || ! have dpkg-deb; then
     miss 'this system is not Debian (no apt-get or dpkg-deb), and images are built from Debian packages' 'use Debian 12 or newer, or CLUSTER=kind with Docker'
-  elif [ -n "$packages" ] && [ "${1:-}" = tests ]; then
+  elif [ -n "$packages" ] && [ "$goal" = tests ]; then
     miss "packages are not installed:$packages" 'run make test-packages as root'
   elif [ -n "$packages" ]; then
     # If the package lists are empty, `up` runs `apt-get update`.
@@ -104,12 +93,12 @@ if [ "$kind" = local ]; then
 fi
 
 # ---- programs that only tests start ------------------------------------------------------------------
-if [ "${1:-}" = quick ] || [ "${1:-}" = tests ]; then
+if [ "$goal" = quick ] || [ "$goal" = tests ]; then
   have git || miss 'git is not installed' 'apt-get install git'
   # The shell has a `kill` of its own.
   env kill -0 $$ 2>/dev/null || miss 'the program kill is not installed' 'apt-get install procps'
 fi
-if [ "${1:-}" = tests ]; then
+if [ "$goal" = tests ]; then
   packages=
   for package in buildah chromium curl redis-server; do
     installed "$package" || packages="$packages $package"
@@ -118,26 +107,55 @@ if [ "${1:-}" = tests ]; then
 fi
 
 # ---- disk and memory ------------------------------------------------------------------------------
-# Measured: 1 GB of Go modules and compiled packages, 0.8 GB of programs, 1 GB of images and data per node, 6 GB of Rust.
-room() { # DIRECTORY GB PURPOSE FIX
-  free=$(free_gb "$1")
-  [ "$free" -ge "$2" ] || miss "$3 needs $2 GB in $1, but only $free GB are free" "$4"
+# The size in GB that each directory reaches, rounded up. The cache includes the downloads of cargo, pip, conda and Go.
+case $goal in
+  build) target_gb=4 home_gb=2 ;;
+  quick) target_gb=9 home_gb=4 ;;
+  up) target_gb=6 home_gb=8 ;;
+  *) target_gb=9 home_gb=10 ;;
+esac
+
+# disk_of DIRECTORY: the free GB and the mount point of the disk on which the directory is or will be
+disk_of() {
+  folder=$1
+  while [ ! -d "$folder" ]; do folder=$(dirname -- "$folder"); done
+  df -Pk "$folder" | awk 'NR == 2 { print int($4 / 1048576), $6 }'
 }
-if [ "$kind" != none ] && [ ! -d "$home/programs" ]; then
-  room "$home" 5 'the cluster' 'free some space, or set MYCELIUM_HOME to a directory with more space'
-fi
-if [ ! -d "$target/debug" ]; then
-  room "$target" 8 'the build' 'free some space, or set CARGO_TARGET_DIR to a directory with more space'
+
+# growth_gb DIRECTORY GB: how much the directory must still grow to reach this size
+growth_gb() {
+  used=$(du -skx "$1" 2>/dev/null | awk '{ print int($1 / 1048576) }')
+  echo $((${used:-0} < $2 ? $2 - ${used:-0} : 0))
+}
+
+# check_room GB DISK DIRECTORIES VARIABLES
+check_room() {
+  [ "${2%% *}" -ge "$1" ] ||
+    miss "$1 GB of disk space are needed for $3, but only ${2%% *} GB are free" "free some space, or set $4 to a directory on a larger disk"
+}
+
+target_disk=$(disk_of "$target")
+home_disk=$(disk_of "$home")
+# Measuring the directories takes seconds, so it is left out if the disks have room for everything.
+if [ "${target_disk%% *}" -lt $((target_gb + home_gb)) ] || [ "${home_disk%% *}" -lt $((target_gb + home_gb)) ]; then
+  target_gb=$(growth_gb "$target" $target_gb)
+  home_gb=$(growth_gb "$home" $home_gb)
+  if [ "${target_disk#* }" = "${home_disk#* }" ]; then
+    check_room $((target_gb + home_gb)) "$target_disk" "$target and $home" 'CARGO_TARGET_DIR or MYCELIUM_HOME'
+  else
+    check_room "$target_gb" "$target_disk" "$target" CARGO_TARGET_DIR
+    check_room "$home_gb" "$home_disk" "$home" MYCELIUM_HOME
+  fi
 fi
 memory=$(awk '/^MemTotal:/ { print int($2 / 1048576) }' /proc/meminfo 2>/dev/null || echo 99)
 [ "$memory" -ge 3 ] || miss "the machine has $memory GB of memory, but 4 GB are required" 'use a larger machine'
 
 if [ "$missing" -gt 0 ]; then
-  if [ "$kind" = none ]; then
-    echo "cannot build Mycelium: $missing missing, see the list above" >&2
-  else
+  if needs_cluster; then
     echo "cannot start a cluster: $missing missing, see the list above" >&2
     echo 'make demo runs a subnet without root, Debian or Kubernetes' >&2
+  else
+    echo "cannot build Mycelium: $missing missing, see the list above" >&2
   fi
   exit 1
 fi

@@ -9,9 +9,10 @@ from pathlib import Path
 from runner.step import BIN, DEVCHAIN, HOME, PYTHON, ROOT, TARGET, Step, output
 
 
-def environment(name: str, requirements: str, interpreter: str = "python3") -> Path:
+def environment(name: str, requirements: str, interpreter: Path = PYTHON) -> Path:
     """The Python of an environment in the cache, with the packages of a requirements file."""
-    folder = HOME / name / hashlib.sha256((ROOT / requirements).read_bytes()).hexdigest()[:12]
+    interpreter = interpreter.resolve()
+    folder = HOME / name / hashlib.sha256(bytes(interpreter) + (ROOT / requirements).read_bytes()).hexdigest()[:12]
     if not (folder / ".made").exists():
         output(interpreter, "-m", "venv", folder)
         output(folder / "bin/pip", "install", "--quiet", "-r", requirements)
@@ -117,7 +118,7 @@ def other_python(interpreter: str, step: Step) -> None:
     else:
         compile_etcd()
         tests = ["tests"]
-    python = environment(step.name, "python/requirements-test.txt", interpreter)
+    python = environment(step.name, "python/requirements-test.txt", Path(interpreter))
     install(python, BIN / "wheels", "mycelium-bittensor")
     step.pytest("python", "-n", "4", "-m", "not wheel", *tests, python=python)
 

@@ -4,6 +4,7 @@ import re
 from itertools import chain
 
 import pytest
+import tomllib
 from commands import ROOT, files, install_commands
 
 # A name at the start of an argument, its extras, and what makes it a URL or a path.
@@ -43,7 +44,6 @@ def test_no_page_or_message_installs_a_bare_name():
 
 
 def test_no_python_project_depends_on_a_bare_name():
-    tomllib = pytest.importorskip("tomllib", reason="needs Python 3.11")
     requirements = [line for name in files("*requirements*.txt") for line in (ROOT / name).read_text().splitlines()]
     for name in files("*pyproject.toml"):
         settings = tomllib.loads((ROOT / name).read_text())

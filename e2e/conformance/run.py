@@ -36,7 +36,7 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, dataclass, field
-from functools import cache, partial
+from functools import partial
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
@@ -52,8 +52,6 @@ README = ROOT / "e2e" / "devchain" / "README.md"
 # The table is between these lines of the README.
 README_MARKS = ("<!-- conformance: written by `run.py --readme` -->\n", "<!-- conformance: end -->\n")
 
-# Python versions for which every pinned package has a wheel, in order of preference.
-PYTHONS = ((3, 13), (3, 12), (3, 11), (3, 10))
 # Suits a machine with two cores, because a client spends most of its time waiting for blocks.
 CLIENTS_AT_ONCE = 3
 # An environment needs downloads of tens of megabytes.
@@ -264,20 +262,12 @@ def python_environment(stem: str, base: str | None = None) -> Path:
     return made(stem, [requirements(stem), BEACON], f"{base} {platform.machine()}", partial(make_venv, base=base))
 
 
-@cache
 def interpreter() -> str:
-    """Path of a Python for which the pinned packages have wheels: the current one, or another one on the PATH."""
-    if sys.version_info[:2] in PYTHONS:
-        return str(Path(sys.executable).resolve())
-    for version in PYTHONS:
-        found = shutil.which(f"python{version[0]}.{version[1]}")
-        if found:
-            return str(Path(found).resolve())
-    if sys.version_info[:2] > PYTHONS[0]:
-        # Bittensor 10 and 11 have wheels for a newer Python too. For other clients, pip names what is missing.
-        return str(Path(sys.executable).resolve())
-    wanted = ", ".join(f"{major}.{minor}" for major, minor in PYTHONS)
-    raise RunError(f"Python {platform.python_version()} is not supported: install Python {wanted}")
+    """Path of the Python that the Makefile has chosen, because the pinned packages support it."""
+    python = CACHE.parent / "venv" / "bin" / "python"
+    if not python.exists():
+        raise RunError(f"no Python environment at `{python}`: run `make package`")
+    return str(python.resolve())
 
 
 def made(name: str, sources: list[Path], tool: str, make: Maker) -> Path:

@@ -58,7 +58,9 @@ def python(name: str) -> list[str]:
         run([sys.executable, "-m", "venv", str(folder)], "create an environment")
         run([str(folder / "bin/pip"), "install", "--no-deps", "-r", str(requirements)], "install the Python clients")
 
-    return [str(made("python", [requirements], make) / "bin/python"), str(LIBRARIES / f"use_{name}.py")]
+    # Another interpreter gets a new environment.
+    folder = made("python", [requirements, Path(sys.executable)], make)
+    return [str(folder / "bin/python"), str(LIBRARIES / f"use_{name}.py")]
 
 
 def node() -> list[str]:

@@ -251,7 +251,7 @@ fn installed_wheel(step: &Step, layout: &Layout, wheel: &Path, python_version: &
         return Layer::read(&cached);
     }
     let folder = layout.image_cache().join(format!("wheel-{key}.{}", std::process::id()));
-    let mut pip = Command::new("python3");
+    let mut pip = Command::new(layout.python()?);
     pip.args([
         "-m",
         "pip",

@@ -77,6 +77,15 @@ impl Layout {
         self.home.join("unpacked")
     }
 
+    /// The Python of the Makefile's environment. It has pip, and a version that the pinned packages support.
+    pub fn python(&self) -> Result<PathBuf> {
+        let python = self.home.join("venv/bin/python");
+        if !python.exists() {
+            bail!("`{}` does not exist: run `make package` first", python.display());
+        }
+        Ok(python)
+    }
+
     /// Directory that contains all other paths.
     pub fn home(&self) -> &Path {
         &self.home

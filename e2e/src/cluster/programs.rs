@@ -14,7 +14,7 @@ use std::{
     process::Command,
 };
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 
 use crate::{
     command,
@@ -86,12 +86,8 @@ pub fn ensure(step: &Step, layout: &Layout, sources: &Path) -> Result<Programs> 
 
 /// Installs packages of conda-forge, with the Python environment of the build.
 fn install(layout: &Layout, sources: &Path, packages: &[&str], folder: &Path) -> Result<()> {
-    let python = layout.home().join("venv/bin/python");
-    if !python.exists() {
-        bail!("`{}` does not exist: run `make package` first", python.display());
-    }
     let script = sources.with_file_name("conda.py");
-    command::run(Command::new(python).arg(script).arg(folder).args(packages)).map(drop)
+    command::run(Command::new(layout.python()?).arg(script).arg(folder).args(packages)).map(drop)
 }
 
 /// The Go in the directory `bin`.

@@ -80,7 +80,7 @@ impl SubnetImage {
         let key = [bases.python_version.as_bytes(), &pins, &script].concat();
         let libraries = self.cached(layout, "pip", key, |scratch| {
             step.say(format!("installing bittensor {version}"));
-            self.pip(&requirements, &beacon, scratch)
+            self.pip(layout, &requirements, &beacon, scratch)
         })?;
         let mut programs = Files::default();
         programs.add_tree(&workspace.root.join("e2e/subnet"), PROGRAMS)?;
@@ -105,7 +105,7 @@ impl SubnetImage {
         let pin = pins.lines().find(|line| line.starts_with("uv==")).context(".ci/requirements.txt has no uv")?;
         self.cached(layout, "uv", pin, |scratch| {
             command::run(
-                Command::new("python3").args(["-m", "pip", "download", "--quiet", pin, "--dest"]).arg(scratch),
+                Command::new(layout.python()?).args(["-m", "pip", "download", "--quiet", pin, "--dest"]).arg(scratch),
             )?;
             let mut files = Files::default();
             files.add_tree(scratch, WHEELS)?;
@@ -136,20 +136,20 @@ impl SubnetImage {
     }
 
     /// Installs the requirements, or downloads them for a later installation in a pod.
-    fn pip(self, requirements: &Path, beacon: &Path, scratch: &Path) -> Result<Files> {
+    fn pip(self, layout: &Layout, requirements: &Path, beacon: &Path, scratch: &Path) -> Result<Files> {
         // The image has the Python of this machine's Debian. It decides which pins apply, and which bytecode is valid.
         let python = packages::find("/usr/bin/python3").context("Debian's Python is missing: run `make up` first")?;
         let (action, destination) = match self {
             Self::Python => (["download", "--dest"], WHEELS),
             _ => (["install", "--target"], "/usr/lib/python3/dist-packages"),
         };
-        let mut pip = Command::new("python3");
+        let mut pip = Command::new(layout.python()?);
         pip.args(["-m", "pip", "--python"]).arg(python).args(action).arg(scratch);
         pip.args(["--quiet", "--disable-pip-version-check", "--no-input", "--only-binary=:all:", "--requirement"]);
         // With this variable, bytecode stays valid although the files of a layer lose their times.
         command::run(pip.arg(requirements).env("SOURCE_DATE_EPOCH", "0"))
             .with_context(|| format!("cannot get the packages of `{}`", requirements.display()))?;
-        command::run(Command::new("python3").arg(beacon).arg(scratch))?;
+        command::run(Command::new(layout.python()?).arg(beacon).arg(scratch))?;
         let mut files = Files::default();
         files.add_tree_with_bytecode(scratch, destination)?;
         Ok(files)

@@ -5,7 +5,6 @@ effect on the values.
 """
 
 import re
-import sys
 import urllib.request
 
 import pytest
@@ -50,7 +49,7 @@ LIBRARIES = [
     ("bittensor-9", "blocking"),
     ("substrate-interface", "substrate-interface"),
     ("fiber", "fiber"),
-    *([("turbobt", "turbobt")] if sys.version_info >= (3, 11) else []),
+    ("turbobt", "turbobt"),
 ]
 # No true value is the default of its entry.
 TRUE_VALUES = [1, 10, False, "0x00000000"]

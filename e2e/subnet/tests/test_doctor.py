@@ -239,9 +239,6 @@ def test_round_must_agree_with_a_waiting_commit(make_doctor: MakeDoctor, last_ro
     assert doctor(LOCAL)["encryption"].startswith(result)
 
 
-needs_311 = pytest.mark.skipif(sys.version_info < (3, 11), reason="turbobt needs Python 3.11")
-
-
 @pytest.mark.parametrize("commit_reveal", [True, pytest.param(False, marks=pytest.mark.long)])
 @pytest.mark.parametrize(
     ("environment", "library"),
@@ -249,7 +246,7 @@ needs_311 = pytest.mark.skipif(sys.version_info < (3, 11), reason="turbobt needs
         ("bittensor-10", "bittensor 10"),
         ("bittensor-11", "bittensor 11"),
         ("substrate-interface", "substrate-interface 1"),
-        pytest.param("turbobt", "turbobt", marks=needs_311),
+        ("turbobt", "turbobt"),
         pytest.param("bittensor-9", "bittensor 9", marks=pytest.mark.long),
         pytest.param("fiber", "async-substrate-interface 1", marks=pytest.mark.long),
     ],

@@ -1,6 +1,5 @@
 """turbobt sets weights without a key, and its named parameters pass relay and gateway."""
 
-import sys
 from collections.abc import Callable
 
 import pytest
@@ -8,7 +7,6 @@ import pytest
 from world import TESTS, World, free_port, python, until
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="turbobt needs Python 3.11")
 @pytest.mark.parametrize(("method", "has_gateway"), [("set", False), ("commit", True)])
 def test_turbobt_sets_weights(make_world: Callable[..., World], method: str, has_gateway: bool) -> None:
     interpreter = python("turbobt")

@@ -122,6 +122,21 @@ fn demo_and_tests_name_only_the_tools_that_they_need() {
 }
 
 #[test]
+fn disk_space_is_checked_again_after_a_smaller_build() {
+    let machine = Machine::bare();
+    fs::create_dir_all(machine.folder.path().join("target/debug")).unwrap();
+    machine.record("df", "printf 'head\\nfs 1 1 2097152 1%% /\\n'");
+    // Both directories are as large as after `make demo`.
+    machine.record("du", "echo 4194304");
+    let lacks_space = |goal| {
+        let output = machine.run(&checkout().join("e2e/preflight.sh"), &[goal], &[]);
+        String::from_utf8(output.stderr).unwrap().contains("but only 2 GB are free")
+    };
+    assert!(!lacks_space("build"));
+    assert!(lacks_space("quick"));
+}
+
+#[test]
 fn preflight_reports_old_versions_with_the_fix() {
     let machine = Machine::bare();
     machine.record("cargo", "echo 'cargo 1.70.0 (abc 2023-01-01)'");

@@ -5,8 +5,9 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use e2e::kubectl::Kubectl;
+use e2e::layout::Layout;
 use e2e::{command, sha256_hex};
 
 use super::mycelium;
@@ -16,16 +17,17 @@ const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/suites/plugin/da
 
 /// The Python of an environment in the cache that has Playwright.
 fn python() -> Result<PathBuf> {
-    let home = env::var_os("MYCELIUM_HOME").map(PathBuf::from);
-    let home = home.or_else(|| Some(env::home_dir()?.join(".cache/mycelium"))).context("MYCELIUM_HOME is not set")?;
+    let layout = Layout::new(env::var_os("MYCELIUM_HOME").map(PathBuf::from))?;
+    let interpreter = layout.python()?.canonicalize()?;
     let requirements = Path::new(FILES).join("requirements.txt");
-    let folder = home.join("playwright").join(&sha256_hex(fs::read(&requirements)?)[..12]);
+    let key = sha256_hex(format!("{} {}", interpreter.display(), fs::read_to_string(&requirements)?));
+    let folder = layout.home().join("playwright").join(&key[..12]);
     fs::create_dir_all(&folder)?;
     // Tests run at the same time, in different processes.
     let lock = File::create(folder.join("lock"))?;
     lock.lock()?;
     if !folder.join(".made").exists() {
-        command::run(Command::new("python3").args(["-m", "venv"]).arg(&folder))?;
+        command::run(Command::new(interpreter).args(["-m", "venv"]).arg(&folder))?;
         command::run(Command::new(folder.join("bin/pip")).args(["install", "--quiet", "-r"]).arg(&requirements))?;
         File::create(folder.join(".made"))?;
     }
