@@ -384,9 +384,9 @@ $(VENV)/.libraries: $(LIBRARY_SOURCES) $(VENV)/.interpreter
 	@printf '%s\n' bittensor-10 bittensor-11 substrate-interface turbobt | xargs -P 2 -n 1 e2e/conformance/run.py --python >/dev/null
 	@touch $@
 
-# A plain `cargo test` finds these links without the variables of this file.
+# Installs Helm and Docker Compose for a plain `cargo test`, which finds these links without the variables of this file.
 .PHONY: test-tools
-test-tools: $(HELM) $(HELM_4) $(COMPOSE) ## Install Helm and Docker Compose for `cargo test`
+test-tools: $(HELM) $(HELM_4) $(COMPOSE)
 	@mkdir -p $(MYCELIUM_HOME)/test-tools
 	@ln -sf $(HELM) $(COMPOSE) $(MYCELIUM_HOME)/test-tools
 

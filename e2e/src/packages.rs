@@ -74,6 +74,24 @@ fn find_in(program: &str, folders: impl Iterator<Item = PathBuf>) -> Option<Path
     folders.map(|folder| folder.join(program)).find(|path| runs(path))
 }
 
+/// Programs that moved to a package of their own in Debian 13, with that package.
+const MOVED_PROGRAMS: [(&str, &str); 2] = [("promtool", "promtool"), ("docker", "docker-cli")];
+
+/// Path of Helm for tests: the one in `HELM`, the pinned one that the Makefile has installed, or the one in PATH.
+///
+/// # Errors
+/// Helm is not installed.
+pub fn helm() -> Result<PathBuf> {
+    if let Some(helm) = env::var_os("HELM") {
+        return Ok(helm.into());
+    }
+    let pinned = Layout::new(env::var_os("MYCELIUM_HOME").map(PathBuf::from))?.home().join("test-tools/helm");
+    if pinned.exists() {
+        return Ok(pinned);
+    }
+    find("helm").context("this test needs Helm, which is not in PATH: run `make test-tools` to install it")
+}
+
 /// Path of a program that a test starts. Its Debian package is unpacked in the cache, and nothing is installed on the machine.
 /// Other systems must have the program in PATH.
 ///
@@ -83,6 +101,21 @@ pub fn unpacked(program: &str, package: &str) -> Result<PathBuf> {
     if find("apt-get").is_none() {
         return find(program).with_context(|| format!("`{program}` is not in PATH: install {package}"));
     }
+    let mut packages = vec![package];
+    if let Some((_, own_package)) = MOVED_PROGRAMS.iter().find(|(moved, _)| *moved == program) {
+        packages.push(own_package);
+    }
+    for package in &packages {
+        let folder = unpack(package)?;
+        if let Some(path) = find_in(program, [folder.join("usr/bin"), folder.join("usr/sbin")].into_iter()) {
+            return Ok(path);
+        }
+    }
+    bail!("`{program}` is not in the Debian package {}", packages.join(" or "))
+}
+
+/// Downloads and unpacks a Debian package unless it is in the cache, and returns its directory.
+fn unpack(package: &str) -> Result<PathBuf> {
     let cache = Layout::new(env::var_os("MYCELIUM_HOME").map(PathBuf::from))?.unpacked();
     fs::create_dir_all(cache.join("lists/partial")).with_context(|| format!("cannot create `{}`", cache.display()))?;
     // Tests run at the same time, in different processes.
@@ -96,8 +129,7 @@ pub fn unpacked(program: &str, package: &str) -> Result<PathBuf> {
         command::run(Command::new("sh").args(["-c", script, "-", package]).current_dir(&cache))
             .with_context(|| format!("cannot download the Debian package {package}"))?;
     }
-    find_in(program, [folder.join("usr/bin"), folder.join("usr/sbin")].into_iter())
-        .with_context(|| format!("the package {package} does not contain `{program}`"))
+    Ok(folder)
 }
 
 fn install(packages: &[&str], mut report: impl FnMut(&str)) -> Result<()> {

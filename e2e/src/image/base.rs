@@ -27,21 +27,10 @@ const BASE: [&str; 4] = ["base-files", "ca-certificates", "libc6", "libgcc-s1"];
 const PYTHON: [&str; 2] = ["libpython3-stdlib", "python3-minimal"];
 
 /// Dependencies that the packages above need for their installation, but not at run time.
-const INSTALLERS: [&str; 13] = [
-    "debconf",
-    "dpkg",
-    "gcc-12-base",
-    "gcc-14-base",
-    "libacl1",
-    "libmd0",
-    "libpcre2-8-0",
-    "libselinux1",
-    "libzstd1",
-    "mawk",
-    "openssl",
-    "readline-common",
-    "tar",
-];
+///
+/// Shared libraries never belong here, because the next Debian release can link Python against one of them.
+const INSTALLERS: [&str; 8] =
+    ["debconf", "dpkg", "gcc-12-base", "gcc-14-base", "mawk", "openssl", "readline-common", "tar"];
 
 /// The lowest layers of the images.
 pub(super) struct Bases {

@@ -60,7 +60,7 @@ fn no_file_names_an_image_that_can_be_claimed() -> Result<()> {
 
 #[test]
 fn chart_without_an_image_fails_with_the_fix() -> Result<()> {
-    let helm = std::env::var_os("HELM").context("HELM is not set: run `make test`")?;
+    let helm = e2e::packages::helm()?;
     let parts = ["operator", "sidecar", "devchain"];
     for missing in parts {
         let others = parts.iter().filter(|part| **part != missing);

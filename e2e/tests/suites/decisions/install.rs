@@ -28,7 +28,8 @@ pub(super) fn laptop(answers: &str) -> Machine {
     }
     machine.record("docker", BUILDER);
     machine.record("kubectl", &format!("case \"$*\" in {answers} {KUBECTL} esac"));
-    let helm = std::env::var("HELM").expect("`make test` sets HELM");
+    let helm = e2e::packages::helm().unwrap();
+    let helm = helm.display();
     let folder = machine.folder.path().display();
     machine.record(
         "helm",

@@ -1,6 +1,8 @@
 //! Several services behave as in Compose. `docker compose config` is the oracle.
 
 use std::collections::BTreeSet;
+use std::env;
+use std::path::PathBuf;
 use std::process::Command;
 
 use serde_json::{Value, json};
@@ -32,9 +34,32 @@ fn import(project: &Project, flags: &[&str]) -> Imported {
     project.import(&[&["compose.yaml", "--netuid=7"], flags].concat())
 }
 
+/// Docker Compose: the one in `COMPOSE`, the pinned one that the Makefile has installed, or one in PATH. It gets no
+/// environment variables that Compose files could read.
+fn compose() -> Command {
+    let home = env::home_dir().unwrap();
+    let cache = env::var_os("MYCELIUM_HOME").map_or_else(|| home.join(".cache/mycelium"), PathBuf::from);
+    let pinned = env::var_os("COMPOSE").map_or_else(|| cache.join("test-tools/docker-compose"), PathBuf::from);
+    let command = |program: &PathBuf, arguments: &[&str]| {
+        let mut command = Command::new(program);
+        command.args(arguments).env_clear().env("PATH", env::var_os("PATH").unwrap_or_default());
+        // Docker looks for the user's plugins there.
+        command.env("DOCKER_CONFIG", home.join(".docker"));
+        command
+    };
+    let candidates: [(PathBuf, &[&str]); 3] =
+        [(pinned, &[]), ("docker".into(), &["compose"]), ("docker-compose".into(), &[])];
+    for (program, arguments) in &candidates {
+        if command(program, arguments).arg("version").output().is_ok_and(|output| output.status.success()) {
+            return command(program, arguments);
+        }
+    }
+    panic!("this test needs Docker Compose, which is not in PATH: run `make test-tools` to install it");
+}
+
 fn oracle(project: &Project, flags: &[&str]) -> Value {
-    let mut compose = Command::new(std::env::var_os("COMPOSE").expect("COMPOSE is not set: run `make test`"));
-    compose.args(flags).args(["--project-name=a", "config", "--format=json"]).env_clear().env("HOME", project.0.path());
+    let mut compose = compose();
+    compose.args(flags).args(["--project-name=a", "config", "--format=json"]).env("HOME", project.0.path());
     let output = compose.current_dir(&project.0).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     serde_json::from_str::<Value>(&String::from_utf8(output.stdout).unwrap().replace("$$", "$")).unwrap()["services"]
