@@ -35,7 +35,12 @@ case "\$*" in *https://*) cp "$HOME/get-k3s" "\${@: -1}" ;; *) exec $(command -v
 SCRIPT
   printf '#!/bin/sh\nexit 1\n' >"$HOME/stand-ins/systemctl"
   chmod +x "$HOME/stand-ins/"*
+  mkdir "$HOME/sysctl.d"
+  echo 128 >"$HOME/inotify-limit"
 fi
+# The shell has its own mount namespace, so the kernel settings of the real machine do not change.
+mount --bind "$HOME/sysctl.d" /etc/sysctl.d
+mount --bind "$HOME/inotify-limit" /proc/sys/fs/inotify/max_user_instances
 export PATH=$HOME/.local/bin:$HOME/stand-ins:$PATH
 unset KUBECONFIG
 [ ! -e "$HOME/.kube/k3s.yaml" ] || export KUBECONFIG=$HOME/.kube/k3s.yaml
@@ -54,7 +59,6 @@ without_helm() {
   PATH=$HOME/.local/bin:$HOME/stand-ins:$HOME/tools "$@"
 }
 
-# The shell has its own mount namespace.
 on_full_disk() {
   mkdir "$HOME/full"
   mount -t tmpfs -o size=1m none "$HOME/full"

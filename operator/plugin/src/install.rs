@@ -156,6 +156,7 @@ impl Plan {
         if cluster.as_ref().is_some_and(Cluster::includes_local_k3s) {
             let flags = k3s::ServiceFlags::read();
             checks.extend(flags.check());
+            checks.extend(k3s::LowInotifyLimit::read().map(k3s::LowInotifyLimit::check));
             k3s_config = flags.missing_config(server::cgroup_controllers().is_none());
         }
         let free = disk::free_at(scratch)?;

@@ -101,6 +101,19 @@ fn k3s_settings_are_in_a_file(server: &Server) -> Result<()> {
     server.prints(&format!("cat {file}"), "secrets-encryption: true\nnode-name: \"old\"")
 }
 
+/// A new k3s gets a higher limit. For an existing k3s, the installer prints a command that has the same effect.
+fn inotify_limit_is_raised(server: &Server) -> Result<()> {
+    let is_raised = "sysctl fs.inotify.max_user_instances | grep 8192 && grep 8192 /etc/sysctl.d/90-mycelium.conf";
+    server.run(is_raised)?;
+    ensure!(!server.run("kubectl mycelium install --check")?.contains("inotify"), "a high limit has a warning");
+
+    server.run("rm /etc/sysctl.d/90-mycelium.conf && echo 128 >~/inotify-limit")?;
+    let output = server.run("kubectl mycelium install --yes && grep -x 128 ~/inotify-limit")?;
+    let warning = output.lines().find(|line| line.starts_with("warning  inotify")).context("there is no warning")?;
+    let (_, fix) = warning.split_once(": ").context("the warning has no command")?;
+    server.run(&format!("{} && {is_raised}", fix.replace("sudo ", ""))).map(drop)
+}
+
 /// After `make install`, the plugin knows no release from which it could get images.
 fn settings_change_without_images(server: &Server) -> Result<()> {
     server.run("rm -r ~/.local/share/mycelium")?;
@@ -132,7 +145,8 @@ fn two_commands_install_and_later_runs_restart_no_program() -> Result<()> {
 
     // Nothing of this may change the machine.
     let install = "kubectl-mycelium install --set devchain.enabled=true";
-    server.prints(&format!("{install} --check"), "2. Install k3s v1.")?;
+    server.prints(&format!("{install} --check"), "2. Raise fs.inotify.max_user_instances from 128 to 8192")?;
+    server.prints(&format!("{install} --check"), "3. Install k3s v1.")?;
     server.refuses(&format!("echo n | {install}"), "nothing was changed")?;
     server.refuses(install, "pass --yes")?;
     server.refuses(&format!("{install} --yes --set netwrok.netuid=1"), "netwrok")?;
@@ -141,8 +155,10 @@ fn two_commands_install_and_later_runs_restart_no_program() -> Result<()> {
     server.refuses(&format!("without_helm {install} --yes"), "helm-v3")?;
     server.refuses(&format!("on_full_disk {install} --yes"), "a preflight check failed: disk")?;
     ensure!(!home.join("k3s").exists() && !home.join(".kube/k3s.yaml").exists(), "a refused run has left files");
+    server.run("test ! -e /etc/sysctl.d/90-mycelium.conf && grep -x 128 ~/inotify-limit")?;
 
     server.first_weights()?;
+    inotify_limit_is_raised(&server)?;
     k3s_settings_are_in_a_file(&server)?;
     server.prints("stat --format=%a ~/.kube/k3s.yaml", "600")?;
     server.run(

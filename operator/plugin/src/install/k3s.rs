@@ -3,6 +3,7 @@
 //! The settings of a k3s that exists are never changed, because that takes a restart at a time that the user should choose.
 
 mod config;
+mod inotify;
 
 use std::fmt::{self, Write as _};
 use std::io::Write as _;
@@ -18,6 +19,7 @@ use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 pub(super) use self::config::{Config, ServiceFlags};
+pub(super) use self::inotify::LowInotifyLimit;
 use super::check::Check;
 use super::release;
 use super::server::Server;
@@ -197,13 +199,14 @@ pub(super) struct Installation {
     server: Server,
     network: PodNetwork,
     script: PathBuf,
+    inotify_limit: Option<LowInotifyLimit>,
 }
 
 impl Installation {
     pub(super) fn download(server: Server, network: PodNetwork, scratch: &Path) -> Result<Self> {
         let script = scratch.join("install-k3s.sh");
         release::download(INSTALLER, &script)?;
-        Ok(Self { server, network, script })
+        Ok(Self { server, network, script, inotify_limit: LowInotifyLimit::read() })
     }
 
     fn config(&self) -> Config {
@@ -222,8 +225,13 @@ impl Installation {
         Config { flags }
     }
 
-    pub(super) fn steps(&self) -> [String; 2] {
-        [self.config().describe(), format!("Install k3s {VERSION} with the script from {INSTALLER}")]
+    pub(super) fn steps(&self) -> Vec<String> {
+        let mut steps = vec![self.config().describe()];
+        if let Some(limit) = self.inotify_limit {
+            steps.push(limit.describe());
+        }
+        steps.push(format!("Install k3s {VERSION} with the script from {INSTALLER}"));
+        steps
     }
 
     pub(super) fn firewall_rules(&self) -> String {
@@ -250,6 +258,9 @@ impl Installation {
     pub(super) fn run(&self) -> Result<()> {
         write_file(&disk_limits(), &kubelet_settings())?;
         self.config().write()?;
+        if let Some(limit) = self.inotify_limit {
+            limit.raise();
+        }
         let mut script = Command::new("sh");
         script.arg(&self.script).arg("server").env("INSTALL_K3S_VERSION", VERSION);
         // These would install something else.
@@ -285,7 +296,8 @@ mod tests {
     #[test]
     fn other_network_is_split_between_pods_and_services() {
         let flags = |network: &str| {
-            Installation { server: Server::default(), network: network.parse().unwrap(), script: PathBuf::new() }
+            let network = network.parse().unwrap();
+            Installation { server: Server::default(), network, script: PathBuf::new(), inotify_limit: None }
                 .config()
                 .describe()
         };
