@@ -6,14 +6,13 @@
 # cannot run what its Docker builds, and neither can a Linux with an older C library than the Dockerfile's.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
+# shellcheck source=charts/images.sh
+. "$root/charts/images.sh"
 
 KUBERNETES_MINOR_MIN=33
 # Time for the nodes to pull and start the images.
 TIMEOUT=5m
 
-say() { printf '%s\n' "$*" >&2; }
-fail() { say "error: $*" && exit 1; }
-have() { command -v "$1" >/dev/null; }
 as_root() { if [ "$EUID" = 0 ]; then "$@"; else sudo "$@"; fi; }
 
 check_registry() {
@@ -48,10 +47,7 @@ check_builder() {
   fi
   case $builder in
     docker)
-      docker info >/dev/null || fail 'cannot use Docker: see its error above. If permission is denied, add your user to the group docker and log in again'
-      docker buildx version >/dev/null || fail 'Docker has no buildx: install Docker 23 or newer with its buildx plugin'
-      # An attestation would give an unchanged image a new id.
-      build=(docker buildx build --provenance=false) load=yes
+      use_docker
       field=.Architecture
       ;;
     podman) field=.Host.Arch ;;
@@ -63,6 +59,7 @@ check_builder() {
   [ "$builder" = docker ] || build=("$builder" build --layers "--build-arg=BUILDPLATFORM=linux/$processor")
   if [ "$registry" = kind ]; then
     { have kind && [ "$builder" = docker ]; } || fail 'REGISTRY=kind needs kind and Docker: install them, or name a registry'
+    check_kind_version
   fi
 }
 
@@ -170,20 +167,10 @@ load_into_k3s() {
     as_root install -D -m 644 "$archive" "${K3S_DATA_DIR:-/var/lib/rancher/k3s}/agent/images/$2"
 }
 
-# build_target TARGET FLAGS...
-build_target() {
-  local flags
-  read -r -a flags <<<"--platform=$platform ${MYCELIUM_COMMIT:+--build-arg=COMMIT=$MYCELIUM_COMMIT} ${BUILD_FLAGS:-}"
-  say "Building $1"
-  "${build[@]}" "${flags[@]}" --target "$@" "$root" >&2 || fail "cannot build $1: see the output above. The cluster was not changed"
-}
-
-# build_image PART: the tag comes from the content, so exactly the changed images replace pods, also in a checkout with local changes.
-build_image() {
+# build_part PART: sets `name` and `id`
+build_part() {
   name=$prefix/$1
-  build_target "$1" ${load:+--load} --tag "$name:build" --iidfile "$scratch/id"
-  id=$(sed 's/^sha256://' "$scratch/id" | cut -c1-12)
-  "$builder" tag "$name:build" "$name:$id"
+  build_image "$1" "$name" build
 }
 
 commit() { git -C "$root" describe --always --dirty 2>/dev/null || echo checkout; }
@@ -210,7 +197,7 @@ hand_over() {
     parts+=(devchain)
   fi
   for part in "${parts[@]}"; do
-    build_image "$part"
+    build_part "$part"
     save "$name:$id" "$scratch/$part.tar" >&2
     options+=(--images "$scratch/$part.tar")
   done
@@ -223,9 +210,9 @@ hand_over() {
 
 # publish PART
 publish() {
-  build_image "$1"
+  build_part "$1"
   if [ "$registry" = kind ]; then
-    TMPDIR=$scratch kind load docker-image --name "${context#kind-}" "$name:$id" >&2
+    load_into_kind "${context#kind-}" "$name:$id"
   elif [ "$registry" = k3s ]; then
     load_into_k3s "$name:$id" "mycelium-$1-$id.tar" >&2 ||
       fail "cannot load $name:$id into k3s: see the output above, and repeat the command, which reuses the build"
@@ -238,10 +225,7 @@ publish() {
 
 check_registry
 check_builder
-# Docker's snap package has its own /tmp.
-mkdir -p "$root/target"
-scratch=$(mktemp -d "$root/target/install.XXXXXX")
-trap 'rm -rf "$scratch"' EXIT
+make_scratch
 [ "$registry" != k3s ] || hand_over
 check_cluster
 [ "$registry" != k3s ] || check_k3s
@@ -258,10 +242,12 @@ for part in "${parts[@]}"; do
   publish "$part"
 done
 
-upgrade=(upgrade --install --create-namespace --wait --timeout "$TIMEOUT")
-helm "${upgrade[@]}" "$crds_release" "$root/charts/mycelium-crds" --kube-context "$context" --namespace "$crds_namespace" >/dev/null
+upgrade=(upgrade --install --create-namespace --timeout "$TIMEOUT")
+helm "${upgrade[@]}" --wait "$crds_release" "$root/charts/mycelium-crds" --kube-context "$context" --namespace "$crds_namespace" >/dev/null
+# With `--wait`, Helm 4 would also wait for the chart's Network, which is not ready while its validators are stopped.
+chart "${upgrade[@]}" --description "$(commit)" || fail "Helm could not apply the release $release: see its error above"
 say "Waiting up to $TIMEOUT for the pods in $namespace"
-if ! chart "${upgrade[@]}" --description "$(commit)"; then
+if ! kubectl --context "$context" rollout status deployment --namespace "$namespace" --selector "app.kubernetes.io/instance=$release" --timeout "$TIMEOUT" >&2; then
   kube get pods --namespace "$namespace" >&2
   fail "the release $release is not ready. If a gateway runs but is not ready, check gateway.endpoints. If pods cannot pull their image, see docs/reference/install.md"
 fi

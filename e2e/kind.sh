@@ -7,11 +7,16 @@
 # Usage: kind.sh up|down
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
+builder=docker
+# shellcheck source=charts/images.sh
+. "$root/charts/images.sh"
 
 # How long the validators may take to start, and the chain to reveal their weights.
 TIMEOUT=5m
 # How long every validator may take to set weights, and an epoch to pay the miners.
 SETTLE_SECONDS=60
+# Cargo starts a compiler for each core, and each takes up to 1.8 GB beside the running control plane.
+MEMORY_GB_MIN=6
 
 name=${MYCELIUM_CLUSTER_NAME:-mycelium}
 nodes=${NODES:-1}
@@ -21,8 +26,6 @@ suffix=-$name
 # A separate file, so that the current context of the user's own kubeconfig never changes.
 export KUBECONFIG=$home/kind.kubeconfig$suffix
 
-say() { printf '%s\n' "$*" >&2; }
-fail() { say "error: $*" && exit 1; }
 quickstart() { kubectl --namespace quickstart "$@"; }
 
 check_settings() {
@@ -36,11 +39,21 @@ check_settings() {
 check_tools() {
   local tool missing=''
   for tool in docker kind kubectl helm; do
-    command -v $tool >/dev/null || missing="$missing $tool"
+    have $tool || missing="$missing $tool"
   done
   [ -z "$missing" ] || fail "CLUSTER=kind needs programs that are not in PATH:$missing. Install them, or use CLUSTER=local"
-  docker info >/dev/null || fail "\`docker info\` failed with the error above: start Docker, or use CLUSTER=local"
-  docker buildx version >/dev/null || fail 'Docker has no buildx: install Docker 23 or newer with its buildx plugin'
+  check_kind_version
+  use_docker
+}
+
+# Only a warning, because fewer cores or swap can make up for it.
+check_memory() {
+  local bytes
+  bytes=$(docker info --format '{{.MemTotal}}')
+  if [[ $bytes =~ ^[0-9]+$ ]] && [ "$bytes" -lt $((MEMORY_GB_MIN * 1000 ** 3)) ]; then
+    say "warning: Docker has only $((bytes / 1000 ** 2)) MB of memory, so the compiler may be killed: give it at least $MEMORY_GB_MIN GB." \
+      'In Docker Desktop, the limit is under Settings > Resources'
+  fi
 }
 
 create_cluster() {
@@ -60,29 +73,18 @@ create_cluster() {
   } | kind create cluster --name "$name" --config - --wait 3m ${KIND_IMAGE:+--image "$KIND_IMAGE"}
 }
 
-# build TARGET FLAGS...
-build() {
-  local flags
-  read -r -a flags <<<"--build-arg=COMMIT=${MYCELIUM_COMMIT:-} $BUILD_FLAGS"
-  say "Building $1"
-  # An attestation would give an unchanged image a new id.
-  docker buildx build --provenance=false "${flags[@]}" --target "$@" "$root" >&2 || fail "cannot build $1: see the output above"
-}
-
 # load_image TARGET: the examples use the tag `dev`. The quickstart gets a tag from the content, so that changed code replaces its pods.
 load_image() {
-  local image=localhost/mycelium/$1 id
-  build "$1" --load --tag "$image:dev" --iidfile "$scratch/id"
-  id=$(sed 's/^sha256://' "$scratch/id" | cut -c1-12)
-  docker tag "$image:dev" "$image:$id"
-  TMPDIR=$scratch kind load docker-image --name "$name" "$image:dev" "$image:$id"
+  local image=localhost/mycelium/$1
+  build_image "$1" "$image" dev
+  load_into_kind "$name" "$image:dev" "$image:$id"
   echo "s|$image:dev|$image:$id|" >>"$scratch/tags.sed"
 }
 
 # Docker builds the plugin for Linux. Where that program cannot run, as on macOS, a wrapper runs it in the kind node.
 install_plugin() {
   local plugin=$scratch/kubectl-mycelium node=$name-control-plane
-  build plugin --output "$scratch"
+  build_target plugin --output "$scratch"
   if ! "$plugin" --version >/dev/null 2>&1; then
     docker cp "$plugin" "$node:/usr/local/bin/"
     cat >"$plugin" <<SH
@@ -139,13 +141,13 @@ up() {
   PATH=$PATH:$home/bin
   check_settings
   check_tools
-  # Docker's snap package has its own /tmp.
-  mkdir -p "$root/target" "$home/bin"
-  scratch=$(mktemp -d "$root/target/kind.XXXXXX")
-  trap 'rm -rf "$scratch"' EXIT
+  check_memory
+  mkdir -p "$home/bin"
+  make_scratch
   export BUILD_FLAGS="--build-arg=PROFILE=${PROFILE:-dev} ${BUILD_FLAGS:-}"
 
   create_cluster
+  say 'Compiling Mycelium in Docker. From scratch, this takes 10 to 25 minutes on two cores.'
   install_plugin
   load_image devchain
   load_image example

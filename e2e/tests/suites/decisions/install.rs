@@ -106,6 +106,18 @@ fn mistakes_are_found_before_the_build() {
 }
 
 #[test]
+fn only_the_deployments_must_become_ready() {
+    let machine = laptop("");
+    let (ok, text) = install(&machine, &[REGISTRY, ENDPOINTS]);
+    assert!(ok && !calls_with(&machine, "helm upgrade")[1].contains("--wait"), "Helm 4 waits for the Network: {text}");
+    let last = machine.calls().pop().unwrap();
+    assert!(last.contains("rollout status deployment") && last.contains("instance=mycelium "), "{last}");
+
+    let (ok, text) = install(&laptop("*'rollout status'*) exit 1;;"), &[REGISTRY, ENDPOINTS]);
+    assert!(!ok && text.contains("the release mycelium is not ready"), "{text}");
+}
+
+#[test]
 fn podman_builds_if_docker_has_no_engine() {
     let machine = laptop("");
     machine.record("docker", "exit 1");
@@ -161,6 +173,9 @@ fn kind_needs_no_registry() {
     let machine = laptop("");
     machine.record("kind", "");
     assert_refused(&machine, &["REGISTRY=kind", ENDPOINTS], "the context is `production`");
+
+    machine.record("kind", "echo 'kind v0.26.0 go1.23.4 linux/amd64'");
+    assert_refused(&machine, &["REGISTRY=kind", ENDPOINTS], "kind 0.26.0 is too old");
 }
 
 #[test]

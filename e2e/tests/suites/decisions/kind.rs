@@ -22,6 +22,7 @@ fn laptop(plugin: &str) -> Machine {
         &format!(
             r#"while [ $# -gt 0 ]; do
                  case $1 in
+                   *MemTotal*) cat "$MYCELIUM_HOME/memory" 2>/dev/null || echo 6212472832;;
                    --iidfile) printf sha256:0123456789abcdef >"$2";;
                    --output) printf '#!/bin/sh\n{plugin}' >"$2/kubectl-mycelium"; chmod +x "$2/kubectl-mycelium";;
                  esac
@@ -32,6 +33,7 @@ fn laptop(plugin: &str) -> Machine {
     machine.record(
         "kind",
         r#"case $1 in
+             version) echo 'kind v0.27.0 go1.23.6 linux/amd64';;
              create) cat >"$MYCELIUM_HOME/config"; : >"$KUBECONFIG";;
              get) [ ! -e "$KUBECONFIG" ] || echo mycelium;;
            esac"#,
@@ -50,7 +52,7 @@ fn make(machine: &Machine, arguments: &[&str]) -> String {
 fn cluster_is_created_reused_and_removed_without_rust() {
     let machine = laptop(NATIVE);
     let text = make(&machine, &["up", "CLUSTER=kind", "NODES=3"]);
-    assert!(text.contains("THE TABLE"), "{text}");
+    assert!(text.contains("THE TABLE") && !text.contains("warning"), "{text}");
     let read = |file| fs::read_to_string(machine.home().join(file)).unwrap();
     let config: serde_json::Value = serde_saphyr::from_str(&read("config")).unwrap();
     assert_eq!(config["nodes"].as_array().unwrap().len(), 3);
@@ -99,6 +101,16 @@ fn missing_weights_are_an_error() {
 }
 
 #[test]
+fn small_docker_gets_a_warning_before_the_build() {
+    let machine = laptop(NATIVE);
+    fs::create_dir(machine.home()).unwrap();
+    fs::write(machine.home().join("memory"), "4109737984").unwrap();
+    let text = make(&machine, &["up", "CLUSTER=kind"]);
+    let (before_build, _) = text.split_once("Building").unwrap();
+    assert!(before_build.contains("warning: Docker has only 4109 MB of memory"), "{text}");
+}
+
+#[test]
 fn mistakes_are_found_before_anything_is_created() {
     let machine = laptop(NATIVE);
     let assert_refused = |variable, words| {
@@ -110,6 +122,8 @@ fn mistakes_are_found_before_anything_is_created() {
     assert_refused("MYCELIUM_CLUSTER_NAME=a_b", "`a_b` is invalid");
     machine.record("docker", "echo 'permission denied' >&2; exit 1");
     assert_refused("NODES=1", "permission denied");
+    machine.record("kind", "echo 'kind v0.9.0 go1.15.2 linux/amd64'");
+    assert_refused("NODES=1", "kind 0.9.0 is too old to load images into the cluster: install kind 0.27 or newer");
     for tool in ["kind", "helm"] {
         fs::remove_file(machine.bin().join(tool)).unwrap();
     }

@@ -113,6 +113,26 @@ fn image_of_the_subnet_runs_its_validator() -> Result<()> {
     Ok(())
 }
 
+/// Without a running validator, the chart's Network is not ready. Only Helm 4 can wait for custom resources.
+fn helm_4_upgrades_while_a_validator_is_stopped(builder: &Builder, world: &World, home: &Path) -> Result<()> {
+    let run = |script: &str| world.shell(script, Some(home)).map_err(anyhow::Error::msg);
+    run("kubectl apply --filename=- <<YAML
+apiVersion: mycelium.network/v1alpha1
+kind: Validator
+metadata: { name: stopped }
+spec:
+  suspend: true
+  networkRef: { name: default }
+  hotkeySecretRef: { name: stopped }
+  template: { spec: { containers: [{ name: validator, image: registry.example/validator }] } }
+YAML
+kubectl wait network/default --for=condition=Ready=false --timeout=1m")?;
+    let install = "PATH=$(dirname $HELM_4):$PATH make install REGISTRY=registry.example/me SET=operator.log=debug";
+    let output = run(&format!("{}{install}", builder.prelude))?;
+    ensure!(output.contains(r#"deployment "mycelium-operator" successfully rolled out"#), "{output}");
+    Ok(())
+}
+
 #[test]
 #[ignore = "starts a cluster"]
 fn make_install_runs_the_first_validator_and_upgrades_it() -> Result<()> {
@@ -151,6 +171,7 @@ fn make_install_runs_the_first_validator_and_upgrades_it() -> Result<()> {
     let values = run("helm get values mycelium --namespace mycelium-system")?;
     ensure!(values.contains("ws://my-node.example:9944") && values.contains("replicas: 1"), "{values}");
     ensure!(pod()?["metadata"]["uid"] == before["metadata"]["uid"], "the upgrade has replaced the validator's pod");
+    helm_4_upgrades_while_a_validator_is_stopped(&builder, &world, home.path())?;
 
     run(&world.blocks("docs/upgrade.md", "uninstall")?.concat())?;
     let left = run("kubectl get crds,clusterroles,namespaces --output=name; helm list --all-namespaces")?;
