@@ -49,7 +49,7 @@ check_tools() {
 # Only a warning, because fewer cores or swap can make up for it.
 check_memory() {
   local bytes
-  bytes=$(docker info --format '{{.MemTotal}}')
+  bytes=$(docker info --format '{{.MemTotal}}') || return 0
   if [[ $bytes =~ ^[0-9]+$ ]] && [ "$bytes" -lt $((MEMORY_GB_MIN * 1000 ** 3)) ]; then
     say "warning: Docker has only $((bytes / 1000 ** 2)) MB of memory, so the compiler may be killed: give it at least $MEMORY_GB_MIN GB." \
       'In Docker Desktop, the limit is under Settings > Resources'
