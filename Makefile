@@ -130,7 +130,7 @@ ifeq ($(shell uname),Linux)
 	@rm -rf $(BIN)/package && mkdir -p $(BIN)/package $(BIN)/wheels
 	@tar -c -C python/python --exclude=__pycache__ mycelium | tar -x -C $(BIN)/package
 	@strip -o $(BIN)/package/mycelium/_native.abi3.so $(BIN)/lib_native.so
-	@cd python && $(VENV)/bin/maturin pep517 write-dist-info --compatibility linux --metadata-directory $(BIN)/package >/dev/null
+	@cd python && PATH=$(VENV)/bin:$$PATH maturin pep517 write-dist-info --compatibility linux --metadata-directory $(BIN)/package >/dev/null
 	@SOURCE_DATE_EPOCH=0 $(VENV)/bin/wheel pack --dest-dir $(BIN)/wheels $(BIN)/package
 else
 	@$(MATURIN) python/Cargo.toml --profile $(PROFILE) --out $(BIN)/wheels

@@ -109,8 +109,8 @@ fi
 # ---- disk and memory ------------------------------------------------------------------------------
 # The size in GB that each directory reaches, rounded up. The cache includes the downloads of cargo, pip, conda and Go.
 case $goal in
-  build) target_gb=4 home_gb=2 ;;
-  quick) target_gb=9 home_gb=4 ;;
+  build) target_gb=5 home_gb=2 ;;
+  quick) target_gb=8 home_gb=3 ;;
   up) target_gb=6 home_gb=8 ;;
   *) target_gb=9 home_gb=10 ;;
 esac
