@@ -4,9 +4,12 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 
 use serde_json::json;
+use sidecar_transport::identity::Identity;
 use sidecar_transport::relay::Relay;
+use sidecar_transport::tls;
 use sidecar_util::config::NetworkConfig;
 
 use super::chain::Devchain;
@@ -138,6 +141,25 @@ fn sidecar_that_knows_the_key_uses_no_other_server() {
     websocket(&address);
     let program = Rpc { address: &local, genesis_hash: chain.genesis_hash.unwrap() };
     assert_eq!(program.ask("state_getMetadata", &json!([])), chain.rpc().ask("state_getMetadata", &json!([])));
+}
+
+#[test]
+fn gateway_closes_a_tls_connection_cleanly_after_its_last_response() {
+    let chain = Devchain::start(&[(1, 5000)]);
+    let directory = tempfile::tempdir().unwrap();
+    let (endpoints, key) = (directory.path().join("endpoints"), directory.path().join("key"));
+    std::fs::write(&endpoints, chain.endpoint()).unwrap();
+    let pem = Identity::generate().unwrap();
+    std::fs::write(&key, &pem).unwrap();
+    let address = free_address();
+    let _gateway = Gateway::with_flags(&address, &endpoints, &["--identity-file", key.to_str().unwrap()]);
+
+    let identity = Identity::from_pem(&pem).unwrap();
+    let config = tls::client(identity.id.check(), identity.key, tls::HTTP).unwrap();
+    let connection = rustls::ClientConnection::new(Arc::new(config), "gateway".try_into().unwrap()).unwrap();
+    let stream = rustls::StreamOwned::new(connection, TcpStream::connect(&address).unwrap());
+    let (status, _, _) = exchange(stream, "GET", "/healthz", &[], b"").expect("the connection ended with an error");
+    assert_eq!(status, 200);
 }
 
 #[test]

@@ -4,13 +4,14 @@
 //! directions. So it needs no memory for messages, and all methods of the endpoint work.
 
 use std::fmt::Write as _;
+use std::io;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use jsonrpsee::client_transport::ws::Url;
 use sidecar_util::Endpoint;
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -65,9 +66,28 @@ impl Relay {
     }
 
     /// Copies bytes until the connection ends. The client sees an error as the end of its connection.
-    pub async fn run(mut self) {
-        let _ = tokio::io::copy_bidirectional(&mut self.client, &mut self.upstream).await;
+    pub async fn run(self) {
+        let _ = copy_both_ways(self.client, self.upstream).await;
     }
+}
+
+/// Unlike `copy_bidirectional`, this delivers everything that the endpoint sent before its connection failed. Such a
+/// failure often follows a complete response, because many servers close a TLS connection without `close_notify`.
+async fn copy_both_ways(client: impl AsyncRead + AsyncWrite, upstream: impl AsyncRead + AsyncWrite) -> io::Result<()> {
+    let (mut from_client, mut to_client) = tokio::io::split(client);
+    let (from_upstream, mut to_upstream) = tokio::io::split(upstream);
+    let requests = async {
+        // An endpoint that has stopped reading may still be sending its response.
+        let _ = tokio::io::copy(&mut from_client, &mut to_upstream).await;
+        let _ = to_upstream.shutdown().await;
+        Ok(())
+    };
+    let responses = async {
+        // `copy` would read ahead while the client is busy, and discard its buffer after an error.
+        tokio::io::copy_buf(&mut BufReader::new(from_upstream), &mut to_client).await?;
+        to_client.shutdown().await
+    };
+    tokio::try_join!(requests, responses).map(drop)
 }
 
 async fn read_head(client: &mut BufReader<TcpStream>) -> Option<String> {
@@ -126,7 +146,45 @@ fn rewrite(head: &str, url: &Url) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::pin::Pin;
+    use std::task::{Context, Poll};
+
+    use tokio::io::ReadBuf;
+
     use super::*;
+
+    const RESPONSE: &[u8] = &[b'a'; 1000];
+
+    /// The end of a TLS connection without `close_notify`.
+    struct AbruptEnd;
+
+    impl AsyncRead for AbruptEnd {
+        fn poll_read(self: Pin<&mut Self>, _: &mut Context<'_>, _: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()))
+        }
+    }
+
+    /// Sends a request, and returns what a client with a small buffer receives.
+    async fn response_from(upstream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Vec<u8> {
+        let (mut client, accepted) = tokio::io::duplex(16);
+        client.write_all(b"request").await.unwrap();
+        tokio::spawn(copy_both_ways(accepted, upstream));
+        let mut response = Vec::new();
+        client.read_to_end(&mut response).await.unwrap();
+        response
+    }
+
+    #[tokio::test]
+    async fn slow_client_gets_the_whole_response_of_an_endpoint_that_closes_abruptly() {
+        let upstream = tokio::io::join(RESPONSE.chain(AbruptEnd), tokio::io::sink());
+        assert_eq!(response_from(upstream).await.len(), RESPONSE.len());
+    }
+
+    #[tokio::test]
+    async fn client_gets_the_response_of_an_endpoint_that_has_stopped_reading() {
+        let (closed, _) = tokio::io::duplex(16);
+        assert_eq!(response_from(tokio::io::join(RESPONSE, closed)).await.len(), RESPONSE.len());
+    }
 
     #[test]
     fn head_gets_the_path_the_host_and_the_credentials_of_the_endpoint() {

@@ -160,7 +160,8 @@ impl Socket {
             let bytes = from.fill_buf().await?;
             let length = bytes.len();
             if length == 0 {
-                return Ok(());
+                // Without `close_notify`, a TLS client sees an error after the last response.
+                return timeout(WRITE_TIMEOUT, to.lock().await.shutdown()).await?;
             }
             if bytes.starts_with(SWITCHING_PROTOCOLS) && self.hangs_up.load(Relaxed) {
                 break;
