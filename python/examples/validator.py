@@ -14,7 +14,7 @@ from typing import Annotated
 from protocol import PATH, Numbers, exit_on_public_chain, exit_on_sigterm
 from pydantic import BaseModel, Field, ValidationError
 
-from mycelium.errors import MyceliumError, StoreError
+from mycelium.errors import MyceliumError, SidecarError, StoreError
 from mycelium.metagraph import Metagraph, Neuron
 from mycelium.models import Axon
 from mycelium.scores import ScoreTable, proportional
@@ -94,19 +94,22 @@ def score(metagraph: Metagraph, table: ScoreTable) -> Report:
 
 
 def share(hotkey: str, own: Report) -> list[Report]:
-    """Write this validator's report to the store, and return the recent reports of all validators."""
+    """Write this validator's report to the store, and return the recent reports of the validators in its group."""
     try:
         # The store lets a validator write only below its own hotkey.
         store.put(f"validators/{hotkey}/scores", own.model_dump_json())
-        entries = store.range("validators/")
-    except StoreError as error:
+        # Do not read everything below `validators/`. A miner that has earned a validator permit can write there too,
+        # and would score itself. Replicas share a hotkey, so the set counts each validator once.
+        trusted = {member.hotkey for member in sidecar.consensus().members}
+        values = [store.get(f"validators/{member}/scores") for member in trusted - {hotkey}]
+    except (StoreError, SidecarError) as error:
         print(f"scores are not shared: {error}")
         return [own]
-    reports = []
-    for entry in entries:
-        if entry.key.split(b"/")[2:] == [b"scores"]:
+    reports = [own]
+    for value in values:
+        if value is not None:
             with suppress(ValidationError):
-                reports.append(Report.model_validate_json(entry.value))
+                reports.append(Report.model_validate_json(value))
     return [report for report in reports if abs(own.block - report.block) <= SHARED_BLOCKS]
 
 

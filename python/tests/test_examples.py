@@ -3,6 +3,7 @@
 import json
 import os
 import queue
+import re
 import signal
 import subprocess
 import sys
@@ -19,9 +20,9 @@ import pytest
 from mycelium.scores import ScoreTable
 from mycelium.sidecar import Sidecar
 from mycelium.store import Store
+from mycelium_devchain.subnet import Subnet as GroupSubnet
 from processes import (
     ALICE,
-    BOB,
     CHARLIE,
     DAVE,
     DEADLINE_S,
@@ -52,8 +53,8 @@ class Example:
         for line in self.process.stdout:
             self.lines.put(line)
 
-    def wait_for(self, found: Callable[[str], bool]) -> None:
-        """Read lines until `found` accepts one."""
+    def wait_for(self, found: Callable[[str], bool]) -> str:
+        """Read lines until `found` accepts one, and return that line."""
         seen = []
         deadline = time.monotonic() + DEADLINE_S
         while (left := deadline - time.monotonic()) > 0:
@@ -62,7 +63,7 @@ class Example:
             except queue.Empty:
                 break
             if found(seen[-1]):
-                return
+                return seen[-1]
         raise AssertionError(f"timed out after {DEADLINE_S} s, last lines: {seen[-20:]}")
 
 
@@ -120,17 +121,43 @@ def subnet(tmp_path: Path) -> Iterator[Subnet]:
 FAST = {"INTERVAL_S": "0.2", "WEIGHTS_BLOCKS": "16"}
 
 
-def test_weights_are_the_mean_of_the_recent_scores_of_all_validators(subnet: Subnet) -> None:
+def test_scores_from_outside_the_group_do_not_count(subnet: Subnet) -> None:
     store = Store(subnet.validator.address)
     wait_for_store(store)
-    store.put("validators/broken/scores", json.dumps({"block": 1, "scores": {DAVE: 1000}}))
-    store.put(f"validators/{EVE}/scores", json.dumps({"block": 10**6, "scores": {CHARLIE: 0}}))
-    with running("validator.py", subnet.validator.socket, **FAST):
+    store.put(f"validators/{DAVE}/scores", json.dumps({"block": subnet.chain.block, "scores": {CHARLIE: 0, DAVE: 1}}))
+    with running("validator.py", subnet.validator.socket, **FAST) as validator:
+        # Only the first weights prove it, because any report expires after a while.
+        first_weights = validator.wait_for(lambda line: "from the scores of" in line)
+        assert "weights {1: 1.0, 2: 0.5} from the scores of 1 " in first_weights
         until("the own scores as weights", lambda: subnet.has_weights({1: 65535, 2: 32768}))
         shared = json.loads(store.get(f"validators/{ALICE}/scores") or "")
         assert shared["scores"] == pytest.approx({CHARLIE: 1, DAVE: 0.5}, abs=0.01)
-        store.put(f"validators/{BOB}/scores", json.dumps({"block": subnet.chain.block, "scores": {CHARLIE: 0}}))
-        until("the mean scores as weights", lambda: subnet.has_weights({1: 65535, 2: 65535}))
+
+
+def test_weights_are_the_mean_of_the_recent_scores_of_the_group() -> None:
+    with GroupSubnet(validators=[50_000, 20_000], miners=2, hyperparameters={"commit_reveal": False}) as subnet:
+        first, second = subnet.validators
+        good, lazy = subnet.miners
+        servers = [
+            miner.run(EXAMPLES / "miner.py", HOST="127.0.0.1", PORT=miner.port, EFFORT=effort)
+            for miner, effort in {good: 1, lazy: 0.5}.items()
+        ]
+        subnet.wait_for(lambda: all("serving" in server.log for server in servers))
+        validator = first.run(EXAMPLES / "validator.py", INTERVAL_S=0.2, WEIGHTS_BLOCKS=2)
+
+        def counted_after_report(block: int, score: float) -> str:
+            """Write the second validator's report, and return the line of the first round that must have read it."""
+            report = {"block": block, "scores": {good.hotkey: score}}
+            second.store.put(f"validators/{second.hotkey}/scores", json.dumps(report))
+            start = len(validator.log)
+            pattern = re.compile("weights .* from the scores of .")
+            return str(subnet.wait_for(lambda: pattern.findall(validator.log, start)[1:])[0])
+
+        own_scores = "weights {2: 1.0, 3: 0.5} from the scores of 1"
+        assert counted_after_report(subnet.chain.block, score=1000) == own_scores
+        assert counted_after_report(10**6, score=0) == own_scores
+        assert counted_after_report(subnet.chain.block, score=0) == "weights {2: 0.5, 3: 0.5} from the scores of 2"
+        subnet.wait_for(lambda: subnet.weights(first) == {good: 0.5, lazy: 0.5}, "the mean scores as weights")
 
 
 @pytest.mark.slow
