@@ -125,7 +125,8 @@ pub(crate) fn of_store(py: Python<'_>, failure: StoreFailure) -> PyErr {
     match failure {
         StoreFailure::Connect { .. } | StoreFailure::Lost { .. } => StoreConnectionError::new_err(text),
         StoreFailure::Timeout { .. } => StoreTimeoutError::new_err(text),
-        StoreFailure::Refused { reason, role } => error::<StoreError>(py, text, |data| {
+        StoreFailure::Refused { kind, reason, role } => error::<StoreError>(py, text, |data| {
+            data.set_item("kind", kind.name())?;
             data.set_item("reason", reason)?;
             data.set_item("role", role)
         }),

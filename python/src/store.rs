@@ -1,6 +1,7 @@
 //! Client for the store of the validators, and for any etcd. `connection` sends requests, and `watch` follows changes.
 
 mod connection;
+mod refusal;
 mod watch;
 
 use std::sync::Arc;
@@ -26,7 +27,8 @@ use tonic::Status;
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
 pub(crate) use self::connection::StoreFailure;
-use self::connection::{Connection, innermost};
+use self::connection::{Connection, PAUSE, innermost};
+use self::refusal::Refusal;
 use self::watch::{EventFields, Watch};
 use crate::errors::{ArgumentError, of_store};
 use crate::exit;
@@ -260,7 +262,10 @@ impl Lease {
         });
         let ttl = renewed.await?.ttl;
         *self.end.lock() = sent + seconds(ttl);
-        if ttl > 0 { Ok(()) } else { Err(StoreFailure::refused("the lease has expired: request a new one")) }
+        if ttl <= 0 {
+            return Err(StoreFailure::refused(Refusal::LeaseEnded, "the lease has expired: request a new one"));
+        }
+        Ok(())
     }
 
     async fn revoke(&self) -> Result<(), StoreFailure> {
@@ -277,8 +282,10 @@ impl Lease {
             sleep(self.ttl / 3).await;
             while let Err(failure) = self.renew().await {
                 log_warning(format!("a lease is not renewed: {failure}"));
-                if let StoreFailure::Refused { .. } = failure {
-                    return;
+                match failure {
+                    StoreFailure::Refused { kind: Refusal::RateLimited, .. } => sleep(PAUSE).await,
+                    StoreFailure::Refused { .. } => return,
+                    _ => {}
                 }
             }
         }

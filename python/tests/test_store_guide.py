@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from mycelium.store import Store
+from mycelium.errors import StoreError
+from mycelium.store import Delete, Put, Store
 from processes import ALICE, CHARLIE, Devchain, SidecarProcess, free_port, network_config, until
 from snippets import ANSWER, PUBLISH, SCORE
 from stores import wait_for_store
@@ -39,5 +40,19 @@ def test_job_is_answered_scored_and_removed(chain: Devchain, tmp_path: Path, mon
                     exec(SCORE, names)  # noqa: S102
                     assert names["scores"] == {CHARLIE: 1.0}
                     assert store.range("miners/") == store.range("shared/") == []
+
+                # While the miner is disconnected, a job ends, another one starts, and the history is compacted.
+                store.put("shared/jobs/old", "1 2")
+                until("an answer", lambda: store.range("miners/") or None)
+                miner.stop()
+                store.transaction(then=[Delete("shared/jobs/old"), Put("shared/jobs/new", "3 4")])
+                first = store.put("shared/large", b"")
+                for _ in range(40):
+                    store.put("shared/large", os.urandom(1_000_000))
+                with pytest.raises(StoreError, match="compacted"):
+                    store.get("shared/large", revision=first)
+                miner.start()
+                expected = [f"miners/{CHARLIE}/answers/new".encode()]
+                until("the new answer", lambda: [entry.key for entry in store.range("miners/")] == expected or None)
             finally:
                 program.kill()

@@ -151,8 +151,22 @@ class KeyExchangeError(AuthError, ArgumentError):
 
 
 class StoreError(MyceliumError):
-    """The store refuses a request."""
+    """A request to the store has failed. Compare `kind` instead of the message, whose wording can change.
 
+    | `kind` | Cause | What to do |
+    |---|---|---|
+    | `denied` | The login failed, or the caller's role does not allow the request | Check the access rules |
+    | `quota` | The caller has reached its quota, or the store is full | Delete keys, or raise the limit |
+    | `compacted` | The store no longer has that part of its history | Read the keys again, and start a new watch |
+    | `lease_ended` | The lease has expired, or was revoked | Request a new lease |
+    | `too_large` | The request or its response exceeds a size limit | Use fewer keys or smaller values |
+    | `rate_limited` | The caller sends too many requests. Nothing has changed | Wait, and retry |
+    | `unavailable`, `timeout` | See `StoreConnectionError` and `StoreTimeoutError` | Retry |
+    | `other` | Any other cause. A later release may give it a kind of its own | Read the message |
+    """
+
+    kind: str = "other"
+    """Stable name of the cause."""
     reason: str | None = None
     role: str | None = None
     """Role of the caller, if its rights are not sufficient."""
@@ -161,9 +175,13 @@ class StoreError(MyceliumError):
 class StoreConnectionError(StoreError, ConnectionError):
     """The store is not available. A change may have taken effect if the connection was lost during the call."""
 
+    kind = "unavailable"
+
 
 class StoreTimeoutError(StoreConnectionError, TimeoutError):
     """The store did not respond in time. A change may still take effect."""
+
+    kind = "timeout"
 
 
 class ScoresError(MyceliumError):

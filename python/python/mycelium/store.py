@@ -4,6 +4,7 @@ Keys and values can be `bytes` or `str`. Results contain `bytes`. `prefix` stand
 an empty one for all keys.
 """
 
+import copy
 import math
 import os
 import time
@@ -22,6 +23,13 @@ from mycelium.sidecar import Sidecar
 _TIMEOUT = 10.0
 
 _NUMBER_MAX = 2**63 - 1
+
+# Number of keys in the first page of a range that is too large for one response. The page size then adapts.
+_PAGE_KEYS = 256
+# A page below this size is followed by one with twice as many keys. It is a quarter of what a miner may receive.
+_SMALL_PAGE_BYTES = 512 * 1024
+# How often a range starts again because the store has compacted the revision of its first page.
+_RANGE_RESTARTS = 3
 
 
 class Entry(NamedTuple):
@@ -257,8 +265,23 @@ class Store:
 
         `start` is the first key to return, and `limit` the maximum number of entries. To continue after the last entry,
         pass `start=entries[-1].key + bytes(1)`.
+
+        A result that is too large for one response is read in pages, all at the same revision. The store's `timeout`
+        then applies to each page.
         """
-        return self._read(Get(prefix=prefix, start=start, limit=limit, revision=revision, descending=descending))
+        operation = Get(prefix=prefix, start=start, limit=limit, revision=revision, descending=descending)
+        try:
+            return self._read(operation)
+        except StoreError as error:
+            if error.kind != "too_large":
+                raise
+        for _ in range(_RANGE_RESTARTS):
+            try:
+                return self._read_pages(operation)
+            except StoreError as error:  # noqa: PERF203
+                if error.kind != "compacted" or revision is not None:
+                    raise
+        return self._read_pages(operation)
 
     def put(self, key: bytes | str, value: bytes | str, *, lease: SupportsIndex | None = None) -> int:
         """Set a key, and return the revision of the change.
@@ -347,6 +370,38 @@ class Store:
         result = Entries(Entry(*entry) for entry in entries)
         result.revision = revision
         return result
+
+    def _read_pages(self, operation: Get) -> Entries:
+        """Read a range with several requests. The sizes of the values are unknown, so a refused page is halved."""
+        remaining = operation.limit or _NUMBER_MAX
+        page_keys = _PAGE_KEYS
+        request = copy.copy(operation)
+        result: Entries | None = None
+        while True:
+            request.limit = min(page_keys, remaining)
+            try:
+                page = self._read(request)
+            except StoreError as error:
+                if error.kind != "too_large" or request.limit == 1:
+                    raise
+                page_keys = request.limit // 2
+                continue
+            if result is None:
+                result = Entries()
+                result.revision = page.revision
+                request.revision = operation.revision or page.revision
+            result.extend(page)
+            remaining -= len(page)
+            if len(page) < request.limit or remaining == 0:
+                return result
+            if not operation.descending:
+                request.key = page[-1].key + b"\0"
+            elif page[-1].key > request.key:
+                request.end = page[-1].key
+            else:
+                return result
+            if sum(len(entry.key) + len(entry.value) for entry in page) < _SMALL_PAGE_BYTES:
+                page_keys *= 2
 
 
 def _store_of_pod() -> str:

@@ -12,6 +12,7 @@ use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
 use tonic::{Code, ConnectError, Request, Status};
 
+use super::refusal::Refusal;
 use crate::runtime::log_warning;
 
 /// Pause after the first failed attempt. Each further pause is twice as long, up to the maximum.
@@ -42,14 +43,19 @@ pub(crate) enum StoreFailure {
     Timeout { address: String, after: Duration },
     /// The store has answered with an error.
     #[error("the store refuses the request: {reason}")]
-    Refused { reason: String, role: Option<String> },
+    Refused { kind: Refusal, reason: String, role: Option<String> },
 }
 
 impl StoreFailure {
-    /// `reason` can be the text of an error of etcd.
-    pub(super) fn refused(reason: &str) -> Self {
+    pub(super) fn refused(kind: Refusal, reason: &str) -> Self {
+        Self::Refused { kind, reason: reason.to_owned(), role: None }
+    }
+
+    /// Converts the reason for which the store has cancelled a watch. It can be a whole gRPC error as text.
+    pub(super) fn cancelled(reason: &str) -> Self {
         let reason = reason.split_once(" desc = ").map_or(reason, |(_, description)| description);
-        Self::Refused { reason: reason.trim_start_matches("etcdserver: ").to_owned(), role: None }
+        let reason = reason.trim_start_matches("etcdserver: ");
+        Self::refused(Refusal::of_message(reason), reason)
     }
 }
 
@@ -148,7 +154,7 @@ impl Connection {
         let text = |name| status.metadata().get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
         let message = status.message().trim_start_matches("etcdserver: ");
         let reason = text("reason").map_or_else(|| message.to_owned(), |reason| format!("{message}: {reason}"));
-        StoreFailure::Refused { reason, role: text("role") }
+        StoreFailure::Refused { kind: Refusal::of_message(message), reason, role: text("role") }
     }
 
     async fn session(&self) -> Result<Session, Status> {

@@ -14,6 +14,7 @@ use tokio::time::sleep;
 use tonic::{Status, Streaming};
 
 use super::connection::{Connection, PAUSE, StoreFailure, is_lost};
+use super::refusal::Refusal;
 use crate::runtime::log_warning;
 
 /// Key, value and revision of a change. A deleted key has no value.
@@ -118,6 +119,7 @@ impl Watch {
         // A member that has just started may not have the newest changes yet.
         if is_other || (self.next_revision > header.revision + 1 && self.next_revision > self.revision().await? + 1) {
             return Err(StoreFailure::refused(
+                Refusal::Compacted,
                 "it does not have the changes that the watch has already received, so it is another store, or has lost its \
                  keys: read the keys again, and start a new watch",
             ));
@@ -142,14 +144,15 @@ impl Watch {
     fn receive(&mut self, response: WatchResponse) -> Result<(), StoreFailure> {
         if response.canceled {
             self.responses = None;
-            return Err(StoreFailure::refused(&match response.compact_revision {
-                0 => response.cancel_reason,
-                oldest => format!(
-                    "it has changes since revision {oldest} only, and the next change of the watch is {}: read the keys \
-                     again, and start a new watch",
-                    self.next_revision
-                ),
-            }));
+            if response.compact_revision == 0 {
+                return Err(StoreFailure::cancelled(&response.cancel_reason));
+            }
+            let reason = format!(
+                "it has changes since revision {} only, and the next change of the watch is {}: read the keys again, and \
+                 start a new watch",
+                response.compact_revision, self.next_revision
+            );
+            return Err(StoreFailure::refused(Refusal::Compacted, &reason));
         }
         if !response.created && response.events.is_empty() {
             // The watch has received all changes up to this revision.
