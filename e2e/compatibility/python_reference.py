@@ -13,7 +13,7 @@ import names
 Item = Any
 
 OWN = ["weights", "scores", "metagraph", "subnets", "connection", "wallet", "keypair", "stake", "commitments"]
-OWN += ["", "auth", "aio", "sidecar", "models", "store", "errors"]
+OWN += ["", "auth", "aio", "sidecar", "models", "store", "locks", "errors"]
 FIBER = ["chain.weights", "chain.metagraph", "chain.fetch_nodes", "chain.post_ip_to_chain", "chain.signatures"]
 FIBER += ["chain.chain_utils", "chain.models", "validator.client", "validator.handshake"]
 # Docstrings contain lists of these kinds.

@@ -1,38 +1,35 @@
-//! Client for the store of the validators, and for any etcd. `connection` sends requests, and `watch` follows changes.
+//! Client for the store of the validators, and for any etcd. `connection` sends requests, `watch` follows changes,
+//! and `lease` renews leases.
 
 mod connection;
+mod lease;
 mod refusal;
 mod watch;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use futures::stream;
-use parking_lot::Mutex;
 use pyo3::prelude::*;
 use sidecar_etcd_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use sidecar_etcd_api::etcdserverpb::kv_client::KvClient;
-use sidecar_etcd_api::etcdserverpb::lease_client::LeaseClient;
 use sidecar_etcd_api::etcdserverpb::range_request::SortOrder;
 use sidecar_etcd_api::etcdserverpb::request_op::Request;
 use sidecar_etcd_api::etcdserverpb::response_op::Response;
 use sidecar_etcd_api::etcdserverpb::{
-    AuthenticateRequest, Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest,
-    PutRequest, RangeRequest, RequestOp, ResponseOp, TxnRequest,
+    AuthenticateRequest, Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseOp, TxnRequest,
+    TxnResponse,
 };
 use sidecar_etcd_api::mvccpb::KeyValue;
-use tokio::task::AbortHandle;
 use tokio::time::sleep;
-use tonic::Status;
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
 pub(crate) use self::connection::StoreFailure;
-use self::connection::{Connection, PAUSE, innermost};
-use self::refusal::Refusal;
+use self::connection::{Connection, innermost};
+pub(crate) use self::lease::StoreLease;
 use self::watch::{EventFields, Watch};
 use crate::errors::{ArgumentError, of_store};
 use crate::exit;
-use crate::runtime::{log_warning, runtime, wait};
+use crate::runtime::wait;
 use crate::sidecar::duration;
 
 /// Key, value, revision, revision of the creation, version and lease.
@@ -40,6 +37,9 @@ type EntryFields = (Vec<u8>, Vec<u8>, i64, i64, i64, Option<i64>);
 
 /// The entries that an operation has read, and the number of keys that it has deleted.
 type OperationResult = (Vec<EntryFields>, i64);
+
+/// Whether a transaction's conditions were true, the revision of the store, and the result of each operation.
+type Outcome = (bool, i64, Vec<OperationResult>);
 
 /// Operation of a transaction. The classes in `mycelium.store` have the same fields. `end` is the key after the last one of a
 /// range, and empty for a single key.
@@ -100,37 +100,41 @@ impl StoreClient {
         Ok(Self(Arc::new(connection)))
     }
 
-    /// Executes `then` if all conditions are true, and else `otherwise`. Returns whether they were, the revision of the
-    /// store, and the result of each operation.
+    /// Executes `then` if all conditions are true, and else `otherwise`.
     fn execute(
         &self,
         py: Python<'_>,
         when: Vec<Condition>,
         then: Vec<Operation>,
         otherwise: Vec<Operation>,
-    ) -> PyResult<(bool, i64, Vec<OperationResult>)> {
-        let is_read = then.iter().chain(&otherwise).all(|operation| matches!(operation, Operation::Get { .. }));
-        let operations = |given: Vec<Operation>| given.into_iter().map(request).collect();
-        let compare = when.into_iter().map(comparison).collect::<PyResult<_>>()?;
-        let request = TxnRequest { compare, success: operations(then), failure: operations(otherwise) };
-        let connection = self.0.clone();
-        let sent = async move {
-            let sent = connection.call(request, is_read, |channel, request| {
-                Box::pin(async move { KvClient::new(channel).max_decoding_message_size(usize::MAX).txn(request).await })
-            });
-            sent.await
-        };
-        let response = wait(py, sent)?.map_err(|failure| failed(py, failure))?.into_inner();
+    ) -> PyResult<Outcome> {
+        let response = self.send(py, transaction(when, then, otherwise)?)?;
         let revision = response.header.map_or(0, |header| header.revision);
-        Ok((response.succeeded, revision, response.responses.into_iter().map(result).collect()))
+        Ok(outcome(response, revision))
+    }
+
+    /// Like `execute`, but returns `None` and runs neither branch unless all conditions in `guard` are true.
+    fn execute_guarded(
+        &self,
+        py: Python<'_>,
+        guard: Vec<Condition>,
+        when: Vec<Condition>,
+        then: Vec<Operation>,
+        otherwise: Vec<Operation>,
+    ) -> PyResult<Option<Outcome>> {
+        let nested = RequestOp { request: Some(Request::RequestTxn(transaction(when, then, otherwise)?)) };
+        let guarded = TxnRequest { success: vec![nested], ..transaction(guard, Vec::new(), Vec::new())? };
+        let mut response = self.send(py, guarded)?;
+        let revision = response.header.map_or(0, |header| header.revision);
+        match response.responses.pop().and_then(|operation| operation.response) {
+            Some(Response::ResponseTxn(nested)) => Ok(Some(outcome(nested, revision))),
+            _ => Ok(None),
+        }
     }
 
     /// Requests a lease of `ttl` seconds.
     fn grant_lease(&self, py: Python<'_>, ttl: i64) -> PyResult<StoreLease> {
-        let connection = self.0.clone();
-        let granted = wait(py, async move { Lease::grant(connection, ttl).await })?;
-        let lease = Arc::new(granted.map_err(|failure| failed(py, failure))?);
-        Ok(StoreLease { lease, renewals: Mutex::default() })
+        StoreLease::grant(py, self.0.clone(), ttl)
     }
 
     /// Follows the changes of a range after a revision, or from now on.
@@ -142,6 +146,20 @@ impl StoreClient {
             watch: Arc::new(tokio::sync::Mutex::new(watch)),
             closed: tokio::sync::watch::Sender::new(false),
         })
+    }
+}
+
+impl StoreClient {
+    fn send(&self, py: Python<'_>, request: TxnRequest) -> PyResult<TxnResponse> {
+        let connection = self.0.clone();
+        let is_repeatable = is_read_only(&request);
+        let sent = async move {
+            let sent = connection.call(request, is_repeatable, |channel, request| {
+                Box::pin(async move { KvClient::new(channel).max_decoding_message_size(usize::MAX).txn(request).await })
+            });
+            sent.await
+        };
+        Ok(wait(py, sent)?.map_err(|failure| failed(py, failure))?.into_inner())
     }
 }
 
@@ -175,129 +193,28 @@ impl StoreWatch {
     }
 }
 
-/// A lease, which a task can renew.
-#[pyclass(frozen, module = "mycelium._native")]
-pub(crate) struct StoreLease {
-    lease: Arc<Lease>,
-    renewals: Mutex<Option<AbortHandle>>,
-}
-
-#[pymethods]
-impl StoreLease {
-    #[getter]
-    fn id(&self) -> i64 {
-        self.lease.id
-    }
-
-    /// Seconds for which the store certainly keeps the lease.
-    #[getter]
-    fn remaining(&self) -> f64 {
-        self.lease.end.lock().saturating_duration_since(Instant::now()).as_secs_f64()
-    }
-
-    fn renew(&self, py: Python<'_>) -> PyResult<()> {
-        let lease = self.lease.clone();
-        wait(py, async move { lease.renew().await })?.map_err(|failure| failed(py, failure))
-    }
-
-    /// Ends the lease, and its renewals.
-    fn revoke(&self, py: Python<'_>) -> PyResult<()> {
-        self.stop();
-        let lease = self.lease.clone();
-        wait(py, async move { lease.revoke().await })?.map_err(|failure| failed(py, failure))
-    }
-
-    /// Renews the lease until `revoke`, or until this object disappears.
-    fn keep(&self) -> PyResult<()> {
-        let task = runtime()?.spawn(self.lease.clone().keep());
-        if let Some(earlier) = self.renewals.lock().replace(task.abort_handle()) {
-            earlier.abort();
-        }
-        Ok(())
-    }
-}
-
-impl StoreLease {
-    fn stop(&self) {
-        if let Some(renewals) = self.renewals.lock().take() {
-            renewals.abort();
-        }
-    }
-}
-
-impl Drop for StoreLease {
-    fn drop(&mut self) {
-        self.stop();
-    }
-}
-
-struct Lease {
-    connection: Arc<Connection>,
-    id: i64,
-    ttl: Duration,
-    /// Time until which the store keeps the lease, at least.
-    end: Mutex<Instant>,
-}
-
-impl Lease {
-    async fn grant(connection: Arc<Connection>, ttl: i64) -> Result<Self, StoreFailure> {
-        let sent = Instant::now();
-        // The store chooses the id.
-        let granted = connection.call(LeaseGrantRequest { ttl, id: 0 }, true, |channel, request| {
-            Box::pin(async move { LeaseClient::new(channel).lease_grant(request).await })
-        });
-        let granted = granted.await?.into_inner();
-        let ttl = seconds(granted.ttl);
-        Ok(Self { connection, id: granted.id, ttl, end: Mutex::new(sent + ttl) })
-    }
-
-    async fn renew(&self) -> Result<(), StoreFailure> {
-        let sent = Instant::now();
-        let renewed = self.connection.call(LeaseKeepAliveRequest { id: self.id }, true, |channel, request| {
-            Box::pin(async move {
-                let request = request.map(|request| stream::iter([request]));
-                let mut responses = LeaseClient::new(channel).lease_keep_alive(request).await?.into_inner();
-                responses.message().await?.ok_or_else(|| Status::unavailable("the stream has ended"))
-            })
-        });
-        let ttl = renewed.await?.ttl;
-        *self.end.lock() = sent + seconds(ttl);
-        if ttl <= 0 {
-            return Err(StoreFailure::refused(Refusal::LeaseEnded, "the lease has expired: request a new one"));
-        }
-        Ok(())
-    }
-
-    async fn revoke(&self) -> Result<(), StoreFailure> {
-        let revoked = self.connection.call(LeaseRevokeRequest { id: self.id }, false, |channel, request| {
-            Box::pin(async move { LeaseClient::new(channel).lease_revoke(request).await })
-        });
-        revoked.await?;
-        *self.end.lock() = Instant::now();
-        Ok(())
-    }
-
-    async fn keep(self: Arc<Self>) {
-        loop {
-            sleep(self.ttl / 3).await;
-            while let Err(failure) = self.renew().await {
-                log_warning(format!("a lease is not renewed: {failure}"));
-                match failure {
-                    StoreFailure::Refused { kind: Refusal::RateLimited, .. } => sleep(PAUSE).await,
-                    StoreFailure::Refused { .. } => return,
-                    _ => {}
-                }
-            }
-        }
-    }
-}
-
 fn failed(py: Python<'_>, failure: StoreFailure) -> PyErr {
     exit::exception(py, || of_store(py, failure))
 }
 
-fn seconds(ttl: i64) -> Duration {
-    Duration::from_secs(ttl.try_into().unwrap_or_default())
+fn transaction(when: Vec<Condition>, then: Vec<Operation>, otherwise: Vec<Operation>) -> PyResult<TxnRequest> {
+    Ok(TxnRequest {
+        compare: when.into_iter().map(comparison).collect::<PyResult<_>>()?,
+        success: then.into_iter().map(request).collect(),
+        failure: otherwise.into_iter().map(request).collect(),
+    })
+}
+
+fn is_read_only(transaction: &TxnRequest) -> bool {
+    transaction.success.iter().chain(&transaction.failure).all(|operation| match &operation.request {
+        Some(Request::RequestRange(_)) => true,
+        Some(Request::RequestTxn(nested)) => is_read_only(nested),
+        _ => false,
+    })
+}
+
+fn outcome(response: TxnResponse, revision: i64) -> Outcome {
+    (response.succeeded, revision, response.responses.into_iter().map(result).collect())
 }
 
 fn request(operation: Operation) -> RequestOp {

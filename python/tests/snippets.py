@@ -49,6 +49,8 @@ REQUESTS = (DOCS / "requests.md").read_text()
 STORE = section("store.md", "From Python")
 # A validator publishes a job, a miner answers, and the validator scores.
 PUBLISH, ANSWER, SCORE = blocks(section("store.md", "From job to score"))
+ELECTION = (DOCS / "leader-election.md").read_text()
+LEAD, LOCK = blocks(ELECTION)
 DEVCHAIN = (ROOT / "e2e/devchain/README.md").read_text()
 
 
@@ -57,7 +59,7 @@ def main() -> None:
     pages = {"readme": README, "outside": OUTSIDE, "inside": INSIDE, "start": START, "requests": REQUESTS}
     pages |= {"scores": SCORES, "store": STORE, "devchain": DEVCHAIN}
     code = {name: blocks(text) for name, text in pages.items()}
-    code |= {"store_validator": [PUBLISH, SCORE], "store_miner": [ANSWER]}
+    code |= {"store_validator": [PUBLISH, SCORE], "store_miner": [ANSWER], "lead": [LEAD], "lock": [LOCK]}
     # The SDK is not installed where the types are checked.
     code["devchain"] = [block for block in code["devchain"] if "bittensor" not in block]
     for library in TABLES:

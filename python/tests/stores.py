@@ -29,14 +29,25 @@ def store_in_memory(folder: Path, *options: str) -> StoreServer:
     return StoreServer(address, [program("MYCELIUM_SIDECAR", "sidecar"), "store", "--listen", address, *options])
 
 
-def etcd(folder: Path, scheme: str = "http", *options: str) -> StoreServer:
-    """An etcd. The judges compile one."""
+def _judges() -> str:
+    """The program of the judges, which contains etcd and etcdctl."""
     home = Path(os.environ.get("MYCELIUM_HOME", Path.home() / ".cache/mycelium"))
-    found = [[str(path), "etcd"] for path in home.glob("judges/go-*/judges")]
+    found = list(home.glob("judges/go-*/judges"))
     if not found:
         pytest.skip("no etcd: `make test-all ONLY=store` compiles one")
+    return str(found[0])
+
+
+def etcdctl() -> list[str]:
+    """The command that runs etcdctl."""
+    return [_judges(), "etcdctl"]
+
+
+def etcd(folder: Path, scheme: str = "http", *options: str) -> StoreServer:
+    """An etcd."""
     address, peer = (f"{scheme}://127.0.0.1:{free_port()}" for scheme in (scheme, "http"))
-    command = [*found[0], *options, "--name", "store", "--data-dir", str(folder / "etcd"), "--log-level", "error"]
+    command = [_judges(), "etcd", *options, "--name", "store", "--data-dir", str(folder / "etcd")]
+    command += ["--log-level", "error"]
     command += ["--listen-client-urls", address, "--advertise-client-urls", address, "--listen-peer-urls", peer]
     command += ["--initial-advertise-peer-urls", peer, "--initial-cluster", f"store={peer}"]
     return StoreServer(address, command)

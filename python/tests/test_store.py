@@ -423,7 +423,7 @@ def test_examples_of_the_documentation(
         "b'hello'",
         "b'shared/jobs/1' b'hello'",
         "b'shared/jobs/2' b'world'",
-        "this process is the leader",
+        "True",
         "True",
         ALICE,
     ]

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from mycelium import connection as connection
     from mycelium import encrypted as encrypted
     from mycelium import errors as errors
+    from mycelium import locks as locks
     from mycelium import metagraph as metagraph
     from mycelium import models as models
     from mycelium import scores as scores

@@ -8,12 +8,12 @@ once.
 import asyncio
 import os
 import threading
-from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import closing
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
 from functools import partial
 from typing import Any, Literal, ParamSpec, SupportsIndex, TypeVar
 
-from mycelium import connection, metagraph, store, weights
+from mycelium import connection, locks, metagraph, store, weights
 from mycelium._native import CancelToken
 from mycelium._threads import DaemonPool
 from mycelium.chain import fetch_nodes
@@ -21,6 +21,7 @@ from mycelium.chain.models import Node
 from mycelium.connection import Block, ChainValue, SubstrateInterface
 from mycelium.keypair import KeypairLike, Wallet
 from mycelium.models import Access, Author, Metagraph
+from mycelium.store import _LOCK_TTL
 from mycelium.weights import WeightsReceipt
 
 _Parameters = ParamSpec("_Parameters")
@@ -221,6 +222,70 @@ class Lease:
         await call(self.blocking.__exit__)
 
 
+class Lock:
+    """A lock that this process has acquired, with the methods of `mycelium.locks.Lock` as coroutines."""
+
+    def __init__(self, blocking: locks.Lock) -> None:
+        self.blocking = blocking
+
+    @property
+    def active(self) -> bool:
+        """Whether this process still holds the lock."""
+        return self.blocking.active
+
+    async def put(self, key: bytes | str, value: bytes | str, *, lease: SupportsIndex | None = None) -> int:
+        """Set a key, and return the revision of the change."""
+        return await call(self.blocking.put, key, value, lease=lease)
+
+    async def delete(self, key: bytes | str | None = None, *, prefix: bytes | str | None = None) -> int:
+        """Delete a key or a range, and return the number of deleted keys."""
+        return await call(self.blocking.delete, key, prefix=prefix)
+
+    async def transaction(
+        self,
+        when: Sequence[store.Compare] = (),
+        then: Sequence[store.Put | store.Get | store.Delete] = (),
+        otherwise: Sequence[store.Put | store.Get | store.Delete] = (),
+    ) -> store.Result:
+        """Execute `then` if all conditions in `when` are true, and else `otherwise`. Both branches are guarded."""
+        return await call(self.blocking.transaction, when, then, otherwise)
+
+
+class Leader(Lock):
+    """A leadership that this process has won, with the methods of `mycelium.locks.Leader` as coroutines."""
+
+    def __init__(self, blocking: locks.Leader) -> None:
+        super().__init__(blocking)
+        self._leader = blocking
+
+    @property
+    def outranked(self) -> bool:
+        """Whether a validator with a higher rank is waiting."""
+        return self._leader.outranked
+
+
+_Held = TypeVar("_Held", bound=Lock)
+
+
+@asynccontextmanager
+async def _holding(held: _Held) -> AsyncGenerator[_Held, None]:
+    """Wait for a lock or a leadership, and release it after the block."""
+    claim = held.blocking._claim
+    acquired = asyncio.wrap_future(claim.acquired)
+    try:
+        claim.start()
+        await asyncio.wait([acquired], timeout=claim.timeout)
+        if acquired.done():
+            # asyncio logs an exception that nobody has retrieved.
+            acquired.exception()
+        claim.check_acquired()
+        yield held
+    finally:
+        acquired.cancel()
+        claim.stop()
+        await call(claim.join)
+
+
 class Store:
     """Client for the store with the methods of `mycelium.store.Store` as coroutines."""
 
@@ -283,6 +348,23 @@ class Store:
         with events, _own_thread() as thread:
             while event := await _run(thread, lambda: next(events, None)):
                 yield event
+
+    def leadership(
+        self,
+        name: str,
+        *,
+        ttl: int = _LOCK_TTL,
+        timeout: float | None = None,
+        idle_timeout: float | None = None,
+    ) -> AbstractAsyncContextManager[Leader]:
+        """Wait until this process leads the election `name`, in `async with store.leadership(name) as leader:`."""
+        return _holding(Leader(locks._leader(self.blocking, name, ttl, timeout, idle_timeout)))
+
+    def lock(
+        self, name: bytes | str, *, ttl: int = _LOCK_TTL, timeout: float | None = None
+    ) -> AbstractAsyncContextManager[Lock]:
+        """Wait until this process holds the lock `name`, in `async with store.lock(name):`."""
+        return _holding(Lock(locks._lock(self.blocking, name, ttl, timeout)))
 
     async def can_i(
         self,

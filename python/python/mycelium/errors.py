@@ -162,6 +162,7 @@ class StoreError(MyceliumError):
     | `too_large` | The request or its response exceeds a size limit | Use fewer keys or smaller values |
     | `rate_limited` | The caller sends too many requests. Nothing has changed | Wait, and retry |
     | `unavailable`, `timeout` | See `StoreConnectionError` and `StoreTimeoutError` | Retry |
+    | `lock_timeout`, `lock_lost` | See `LockTimeoutError` and `LockLostError` | Wait for the lock again |
     | `other` | Any other cause. A later release may give it a kind of its own | Read the message |
     """
 
@@ -182,6 +183,22 @@ class StoreTimeoutError(StoreConnectionError, TimeoutError):
     """The store did not respond in time. A change may still take effect."""
 
     kind = "timeout"
+
+
+class LockTimeoutError(StoreError, TimeoutError):
+    """`Store.lock` or `Store.leadership` has waited for its whole `timeout`, and has left the queue."""
+
+    kind = "lock_timeout"
+
+
+class LockLostError(StoreError):
+    """A change through a `Lock` or `Leader` had no effect, because this process no longer holds the lock."""
+
+    kind = "lock_lost"
+
+
+class LeadershipLostError(LockLostError):
+    """A change through a `Leader` had no effect, because this process no longer leads."""
 
 
 class ScoresError(MyceliumError):

@@ -9,9 +9,10 @@ import math
 import os
 import time
 from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager
 from functools import partial
 from pathlib import Path
-from typing import Any, Literal, NamedTuple, SupportsIndex
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, SupportsIndex
 
 from mycelium import _arguments, _pod
 from mycelium._native import StoreClient, StoreLease, StoreWatch
@@ -19,8 +20,14 @@ from mycelium.errors import ArgumentError, StoreConnectionError, StoreError
 from mycelium.models import Access, Author
 from mycelium.sidecar import Sidecar
 
+if TYPE_CHECKING:
+    from mycelium.locks import Leader, Lock
+
 # Seconds. The election of a new leader takes a few seconds, and requests wait for it.
 _TIMEOUT = 10.0
+
+# Seconds after which the lock of a dead process passes on. The lease must outlast the election of a new Raft leader.
+_LOCK_TTL = 10
 
 _NUMBER_MAX = 2**63 - 1
 
@@ -329,6 +336,45 @@ class Store:
         start, end = _range(key, prefix)
         revision = None if after is None else _arguments.integer("after", after, _NUMBER_MAX - 1)
         return Watch(self._client.watch(start, end, revision), end_time)
+
+    def leadership(
+        self, name: str, *, ttl: int = _LOCK_TTL, timeout: float | None = None, idle_timeout: float | None = None
+    ) -> AbstractContextManager["Leader"]:
+        """Wait until this process leads the election `name`, and step down after the `with` block.
+
+        Among the waiting processes, the one on the validator with the highest rank leads. Processes without a rank,
+        such as those outside the group, come last. Make changes through the `mycelium.locks.Leader` that the block
+        receives, so that the store rejects them once another process leads.
+
+        Args:
+            name: Any text. The election's keys are below `/locks/leadership/`.
+            ttl: Seconds after which the next candidate takes over if this process dies or loses its connection.
+            timeout: Maximum time to wait, in seconds. Default: no limit.
+            idle_timeout: Seconds after which this process steps down if its code has not used the `Leader`.
+                Default: no limit, so code that hangs continues to lead.
+
+        Raises:
+            LockTimeoutError: The process did not become the leader within `timeout`.
+            StoreConnectionError: The store was unavailable from the start. A later outage only delays the election.
+            StoreError: The store refused a request. The `kind` is `denied` if the hotkey may not take part.
+
+        """
+        from mycelium import locks  # noqa: PLC0415 - that module builds on this one
+
+        return locks._holding(locks._leader(self, name, ttl, timeout, idle_timeout))
+
+    def lock(
+        self, name: bytes | str, *, ttl: int = _LOCK_TTL, timeout: float | None = None
+    ) -> AbstractContextManager["Lock"]:
+        """Wait until this process holds the lock `name`, and release it after the `with` block.
+
+        Processes get the lock in the order in which they asked for it, and `etcdctl lock NAME` waits in the same queue.
+        `name` is a key prefix that the hotkey may write, such as `/locks/scoring` on a validator. The lock is not
+        reentrant. `ttl`, `timeout` and the errors are those of `leadership`.
+        """
+        from mycelium import locks  # noqa: PLC0415 - that module builds on this one
+
+        return locks._holding(locks._lock(self, name, ttl, timeout))
 
     def can_i(
         self,

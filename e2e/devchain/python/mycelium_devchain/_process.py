@@ -16,6 +16,7 @@ class Process:
 
     def __init__(self, command: Sequence[object], environment: Mapping[str, str], log_file: Path) -> None:
         self.log_file = log_file
+        self.paused = False
         self._is_stopped = False
         with log_file.open("ab") as log:
             self._popen = subprocess.Popen(  # noqa: S603 - the user chooses the command
@@ -41,6 +42,16 @@ class Process:
     def crashed(self) -> bool:
         """Whether the command has exited with an error before `stop` was called."""
         return not self._is_stopped and self._popen.poll() not in (None, 0)
+
+    def pause(self) -> None:
+        """Freeze the command, but not its children, until `resume`."""
+        self._popen.send_signal(signal.SIGSTOP)
+        self.paused = True
+
+    def resume(self) -> None:
+        """Let a paused command continue."""
+        self._popen.send_signal(signal.SIGCONT)
+        self.paused = False
 
     def stop(self) -> None:
         """Kill the command and its children."""

@@ -75,8 +75,9 @@ class Member:
 
     @property
     def running(self) -> bool:
-        """Whether the sidecar is running."""
-        return self._sidecar_process is not None and self._sidecar_process.running
+        """Whether the sidecar is running. It is false while the sidecar is paused."""
+        sidecar = self._sidecar_process
+        return sidecar is not None and sidecar.running and not sidecar.paused
 
     def run(self, *command: str | os.PathLike[str], **environment: object) -> Process:
         """Start a program that uses this member's sidecar, as in a pod. A `.py` file runs with the test's Python."""
@@ -119,7 +120,18 @@ class Member:
         self._start_sidecar()
         self._subnet.wait_for(self._signs, f"the sidecar of {self.name}")
 
+    def pause(self) -> None:
+        """Freeze the sidecar, as an overloaded machine would. This member's programs continue to run."""
+        if self._sidecar_process is not None:
+            self._sidecar_process.pause()
+
+    def resume(self) -> None:
+        """Let a paused sidecar continue."""
+        if self._sidecar_process is not None:
+            self._sidecar_process.resume()
+
     def _start_sidecar(self) -> None:
+        self.resume()
         if self.running:
             return
         options = {

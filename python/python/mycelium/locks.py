@@ -1,0 +1,118 @@
+"""What the `with` blocks of `Store.lock` and `Store.leadership` receive.
+
+Only changes that are made through these objects are guarded. After a long pause, a process can believe that it still
+has the lock, so its other actions, including writes through the `Store` itself, can overlap with the next holder's.
+"""
+
+import concurrent.futures
+import math
+import time
+from collections.abc import Generator, Sequence
+from contextlib import contextmanager
+from typing import SupportsIndex, TypeVar
+
+from mycelium import _arguments
+from mycelium._claim import Claim
+from mycelium._queues import Election, LockQueue
+from mycelium.errors import LeadershipLostError, LockLostError
+from mycelium.store import Compare, Delete, Entry, Get, Put, Result, Store, _key
+
+# If another thread receives Ctrl-C, Python raises `KeyboardInterrupt` only after the current wait.
+_SIGNAL_CHECK_SECONDS = 0.1
+
+
+class Lock:
+    """A lock that this process has acquired. Threads can share it.
+
+    `put`, `delete` and `transaction` work like those of `Store`, but take effect only if this process still holds the
+    lock. The store checks that in the same transaction. Otherwise, they change nothing and raise `LockLostError`.
+    """
+
+    _lost_error = LockLostError
+
+    def __init__(self, claim: Claim) -> None:
+        self._claim = claim
+
+    @property
+    def active(self) -> bool:
+        """Whether this process still holds the lock. It is also false while the lease may have expired unnoticed."""
+        return self._claim.use() and self._claim.is_certain()
+
+    def put(self, key: bytes | str, value: bytes | str, *, lease: SupportsIndex | None = None) -> int:
+        """Set a key, and return the revision of the change."""
+        return self.transaction(then=[Put(key, value, lease=lease)]).revision
+
+    def delete(self, key: bytes | str | None = None, *, prefix: bytes | str | None = None) -> int:
+        """Delete a key, or all keys that start with `prefix`, and return their number."""
+        _, (deleted,) = self._execute([], [Delete(key, prefix=prefix)], [])
+        return deleted
+
+    def transaction(
+        self,
+        when: Sequence[Compare] = (),
+        then: Sequence[Put | Get | Delete] = (),
+        otherwise: Sequence[Put | Get | Delete] = (),
+    ) -> Result:
+        """Execute `then` if all conditions in `when` are true, and else `otherwise`. Both branches are guarded."""
+        result, _ = self._execute(when, then, otherwise)
+        return result
+
+    def _execute(
+        self, when: Sequence[Compare], then: Sequence[Put | Get | Delete], otherwise: Sequence[Put | Get | Delete]
+    ) -> tuple[Result, list[int]]:
+        """Return the result of a guarded transaction, and the number of keys that each operation has deleted."""
+        claim = self._claim
+        outcome = None
+        if claim.use():
+            outcome = claim.store._client.execute_guarded(claim.guard, list(when), list(then), list(otherwise))
+        if outcome is None:
+            claim.stop()
+            raise self._lost_error(
+                f"this process no longer has {claim.description}, so nothing was changed: leave the `with` block, and "
+                "enter a new one to wait for it again"
+            )
+        succeeded, revision, results = outcome
+        entries = [[Entry(*entry) for entry in read] for read, _ in results]
+        return Result(succeeded, revision, entries), [deleted for _, deleted in results]
+
+
+class Leader(Lock):
+    """A leadership that this process has won. Once it is lost, changes raise `LeadershipLostError`.
+
+    Reading `active` or `outranked`, or making a change, counts as use for the `idle_timeout`.
+    """
+
+    _lost_error = LeadershipLostError
+
+    @property
+    def outranked(self) -> bool:
+        """Whether a validator with a higher rank is waiting. It takes over when this process leaves the block."""
+        self._claim.use()
+        return self._claim.is_outranked
+
+
+def _lock(store: Store, name: bytes | str, ttl: int, timeout: float | None) -> Lock:
+    return Lock(Claim(store, LockQueue(_key(name, "name")), ttl, timeout))
+
+
+def _leader(store: Store, name: str, ttl: int, timeout: float | None, idle_timeout: float | None) -> Leader:
+    return Leader(Claim(store, Election(store, _arguments.text("name", name)), ttl, timeout, idle_timeout))
+
+
+_Held = TypeVar("_Held", bound=Lock)
+
+
+@contextmanager
+def _holding(held: _Held) -> Generator[_Held, None, None]:
+    """Wait for a lock or a leadership, and release it after the block."""
+    claim = held._claim
+    try:
+        claim.start()
+        deadline = time.monotonic() + (claim.timeout or math.inf)
+        while not claim.acquired.done() and (seconds_left := deadline - time.monotonic()) > 0:
+            concurrent.futures.wait([claim.acquired], min(seconds_left, _SIGNAL_CHECK_SECONDS))
+        claim.check_acquired()
+        yield held
+    finally:
+        claim.stop()
+        claim.join()
