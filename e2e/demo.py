@@ -16,7 +16,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
 from world import MINER_IP, SIDECAR, Node, World, free_port, python, received_signals, until
@@ -32,7 +32,8 @@ TEMPO = 20
 TIERS = {"gold": 40_000, "silver": 10_000, "bronze": 1_000}
 # The first validator creates the group. It has the least stake, so that the others have to elect a better leader.
 STAKES = (5_000, 20_000, 50_000)
-JOB = "shared/jobs/1"
+JOBS_PROGRAM = Path(__file__).with_name("demo_jobs.py")
+FIRST_JOB = "shared/jobs/1"
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 STARTED = time.monotonic()
 
@@ -143,6 +144,20 @@ def show_leader(subnet: Subnet, expected: Member) -> None:
     show(f"{expected.name} ({tier}) is the leader in Raft term {consensus.term}")
 
 
+def wait_for_job(author: Member, after: int) -> int:
+    """Return the number of the first job after this one that a validator's code hands out."""
+
+    def find() -> int | None:
+        # Requests fail while the group has no leader.
+        with suppress(MyceliumError):
+            for number in range(after + 1, int(author.store.get("shared/last-job") or 0) + 1):
+                if author.store.author(f"shared/jobs/{number}").hotkey == author.hotkey:
+                    return number
+        return None
+
+    return until(f"a job from {author.name}", find)
+
+
 def show_group(subnet: Subnet) -> None:
     """Show an election, the store's roles, a lost stake and a failover."""
     bronze, silver, gold = subnet.validators
@@ -154,13 +169,15 @@ def show_group(subnet: Subnet) -> None:
         show(f"{names[ranked.hotkey]} has {ranked.stake:.0f} alpha and the tier {ranked.tier}")
     show_leader(subnet, gold)
 
-    stage("A validator posts a job to the validators' replicated store, and a miner answers it")
-    answer_key = f"miners/{miner.hotkey}/answer"
-    gold.store.put(JOB, "square 12")
-    job = read(miner, JOB, "square 12")
+    stage("All three run the same code. Only the leader's code hands out jobs, through the replicated store")
+    programs = [validator.run(JOBS_PROGRAM) for validator in (gold, silver, bronze)]
+    number = wait_for_job(gold, after=0)
+    show(f"{gold.name} hands out job {number}")
+    job_key, answer_key = f"shared/jobs/{number}", f"miners/{miner.hotkey}/answer"
+    job = read(miner, job_key, f"square {number}")
     show(f"{miner.name} reads the job '{job}'")
     miner.store.put(answer_key, str(int(job.removeprefix("square ")) ** 2))
-    answer = read(gold, answer_key, "144")
+    answer = read(gold, answer_key, str(number**2))
     show(f"{gold.name} reads the answer '{answer}', signed by {names[gold.store.author(answer_key).hotkey]}")
     role = denial(lambda: miner.store.put(f"validators/{gold.hotkey}/scores", "1.0"))
     show(f"{miner.name} tries to write the scores of {gold.name}: denied for the role {role}")
@@ -175,7 +192,14 @@ def show_group(subnet: Subnet) -> None:
     stage(f"The leader, {gold.name}, is killed")
     gold.stop()
     show_leader(subnet, silver)
-    show(f"the store still has the job '{read(silver, JOB, job)}' and the answer '{read(silver, answer_key, answer)}'")
+    kept = f"the job '{read(silver, job_key, job)}' and the answer '{read(silver, answer_key, answer)}'"
+    show(f"the store still has {kept}")
+    first = wait_for_job(silver, after=number)
+    if silver.store.author(f"shared/jobs/{first - 1}").hotkey != gold.hotkey:
+        raise DemoError(f"{silver.name} has not continued after the last job of {gold.name}")
+    show(f"the last job of {gold.name} was {first - 1}, and the code of {silver.name} continues with job {first}")
+    for program in programs:
+        program.stop()
 
 
 def keep_running(world: World, subnet: Subnet) -> None:
@@ -185,8 +209,8 @@ def keep_running(world: World, subnet: Subnet) -> None:
     commands: dict[str, list[object]] = {
         "Check the health of a hotkey": ["subnets", "--hotkey", world.validator.address, "--endpoint", world.endpoint],
         "See who leads, and why": ["consensus", "--socket", silver.socket],
-        "Ask why the miner may read the job": ["can-i", "read", JOB, "--socket", subnet.miners[0].socket],
-        "Verify who wrote the job": ["author", JOB, "--socket", silver.socket],
+        "Ask why the miner may read the job": ["can-i", "read", FIRST_JOB, "--socket", subnet.miners[0].socket],
+        "Verify who wrote the job": ["author", FIRST_JOB, "--socket", silver.socket],
     }
     stage(f"{gold.name} has restarted, and everything keeps running. Try these commands in another terminal")
     for purpose, arguments in commands.items():
