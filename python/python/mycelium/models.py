@@ -461,7 +461,8 @@ class Access(_Response):
     # What gives the hotkey this right, or `None` if it has it.
     fix: str | None
     limits: StoreLimits
-    # Number of keys that the hotkey stores, and their size with their values.
+    # Number of keys that the hotkey stores, and their size with their values. Both are 0 on a miner, which does not
+    # know them.
     keys: int
     bytes: int
 

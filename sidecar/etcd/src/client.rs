@@ -1,15 +1,15 @@
-//! Clients of a store: `forward` offers the store of a group on another machine, `save` downloads a backup, and `restore` uploads one.
+//! Clients of a store: `forward` offers the store of a group on another machine, `keys` lists and deletes keys,
+//! `save` downloads a backup, and `restore` uploads one.
 
 pub(crate) mod forward;
+pub(crate) mod keys;
 pub(crate) mod restore;
 pub(crate) mod save;
 
-use sidecar_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
-async fn connect(address: &str) -> Result<MaintenanceClient<Channel>, Status> {
+async fn connect(address: &str) -> Result<Channel, Status> {
     let failed = |error: tonic::transport::Error| Status::from_error(Box::new(error));
-    let channel = Endpoint::from_shared(address.to_owned()).map_err(failed)?.connect().await.map_err(failed)?;
-    Ok(MaintenanceClient::new(channel))
+    Endpoint::from_shared(address.to_owned()).map_err(failed)?.connect().await.map_err(failed)
 }

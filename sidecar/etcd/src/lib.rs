@@ -21,6 +21,7 @@ mod store;
 mod tests;
 
 pub use client::forward::{Remote, forward};
+pub use client::keys::{KeysClient, ListedKey};
 pub use client::restore::restore;
 pub use client::save::save;
 pub use protocol::raw::RawCodec;

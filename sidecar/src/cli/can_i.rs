@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use sidecar_util::access::Decision;
+use sidecar_util::http::StatusBody;
 
 use super::client::{ClientArgs, Output, Query, connect, get, read, show, show_json};
 use super::output::yes_no;
@@ -34,26 +35,40 @@ pub(super) async fn run(args: &CanIArgs) -> anyhow::Result<ExitCode> {
     let mut query: Query<'_> = vec![("action", &args.action), ("key", &args.key)];
     query.extend(args.prefix.then_some(("prefix", "true")));
     query.extend(args.caller.as_deref().map(|caller| ("hotkey", caller)));
-    let value = get(&connect(&args.client)?, "/v1/store/access", &query).await?;
+    let client = connect(&args.client)?;
+    let value = get(&client, "/v1/store/access", &query).await?;
     let decision: Decision = read(&value)?;
-    match args.client.output {
-        Output::Json => show_json(&value)?,
-        _ => show(&render(&decision))?,
+    if args.client.output == Output::Json {
+        show_json(&value)?;
+    } else {
+        let status: StatusBody = read(&get(&client, "/v1/status", &Query::new()).await?)?;
+        let has_copy = status.group.is_some_and(|group| group.problem.is_none());
+        show(&render(&decision, has_copy))?;
     }
     Ok(if decision.allowed { ExitCode::SUCCESS } else { ExitCode::from(NOT_ALLOWED) })
 }
 
-fn render(decision: &Decision) -> String {
-    let Decision { allowed, caller, role, standing, rule, fix, limits, keys, bytes } = decision;
+/// Only a sidecar that has a copy of the store knows how much a hotkey stores.
+fn render(decision: &Decision, has_copy: bool) -> String {
+    let Decision { allowed, caller, role, standing, rule, fix, .. } = decision;
     let mut text = format!("{}\n\n", yes_no(*allowed));
     let fix = fix.as_ref().map(|fix| ("fix", fix.as_str()));
     let lines = [("hotkey", &**caller), ("role", role.name()), ("reason", standing), ("rule", rule)];
-    let limit = |limit: Option<u64>| limit.map_or_else(String::new, |limit| format!(" of {limit}"));
-    let kibibytes = limits.bytes.map(|bytes| bytes / 1024);
-    let stores = format!("{keys}{} keys, {}{} KiB", limit(limits.keys), bytes.div_ceil(1024), limit(kibibytes));
-    for (name, value) in lines.into_iter().chain(fix).chain([("stores", &*stores)]) {
+    let (label, amounts) = if has_copy { ("stores", usage(decision)) } else { ("limits", limits(decision)) };
+    for (name, value) in lines.into_iter().chain(fix).chain([(label, &*amounts)]) {
         // Writing to a string cannot fail.
         let _ = writeln!(text, "{name:<8}{value}");
     }
     text
+}
+
+fn usage(Decision { limits, keys, bytes, .. }: &Decision) -> String {
+    let limit = |limit: Option<u64>| limit.map_or_else(String::new, |limit| format!(" of {limit}"));
+    let kibibytes = limits.bytes.map(|bytes| bytes / 1024);
+    format!("{keys}{} keys, {}{} KiB", limit(limits.keys), bytes.div_ceil(1024), limit(kibibytes))
+}
+
+fn limits(Decision { limits, .. }: &Decision) -> String {
+    let limit = |limit: Option<u64>| limit.map_or_else(|| "unlimited".to_owned(), |limit| limit.to_string());
+    format!("{} keys, {} KiB", limit(limits.keys), limit(limits.bytes.map(|bytes| bytes / 1024)))
 }

@@ -1,6 +1,7 @@
 //! `store`: runs a standalone store. Its subcommands use the store of a group.
 
 mod connect;
+mod keys;
 mod token;
 
 use std::path::PathBuf;
@@ -11,7 +12,7 @@ use sidecar_metagraph::keys::{HotkeyPair, KeyError};
 use super::client::show;
 use super::runtime;
 use crate::args::DEFAULTS;
-use crate::signer::keys;
+use crate::signer;
 use crate::store::{StoreAddress, standalone};
 use crate::telemetry::{self, LogFormat};
 
@@ -43,6 +44,21 @@ pub(crate) struct StoreArgs {
 /// Commands of `store`.
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum StoreCommand {
+    /// List keys, with the size and the author of their values
+    ///
+    /// The sidecar's hotkey needs permission to read the whole prefix. Authors are only known on a validator, and only
+    /// for keys that are valid UTF-8. Control characters in keys are escaped.
+    #[command(after_help = "Examples:
+  # See what the miners store
+  mycelium-sidecar store list miners/")]
+    List(keys::ListArgs),
+    /// Delete a key, or all keys with a prefix
+    ///
+    /// The sidecar's hotkey needs permission to delete the keys. A Network's own validators can delete any key.
+    #[command(after_help = "Examples:
+  # Delete all jobs, after a confirmation
+  mycelium-sidecar store delete shared/jobs/ --prefix")]
+    Delete(keys::DeleteArgs),
     /// Run a local proxy to a validator group's store, with a hotkey's permissions
     ///
     /// Local clients connect to --listen without a key or certificate. If a validator becomes unavailable, the proxy
@@ -71,6 +87,8 @@ pub(crate) struct StoreCallerArgs {
 
 pub(super) fn run(args: &StoreArgs) -> anyhow::Result<()> {
     match &args.command {
+        Some(StoreCommand::List(args)) => runtime::client()?.block_on(keys::list(args)),
+        Some(StoreCommand::Delete(args)) => runtime::client()?.block_on(keys::delete(args)),
         Some(StoreCommand::Token(args)) => show(&format!("{}\n", token::create(args)?)),
         Some(StoreCommand::Connect(args)) => runtime::server()?.block_on(connect::run(args)),
         None => {
@@ -81,5 +99,5 @@ pub(super) fn run(args: &StoreArgs) -> anyhow::Result<()> {
 }
 
 fn read_key(args: &StoreCallerArgs) -> Result<HotkeyPair, KeyError> {
-    keys::read(&args.hotkey_file, args.hotkey_password_file.as_deref())
+    signer::keys::read(&args.hotkey_file, args.hotkey_password_file.as_deref())
 }

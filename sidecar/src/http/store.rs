@@ -14,7 +14,7 @@ use crate::chain::ingest;
 /// Check whether a hotkey may use a key of the store, and why
 ///
 /// The result comes from the roles and rules that the group has agreed on. If this sidecar has no store, the result is the one that
-/// follows from the last metagraph.
+/// follows from the last metagraph, and `keys` and `bytes` are 0 because the usage is unknown.
 #[utoipa::path(
     get,
     path = "/v1/store/access",

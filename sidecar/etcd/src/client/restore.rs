@@ -4,6 +4,7 @@ use std::io::Read;
 
 use futures::stream;
 use sidecar_etcd_api::etcdserverpb::SnapshotResponse;
+use sidecar_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Status};
 
@@ -18,7 +19,7 @@ const PART_BYTES: u64 = 64 * 1024;
 /// # Errors
 /// No store answers at the address, or it rejects the snapshot.
 pub async fn restore(address: &str, replace: bool, mut snapshot: impl Read + Send + 'static) -> Result<i64, Status> {
-    let mut client = connect(address).await?;
+    let mut client = MaintenanceClient::new(connect(address).await?);
     // The process can share the memory of a sidecar, so the file is never in memory as a whole.
     let parts = std::iter::from_fn(move || {
         let mut blob = Vec::new();

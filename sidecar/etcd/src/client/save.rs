@@ -3,6 +3,7 @@
 use std::io::Write;
 
 use sidecar_etcd_api::etcdserverpb::SnapshotRequest;
+use sidecar_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::Status;
 
 use super::connect;
@@ -12,7 +13,7 @@ use super::connect;
 /// # Errors
 /// No store answers at the address, it refuses the call, or the snapshot cannot be written.
 pub async fn save(address: &str, mut snapshot: impl Write) -> Result<(), Status> {
-    let mut parts = connect(address).await?.snapshot(SnapshotRequest {}).await?.into_inner();
+    let mut parts = MaintenanceClient::new(connect(address).await?).snapshot(SnapshotRequest {}).await?.into_inner();
     while let Some(part) = parts.message().await? {
         snapshot.write_all(&part.blob)?;
     }

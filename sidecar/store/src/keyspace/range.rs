@@ -40,6 +40,11 @@ impl KeyRange {
         Self { key: if key.is_empty() { vec![0] } else { key }, end: vec![0] }
     }
 
+    /// The fields `key` and `range_end` of a request to etcd.
+    pub fn into_parts(self) -> (Vec<u8>, Vec<u8>) {
+        (self.key, self.end)
+    }
+
     /// Whether the range contains a key.
     pub fn contains(&self, key: &[u8]) -> bool {
         match &*self.end {

@@ -1,0 +1,104 @@
+"""`mycelium-sidecar store list`, `store delete` and `can-i`, with the sidecars of a validator and a miner."""
+
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from mycelium.store import Put, Store
+from mycelium_devchain.subnet import Member, Subnet
+from processes import DEADLINE_S, program
+from stores import store_in_memory
+
+
+@pytest.fixture(scope="module")
+def shared_subnet() -> Iterator[Subnet]:
+    with Subnet(validators=[50_000], miners=1) as subnet:
+        yield subnet
+
+
+@pytest.fixture
+def members(shared_subnet: Subnet) -> list[Member]:
+    shared_subnet.validators[0].store.delete(prefix="")
+    return shared_subnet.members
+
+
+def run(socket: Path, *arguments: str | bytes, answer: str = "") -> "subprocess.CompletedProcess[str]":
+    command = [program("MYCELIUM_SIDECAR", "sidecar"), *arguments]
+    environment = {"MYCELIUM_SOCKET": str(socket)}
+    return subprocess.run(
+        command, env=environment, input=answer, capture_output=True, text=True, timeout=DEADLINE_S, check=False
+    )
+
+
+def rows(done: "subprocess.CompletedProcess[str]") -> list[list[str]]:
+    assert done.returncode == 0, done.stderr
+    header, *lines = (line.split(maxsplit=2) for line in done.stdout.splitlines())
+    assert header == ["BYTES", "AUTHOR", "KEY"]
+    return lines
+
+
+def test_list_shows_sizes_and_authors_and_escapes_keys(members: list[Member]) -> None:
+    validator, miner = members
+    own = f"miners/{miner.hotkey}/"
+    validator.store.put("shared/größe & mehr", "hello")
+    miner.store.put(f"{own}\x1b[2J\n\u202e", "")
+    miner.store.put(own.encode() + b"\xff", "123")
+    assert rows(run(validator.socket, "store", "list")) == [
+        ["0", miner.hotkey, own + r"\u{1b}[2J\n\u{202e}"],
+        ["3", "-", own + r"\xff"],
+        ["5", validator.hotkey, "shared/größe & mehr"],
+    ]
+    assert rows(run(miner.socket, "store", "list", "shared/")) == [["5", "-", "shared/größe & mehr"]]
+    assert "No keys start with `none/`" in run(validator.socket, "store", "list", "none/").stderr
+    assert run(validator.socket, "store", "delete", own.encode() + b"\xff").stdout == "Deleted 1 key.\n"
+
+
+def test_list_continues_over_several_pages(tmp_path: Path) -> None:
+    keys = [f"a/{number:03}" for number in range(600)]
+    with store_in_memory(tmp_path) as server:
+        for first in range(0, len(keys), 100):
+            Store(server.address).transaction(then=[Put(key, "") for key in keys[first : first + 100]])
+        listed = rows(run(Path("/missing/sidecar.sock"), "store", "list", "a/", "--endpoint", server.address))
+    assert listed == [["0", "-", key] for key in keys]
+    failed = run(tmp_path / "sidecar.sock", "store", "list")
+    assert (failed.returncode, f"cannot connect to the store at `{server.address}`" in failed.stderr) == (1, True)
+
+
+def test_deleting_a_prefix_asks_first(members: list[Member]) -> None:
+    validator, _ = members
+    for key in ("shared/a/1", "shared/a/2", "shared/b/1", "shared/c"):
+        validator.store.put(key, "")
+    assert "add --prefix" in run(validator.socket, "store", "delete", "shared/a/").stderr
+    for answer, message in {"": "pass --yes", "\n": "nothing was deleted", "no\n": "nothing was deleted"}.items():
+        declined = run(validator.socket, "store", "delete", "--prefix", "shared/a/", answer=answer)
+        assert declined.returncode == 1
+        assert declined.stderr.startswith("Delete 2 keys under `shared/a/`? [y/N]")
+        assert message in declined.stderr
+    assert len(validator.store.range("shared/")) == 4
+    assert run(validator.socket, "store", "delete", "--prefix", "shared/a/", answer="y\n").stdout == "Deleted 2 keys.\n"
+    assert run(validator.socket, "store", "delete", "--prefix", "shared/b/", "--yes").stdout == "Deleted 1 key.\n"
+    assert [entry.key for entry in validator.store.range("")] == [b"shared/c"]
+
+
+def test_commands_obey_the_roles(members: list[Member]) -> None:
+    validator, miner = members
+    validator.store.put("shared/a", "")
+    validator.store.put(f"validators/{validator.hotkey}/secret", "")
+    for arguments in (["list"], ["list", "validators/"], ["delete", "shared/a"], ["delete", "--prefix", "-y", ""]):
+        denied = run(miner.socket, "store", *arguments)
+        assert (denied.returncode, denied.stdout) == (1, "")
+        assert "permission denied" in denied.stderr
+    assert len(validator.store.range("")) == 2
+
+
+def test_can_i_shows_the_usage_only_where_it_is_known(members: list[Member]) -> None:
+    validator, miner = members
+    key = f"miners/{miner.hotkey}/a"
+    miner.store.put(key, "")
+    assert validator.store.get(key) == b""
+    assert "stores  1 of 100 keys" in run(validator.socket, "can-i", "write", key, "--as", miner.hotkey).stdout
+    on_miner = run(miner.socket, "can-i", "write", key).stdout
+    assert "limits  100 keys, 64 KiB" in on_miner
+    assert "stores" not in on_miner
