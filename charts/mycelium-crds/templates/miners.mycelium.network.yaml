@@ -5012,6 +5012,12 @@ spec:
                     format: uint64
                     minimum: 0.0
                     type: integer
+                  tier:
+                    description: >-
+                      Name of the Network tier that ranks this validator in elections. Absent if the
+                      validator is in no tier.
+                    nullable: true
+                    type: string
                 required:
                 - appliedIndex
                 - nodeId

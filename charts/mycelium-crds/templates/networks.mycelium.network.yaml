@@ -842,7 +842,9 @@ spec:
                       pattern: ^[0-9]{1,10}(\.[0-9]{1,9})?$
                       x-kubernetes-int-or-string: true
                     name:
-                      description: Name of the tier, shown in status and logs.
+                      description: >-
+                        Name of the tier, shown in each Validator's `status.group.tier` and by `kubectl
+                        get validators -o wide`.
                       maxLength: 63
                       minLength: 1
                       type: string

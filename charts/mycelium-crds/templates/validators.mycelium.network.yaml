@@ -75,6 +75,10 @@ spec:
       name: Hotkey
       priority: 1
       type: string
+    - jsonPath: .status.group.tier
+      name: Tier
+      priority: 1
+      type: string
     - jsonPath: .status.conditions[?(@.type=="UpToDate")].message
       name: Update
       priority: 1
@@ -5034,6 +5038,12 @@ spec:
                     format: uint64
                     minimum: 0.0
                     type: integer
+                  tier:
+                    description: >-
+                      Name of the Network tier that ranks this validator in elections. Absent if the
+                      validator is in no tier.
+                    nullable: true
+                    type: string
                 required:
                 - appliedIndex
                 - nodeId

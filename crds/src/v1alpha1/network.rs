@@ -140,7 +140,7 @@ pub struct ChainSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TierSpec {
-    /// Name of the tier, shown in status and logs.
+    /// Name of the tier, shown in each Validator's `status.group.tier` and by `kubectl get validators -o wide`.
     #[schemars(length(min = 1, max = 63))]
     pub name: String,
     /// Minimum stake weight of the tier, in alpha.

@@ -248,6 +248,9 @@ pub struct SidecarStatus {
 pub struct GroupMemberStatus {
     /// Role in the group: `leader`, `follower`, `candidate`, `learner`, or `none` if the validator is not a member.
     pub role: String,
+    /// Name of the Network tier that ranks this validator in elections. Absent if the validator is in no tier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tier: Option<String>,
     /// SS58 address of the leader's hotkey, as reported by this validator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,

@@ -39,6 +39,7 @@ use super::{
     printcolumn(name = "Checkpoint", type_ = "date", priority = "1", json_path = ".status.checkpoint.time"),
     printcolumn(name = "Network", type_ = "string", priority = "1", json_path = ".spec.networkRef.name"),
     printcolumn(name = "Hotkey", type_ = "string", priority = "1", json_path = ".status.hotkey"),
+    printcolumn(name = "Tier", type_ = "string", priority = "1", json_path = ".status.group.tier"),
     printcolumn(name = "Update", type_ = "string", priority = "1", json_path = ".status.conditions[?(@.type==\"UpToDate\")].message"),
     selectable = ".spec.networkRef.name"
 )]

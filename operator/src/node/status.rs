@@ -102,8 +102,10 @@ fn sidecar_status(sidecar: &StatusBody) -> SidecarStatus {
 
 fn group_status(sidecar: &StatusBody) -> Option<GroupMemberStatus> {
     let group = sidecar.group.as_ref()?;
+    let own_weight = group.weights.iter().find(|weight| weight.hotkey == sidecar.hotkey);
     Some(GroupMemberStatus {
         role: role_name(group.role).into(),
+        tier: own_weight.and_then(|weight| weight.tier.clone()),
         leader: group.leader.map(|leader| leader.to_string()),
         node_id: group.node_id.to_string(),
         term: group.term,

@@ -231,6 +231,22 @@ fn an_unreadable_metagraph_is_one_warning_without_figures() {
 }
 
 #[test]
+fn a_validator_shows_its_own_tier() {
+    let weight = |seed, tier: &str| sidecar_util::http::WeightBody {
+        hotkey: crate::fixtures::hotkey(seed),
+        tier: Some(tier.into()),
+        band: 0,
+        stake: sidecar_util::Tao::default(),
+    };
+    let mut group = crate::fixtures::group_report("g", GroupRole::Follower, Some(2), 3);
+    group.weights = vec![weight(2, "gold"), weight(1, "silver")];
+    let body = StatusBody { group: Some(group), ..status_body() };
+    let known = Observed { pod: Some(ready_pod()), sidecar: PollResult::Status(Arc::new(body)), ..observed() };
+    let status = status_of(&validator(|_| {}), &known);
+    assert_eq!(status.group.unwrap().tier.as_deref(), Some("silver"));
+}
+
+#[test]
 fn an_operator_that_has_just_started_takes_nothing_back() {
     let mut node = validator(|_| {});
     let mut body = status_body();

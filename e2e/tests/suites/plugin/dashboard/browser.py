@@ -103,6 +103,8 @@ def validator(page: Page, _namespace: str, folder: Path) -> None:
         expect(page.locator("#group tbody a")).to_contain_text(["val-1"])
         expect(page.locator("#group tbody tr")).to_have_count(3)
         expect(page.locator("#group tbody")).to_contain_text("leader")
+        expect(page.locator("#group th")).to_contain_text(["Tier", "Reason"])
+        expect(page.locator("#group tbody small")).to_have_text(3 * [re.compile(r"\w+ \w+")])
         # The second miner of the quickstart answers half of the questions.
         miners = [r"UID 3: weight 6\d.*, consensus 6\d", r"UID 4: weight 3\d.*, consensus 3\d"]
         expect(page.locator("#weights .miner title")).to_have_text([re.compile(miner) for miner in miners])

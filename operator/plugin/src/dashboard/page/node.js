@@ -97,13 +97,15 @@ function group({ status, group }, member) {
       { "data-key": `${one.hotkey} ${one.replica}` },
       h("td", member(one.hotkey)),
       h("td", one.replica),
-      h("td", { title: one.reason }, roles[one.role] ?? one.role),
+      h("td", one.tier ?? "–"),
+      h("td", roles[one.role] ?? one.role),
       h("td", one.health),
+      h("td", h("small", one.reason)),
     );
   const leads = leader ? ["Leader: ", member(leader), `, in term ${term}.`] : "The group has no leader.";
   return [
     role && h("p.muted", `This validator's role: ${roles[role] ?? role}. `, leads),
-    group.data && table(["Member", "Replica", "Role", "Health"], group.data.members.map(line)),
+    group.data && table(["Member", "Replica", "Tier", "Role", "Health", "Reason"], group.data.members.map(line)),
   ];
 }
 
