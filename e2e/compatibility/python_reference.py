@@ -16,6 +16,8 @@ OWN = ["weights", "scores", "metagraph", "subnets", "connection", "wallet", "key
 OWN += ["", "auth", "aio", "sidecar", "models", "store", "locks", "errors"]
 FIBER = ["chain.weights", "chain.metagraph", "chain.fetch_nodes", "chain.post_ip_to_chain", "chain.signatures"]
 FIBER += ["chain.chain_utils", "chain.models", "validator.client", "validator.handshake"]
+FIBER += ["chain.interface", "encrypted", "encrypted.validator.client", "encrypted.validator.handshake"]
+FIBER += ["encrypted.miner.server", "encrypted.miner.dependencies", "encrypted.miner.security.encryption"]
 # Docstrings contain lists of these kinds.
 LISTS = {"parameters", "attributes", "raises"}
 
@@ -39,7 +41,7 @@ def public(members: Mapping[str, Item]) -> list[Item]:
 
 def signature(function: Item, name: str, module: Item) -> str:
     """Signature without `self`, and with the values of private constants. A long one has a line for each parameter."""
-    text = re.sub(r"\((self|cls)(, )?", "(", str(function.signature(name=name)), count=1)
+    text = re.sub(r"\((self|cls)(, )?", "(", str(function.signature(name=name, return_type=True)), count=1)
     text = re.sub(r"= (_[A-Z_]+)\b", lambda match: f"= {module[match[1]].value}", text)
     if len(text) > 100:
         opened, rest = text.split("(", 1)
@@ -60,6 +62,8 @@ def class_entry(item: Item) -> Iterator[str]:
     for member in public(item.members):
         if member.is_attribute:
             kind = f": {member.annotation}" if member.annotation else ""
+            if not kind and "class-attribute" in member.labels:
+                kind = f" = {member.value}"
             # The models of the sidecar's API describe their fields in comments.
             text = documentation(member) or names.comment_above(item.lines_collection[item.filepath], member.lineno - 1)
             fields.append(f"- `{member.name}{kind}`" + (f": {text}" if text else ""))

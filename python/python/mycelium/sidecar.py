@@ -266,6 +266,9 @@ class Sidecar:
         Requests with the same `idempotency_key` are executed once. The exception of a failed request has the key, so
         that `submission(error.idempotency_key)` returns the result later. If the sidecar restarts, the call continues.
         `timeout` is in seconds.
+
+        `wait` decides when this method and the other submissions return: `"finalization"` once the block is final,
+        `"inclusion"` once a block contains the extrinsic, and `"none"` once the sidecar has accepted the request.
         """
         scores = _scores.checked(weights)
         options = _given(

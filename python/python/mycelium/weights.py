@@ -148,6 +148,9 @@ def set_weights(  # noqa: PLR0913
     UIDs or hotkeys as its index. `url` is the address of the chain, or an open connection. The subnet decides whether
     the weights are set directly or committed, in both cases with one call.
 
+    `wait` decides when the call returns: `"finalization"` once the block with the weights is final, `"inclusion"` once
+    a block contains them, and `"none"` once they have been accepted for submission.
+
     `on_behalf_of` is the hotkey of another validator, which has made this keypair its weight delegate or proxy. Calls
     with the same `idempotency_key` submit once, also after a crash, and return the same receipt. Processes that share a
     keypair wait for each other. `timeout` is in seconds. `progress` is called with the name of each step: `checking`,
