@@ -11,7 +11,7 @@ from mycelium.encrypted.miner.core.configuration import factory_config as encryp
 from mycelium.miner.core.configuration import factory_config
 from mycelium_devchain import plugin
 from peers import MINERS_SEED, VALIDATOR, node
-from processes import Devchain, SidecarProcess, network_config, write_hotkey, write_wallet
+from processes import Devchain, SidecarProcess, network_config, until, write_hotkey, write_wallet
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -24,6 +24,8 @@ def pytest_configure(config: pytest.Config) -> None:
 def chain(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Devchain]:
     """A chain that runs during all tests."""
     with Devchain(tmp_path_factory.mktemp("chain")) as chain:
+        # Any test can be the first of its worker, and some compare the latest block with the genesis block.
+        until("the first block", lambda: chain.block or None)
         yield chain
 
 
