@@ -30,6 +30,7 @@ check_kind_version() {
 # Sets `scratch` to a directory that is removed at the end. It is in the checkout, because Docker's snap package has its own /tmp.
 make_scratch() {
   mkdir -p "${root:?}/target"
+  # mktemp replaces the Xs with random characters, so that builds which run at the same time do not share files.
   scratch=$(mktemp -d "$root/target/images.XXXXXX")
   trap 'rm -rf "$scratch"' EXIT
 }
