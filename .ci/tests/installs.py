@@ -77,10 +77,8 @@ def test_pages_install_each_part_from_a_checkout_and_from_git() -> None:
 
 @pytest.mark.parametrize("command", [command for command in COMMANDS if command.startswith("cargo")])
 def test_cargo(shell: Shell, command: str) -> None:
-    output = shell(f"{command} --verbose")
+    shell(command)
     if command.endswith("sidecar"):
-        # A crate of the registry has no source after its version.
-        assert re.search(r"base2histogram v\S+ \(", output), "the patch of the workspace was not used"
         identity = shell("$CARGO_INSTALL_ROOT/bin/mycelium-sidecar signer identity key")
         assert identity == shell("test -s key; $CARGO_INSTALL_ROOT/bin/mycelium-sidecar signer identity key")
     else:

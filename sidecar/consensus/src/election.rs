@@ -1,7 +1,7 @@
 //! Elections. `ranking` orders the voters by election weight and `performance`, `campaign` starts elections in this order, and
 //! `watchdog` starts one if nobody else does. `explain` shows the ranking to people.
 //!
-//! Idle tasks do not wake up: openraft's ticks are off, and `heartbeat` sends heartbeats only while the leader has followers.
+//! Idle tasks do not wake up: openraft's timers are off, and `heartbeat` sends heartbeats only while the leader has followers.
 
 pub(crate) mod campaign;
 pub(crate) mod explain;

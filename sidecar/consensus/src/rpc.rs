@@ -6,6 +6,7 @@ pub(crate) mod directory;
 pub(crate) mod external;
 pub(crate) mod guard;
 pub(crate) mod learners;
+pub(crate) mod messages;
 pub(crate) mod network;
 pub(crate) mod progress;
 pub(crate) mod snapshot_receiver;

@@ -136,7 +136,9 @@ impl Campaigner {
     fn due(&self, sample: &Sample, membership: &Membership, pings: &Pings) -> Duration {
         let faults = &self.link.faults();
         let order = Ranking { weights: self.replica.live().state.weights(), faults }.campaign_order(membership);
-        let silent_leader = Some(sample.vote.leader_id.node_id).filter(|_| sample.vote.committed);
+        // A leader that still answers pings may have restarted. It then campaigns too, and keeps its rank.
+        let leader = Some(sample.vote.leader_id.node_id).filter(|_| sample.vote.committed);
+        let silent_leader = leader.filter(|id| !pings.has_replied(*id));
         let silent_after = self.timing.silent_after();
         let rank = rank(&order, self.me, |id| Some(id) == silent_leader || pings.is_silent(id, silent_after));
         // An uncommitted vote comes from an unfinished campaign, so there is no lease. The candidate may have won just
@@ -208,6 +210,10 @@ impl Pings {
         self.since.get_or_insert(now);
         self.last_round = Some(now);
         true
+    }
+
+    fn has_replied(&self, id: NodeId) -> bool {
+        self.replies.lock().last.contains_key(&id)
     }
 
     /// Whether a voter has not replied for longer than `time`, counted from the first round.

@@ -1,9 +1,7 @@
 //! Sends the heartbeats of the leader.
 //!
-//! openraft triggers heartbeats with ticks, five per heartbeat interval, on every member. Mycelium needs ticks only for
-//! the heartbeats of a leader, because `campaign` runs the elections. For a follower, or a leader without other
-//! members, ticks would only cause 50 wake-ups per second. Ticks are therefore off, except while [`crate::election::watchdog`]
-//! needs them, and this task triggers heartbeats while there are other members.
+//! openraft's own timer also runs on a leader without other members, which is the usual group on a single server. That
+//! timer is therefore off, and this task triggers heartbeats only while there is a member to receive them.
 
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;

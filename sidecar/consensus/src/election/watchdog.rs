@@ -11,8 +11,8 @@ use crate::election::campaign::Sample;
 use crate::storage::state_machine::Raft;
 use crate::types::timing::Timing;
 
-/// Pause between two attempts, in leases. If elections were always on, a voter without a quorum would send pre-votes at
-/// every tick.
+/// Pause between two attempts, in leases. If elections were always on, a voter without a quorum would send pre-votes after
+/// every election timeout.
 const PAUSE_LEASES: u32 = 2;
 
 pub(crate) struct Watchdog {
@@ -37,20 +37,14 @@ impl Watchdog {
                     idle_ms = idle.as_millis(),
                     "no leader for too long: turning on openraft's own elections"
                 );
-                self.native_elections(true);
+                self.raft.runtime_config().elect(true);
                 tokio::time::sleep(self.timing.lease).await;
-                self.native_elections(false);
+                self.raft.runtime_config().elect(false);
                 tokio::time::sleep(self.timing.lease * PAUSE_LEASES).await;
             } else {
                 tokio::time::sleep(timeout.saturating_sub(idle).max(self.timing.lease / 4)).await;
             }
         }
-    }
-
-    /// openraft checks at each tick whether to campaign, so elections need ticks.
-    fn native_elections(&self, on: bool) {
-        self.raft.runtime_config().elect(on);
-        self.raft.runtime_config().tick(on);
     }
 
     fn voters(&self) -> usize {

@@ -9,11 +9,11 @@ use sidecar_util::Hotkey;
 
 use crate::node::inner::Inner;
 use crate::rpc::guard;
+use crate::rpc::messages::Appended;
 use crate::rpc::wire::{
     Details, Hello, Lane, PeerRefusal, PeerRequest, ReplyBody, RequestBody, SNAPSHOT_BYTES_MAX, SnapshotChunk,
 };
 use crate::storage::snapshot::Snapshot;
-use crate::types::type_config::AppendResponse;
 
 impl Inner {
     pub(super) async fn handle(&self, request: PeerRequest, from: Option<Hotkey>) -> Result<ReplyBody, PeerRefusal> {
@@ -56,22 +56,23 @@ impl Inner {
             RequestBody::Ping => Ok(ReplyBody::Pong),
             RequestBody::Append(append) => {
                 guard::check_entries(&append, &link.disk.log)?;
-                let response = self.raft.append_entries(append).await.map_err(|error| stopped(&error))?;
+                let result = self.raft.append_entries(append).await.map_err(|error| stopped(&error))?;
+                let response = Appended::from(result);
                 if let Some(faults) = request.faults
-                    && !matches!(response, AppendResponse::HigherVote(_))
+                    && !matches!(response, Appended::HigherVote(_))
                 {
                     *link.performance.faults.lock() = faults;
                 }
                 Ok(ReplyBody::Append(response))
             }
-            RequestBody::Vote(vote) => {
-                guard::check_term(&vote, self.term())?;
-                let vote = self.transfers.authorise(vote, self.timing.heartbeat).await;
+            RequestBody::Vote(candidacy) => {
+                guard::check_term(candidacy.vote, self.term())?;
+                let vote = self.transfers.authorise(candidacy, self.timing.heartbeat).await;
                 self.raft.vote(vote).await.map(ReplyBody::Vote).map_err(|error| stopped(&error))
             }
-            RequestBody::PreVote(mut vote) => {
-                guard::check_term(&vote, self.term())?;
-                vote.leadership_transfer = false;
+            RequestBody::PreVote(candidacy) => {
+                guard::check_term(candidacy.vote, self.term())?;
+                let vote = candidacy.into_ordinary_request();
                 self.raft.pre_vote(vote).await.map(ReplyBody::Vote).map_err(|error| stopped(&error))
             }
             RequestBody::Snapshot(chunk) => self.take_chunk(chunk).await,

@@ -116,11 +116,12 @@ async fn leader_refuses_what_a_member_of_another_owner_must_not_propose() {
     group.end().await;
 }
 
-/// A vote request for the next term with an up-to-date log and the flag `leadership_transfer`.
+/// A vote request for the next term with an up-to-date log, which claims that the leader has handed over.
 async fn forged_campaign(node: &Inner) -> VoteRequest {
     let last_log_id = node.raft.with_raft_state(|state| state.log_ids.last().copied()).await.unwrap();
     let vote = Vote::new(node.term() + 1, node.node_id);
-    VoteRequest { leadership_transfer: true, ..VoteRequest::new(vote, last_log_id) }
+    let leader = node.raft.server_metrics().borrow_watched().vote;
+    VoteRequest { leadership_transfer_from: Some(leader), ..VoteRequest::new(vote, last_log_id) }
 }
 
 async fn request_vote(voter: &Inner, from: &Inner, vote: VoteRequest) -> VoteResponse {
@@ -130,7 +131,7 @@ async fn request_vote(voter: &Inner, from: &Inner, vote: VoteRequest) -> VoteRes
         incarnation: me.incarnation,
         from: me.node_id,
         to: voter.node_id,
-        body: RequestBody::Vote(vote),
+        body: RequestBody::Vote(vote.into()),
         faults: None,
     };
     match voter.handle(request, Some(me.hotkey)).await {
@@ -150,14 +151,14 @@ async fn forged_hand_over_does_not_depose_the_leader() {
         assert!(!response.vote_granted, "member {seed} voted against a healthy leader");
     }
     assert_eq!((group.status(leader).role, group.status(leader).term), (GroupRole::Leader, term));
-    // openraft itself trusts the flag. Without the check in `guard`, the attack would succeed.
+    // openraft itself trusts the claim. Without the check in `guard`, the attack would succeed.
     let deadline = Instant::now() + Duration::from_mins(1);
     loop {
         let campaign = forged_campaign(group.get(attacker)).await;
         if group.get(voter).raft.vote(campaign).await.unwrap().vote_granted {
             break;
         }
-        assert!(Instant::now() < deadline, "openraft now checks the flag itself: remove the check in `guard`");
+        assert!(Instant::now() < deadline, "openraft now checks the claim itself: remove the check in `guard`");
     }
     group.end().await;
 }

@@ -1,9 +1,9 @@
 //! Checks incoming messages before openraft handles them.
 //!
 //! Dropping a message is always safe, because the network could have lost the same message. openraft itself trusts all
-//! senders: any member could send the vote of another member. Any member could also set the flag `leadership_transfer`,
-//! which makes voters ignore the lease of a healthy leader. This module therefore clears the flag, unless the leader
-//! itself has announced the hand-over.
+//! senders: any member could send the vote of another member. Any member could also claim to be the leader's chosen
+//! successor, which makes voters ignore the lease of a healthy leader. This module therefore ignores that claim, unless
+//! the leader itself has announced the hand-over.
 
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::rpc::directory::Directory;
+use crate::rpc::messages::Candidacy;
 use crate::rpc::wire::{PeerRefusal, PeerRequest, RequestBody};
 use crate::storage::disk::Identity;
 use crate::storage::log::Log;
@@ -118,8 +119,8 @@ pub(crate) fn check_entries(request: &AppendRequest, log: &Log) -> Result<(), Pe
 }
 
 /// Refuses vote requests with a term that is far too high.
-pub(crate) fn check_term(request: &VoteRequest, known: u64) -> Result<(), PeerRefusal> {
-    let requested = request.vote.leader_id.term;
+pub(crate) fn check_term(vote: Vote, known: u64) -> Result<(), PeerRefusal> {
+    let requested = vote.leader_id.term;
     if requested > known.saturating_add(TERM_JUMP_MAX) {
         Err(PeerRefusal::TermJump { requested, known })
     } else {
@@ -167,23 +168,23 @@ impl Transfers {
         announced.filter(|hand_over| hand_over.is_for(leader)).map(|hand_over| hand_over.reason)
     }
 
-    /// Clears the flag `leadership_transfer` if no announcement permits the campaign.
+    /// Builds the request for openraft. It overrides the leader's lease only if an announcement permits the campaign.
     ///
     /// The announcement and the campaign arrive on different connections. If the campaign arrives first, this function
     /// waits up to `timeout` for the announcement.
-    pub(crate) async fn authorise(&self, mut request: VoteRequest, timeout: Duration) -> VoteRequest {
-        if request.leadership_transfer {
-            let mut announced = self.announced.subscribe();
-            let permitted =
-                announced.wait_for(|announced| announced.is_some_and(|hand_over| hand_over.permits(&request.vote)));
-            request.leadership_transfer =
-                tokio::time::timeout(timeout, permitted).await.is_ok_and(|found| found.is_ok());
-            if !request.leadership_transfer {
-                tracing::warn!(
-                    candidate = request.vote.leader_id.node_id,
-                    "ignoring a hand-over that the leader did not announce"
-                );
-            }
+    pub(crate) async fn authorise(&self, candidacy: Candidacy, timeout: Duration) -> VoteRequest {
+        let mut request = candidacy.into_ordinary_request();
+        if !candidacy.is_hand_over {
+            return request;
+        }
+        let mut announced = self.announced.subscribe();
+        let permitted =
+            announced.wait_for(|announced| announced.is_some_and(|hand_over| hand_over.permits(&candidacy.vote)));
+        if let Ok(Ok(announcement)) = tokio::time::timeout(timeout, permitted).await {
+            request.leadership_transfer_from = announcement.map(|hand_over| hand_over.leader);
+        } else {
+            let candidate = candidacy.vote.leader_id.node_id;
+            tracing::warn!(candidate, "ignoring a hand-over that the leader did not announce");
         }
         request
     }
@@ -248,7 +249,7 @@ mod tests {
     }
 
     fn vote(node_id: NodeId) -> RequestBody {
-        RequestBody::Vote(VoteRequest::new(Vote::new(5, node_id), None))
+        RequestBody::Vote(VoteRequest::new(Vote::new(5, node_id), None).into())
     }
 
     fn append(node_id: NodeId) -> RequestBody {
@@ -315,20 +316,21 @@ mod tests {
 
     #[test]
     fn vote_request_with_a_far_higher_term_is_refused() {
-        let check = |term| check_term(&VoteRequest::new(Vote::new(term, 2), None), 10);
+        let check = |term| check_term(Vote::new(term, 2), 10);
         assert_eq!(check(1010), Ok(()));
         assert_eq!(check(1011), Err(PeerRefusal::TermJump { requested: 1011, known: 10 }));
     }
 
-    fn campaign(term: u64, node_id: NodeId) -> VoteRequest {
-        VoteRequest { leadership_transfer: true, ..VoteRequest::new(Vote::new(term, node_id), None) }
+    /// Returns the leader whose lease a candidate may override, after the candidate has claimed a hand-over.
+    async fn overridden(transfers: &Transfers, term: u64, node_id: NodeId) -> Option<Vote> {
+        let candidacy = Candidacy { vote: Vote::new(term, node_id), last_log_id: None, is_hand_over: true };
+        transfers.authorise(candidacy, Duration::from_millis(50)).await.leadership_transfer_from
     }
 
     #[tokio::test(start_paused = true)]
     async fn transfer_flag_needs_an_announcement_by_the_leader() {
         let transfers = Transfers::new();
-        let timeout = Duration::from_millis(50);
-        assert!(!transfers.authorise(campaign(6, 2), timeout).await.leadership_transfer, "nothing announced");
+        assert_eq!(overridden(&transfers, 6, 2).await, None, "nothing announced");
         let leader = Vote::new_committed(5, 1);
         let forged = TransferRequest::new(Vote::new_committed(5, 2), 2, None);
         let announce = |request: &TransferRequest, followed: &Vote| {
@@ -340,11 +342,11 @@ mod tests {
         announce(&real, &leader).unwrap();
         let reason = |term, node_id| transfers.reason(LeaderId { term, node_id });
         assert_eq!([reason(6, 2), reason(7, 2), reason(6, 3)], [Some(ElectionReason::HigherRank), None, None]);
-        assert!(!transfers.authorise(campaign(6, 3), timeout).await.leadership_transfer, "another candidate");
-        assert!(!transfers.authorise(campaign(9, 2), timeout).await.leadership_transfer, "another term");
-        assert!(transfers.authorise(campaign(6, 2), timeout).await.leadership_transfer);
+        assert_eq!(overridden(&transfers, 6, 3).await, None, "another candidate");
+        assert_eq!(overridden(&transfers, 9, 2).await, None, "another term");
+        assert_eq!(overridden(&transfers, 6, 2).await, Some(leader));
         tokio::time::advance(ANNOUNCEMENT_LIFE).await;
-        assert!(!transfers.authorise(campaign(6, 2), timeout).await.leadership_transfer, "too late");
+        assert_eq!(overridden(&transfers, 6, 2).await, None, "too late");
     }
 
     #[tokio::test(start_paused = true)]
@@ -356,7 +358,7 @@ mod tests {
             let request = TransferRequest::new(leader, 2, None);
             transfers.announce(&request, ElectionReason::LeaderStopped, &leader).unwrap();
         };
-        let (vote, ()) = tokio::join!(transfers.authorise(campaign(6, 2), Duration::from_millis(50)), announce);
-        assert!(vote.leadership_transfer);
+        let (vote, ()) = tokio::join!(overridden(&transfers, 6, 2), announce);
+        assert_eq!(vote, Some(leader));
     }
 }

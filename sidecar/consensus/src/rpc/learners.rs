@@ -10,7 +10,8 @@ use sidecar_store::Command;
 use sidecar_store::charter::Trust;
 use sidecar_util::Hotkey;
 
-use crate::types::type_config::{AppendResponse, NodeId, Vote};
+use crate::rpc::messages::Appended;
+use crate::types::type_config::{NodeId, Vote};
 
 /// Whether a member may propose a command.
 pub(crate) fn may_propose(trust: Trust, (hotkey, node): (&Hotkey, NodeId), command: &Command) -> bool {
@@ -36,19 +37,19 @@ impl Confirmed {
         learner: NodeId,
         vote: Vote,
         (previous, last): (Option<u64>, Option<u64>),
-        response: &AppendResponse,
+        response: Appended,
     ) -> bool {
         let mut all = self.0.lock();
         all.retain(|_, (of, _)| *of == vote);
         let (_, confirmed) = all.entry(learner).or_insert((vote, None));
         match response {
-            AppendResponse::Success => {
+            Appended::Everything => {
                 *confirmed = last.max(previous).max(*confirmed);
                 true
             }
-            AppendResponse::Conflict => previous > *confirmed,
+            Appended::Conflict => previous > *confirmed,
             // A leader that was replaced learns that from the voters.
-            AppendResponse::HigherVote(_) | AppendResponse::PartialSuccess(_) => false,
+            Appended::HigherVote(_) | Appended::Until(_) => false,
         }
     }
 }
@@ -60,12 +61,12 @@ mod tests {
     #[test]
     fn learner_cannot_depose_the_leader_or_deny_entries() {
         let (confirmed, vote) = (Confirmed::default(), Vote::new_committed(3, 1));
-        let admits = |vote, previous, response| confirmed.admits(2, vote, (previous, Some(9)), &response);
-        assert!(!admits(vote, None, AppendResponse::Conflict), "every log begins at the start");
-        assert!(admits(vote, Some(5), AppendResponse::Conflict));
-        assert!(admits(vote, Some(4), AppendResponse::Success));
-        assert!(!admits(vote, Some(9), AppendResponse::Conflict));
-        assert!(!admits(vote, Some(9), AppendResponse::HigherVote(Vote::new(4, 2))));
-        assert!(admits(Vote::new_committed(4, 1), Some(9), AppendResponse::Conflict));
+        let admits = |vote, previous, response| confirmed.admits(2, vote, (previous, Some(9)), response);
+        assert!(!admits(vote, None, Appended::Conflict), "every log begins at the start");
+        assert!(admits(vote, Some(5), Appended::Conflict));
+        assert!(admits(vote, Some(4), Appended::Everything));
+        assert!(!admits(vote, Some(9), Appended::Conflict));
+        assert!(!admits(vote, Some(9), Appended::HigherVote(Vote::new(4, 2))));
+        assert!(admits(Vote::new_committed(4, 1), Some(9), Appended::Conflict));
     }
 }

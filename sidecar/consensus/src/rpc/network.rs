@@ -25,7 +25,7 @@ use crate::storage::state_machine::Raft;
 use crate::types::performance::{FaultTable, Performance};
 use crate::types::timing::Timing;
 use crate::types::type_config::{
-    AppendRequest, AppendResponse, NodeId, PeerNode, SnapshotResponse, TransferRequest, TransferResponse, TypeConfig,
+    AppendRequest, AppendResult, NodeId, PeerNode, SnapshotResponse, TransferRequest, TransferResponse, TypeConfig,
     Vote, VoteRequest, VoteResponse,
 };
 
@@ -208,30 +208,29 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &mut self,
         rpc: AppendRequest,
         option: RPCOption,
-    ) -> Result<AppendResponse, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult, RPCError<TypeConfig>> {
         // openraft limits both heartbeats and entries to one heartbeat interval. Entries need more time, because the
         // member writes them to disk first. Otherwise the leader would send entries again whenever a disk is slow.
         let timeout = if rpc.entries.is_empty() { option.hard_ttl() } else { self.link.timing.lease };
-        let (vote, previous) = (rpc.vote, rpc.prev_log_id.map(|id| id.index));
-        let indexes = (previous, rpc.entries.last().map(|entry| entry.log_id.index));
-        let admits = |peer: &Self, response: &AppendResponse| {
-            !peer.is_untrusted() || peer.link.confirmed.admits(peer.target, vote, indexes, response)
-        };
-        match self.call(RPCTypes::AppendEntries, RequestBody::Append(rpc), timeout).await? {
-            ReplyBody::Append(response) if admits(self, &response) => Ok(response),
-            reply => Err(unexpected(&reply)),
+        let (vote, previous, last) = (rpc.vote, rpc.prev_log_id, rpc.last_log_id());
+        let reply = self.call(RPCTypes::AppendEntries, RequestBody::Append(rpc), timeout).await?;
+        let ReplyBody::Append(appended) = reply else { return Err(unexpected(&reply)) };
+        let indexes = (previous.map(|id| id.index), last.map(|id| id.index));
+        if self.is_untrusted() && !self.link.confirmed.admits(self.target, vote, indexes, appended) {
+            return Err(unexpected(&reply));
         }
+        appended.into_result(previous, last).ok_or_else(|| unexpected(&reply))
     }
 
     async fn vote(&mut self, rpc: VoteRequest, option: RPCOption) -> Result<VoteResponse, RPCError<TypeConfig>> {
-        match self.call(RPCTypes::Vote, RequestBody::Vote(rpc), option.hard_ttl()).await? {
+        match self.call(RPCTypes::Vote, RequestBody::Vote(rpc.into()), option.hard_ttl()).await? {
             ReplyBody::Vote(response) => Ok(response),
             reply => Err(unexpected(&reply)),
         }
     }
 
     async fn pre_vote(&mut self, rpc: VoteRequest, option: RPCOption) -> Result<VoteResponse, RPCError<TypeConfig>> {
-        match self.call(RPCTypes::Vote, RequestBody::PreVote(rpc), option.hard_ttl()).await? {
+        match self.call(RPCTypes::Vote, RequestBody::PreVote(rpc.into()), option.hard_ttl()).await? {
             ReplyBody::Vote(response) => Ok(response),
             reply => Err(unexpected(&reply)),
         }

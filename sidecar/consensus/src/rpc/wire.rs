@@ -15,13 +15,14 @@ use sidecar_util::config::TimingProfile;
 use sidecar_util::consensus::ElectionReason;
 use sidecar_util::{Hotkey, MemberId, NetUid};
 
+use crate::rpc::messages::{Appended, Candidacy};
 use crate::rpc::progress::Progress;
 use crate::storage::segment::SEGMENT_BYTES;
 use crate::types::performance::{FaultTable, Flushes};
 use crate::types::proposal::Proposal;
 use crate::types::type_config::{
-    AppendRequest, AppendResponse, LeaderId, NodeId, SnapshotMeta, SnapshotResponse, TransferRequest, TransferResponse,
-    Vote, VoteRequest, VoteResponse,
+    AppendRequest, LeaderId, NodeId, SnapshotMeta, SnapshotResponse, TransferRequest, TransferResponse, Vote,
+    VoteResponse,
 };
 
 /// Maximum size of a message, in bytes. Log entries are sent in messages of up to 1
@@ -69,8 +70,8 @@ pub(crate) enum RequestBody {
     Hello,
     Ping,
     Append(#[serde(with = "crate::types::format")] AppendRequest),
-    Vote(#[serde(with = "crate::types::format")] VoteRequest),
-    PreVote(#[serde(with = "crate::types::format")] VoteRequest),
+    Vote(Candidacy),
+    PreVote(Candidacy),
     Snapshot(SnapshotChunk),
     /// Hands the leadership over, and announces this to the other members.
     TransferLeader(#[serde(with = "crate::types::format")] TransferRequest, ElectionReason),
@@ -120,7 +121,7 @@ pub struct PeerReply {
 pub(crate) enum ReplyBody {
     Hello(Hello),
     Pong,
-    Append(#[serde(with = "crate::types::format")] AppendResponse),
+    Append(Appended),
     /// The reply to a vote or a pre-vote.
     Vote(#[serde(with = "crate::types::format")] VoteResponse),
     /// The snapshot is not complete. Contains the offset of the next chunk.
@@ -361,7 +362,7 @@ mod tests {
             offset: 5,
             bytes: vec![1, 2, 3],
         };
-        let vote = VoteRequest::new(Vote::new(4, 1), Some(log_id));
+        let vote = Candidacy { vote: Vote::new(4, 1), last_log_id: Some(log_id), is_hand_over: false };
         let check = |body, kind, lane| {
             let sent = request(body);
             let got = PeerRequest::decode(&sent.encode()).unwrap();
@@ -372,7 +373,7 @@ mod tests {
         check(RequestBody::Ping, "ping", Lane::Control);
         check(append(Vec::new()), "heartbeat", Lane::Control);
         check(append(vec![entry]), "append", Lane::Data);
-        check(RequestBody::Vote(vote.clone()), "vote", Lane::Control);
+        check(RequestBody::Vote(vote), "vote", Lane::Control);
         check(RequestBody::PreVote(vote), "pre_vote", Lane::Control);
         check(RequestBody::Snapshot(chunk), "snapshot", Lane::Bulk);
         let transfer = TransferRequest::new(Vote::new_committed(3, 1), 2, Some(log_id));

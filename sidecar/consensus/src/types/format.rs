@@ -9,19 +9,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use openraft::EntryPayload;
-use openraft::errors::MembershipError;
+use openraft::errors::NodeNotFound;
 use openraft::raft::TransferLeaderError;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::types::proposal::Proposal;
 use crate::types::type_config::{
-    AppendRequest, AppendResponse, Entry, LeaderId, LogId, Membership, NodeId, PeerNode, SnapshotMeta,
-    SnapshotResponse, StoredMembership, TransferRequest, TransferResponse, Vote, VoteRequest, VoteResponse,
+    AppendRequest, Entry, LeaderId, LogId, Membership, NodeId, PeerNode, SnapshotMeta, SnapshotResponse,
+    StoredMembership, TransferRequest, TransferResponse, Vote, VoteResponse,
 };
 
 /// The reason why a decoded value is not valid. Only memberships have conditions.
-pub(crate) type Invalid = MembershipError<NodeId>;
+pub(crate) type Invalid = NodeNotFound<NodeId>;
 
 /// A type of openraft, and the type that is encoded in its place.
 pub(crate) trait Format: Sized {
@@ -212,49 +212,6 @@ impl Format for AppendRequest {
     }
 }
 
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Appended {
-    Everything,
-    Until(<Option<LogId> as Format>::Encoded),
-    Conflict,
-    HigherVote(<Vote as Format>::Encoded),
-}
-
-impl Format for AppendResponse {
-    type Encoded = Appended;
-
-    fn to_encoded(&self) -> Self::Encoded {
-        match self {
-            Self::Success => Appended::Everything,
-            Self::PartialSuccess(last) => Appended::Until(last.to_encoded()),
-            Self::Conflict => Appended::Conflict,
-            Self::HigherVote(vote) => Appended::HigherVote(vote.to_encoded()),
-        }
-    }
-
-    fn from_encoded(encoded: Self::Encoded) -> Result<Self, Invalid> {
-        Ok(match encoded {
-            Appended::Everything => Self::Success,
-            Appended::Until(last) => Self::PartialSuccess(Format::from_encoded(last)?),
-            Appended::Conflict => Self::Conflict,
-            Appended::HigherVote(vote) => Self::HigherVote(Vote::from_encoded(vote)?),
-        })
-    }
-}
-
-impl Format for VoteRequest {
-    /// Vote, last entry of the candidate, and whether the leader hands over.
-    type Encoded = (<Vote as Format>::Encoded, <Option<LogId> as Format>::Encoded, bool);
-
-    fn to_encoded(&self) -> Self::Encoded {
-        (self.vote.to_encoded(), self.last_log_id.to_encoded(), self.leadership_transfer)
-    }
-
-    fn from_encoded((vote, last, leadership_transfer): Self::Encoded) -> Result<Self, Invalid> {
-        Ok(Self { vote: Vote::from_encoded(vote)?, last_log_id: Format::from_encoded(last)?, leadership_transfer })
-    }
-}
-
 impl Format for VoteResponse {
     /// Vote of the member, its last entry, and whether it has granted the vote.
     type Encoded = (<Vote as Format>::Encoded, <Option<LogId> as Format>::Encoded, bool);
@@ -370,11 +327,6 @@ mod tests {
         let entries = vec![entry(EntryPayload::Blank)];
         let append = AppendRequest { vote, prev_log_id: Some(log_id), entries, leader_commit: None };
         check(&append, "05ac02010105ac02090105ac02090000");
-        check(&AppendResponse::Success, "00");
-        check(&AppendResponse::PartialSuccess(Some(log_id)), "010105ac0209");
-        check(&AppendResponse::Conflict, "02");
-        check(&AppendResponse::HigherVote(vote), "0305ac0201");
-        check(&VoteRequest { vote, last_log_id: None, leadership_transfer: true }, "05ac02010001");
         check(&VoteResponse { vote, last_log_id: Some(log_id), vote_granted: false }, "05ac02010105ac020900");
         check(&SnapshotResponse { vote }, "05ac0201");
         check(&TransferRequest::new(vote, 301, None), "05ac0201ad0200");

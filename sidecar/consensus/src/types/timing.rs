@@ -116,14 +116,14 @@ impl Timing {
             heartbeat_interval: millis(self.heartbeat),
             election_timeout_min: millis(self.election_min),
             election_timeout_max: millis(self.lease),
-            // `campaign` and `heartbeat` replace elections and ticks. `watchdog` turns both on if no voter campaigns.
+            // `campaign` and `heartbeat` replace openraft's timers. `watchdog` turns elections on if no voter campaigns.
             enable_elect: false,
             enable_tick: false,
             enable_pre_vote: Some(true),
             // The followers write an entry to disk at the same time as the leader.
             broadcast_submitted_on_append: Some(true),
-            // A leader without a quorum pauses its heartbeats. Otherwise it would renew the leases of the members that
-            // it still reaches, and they could not vote for a new leader.
+            // A leader without a quorum pauses its heartbeats and replication. Otherwise it would renew the leases of
+            // the members that it still reaches, and they could not vote for a new leader.
             quorum_loss_probe_interval: Some(millis(self.lease * 2)),
             // A restarted leader needs a new election, because its state may be older than the entries that it
             // confirmed.
@@ -133,7 +133,7 @@ impl Timing {
             replication_lag_threshold: ENTRIES_PER_SNAPSHOT * 2,
             purge_batch_size: 256,
             install_snapshot_timeout: millis(self.chunk_timeout()),
-            backoff: format!("{}ms ..{}ms", millis(self.heartbeat), millis(self.lease)),
+            backoff: Some(format!("{}ms ..{}ms", millis(self.heartbeat), millis(self.lease))),
             ..Config::default()
         };
         config.validate().expect("a test validates all profiles")
