@@ -2,6 +2,7 @@
 //!
 //! `external` has the messages of clients that are no members.
 
+pub(crate) mod appends;
 pub(crate) mod directory;
 pub(crate) mod external;
 pub(crate) mod guard;

@@ -4,6 +4,9 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt as _};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::RPCOption;
@@ -15,6 +18,7 @@ use sidecar_util::consensus::ElectionReason;
 use sidecar_util::{MemberId, NetUid};
 use tokio::time::Instant;
 
+use crate::rpc::appends;
 use crate::rpc::directory::Directory;
 use crate::rpc::learners::Confirmed;
 use crate::rpc::transport::{PeerTransport, TransportError};
@@ -209,17 +213,20 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: AppendRequest,
         option: RPCOption,
     ) -> Result<AppendResult, RPCError<TypeConfig>> {
-        // openraft limits both heartbeats and entries to one heartbeat interval. Entries need more time, because the
-        // member writes them to disk first. Otherwise the leader would send entries again whenever a disk is slow.
-        let timeout = if rpc.entries.is_empty() { option.hard_ttl() } else { self.link.timing.lease };
-        let (vote, previous, last) = (rpc.vote, rpc.prev_log_id, rpc.last_log_id());
-        let reply = self.call(RPCTypes::AppendEntries, RequestBody::Append(rpc), timeout).await?;
-        let ReplyBody::Append(appended) = reply else { return Err(unexpected(&reply)) };
-        let indexes = (previous.map(|id| id.index), last.map(|id| id.index));
-        if self.is_untrusted() && !self.link.confirmed.admits(self.target, vote, indexes, appended) {
-            return Err(unexpected(&reply));
-        }
-        appended.into_result(previous, last).ok_or_else(|| unexpected(&reply))
+        self.append(rpc, option.hard_ttl()).await
+    }
+
+    fn stream_append<S>(
+        &mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'_, Result<BoxStream<'_, Result<AppendResult, RPCError<TypeConfig>>>, RPCError<TypeConfig>>>
+    where
+        S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
+    {
+        let (peer, timeout) = (&*self, option.hard_ttl());
+        let replies = appends::send_all(input, move |request| peer.append(request, timeout));
+        Box::pin(std::future::ready(Ok(replies.boxed())))
     }
 
     async fn vote(&mut self, rpc: VoteRequest, option: RPCOption) -> Result<VoteResponse, RPCError<TypeConfig>> {
@@ -263,6 +270,24 @@ impl RaftNetworkV2<TypeConfig> for Peer {
 }
 
 impl Peer {
+    async fn append(
+        &self,
+        rpc: AppendRequest,
+        heartbeat_timeout: Duration,
+    ) -> Result<AppendResult, RPCError<TypeConfig>> {
+        // openraft limits both heartbeats and entries to one heartbeat interval. Entries need more time, because the
+        // member writes them to disk first. Otherwise the leader would send entries again whenever a disk is slow.
+        let timeout = if rpc.entries.is_empty() { heartbeat_timeout } else { self.link.timing.lease };
+        let (vote, previous, last) = (rpc.vote, rpc.prev_log_id, rpc.last_log_id());
+        let reply = self.call(RPCTypes::AppendEntries, RequestBody::Append(rpc), timeout).await?;
+        let ReplyBody::Append(appended) = reply else { return Err(unexpected(&reply)) };
+        let indexes = (previous.map(|id| id.index), last.map(|id| id.index));
+        if self.is_untrusted() && !self.link.confirmed.admits(self.target, vote, indexes, appended) {
+            return Err(unexpected(&reply));
+        }
+        appended.into_result(previous, last).ok_or_else(|| unexpected(&reply))
+    }
+
     /// Sends the snapshot in chunks. Each reply contains the next offset.
     async fn send_snapshot(
         &self,
