@@ -22,6 +22,8 @@ pub(super) const MAGIC: &[u8; 4] = b"MYCR";
 pub(super) const FORMAT: u8 = 1;
 /// Size of everything before the [`SnapshotMeta`].
 const HEAD_BYTES: usize = 13;
+/// A new file is flushed in steps of this size. The log's next flush would otherwise wait for the whole snapshot.
+const FLUSH_BYTES: u64 = 1024 * 1024;
 /// Start of the names of new files.
 const NEW: &str = "snapshot-";
 
@@ -87,7 +89,11 @@ impl NewSnapshot {
     /// Adds the next part of the encoded state.
     pub(crate) fn write(&mut self, part: &[u8]) -> io::Result<()> {
         self.file.write_all(part)?;
+        let before = self.size;
         self.size += wide(part.len());
+        if self.size / FLUSH_BYTES > before / FLUSH_BYTES {
+            self.file.as_file().sync_data()?;
+        }
         Ok(())
     }
 

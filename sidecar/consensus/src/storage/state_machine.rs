@@ -20,6 +20,9 @@ use crate::storage::snapshot::{NewSnapshot, Snapshot, SnapshotFile, StoredSnapsh
 use crate::storage::space::{FULL_PAUSE, is_full};
 use crate::types::type_config::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
 
+/// After an entry of this size, replication and replies get their turn on the group's only thread.
+const LARGE_BYTES: usize = 32 * 1024;
+
 /// The handle to openraft.
 pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
@@ -106,6 +109,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let index = entry.log_id.index();
             self.last = Some(entry.log_id);
             self.proposals.follow(*entry.log_id.committed_leader_id());
+            let is_large = matches!(&entry.payload, EntryPayload::Normal(proposal) if proposal.size() >= LARGE_BYTES);
             let reply = match entry.payload {
                 EntryPayload::Blank => self.replica.apply(index, None),
                 EntryPayload::Normal(proposal) => {
@@ -122,6 +126,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             };
             if let Some(responder) = responder {
                 responder.send(reply);
+            }
+            if is_large {
+                tokio::task::yield_now().await;
             }
         }
         Ok(())

@@ -27,7 +27,8 @@ const WRITE_BYTES_MIN: u32 = 2 * 1024;
 pub(crate) const STEP_BYTES: u64 = 128;
 
 /// Size of the writes that are in the log at the same time, and not applied yet. A write of a member waits at most for these.
-const OPEN_WRITE_BYTES: u32 = 256 * 1024;
+/// A larger write goes to the log alone.
+const OPEN_WRITE_BYTES: u32 = 64 * 1024;
 
 /// Maximum wait of a request. After 3 seconds, the sidecar of a client sends its request to the next member.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(2);
