@@ -261,7 +261,7 @@ PM2 := $(MYCELIUM_HOME)/pm2/node_modules/.bin/pm2
 subnets: build package $(VENV)/.test $(UV) $(PM2) $(TOOLS)/python/3.9/bin/python $(TOOLS)/python/3.14/bin/python
 	@cd e2e/subnet && PYTHONPATH=$(CURDIR)/e2e/devchain/python:$(BIN)/package UV=$(UV) PM2=$(PM2) $(VENV)/bin/python -m pytest -q -n 2 -k '$(ONLY)'
 
-# Judge the store with etcd's own client and checker (ONLY=etcdctl|access|etcd-client|history|planted|group|perf|scans|roles|outside|tokens|clients|outages|update, BEFORE=older sidecar for update).
+# Judge the store with etcd's own client and checker (ONLY=etcdctl|access|etcd-client|history|planted|group|perf|scans|roles|outside|tokens|clients|outages|update|mixed, BEFORE=older sidecar for the last two).
 .PHONY: judge
 judge: $(VENV)/.interpreter $(GO) build
 	@MYCELIUM_SIDECAR_BEFORE=$(BEFORE) $(VENV)/bin/python e2e/judges/run.py $(if $(ONLY),--only $(ONLY))

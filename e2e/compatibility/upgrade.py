@@ -18,6 +18,7 @@ import pytest
 # In this release, a hotkey could sign on one subnet only.
 FIRST = "f280815"
 LATER = ["328bdb4", "b397633", "2f496c57", "70e15b6f"]
+PROGRAMS = ["mycelium-operator", "mycelium-sidecar"]
 ROOT = Path(__file__).resolve().parents[2]
 BUILT = Path(os.environ["MYCELIUM_SIDECAR"]).parent
 DEADLINE_S = 600
@@ -80,10 +81,22 @@ def until(what: str, probe: Callable[[], bool]) -> None:
 def build_release(release: str) -> Path:
     """Compile the operator and the sidecar of a release. The chain and the Python package are those of today."""
     source = BUILT.parent / release
-    if not (source / "Cargo.toml").exists():
-        source.mkdir(exist_ok=True)
-        run("git", "archive", f"--output={source}.tar", release)
-        run("tar", "--extract", f"--file={source}.tar", f"--directory={source}")
+    programs = source / "target/debug"
+    if not all((programs / name).exists() for name in PROGRAMS):
+        compile_release(release, source, programs)
+    for name in ("mycelium-devchain", "wheels"):
+        (programs / name).unlink(missing_ok=True)
+        (programs / name).symlink_to(BUILT / name)
+    return source
+
+
+def compile_release(release: str, source: Path, programs: Path) -> None:
+    """All releases share one target directory, so that their common dependencies are compiled only once."""
+    shutil.rmtree(source, ignore_errors=True)
+    programs.mkdir(parents=True)
+    run("git", "archive", f"--output={source}.tar", release)
+    # With the times of the commit, Cargo would take the crates of the previous release for up to date.
+    run("tar", "--extract", "--touch", f"--file={source}.tar", f"--directory={source}")
     if release == FIRST:
         # It has no profile that compiles fast. Our `.cargo` replaces the one with its patch of a dependency.
         shutil.copytree(ROOT / ".cargo", source / ".cargo", dirs_exist_ok=True)
@@ -91,13 +104,11 @@ def build_release(release: str) -> Path:
         sections = r"\[patch\.crates-io\].*?\n\n|\[profile\.dev\].*?(?=\[profile\.release\])"
         ours = re.findall(sections, (ROOT / "Cargo.toml").read_text(), re.DOTALL)
         (source / "Cargo.toml").write_text(manifest + "".join(ours))
-    build = ["cargo", "build", "--workspace", "--bin=mycelium-operator", "--bin=mycelium-sidecar"]
-    run("env", f"--chdir={source}", *build, "--target-dir=target")
-    for name in ("mycelium-devchain", "wheels"):
-        link = source / "target/debug" / name
-        link.unlink(missing_ok=True)
-        link.symlink_to(BUILT / name)
-    return source
+    shared = BUILT.parent / "releases"
+    build = ["cargo", "build", "--workspace", *(f"--bin={name}" for name in PROGRAMS)]
+    run("env", f"--chdir={source}", *build, f"--target-dir={shared}")
+    for name in PROGRAMS:
+        shutil.copy(shared / "debug" / name, programs)
 
 
 def install(source: Path, target: Path, *, has_gateway: bool = False) -> str:
@@ -156,6 +167,11 @@ def commit(node: str, key: str) -> tuple[object, object]:
 def test_group_upgrades_under_load(release: str) -> None:
     earlier = build_release(release) / "target/debug/mycelium-sidecar"
     run("env", f"MYCELIUM_SIDECAR_BEFORE={earlier}", "e2e/judges/run.py", "--short", "--only", "update")
+
+
+def test_group_with_members_of_the_last_release_survives_faults() -> None:
+    earlier = build_release(LATER[-1]) / "target/debug/mycelium-sidecar"
+    run("env", f"MYCELIUM_SIDECAR_BEFORE={earlier}", "e2e/judges/run.py", "--short", "--only", "mixed")
 
 
 @pytest.fixture

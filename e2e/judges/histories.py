@@ -20,6 +20,7 @@ from programs import (
     BEFORE,
     SIDECAR,
     TIMEOUT_S,
+    JudgeError,
     free_port,
     judges,
     server,
@@ -40,6 +41,9 @@ WRITES = 200
 SHORT_WRITES = 40
 # Time for which a disk is full. The store refuses writes then, so they cannot be counted.
 FULL_S = 2.5
+# Longer than two leases, after which a leader without a quorum pauses its replication.
+WITHOUT_QUORUM_S = 3
+HAND_OVERS_MAX = 5
 
 
 class Checker:
@@ -192,3 +196,48 @@ def update(session: Session) -> None:
             checker.step(running)
             session.add("update: history", checker.failure())
         until("equal states", lambda: len({group_status(url)["state_hash"] for url in running}) == 1)
+
+
+def mixed(session: Session) -> None:
+    """Checks the history of a group of old and new sidecars under faults, once with each kind as its leader."""
+    for kind in ("old", "new"):
+        with validators(program=BEFORE) as running:
+            first = until_leader(running)
+            # Whoever leads in the end has a follower of the other kind.
+            with ended(running, first, signal.SIGTERM, str(SIDECAR)):
+                until_leader([url for url in running if url != first])
+            programs = {url: str(SIDECAR) if url == first else BEFORE for url in running}
+            leader = until_leader(running)
+            if kind == "new":
+                leader = hand_over(running, first)
+            with contextlib.closing(Checker(session, "puts", running)) as checker:
+                checker.step(running)
+                followers = [url for url in running if url != leader]
+                # The member gets a new node ID, so the leader has to change the membership.
+                wiped = followers[0] if kind == "new" else first
+                with ended(running, wiped, signal.SIGKILL, programs[wiped]):
+                    shutil.rmtree(node_folder(wiped) / "data")
+                    checker.step([url for url in running if url != wiped])
+                until_leader(running)
+                checker.step(running)
+                with frozen(*(running[url] for url in followers)):
+                    time.sleep(WITHOUT_QUORUM_S)
+                leader = until_leader(running)
+                checker.step(running)
+                with ended(running, leader, signal.SIGKILL, programs[leader]):
+                    checker.step([url for url in running if url != leader])
+                until_leader(running)
+                checker.step(running)
+                session.add(f"mixed, {kind} leader: history", checker.failure())
+            until("equal states", lambda: len({group_status(url)["state_hash"] for url in running}) == 1)
+
+
+def hand_over(running: Running, successor: str) -> str:
+    """Restarts old leaders until this member leads, and returns it. The others must run the older sidecar."""
+    for _ in range(HAND_OVERS_MAX):
+        leader = until_leader(running)
+        if leader == successor:
+            return leader
+        with ended(running, leader, signal.SIGTERM, BEFORE):
+            until_leader([url for url in running if url != leader])
+    raise JudgeError(f"{successor} does not lead after {HAND_OVERS_MAX} hand-overs")

@@ -23,6 +23,8 @@
     upkeep         checks default rights, space, restores, deregistered hotkeys, and new rules without a chain
     update         updates three validators one after the other, and checks the history. `MYCELIUM_SIDECAR_BEFORE` is
                    the path of the older sidecar. Without it, this judge does not run.
+    mixed          keeps old and new sidecars in one group, while a disk is wiped, the quorum is lost and the leader is
+                   killed. It needs the same variable
 
 `run.py --only NAME…` runs some of the judges. With `--short`, they run their short forms, also with unoptimised
 programs. `TEST_SEED` is the seed of the traffic and of the planted faults. The programs are compiled once, in
@@ -41,7 +43,7 @@ from clusters import clusters
 from comparison import access, etcdctl
 from compatibility import clients
 from crate import etcd_client
-from histories import group, history, planted, update
+from histories import group, history, mixed, planted, update
 from load import perf, scans
 from outages import outages
 from owners import joining, miners, owners, replicas
@@ -58,7 +60,7 @@ def main() -> int:
     judges |= {"replicas": replicas, "owners": owners, "joining": joining, "miners": miners}
     judges |= {"perf": perf, "scans": scans, "roles": roles, "outside": outside, "tokens": tokens}
     judges |= {"clients": clients, "outages": outages, "upkeep": upkeep}
-    judges |= {"update": update} if BEFORE else {}
+    judges |= {"update": update, "mixed": mixed} if BEFORE else {}
     default = list(judges)
     judges |= {"clusters": clusters}
     parser = argparse.ArgumentParser(description="Judge the store with etcd's own programs.")
