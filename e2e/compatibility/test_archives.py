@@ -3,6 +3,7 @@
 import gzip
 import io
 import json
+import re
 import subprocess
 import sys
 import tarfile
@@ -74,6 +75,8 @@ def test_bad_archives_change_nothing(volume: Path, tmp_path: Path) -> None:
         (archive((MANIFEST, START), ("scores", "x")), "incomplete"),
         (archive((".mycelium-state/run.json", "")), "no files"),
         (archive(("large", "x" * (2 << 20))), "--max-mib"),
+        (archive(("x" * 5000, "")), "more than 4096 bytes"),
+        (archive(("x" * (2 << 20), "")), "more than 1 MiB of headers"),
         (good[:-6] + bytes([good[-6] ^ 1]) + good[-5:], "checksum"),
         (gzip.compress(gzip.decompress(archive(("scores", "x" * 900)))[:1000]), ""),
         *((good[:size], "") for size in range(0, len(good), 50)),
@@ -84,6 +87,17 @@ def test_bad_archives_change_nothing(volume: Path, tmp_path: Path) -> None:
             with pytest.raises(RuntimeError, match=f"nothing has changed.*{message}"):
                 state(volume, "import", "--replace", "--max-mib=1", *flags, stdin=content)
     assert (shell(tmp_path, "find . | sort"), scores(volume)) == (files, ["own"] * 4)
+
+
+def test_file_names_cannot_control_the_terminal(volume: Path) -> None:
+    name, escaped = "a\x1b[2J\x9b\nerror: b", r"a\u{1b}[2J\u{9b}\nerror: b"
+    with pytest.raises(RuntimeError, match=re.escape(r"../\u{1b}[2J\nerror: b")):
+        state(volume, "import", "--replace", stdin=archive(("../\x1b[2J\nerror: b", "")))
+    (volume / SOURCE / "subnet" / name).write_bytes(bytes(2 << 20))
+    assert escaped in state(volume, "export", "--max-mib=1").stderr.decode()
+    report = state(volume, "export", "--max-mib=1", "--report").stderr.decode()
+    assert report.strip().isprintable()
+    assert json.loads(report)["skipped"][0]["path"] == f"/code/subnet/{name}"
 
 
 def test_data_beyond_the_limit_is_reported_and_survives_a_restore(volume: Path) -> None:

@@ -9,6 +9,8 @@ use std::io::{self, IsTerminal as _, Write as _};
 
 use anyhow::Result;
 use serde::Serialize;
+use sidecar_util::escape;
+pub(crate) use sidecar_util::escape::{line, lines};
 pub(crate) use sidecar_util::short_duration as duration;
 
 use self::manifest::Manifest;
@@ -31,25 +33,8 @@ impl Format {
             Self::Json => serde_json::to_string_pretty(&Manifest(&value))? + "\n",
             Self::Yaml => serde_saphyr::to_string(&Manifest(&value))?,
         };
-        // Neither format escapes all characters that a terminal obeys. They occur only in double quotes.
-        let escape = |c: char| if c != '\n' && is_unsafe(c) { format!("\\u{:04x}", u32::from(c)) } else { c.into() };
-        Ok(text.chars().map(escape).collect())
+        Ok(escape::document(&text))
     }
-}
-
-/// Control characters, and those that change the direction of text.
-fn is_unsafe(c: char) -> bool {
-    c.is_control() || matches!(c, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
-
-/// Foreign text for one line, with visible escapes in place of control characters.
-pub(crate) fn line(text: &str) -> String {
-    text.chars().map(|c| if is_unsafe(c) { c.escape_default().to_string() } else { c.into() }).collect()
-}
-
-/// Foreign text that keeps its line breaks.
-pub(crate) fn lines(text: &str) -> String {
-    text.lines().map(line).collect::<Vec<_>>().join("\n")
 }
 
 /// Writes a result to standard output.
@@ -142,7 +127,7 @@ mod tests {
         for text in ["a\x1b\u{9b}\n\u{202e}", "plain \u{202e} text", "two\nlines \u{2066}\n", "it's: \u{200f}"] {
             let value = serde_json::json!({ "text": text, "numbers": [7, -1, 0.5] });
             let (json, yaml) = (Format::Json.text(&value)?, Format::Yaml.text(&value)?);
-            assert!(!format!("{json}{yaml}").contains(|c| c != '\n' && is_unsafe(c)), "{json}{yaml}");
+            assert!(!format!("{json}{yaml}").contains(|c| c != '\n' && escape::is_unsafe(c)), "{json}{yaml}");
             assert_eq!(serde_json::from_str::<serde_json::Value>(&json)?, value);
             assert_eq!(serde_saphyr::from_str::<serde_json::Value>(&yaml)?, value);
         }

@@ -22,6 +22,7 @@ mod inventory;
 mod report;
 mod scope;
 mod selection;
+mod tar_entries;
 mod walk;
 
 pub use self::area::{Area, INTERNAL, Layout, NEEDS_CODE, PACKAGES, SOURCE, Tree};
@@ -33,4 +34,5 @@ pub use self::inventory::{Inventory, Item, PackRequest};
 pub use self::report::{ExportReport, Reason, SetSummary, Skipped, describe, format_size};
 pub use self::scope::{Scope, Settings};
 pub use self::selection::Selection;
+pub use self::tar_entries::{DamagedArchive, TarInput, for_each_tar_entry};
 pub use self::walk::{Entry, ReadError, Walker, open};

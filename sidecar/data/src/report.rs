@@ -6,6 +6,7 @@ use std::fmt;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use sidecar_util::escape;
 
 use crate::area::Area;
 
@@ -67,7 +68,7 @@ impl fmt::Display for Skipped {
             Reason::Symlink => "a symlink",
         };
         let path = if self.path.is_empty() { "." } else { &self.path };
-        write!(f, "`{path}` ({}, {reason})", format_size(self.bytes))
+        write!(f, "`{}` ({}, {reason})", escape::line(path), format_size(self.bytes))
     }
 }
 

@@ -23,7 +23,10 @@ const DEPTH_MAX: usize = 128;
 
 /// A file or directory that could not be read.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot read `{}` ({cause}): make it readable for the validator's user, or remove it", path.display())]
+#[error(
+    "cannot read `{}` ({cause}): make it readable for the validator's user, or remove it",
+    sidecar_util::escape::line(&path.to_string_lossy())
+)]
 pub struct ReadError {
     /// The path of the entry.
     pub path: PathBuf,

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Metadata, Permissions};
 use std::io::{self, ErrorKind, Read};
+use std::ops::Bound;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown, lchown, symlink};
 use std::path::{Component, Path, PathBuf};
 
@@ -114,8 +115,16 @@ impl Staging {
         self.check(path)?;
         self.links.remove(path);
         if self.directories.contains_key(path) {
-            self.directories.retain(|directory, _| !directory.starts_with(path));
-            self.links.retain(|link| !link.starts_with(path));
+            // Paths are sorted by their components, so everything in a directory directly follows it.
+            let is_inside = |other: &&PathBuf| other.starts_with(path);
+            let from_here = (Bound::Included(path), Bound::Unbounded);
+            let directories = self.directories.range::<Path, _>(from_here).map(|(directory, _)| directory);
+            for directory in directories.take_while(is_inside).cloned().collect::<Vec<_>>() {
+                self.directories.remove(&directory);
+            }
+            for link in self.links.range::<Path, _>(from_here).take_while(is_inside).cloned().collect::<Vec<_>>() {
+                self.links.remove(&link);
+            }
         }
         match self.root.as_ref().map(|root| remove(&root.join(path))) {
             Some(Err(error)) if error.kind() != ErrorKind::NotADirectory => Err(error),
@@ -140,5 +149,23 @@ impl Staging {
             }
         }
         sync(&root)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn removing_a_directory_forgets_only_its_own_content() {
+        let mut staging = Staging::default();
+        let attributes = Attributes { mode: 0o755, uid: 0, gid: 0, modified: (0, 0) };
+        for directory in ["a", "a-b", "a.b", "a/b", "a/b/c", "ab"].map(Path::new) {
+            staging.add(directory, attributes, Item::<File>::Directory).unwrap();
+            staging.add(&directory.join("link"), attributes, Item::<File>::Link("target".into())).unwrap();
+        }
+        staging.remove(Path::new("a")).unwrap();
+        assert!(staging.directories.keys().eq(["a-b", "a.b", "ab"].map(Path::new)));
+        assert!(staging.links.iter().eq(["a-b/link", "a.b/link", "ab/link"].map(Path::new)));
     }
 }

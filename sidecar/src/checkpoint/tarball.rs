@@ -13,7 +13,7 @@ use flate2::Compression;
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
 use serde::{Deserialize, Serialize};
-use sidecar_data::{Class, Exclusions, Layout, SOURCE, Scope};
+use sidecar_data::{Class, Exclusions, Layout, SOURCE, Scope, for_each_tar_entry};
 use sidecar_util::check_version;
 use tar::{EntryType, Header};
 
@@ -109,23 +109,21 @@ impl<W: Write> Writer<W> {
 /// # Errors
 /// The file is damaged, too large or of a newer release, or an entry would be outside of the directory.
 pub(crate) fn read(input: impl Read, bytes_max: Option<u64>, staging: &mut Staging) -> anyhow::Result<Scope> {
-    let mut tar = tar::Archive::new(MultiGzDecoder::new(input));
     let (mut manifest, mut outward_link, mut has_files) = (None::<Manifest>, None, false);
     let (mut sizes, mut bytes) = (BTreeMap::new(), 0_u64);
-    for found in tar.entries()? {
-        let mut found = found?;
+    let mut rest = for_each_tar_entry(MultiGzDecoder::new(input), |found| {
         let path: PathBuf = found.path()?.components().filter(|part| *part != Component::CurDir).collect();
         if path == Path::new(MANIFEST) {
             let mut json = Vec::new();
             found.take(RECORD_BYTES_MAX).read_to_end(&mut json)?;
             check_version(&path, &json, "version", VERSION)?;
             manifest = Some(serde_json::from_slice(&json).with_context(|| format!("`{MANIFEST}` is damaged"))?);
-            continue;
+            return Ok(());
         }
         let is_source = manifest.is_some() && path.starts_with(SOURCE);
         let is_internal = path.iter().next().is_some_and(|top| Class::of_path(top.as_ref(), true) == Class::Internal);
         if is_internal && !is_source {
-            continue;
+            return Ok(());
         }
         if let (Some(limit), false) = (bytes_max, is_source) {
             // A file that has changed during the backup is in the archive more than once.
@@ -136,10 +134,10 @@ pub(crate) fn read(input: impl Read, bytes_max: Option<u64>, staging: &mut Stagi
             outward_link = Some(path.clone());
         }
         has_files |= !found.header().entry_type().is_dir();
-        unpack(&path, &mut found, staging).with_context(|| format!("`{}`", path.display()))?;
-    }
+        unpack(&path, found, staging).with_context(|| format!("`{}`", path.display()))
+    })?;
     // The checksum is at the end.
-    io::copy(&mut tar.into_inner(), &mut io::sink())?;
+    io::copy(&mut rest, &mut io::sink())?;
     ensure!(has_files || bytes_max.is_none(), "the archive has no files");
 
     match (manifest, outward_link) {

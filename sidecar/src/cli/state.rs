@@ -14,6 +14,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use sidecar_client::{Address, Client};
 use sidecar_data::{Exclusions, Settings};
+use sidecar_util::escape;
 
 use crate::args::DEFAULTS;
 use crate::checkpoint::directory::Directory;
@@ -107,7 +108,7 @@ impl StateArgs {
 }
 
 pub(super) async fn run(command: StateCommand) -> anyhow::Result<()> {
-    match command {
+    let result = match command {
         StateCommand::Restore(args) => restore::run(&args).await,
         StateCommand::Save(args) => save::run(&args).await,
         StateCommand::Export(args) => transfer::export(&args),
@@ -117,5 +118,7 @@ pub(super) async fn run(command: StateCommand) -> anyhow::Result<()> {
         StateCommand::Switch(args) => switch::run(&args),
         StateCommand::Sets(args) => sets::list(&args),
         StateCommand::RestoreSet(args) => sets::restore(&args),
-    }
+    };
+    // Errors quote file names, which the validator or the author of an archive has chosen.
+    result.map_err(|error| anyhow::anyhow!(escape::line(&format!("{error:#}"))))
 }

@@ -22,6 +22,7 @@ pub mod access;
 pub mod chain;
 pub mod config;
 pub mod consensus;
+pub mod escape;
 pub mod group;
 pub mod http;
 pub mod proof;

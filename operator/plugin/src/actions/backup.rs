@@ -62,7 +62,7 @@ pub(super) struct Transfer {
     /// Validator or miner, as NAME, validator/NAME or miner/NAME. With `all`, the backup directory.
     pub(super) name: String,
     /// Size limit for `state` in MiB, up to 4096. The files in state.path must fit within the limit. A backup reports
-    /// any other data that does not fit.
+    /// any other data that does not fit. The git checkout does not count towards the limit.
     #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub(super) max_mib: u32,
     #[command(flatten)]

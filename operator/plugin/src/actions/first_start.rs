@@ -9,11 +9,12 @@ use crds::v1alpha1::conditions::READY;
 use crds::v1alpha1::first_start::remove_instructions;
 use flate2::read::MultiGzDecoder;
 use serde_json::json;
+use sidecar_data::for_each_tar_entry;
 
 use super::target::{Target, machine};
 use crate::keys::{self, Kind};
 use crate::kubectl::Kubectl;
-use crate::output::shell;
+use crate::output::{self, shell};
 use crate::state_gate;
 use crate::wait::{Progress, Timeout};
 
@@ -36,17 +37,16 @@ pub(crate) fn find_held(kubectl: &Kubectl, name: &str) -> Result<Target> {
 
 /// The first archive comes from the user's machine, where a wallet can be beside the scores.
 pub(super) fn refuse_keys(archive: File, not_a_key: &[String]) -> Result<()> {
-    for entry in tar::Archive::new(MultiGzDecoder::new(archive)).entries()? {
-        let entry = entry?;
+    for_each_tar_entry(MultiGzDecoder::new(archive), |entry| {
         // Only a backup of a pod has that directory, and the tests in a checkout often contain example keys.
         if !entry.header().entry_type().is_file() || entry.path()?.starts_with(sidecar_data::SOURCE) {
-            continue;
+            return Ok(());
         }
         let path = entry.path()?.into_owned();
         let mut content = Vec::new();
         entry.take(keys::SEARCHED_BYTES).read_to_end(&mut content)?;
-        let Some(kind) = keys::in_file(&path, &content) else { continue };
-        let name = path.to_string_lossy().into_owned();
+        let Some(kind) = keys::in_file(&path, &content) else { return Ok(()) };
+        let name = output::line(&path.to_string_lossy());
         let found =
             format!("`{name}` in the archive seems to contain {}: pack the files without it", kind.description());
         if kind == Kind::Coldkey {
@@ -55,7 +55,8 @@ pub(super) fn refuse_keys(archive: File, not_a_key: &[String]) -> Result<()> {
         if !not_a_key.iter().any(|allowed| path.starts_with(allowed)) {
             bail!("{found}. If it is not a wallet key, pass `--not-a-key={}`", shell([name.as_str()]));
         }
-    }
+        Ok(())
+    })?;
     Ok(())
 }
 

@@ -2,6 +2,7 @@
 
 use anyhow::Context as _;
 use clap::Args;
+use sidecar_util::escape;
 
 use super::VolumeArgs;
 use crate::checkpoint::sets::Sets;
@@ -21,7 +22,8 @@ pub(crate) struct RestoreSetArgs {
 }
 
 pub(super) fn list(args: &VolumeArgs) -> anyhow::Result<()> {
-    show(&(serde_json::to_string(&Sets { root: args.open()?.root }.list())? + "\n"))
+    let json = serde_json::to_string(&Sets { root: args.open()?.root }.list())?;
+    show(&(escape::document(&json) + "\n"))
 }
 
 pub(super) fn restore(args: &RestoreSetArgs) -> anyhow::Result<()> {

@@ -7,6 +7,7 @@ use std::os::fd::AsFd as _;
 use anyhow::{Context as _, bail, ensure};
 use clap::{Args, value_parser};
 use sidecar_data::{Area, Reason};
+use sidecar_util::escape;
 
 use super::VolumeArgs;
 use crate::checkpoint::export::{self, Extent};
@@ -19,7 +20,7 @@ use crate::checkpoint::tarball;
 struct TransferArgs {
     #[command(flatten)]
     volume: VolumeArgs,
-    /// Maximum data size in MiB, from 1 to 4096
+    /// Maximum data size in MiB, from 1 to 4096. The git checkout does not count towards it
     #[arg(long, default_value_t = 256, value_parser = value_parser!(u32).range(1..=4096))]
     max_mib: u32,
     /// Transfer all data without a size limit, as `backup all` and `restore all` do
@@ -74,7 +75,7 @@ pub(super) fn export(args: &ExportArgs) -> anyhow::Result<()> {
         bail!(ScanError::KeepsChanging(busy.path.clone().into()));
     }
     if args.report {
-        return Ok(writeln!(io::stderr(), "{}", serde_json::to_string(&report)?)?);
+        return Ok(writeln!(io::stderr(), "{}", escape::document(&serde_json::to_string(&report)?))?);
     }
     for skipped in &report.skipped {
         writeln!(io::stderr(), "warning: the archive has no usable copy of {skipped}")?;

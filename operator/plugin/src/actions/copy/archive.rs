@@ -6,16 +6,17 @@ use std::fs;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use sidecar_data::{Class, Entry, Item};
+use sidecar_data::{Class, DamagedArchive, Entry, Item, for_each_tar_entry};
 use tar::{EntryType, Header};
 
 use super::report::{Cause, Omission, Report};
 use super::rules::{Rules, is_portable, plain, walk};
 use crate::checksum::Hashing;
 use crate::keys::{self, Kind};
+use crate::output;
 
 /// Unless the top directory of a volume has these bits, the kubelet changes the mode of every file at the next start.
 const VOLUME_ROOT_MODE: u32 = 0o2770;
@@ -55,7 +56,7 @@ impl<W: Write> Packer<W> {
         let walked =
             walk(&self.rules.walker.clone(), from, &self.to.clone(), |entry, path| match self.add_local(entry, path) {
                 Err(error) if self.rules.is_in_use && is_gone(&error) => Ok(false),
-                added => added.with_context(|| format!("`{}`", path.display())),
+                added => added.with_context(|| format!("`{}`", output::line(&path.to_string_lossy()))),
             });
         let fix = if self.rules.is_in_use {
             "make its files readable for your user"
@@ -102,16 +103,13 @@ impl<W: Write> Packer<W> {
     pub(super) fn pack_stream(mut self, input: impl Read) -> Result<Report> {
         const DAMAGED: &str =
             "standard input is not a complete tar archive: check the command before the `|`, and do not compress it";
-        let mut archive = tar::Archive::new(input);
-        for entry in archive.entries()? {
-            // The library's message quotes the input.
-            let entry = entry.ok().context(DAMAGED)?;
+        let rest = for_each_tar_entry(input, |entry| {
             let (path, link, old) = (plain(entry.path()?), entry.link_name()?.map(PathBuf::from), entry.header());
             let mut header = Header::new_gnu();
             header.set_entry_type(match old.entry_type() {
                 EntryType::Regular | EntryType::GNUSparse => EntryType::Regular,
                 kind @ (EntryType::Directory | EntryType::Symlink | EntryType::Link) => kind,
-                _ => continue,
+                _ => return Ok(()),
             });
             header.set_size(entry.size());
             header.set_mode(old.mode()?);
@@ -126,9 +124,12 @@ impl<W: Write> Packer<W> {
             if self.takes(&path, is_directory, class) {
                 self.add(&path, class, header, link.as_deref(), entry)?;
             }
-        }
+            anyhow::Ok(())
+        });
+        // The library's message quotes the input.
+        let mut rest = rest.map_err(|error| if error.is::<DamagedArchive>() { anyhow!(DAMAGED) } else { error })?;
         // The reader has taken the first of the two empty blocks at the end.
-        ensure!(io::copy(&mut archive.into_inner(), &mut io::sink())? >= 512, DAMAGED);
+        ensure!(io::copy(&mut rest, &mut io::sink())? >= 512, DAMAGED);
         self.finish()
     }
 
@@ -266,7 +267,7 @@ impl<W: Write> Packer<W> {
         let mut content = Hashing::new(start.chain(&mut rest));
         archive.append_data(&mut header, plain(self.to.join(path)), &mut content)?;
         let sha256 = content.finish();
-        ensure!(rest.limit() == 0, "`{}` is truncated: repeat the copy", path.display());
+        ensure!(rest.limit() == 0, "`{}` is truncated: repeat the copy", output::line(&path.to_string_lossy()));
         Ok(Some(Item::File { bytes, modified: header.mtime()?, sha256 }))
     }
 
