@@ -23,6 +23,7 @@ pub(crate) mod staging;
 pub(crate) mod store;
 pub(crate) mod tarball;
 
+mod busy;
 mod description;
 mod exchange;
 mod files;

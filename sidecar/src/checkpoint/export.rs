@@ -1,26 +1,27 @@
 //! Streams the validator's files into an archive while it runs. No file has to fit into memory.
 //!
 //! A stream cannot take anything back, but in a tar archive the last entry with a name wins. So further passes append the
-//! files that have changed, until a pass finds none. The archive then shows one moment. If the validator never pauses, each
-//! file is still whole, or it is reported. SQLite databases are copied last, under their locks.
+//! files that have changed, until a pass finds none. The archive then shows one moment. SQLite databases follow, under
+//! their locks. Files that never pause come last, and are reported unless [`super::busy`] finds a safe way to copy them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{File, Metadata};
+use std::fs::File;
 use std::io::{self, ErrorKind, Read as _, Seek as _, Write};
-use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
+use flate2::CrcReader;
 use sidecar_data::{
     Area, Class, Database, Entry, ExportReport, Need, PACKAGES, Reason, Scope, Selection, Size, Skipped, Tree,
     database_file,
 };
 use tempfile::SpooledTempFile;
 
+use super::busy::{BusyFile, Stamp, text_checksum};
 use super::description::NEVER_COPIED;
 use super::directory::Directory;
-use super::scan::{PATIENCE, QUIET, has_lines};
+use super::scan::{PATIENCE, QUIET};
 use super::staging::{Attributes, Item};
 use super::tarball::Writer;
 use super::{mebibytes, packages, sqlite};
@@ -33,8 +34,8 @@ const COPIES_MAX: u32 = 4;
 const SMALL_BYTES: u32 = 16 << 20;
 /// Buffering a database must leave this much free, because the kubelet evicts pods when its disk runs low.
 const FREE_BYTES_MIN: u64 = 4 << 30;
-/// How far from its end a growing file is searched for its last whole line.
-const LINE_BYTES_MAX: u64 = 1 << 20;
+/// How many busy files are open at the same time.
+const OPEN_FILES_MAX: usize = 256;
 
 /// How much an archive contains.
 #[derive(Debug, Clone, Copy)]
@@ -96,45 +97,25 @@ pub(crate) fn export(
     if !export.unlocked.is_empty() {
         busy = export.settle(&selection)?;
     }
+    busy.extend(export.add_busy_files(&volume)?);
     if let Some((attributes, list)) = packages::list(&volume) {
         export.archive.add(Path::new(PACKAGES), attributes, list.len() as u64, Item::File(&*list))?;
     }
     export.finish(busy)
 }
 
-/// Changes whenever the content of a file does.
-#[derive(Clone, Copy, PartialEq, Eq, Default)]
-struct Stamp {
-    inode: u64,
-    bytes: u64,
-    changed: Duration,
-}
-
-impl Stamp {
-    fn of(metadata: &Metadata) -> Self {
-        if metadata.is_dir() {
-            return Self::default();
-        }
-        let (seconds, nanoseconds) = (metadata.ctime().try_into(), metadata.ctime_nsec().try_into());
-        let changed = Duration::new(seconds.unwrap_or_default(), nanoseconds.unwrap_or_default());
-        Self { inode: metadata.ino(), bytes: metadata.len(), changed }
-    }
-
-    /// Whether the validator may be in the middle of writing the file.
-    fn is_fresh(self) -> bool {
-        UNIX_EPOCH.elapsed().is_ok_and(|now| now.abs_diff(self.changed) < QUIET)
-    }
-}
-
 /// The last copy of a path in the archive.
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 struct Copied {
     stamp: Stamp,
-    /// Whether the file was unchanged for [`QUIET`] around the copy.
+    /// Whether the copied bytes were unchanged for [`QUIET`] around the copy.
     is_whole: bool,
     /// Whether it is only usable with the other files of its database from the same moment.
     is_in_database: bool,
     is_data: bool,
+    /// Whether the first pass has found the path. A newer file that is still being written can wait for the next backup.
+    is_from_start: bool,
     copies: u32,
     /// The last pass that has found the path.
     pass: u32,
@@ -152,7 +133,7 @@ struct Export<W: Write> {
 }
 
 impl<W: Write> Export<W> {
-    /// Repeats passes until nothing changes. Returns the files that may be inconsistent if that does not happen.
+    /// Repeats passes until nothing changes. If that does not happen, returns the changed files of databases.
     fn settle(&mut self, selection: &Selection) -> anyhow::Result<Vec<Skipped>> {
         let mut changed = self.pass(selection, true)?;
         let (deadline, last_pass) = (Instant::now() + PATIENCE, self.pass + PASSES_MIN);
@@ -160,8 +141,7 @@ impl<W: Write> Export<W> {
             std::thread::sleep(QUIET);
             changed = self.pass(selection, false)?;
         }
-        let is_doubtful = |copied: &Copied| copied.is_in_database || (copied.copies > 0 && !copied.is_whole);
-        changed.retain(|path| is_doubtful(&self.copied[path]));
+        changed.retain(|path| self.copied[path].is_in_database);
         Ok(changed.iter().map(|path| Skipped::new(path, self.copied[path].stamp.bytes, Reason::Busy)).collect())
     }
 
@@ -174,6 +154,7 @@ impl<W: Write> Export<W> {
                 return anyhow::Ok(());
             }
             let mut copied = self.copied.remove(&entry.path).unwrap_or_default();
+            copied.is_from_start |= self.pass == 1;
             match self.update(entry, &mut copied, is_first) {
                 Ok(false) => {}
                 Err(error) if error.kind() != ErrorKind::NotFound => {
@@ -198,8 +179,8 @@ impl<W: Write> Export<W> {
             copied.is_whole = true;
             return Ok(false);
         }
-        if stamp.is_fresh() && (!is_first || copied.copies > 0) {
-            return Ok(!(has_lines(&entry.path) && copied.is_whole && stamp.bytes > copied.stamp.bytes));
+        if copied.is_in_database && stamp.is_fresh() && (!is_first || copied.copies > 0) {
+            return Ok(true);
         }
         let is_good_enough = copied.is_whole && !copied.is_in_database && stamp.bytes > SMALL_BYTES.into();
         if copied.copies >= COPIES_MAX || is_good_enough {
@@ -211,32 +192,97 @@ impl<W: Write> Export<W> {
                 self.databases.insert(entry.path.clone());
                 return Ok(false);
             }
-            self.add_file(&entry.path, &file, copied)?;
+            if stamp.is_fresh() && !copied.is_in_database {
+                return Ok(true);
+            }
+            self.add_file(&entry.path, &file, None, copied)?;
         } else {
             let item = if entry.metadata.is_dir() { Item::<File>::Directory } else { Item::Link(entry.link()?) };
             self.archive.add(&entry.path, Attributes::of(&entry.metadata), 0, item)?;
             copied.stamp = stamp;
             copied.is_whole = true;
+            copied.copies += 1;
         }
-        copied.copies += 1;
         Ok(true)
     }
 
-    fn add_file(&mut self, path: &Path, mut file: &File, copied: &mut Copied) -> io::Result<()> {
+    /// Copies a file, or only its first `lines` bytes if those are the complete lines of a file that keeps growing.
+    fn add_file(&mut self, path: &Path, mut file: &File, lines: Option<u64>, copied: &mut Copied) -> io::Result<()> {
         let metadata = file.metadata()?;
         let mut stamp = Stamp::of(&metadata);
-        if has_lines(path) && stamp.is_fresh() {
-            stamp.bytes = end_of_last_line(file, stamp.bytes)?;
-        }
+        let may_grow = lines.is_some() || !(stamp.is_fresh() || copied.is_in_database);
+        stamp.bytes = lines.unwrap_or(stamp.bytes);
         file.rewind()?;
-        self.archive.add(path, Attributes::of(&metadata), stamp.bytes, Item::File(file))?;
+        let mut content = CrcReader::new(file);
+        self.archive.add(path, Attributes::of(&metadata), stamp.bytes, Item::File(&mut content))?;
         let after = file.metadata()?;
         // A file that was replaced by a rename keeps its content.
         let is_unchanged = (after.len(), after.modified()?) == (metadata.len(), metadata.modified()?);
-        let has_whole_lines = has_lines(path) && after.len() >= metadata.len();
-        copied.is_whole = has_whole_lines || (is_unchanged && !stamp.is_fresh());
+        copied.is_whole = is_unchanged && !stamp.is_fresh();
+        if may_grow && !copied.is_whole {
+            copied.is_whole = text_checksum(file, stamp.bytes)? == Some(content.crc().sum());
+        }
         copied.stamp = stamp;
+        copied.copies += 1;
         Ok(())
+    }
+
+    /// Copies the files of which no pass has a usable copy. Returns those that still have none.
+    fn add_busy_files(&mut self, volume: &Tree) -> anyhow::Result<Vec<Skipped>> {
+        let mut paths = Vec::new();
+        for (path, copied) in &self.copied {
+            let is_in_database = copied.is_in_database || self.databases.contains(database_file(path));
+            if !copied.is_whole && !is_in_database && !self.is_removed(copied) {
+                paths.push(path.clone());
+            }
+        }
+        for batch in paths.chunks(OPEN_FILES_MAX) {
+            self.add_open_files(volume, batch)?;
+        }
+        paths.retain(|path| self.copied[path].copies > 0 && !self.copied[path].is_whole);
+        Ok(paths.iter().map(|path| Skipped::new(path, self.copied[path].stamp.bytes, Reason::Busy)).collect())
+    }
+
+    /// Keeps some files open, and copies each as soon as it pauses, or else after [`PATIENCE`].
+    fn add_open_files(&mut self, volume: &Tree, paths: &[PathBuf]) -> anyhow::Result<()> {
+        let failed = |path: &Path| format!("cannot copy `{}`", path.display());
+        let mut waiting = Vec::new();
+        for path in paths {
+            match open_busy(volume, path) {
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                opened => waiting.push((path, opened.with_context(|| failed(path))?)),
+            }
+        }
+        let deadline = Instant::now() + PATIENCE;
+        while !waiting.is_empty() {
+            std::thread::sleep(QUIET);
+            let is_last_try = Instant::now() >= deadline;
+            for (path, mut busy) in std::mem::take(&mut waiting) {
+                let has_paused = busy.has_paused().with_context(|| failed(path))?;
+                if has_paused || is_last_try {
+                    self.add_open_file(path, &busy, has_paused).with_context(|| failed(path))?;
+                } else {
+                    waiting.push((path, busy));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn add_open_file(&mut self, path: &Path, busy: &BusyFile, has_paused: bool) -> io::Result<()> {
+        let mut copied = self.copied.remove(path).unwrap_or_default();
+        let lines = if has_paused { None } else { busy.appended_lines()? };
+        // Even a doubtful copy is better than none for a user who restores an incomplete backup.
+        if has_paused || lines.is_some() || (copied.is_from_start && copied.copies == 0) {
+            self.add_file(path, &busy.file, lines, &mut copied)?;
+        }
+        self.copied.insert(path.into(), copied);
+        Ok(())
+    }
+
+    /// A file that only the last pass has missed may just have been rewritten.
+    fn is_removed(&self, copied: &Copied) -> bool {
+        copied.pass + 1 < self.pass
     }
 
     fn add_database(&mut self, volume: &Tree, path: &Path) -> io::Result<()> {
@@ -265,8 +311,7 @@ impl<W: Write> Export<W> {
     fn finish(mut self, busy: Vec<Skipped>) -> anyhow::Result<ExportReport> {
         let mut removed = Vec::new();
         for (path, copied) in std::mem::take(&mut self.copied).into_iter().filter(|(_, copied)| copied.copies > 0) {
-            // A file that only the last pass has missed may just have been rewritten.
-            if copied.pass + 1 < self.pass {
+            if self.is_removed(&copied) {
                 removed.push(path);
             } else if copied.is_data {
                 self.count(&path, copied.stamp.bytes);
@@ -278,11 +323,9 @@ impl<W: Write> Export<W> {
     }
 }
 
-fn end_of_last_line(file: &File, bytes: u64) -> io::Result<u64> {
-    let start = bytes.saturating_sub(LINE_BYTES_MAX);
-    let mut end = vec![0; usize::try_from(bytes - start).unwrap_or_default()];
-    let read = file.read_at(&mut end, start)?;
-    Ok(end[..read].iter().rposition(|byte| *byte == b'\n').map_or(bytes, |last| start + last as u64 + 1))
+fn open_busy(volume: &Tree, path: &Path) -> io::Result<BusyFile> {
+    let entry = Entry::in_tree(volume, path)?.filter(|entry| entry.metadata.is_file());
+    BusyFile::new(entry.ok_or(ErrorKind::NotFound)?.open()?)
 }
 
 /// Copies a locked file at the speed of the disk. The validator must not wait for a slow connection.

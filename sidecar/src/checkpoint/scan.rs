@@ -67,7 +67,7 @@ impl ScanError {
 }
 
 /// Whether a file that grows is usable up to its last whole line.
-pub(super) fn has_lines(path: &Path) -> bool {
+fn has_lines(path: &Path) -> bool {
     path.extension().is_some_and(|ending| ending == "jsonl" || ending == "ndjson")
 }
 
