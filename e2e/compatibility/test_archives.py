@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from processes import DEADLINE_S
-from volumes import SOURCE, command, shell, state
+from volumes import SOURCE, command, shell, state, unpack
 
 BANK = Path(__file__).parents[2] / "sidecar/tests/processes/checkpoints/bank.py"
 MANIFEST = ".mycelium-state/archive.json"
@@ -123,6 +123,20 @@ def test_files_that_change_during_the_copy_are_from_one_moment(volume: Path, tmp
     assert export.returncode == 0
     state(tmp_path / "new", "import", stdin=content)
     assert shell(tmp_path / "new", "cat a* m z").split() == ["2"] * 3
+
+
+def test_unchanged_large_file_has_the_same_bytes_in_the_next_archive(volume: Path, tmp_path: Path) -> None:
+    shell(volume, "echo 1 | tee a z; head -c 3000000 /dev/urandom | base64 >model")
+    first = state(volume, "export", "--all").stdout
+    shell(volume, "seq 1000 | tee a z; touch -t 200101010000 model")
+    second = state(volume, "export", "--all").stdout
+    assert first[2000:-2000] in second
+
+    (tmp_path / "second.tar.gz").write_bytes(second)
+    unpack(tmp_path / "second.tar.gz", tmp_path / "by-tar")
+    state(tmp_path / "imported", "import", "--all", stdin=second)
+    for copy in ("by-tar", "imported"):
+        assert shell(tmp_path / copy, "cksum a model z") == shell(volume, "cksum a model z")
 
 
 @pytest.mark.parametrize("journal", ["delete", "wal"])

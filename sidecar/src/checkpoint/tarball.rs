@@ -3,9 +3,12 @@
 //! The paths are those of the volume. An archive of version 1 contains only `state.path`. Version 2 adds `/code` below
 //! `.mycelium-state/source`, which earlier releases ignore, and ends with a [`Manifest`]. Unless the archive also starts
 //! with one, that directory is ignored: a user's own `tar` in the pod finds it empty.
+//!
+//! The content of each large file is a gzip member of its own. An unchanged model therefore has the same bytes in every
+//! archive, and a tool such as restic stores it only once.
 
 use std::collections::BTreeMap;
-use std::io::{self, BufWriter, Read, Write};
+use std::io::{self, BufWriter, ErrorKind, Read, Write};
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
@@ -25,6 +28,8 @@ use super::staging::{Attributes, Item, Staging};
 const VERSION: u32 = 2;
 const MANIFEST: &str = ".mycelium-state/archive.json";
 const BUFFER_BYTES: usize = 256 << 10;
+const LARGE_FILE_BYTES: u64 = 1 << 20;
+const TAR_BLOCK_BYTES: u64 = 512;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -35,8 +40,37 @@ struct Manifest {
     removed: Option<Vec<PathBuf>>,
 }
 
+/// Compresses into a series of gzip members. It is `None` after an error at the end of a member.
+struct Members<W: Write>(Option<BufWriter<GzEncoder<W>>>);
+
+impl<W: Write> Members<W> {
+    fn new(output: W) -> Self {
+        Self(Some(BufWriter::with_capacity(BUFFER_BYTES, GzEncoder::new(output, Compression::fast()))))
+    }
+
+    fn finish(&mut self) -> io::Result<W> {
+        let member = self.0.take().ok_or(ErrorKind::BrokenPipe)?;
+        member.into_inner().map_err(io::IntoInnerError::into_error)?.finish()
+    }
+
+    fn start_next(&mut self) -> io::Result<()> {
+        *self = Self::new(self.finish()?);
+        Ok(())
+    }
+}
+
+impl<W: Write> Write for Members<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.as_mut().ok_or(ErrorKind::BrokenPipe)?.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.as_mut().ok_or(ErrorKind::BrokenPipe)?.flush()
+    }
+}
+
 pub(super) struct Writer<W: Write> {
-    tar: tar::Builder<BufWriter<GzEncoder<W>>>,
+    tar: tar::Builder<Members<W>>,
     scope: Scope,
     /// Whether version 1 cannot express the content.
     needs_manifest: bool,
@@ -44,9 +78,8 @@ pub(super) struct Writer<W: Write> {
 
 impl<W: Write> Writer<W> {
     pub(super) fn new(output: W, scope: &Scope) -> io::Result<Self> {
-        let output = BufWriter::with_capacity(BUFFER_BYTES, GzEncoder::new(output, Compression::fast()));
-        let mut writer =
-            Self { tar: tar::Builder::new(output), scope: scope.clone(), needs_manifest: !scope.is_plain() };
+        let tar = tar::Builder::new(Members::new(output));
+        let mut writer = Self { tar, scope: scope.clone(), needs_manifest: !scope.is_plain() };
         if writer.needs_manifest {
             writer.add_manifest(None)?;
         }
@@ -75,7 +108,17 @@ impl<W: Write> Writer<W> {
             }
             Item::File(content) => {
                 header.set_entry_type(EntryType::Regular);
-                self.tar.append_data(&mut header, name, content.chain(io::repeat(0)).take(bytes))
+                let mut content = content.chain(io::repeat(0)).take(bytes);
+                if bytes < LARGE_FILE_BYTES {
+                    return self.tar.append_data(&mut header, name, content);
+                }
+                // The header stays in the previous member, because its time can change while the content does not.
+                self.tar.append_data(&mut header, name, io::empty())?;
+                let members = self.tar.get_mut();
+                members.start_next()?;
+                io::copy(&mut content, members)?;
+                io::copy(&mut io::repeat(0).take(bytes.next_multiple_of(TAR_BLOCK_BYTES) - bytes), members)?;
+                members.start_next()
             }
             Item::Link(target) => {
                 self.needs_manifest |= !leads_down(&target);
@@ -99,7 +142,7 @@ impl<W: Write> Writer<W> {
             let names = removed.iter().map(|path| Layout::Volume.locate(path));
             self.add_manifest(Some(names.filter(|name| name.to_str().is_some()).collect()))?;
         }
-        self.tar.into_inner()?.into_inner().map_err(io::IntoInnerError::into_error)?.finish()?.flush()
+        self.tar.into_inner()?.finish()?.flush()
     }
 }
 
