@@ -21,6 +21,7 @@ pub(crate) mod space;
 pub(crate) mod start;
 mod storage;
 pub(crate) mod target;
+mod transfer;
 mod undo;
 mod update;
 mod volume_pod;

@@ -5,6 +5,7 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use crds::quantity;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use rustix::fs::StatVfs;
 use serde_json::Value;
 pub(crate) use sidecar_data::format_size as size;
 
@@ -13,8 +14,9 @@ use crate::kubectl::Kubectl;
 pub(crate) const GIB: u64 = 1 << 30;
 
 /// The disk of a Kubernetes node, in bytes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Disk {
+    pub(crate) capacity: u64,
     pub(crate) free: u64,
     /// The kubelet evicts pods when less is free.
     pub(crate) limit: u64,
@@ -44,7 +46,8 @@ impl Disk {
             };
             #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a size in bytes")]
             let limit = limit as u64;
-            Some(Self { free: stats["availableBytes"].as_u64()?, limit, is_share: text.ends_with('%') && limit > 0 })
+            let (capacity, free) = (stats["capacityBytes"].as_u64()?, stats["availableBytes"].as_u64()?);
+            Some(Self { capacity, free, limit, is_share: text.ends_with('%') && limit > 0 })
         };
         let node = &summary["node"];
         let disks = [disk(&node["fs"], "nodefs.available"), disk(&node["runtime"]["imageFs"], "imagefs.available")];
@@ -65,9 +68,17 @@ impl Disk {
 
 /// Free bytes on this machine, where a path is or will be.
 pub(crate) fn free_at(path: &Path) -> Result<u64> {
-    let stats = path.ancestors().find_map(|part| rustix::fs::statvfs(part).ok());
-    let stats = stats.with_context(|| format!("cannot read the free space of `{}`", path.display()))?;
-    Ok(stats.f_bavail.saturating_mul(stats.f_frsize))
+    statistics(path).map(|stats| stats.f_bavail.saturating_mul(stats.f_frsize))
+}
+
+/// The size of that file system.
+pub(crate) fn capacity_at(path: &Path) -> Result<u64> {
+    statistics(path).map(|stats| stats.f_blocks.saturating_mul(stats.f_frsize))
+}
+
+fn statistics(path: &Path) -> Result<StatVfs> {
+    let stats = std::path::absolute(path)?.ancestors().find_map(|part| rustix::fs::statvfs(part).ok());
+    stats.with_context(|| format!("cannot read the free space of `{}`", path.display()))
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ mod output;
 mod plot;
 mod problems;
 mod processes;
+mod progress;
 mod requests;
 mod state_gate;
 mod status;

@@ -14,6 +14,7 @@ pub(crate) use sidecar_util::escape::{line, lines};
 pub(crate) use sidecar_util::short_duration as duration;
 
 use self::manifest::Manifest;
+use crate::progress;
 
 /// A format for programs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -39,12 +40,12 @@ impl Format {
 
 /// Writes a result to standard output.
 pub(crate) fn print(text: &str) -> Result<()> {
-    Ok(io::stdout().write_all(text.as_bytes())?)
+    Ok(progress::suspend(|| io::stdout().write_all(text.as_bytes()))?)
 }
 
 /// Writes a warning or progress to standard error.
 pub(crate) fn note(text: &str) {
-    writeln!(io::stderr(), "{}", lines(text)).ok();
+    progress::suspend(|| writeln!(io::stderr(), "{}", lines(text))).ok();
 }
 
 /// Colours text for a terminal, unless `NO_COLOR` is set. `code` is that of ANSI, such as 31 for red.

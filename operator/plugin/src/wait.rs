@@ -3,9 +3,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use indicatif::ProgressBar;
 use jiff::SignedDuration;
 
-use crate::output;
+use crate::{output, progress};
 
 /// Each check starts kubectl, so the pause grows while nothing happens.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -45,6 +46,7 @@ pub(crate) fn parse(text: &str) -> Result<Duration, &'static str> {
 #[derive(Default)]
 pub(crate) struct Pacer {
     shown: Option<String>,
+    line: Option<ProgressBar>,
     pause: Duration,
 }
 
@@ -53,11 +55,21 @@ impl Pacer {
         if self.shown.as_ref() == Some(&state) {
             self.pause = PAUSE_MAX.min(self.pause + self.pause / 8);
         } else {
-            output::note(&format!("waiting: {}", output::line(&state)));
+            progress::show_wait(self.line.get_or_insert_with(progress::wait), &state);
             self.shown = Some(state);
             self.pause = PAUSE_MIN;
         }
         self.pause
+    }
+}
+
+impl<T> Progress<T> {
+    /// Adds the validator or miner to a state that does not mention it.
+    pub(crate) fn of(self, subject: &str) -> Self {
+        match self {
+            Self::Pending(state) if !state.contains(subject) => Self::Pending(format!("{subject}: {state}")),
+            other => other,
+        }
     }
 }
 

@@ -12,12 +12,14 @@ use sha2::{Digest as _, Sha256};
 use sidecar_data::Reason;
 
 use super::local_file::LocalFile;
+use super::space::Space;
 use super::target::Target;
+use super::transfer::Download;
 use super::volume_pod::VolumePod;
 use super::{fleet, storage};
 use crate::kubectl::Kubectl;
-use crate::output;
 use crate::wait::Timeout;
+use crate::{output, progress};
 
 /// Back up the whole fleet, one validator's or miner's data, or a store.
 ///
@@ -50,6 +52,8 @@ pub(crate) struct Args {
     /// backup.
     #[arg(long)]
     force: bool,
+    #[command(flatten)]
+    space: Space,
     #[command(flatten)]
     fleet: fleet::BackupFlags,
 }
@@ -95,10 +99,10 @@ impl fmt::Display for SidecarTooOld {
     }
 }
 
-pub(super) fn run(kubectl: &Kubectl, Args { transfer, file, force, fleet }: &Args) -> Result<()> {
+pub(super) fn run(kubectl: &Kubectl, Args { transfer, file, force, space, fleet }: &Args) -> Result<()> {
     if transfer.data == Data::All {
         ensure!(file.is_none(), "`backup all` takes only a directory: to select a namespace, pass -n");
-        return fleet::back_up(kubectl, Path::new(&transfer.name), fleet, *force, &transfer.timeout);
+        return fleet::back_up(kubectl, Path::new(&transfer.name), fleet, *force, *space, &transfer.timeout);
     }
     ensure!(
         *fleet == fleet::BackupFlags::default(),
@@ -111,9 +115,12 @@ pub(super) fn run(kubectl: &Kubectl, Args { transfer, file, force, fleet }: &Arg
     drop(LocalFile::create(file, *force)?);
     let volume = (transfer.data == Data::State).then(|| VolumePod::start(&target, transfer.max_mib, &transfer.timeout));
     let (volume, backup) = (volume.transpose()?, LocalFile::create(file, *force)?);
+    let reserve = space.reserve_at(kubectl, file, [&target.node])?;
+    let activity = &format!("{}: saving to {}", target.node.reference(), file.display());
+    let download = Download { file: backup.file(), reserve, activity };
     let omissions = match volume {
-        Some(volume) => save_state(&target, &volume, &transfer.limit(), backup.file())?,
-        None => save_store(&target, backup.file()).map(|()| Vec::new())?,
+        Some(volume) => save_state(&target, &volume, &transfer.limit(), download)?,
+        None => save_store(&target, download).map(|()| Vec::new())?,
     };
     let bytes = backup.finish()?;
     for omission in &omissions {
@@ -123,12 +130,12 @@ pub(super) fn run(kubectl: &Kubectl, Args { transfer, file, force, fleet }: &Arg
 }
 
 /// Returns what the archive lacks.
-fn save_state(target: &Target, volume: &VolumePod, limit: &str, archive: &File) -> Result<Vec<String>> {
+fn save_state(target: &Target, volume: &VolumePod, limit: &str, archive: Download<'_>) -> Result<Vec<String>> {
     let mut omissions = Vec::new();
     match volume.export(0, &[limit], archive) {
         Err(error) if error.is::<SidecarTooOld>() => {
-            volume.state(&["export", limit], None, archive.try_clone()?.into())?;
-            Data::State.check_download(archive)?;
+            archive.receive(|output| volume.state(&["export", limit], None, output))?;
+            Data::State.check_download(archive.file)?;
             if target.node.spec["source"].is_object() {
                 omissions.push(
                     "the archive lacks /code/subnet and /code/home, because the sidecar is too old: upgrade it".into(),
@@ -151,9 +158,10 @@ fn save_state(target: &Target, volume: &VolumePod, limit: &str, archive: &File) 
     Ok(omissions)
 }
 
-pub(super) fn save_store(target: &Target, file: &File) -> Result<()> {
-    exec(&target.kubectl, &store_pod(target)?, &["snapshot", "save"], None, file.try_clone()?.into())?;
-    Data::Store.check_download(file)
+pub(super) fn save_store(target: &Target, snapshot: Download<'_>) -> Result<()> {
+    let pod = store_pod(target)?;
+    snapshot.receive(|output| exec(&target.kubectl, &pod, &["snapshot", "save"], None, output))?;
+    Data::Store.check_download(snapshot.file)
 }
 
 pub(super) fn store_pod(target: &Target) -> Result<String> {
@@ -175,7 +183,8 @@ impl Data {
     pub(super) fn is_whole(self, mut file: &File) -> Result<bool> {
         file.rewind()?;
         if self == Self::State {
-            return Ok(io::copy(&mut MultiGzDecoder::new(file), &mut io::sink()).is_ok_and(|bytes| bytes > 0));
+            let archive = progress::check("verifying the archive", Some(file.metadata()?.len())).wrap_read(file);
+            return Ok(io::copy(&mut MultiGzDecoder::new(archive), &mut io::sink()).is_ok_and(|bytes| bytes > 0));
         }
         let Some(size) = file.metadata()?.len().checked_sub(32) else { return Ok(false) };
         let (mut digest, mut end) = (Sha256::new(), Vec::new());

@@ -33,6 +33,7 @@ use super::target::Target;
 use super::volume_pod::{self, state_volume};
 use crate::kubectl::Kubectl;
 use crate::output::{self, shell};
+use crate::progress;
 use crate::wait::Timeout;
 
 /// Copy data to an imported validator or miner before its first start.
@@ -234,13 +235,15 @@ fn send(
         }
     }
     rules.room = claim.and_then(|claim| request.space.of_claim(target, claim));
-    if let Some((room, from)) = rules.room.as_ref().zip(from) {
-        room.check(rules.size_of(from, to))?;
+    let total_bytes = from.map(|from| rules.size_of(from, to));
+    if let Some((room, bytes)) = rules.room.as_ref().zip(total_bytes) {
+        room.check(bytes)?;
     }
 
     let steps = if request.is_prepared { Vec::new() } else { prepare::installation(pod) };
     let volumes =
         prepare::run_pod(target, &prepare::manifest(pod, &BTreeSet::new(), container.clone(), steps), timeout)?;
+    rules.progress = progress::copy(&format!("{}: copying {}", target.node.reference(), request.to), total_bytes);
     let (reader, writer) = io::pipe().context("cannot create a pipe")?;
     let (packed, unpacked) = thread::scope(|scope| {
         let unpacking = scope.spawn(|| volumes.state(&["unpack"], Some(reader.into()), Stdio::null()));

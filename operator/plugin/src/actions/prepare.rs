@@ -102,7 +102,7 @@ pub(super) fn installation(pod: &PodSpec) -> Vec<Container> {
 
 pub(super) fn run_pod(target: &Target, manifest: &PodSpec, timeout: &Timeout) -> Result<VolumePod> {
     let started = VolumePod::create(target, remove_pod(target)?, manifest)?;
-    timeout.until(|| progress(started.get()?))?;
+    started.until(timeout, |pod| progress(target, pod))?;
     Ok(started)
 }
 
@@ -153,15 +153,13 @@ pub(super) fn downloads(pod: &PodSpec, images: &BTreeSet<&str>, sidecar: &Contai
     images.iter().enumerate().map(download).collect()
 }
 
-fn progress(pod: Pod) -> Result<Progress<()>> {
+fn progress(target: &Target, pod: Pod) -> Result<Progress<()>> {
     // The pod of a copy downloads no images. It seldom has anything left to install, so its steps are not news.
     let is_preparation =
         pod.spec.is_some_and(|spec| spec.containers.iter().any(|one| one.name.starts_with("download-")));
-    let (name, status) = (pod.metadata.name.unwrap_or_default(), pod.status.unwrap_or_default());
-    let starting = || {
-        let work = if is_preparation { "is downloading its images" } else { "is mounting its volumes" };
-        format!("pod {name} {work}")
-    };
+    let status = pod.status.unwrap_or_default();
+    let starting =
+        || if is_preparation { "its images are being downloaded" } else { "its volumes are being mounted" }.to_owned();
     for step in status.init_container_statuses.into_iter().flatten() {
         let state = step.state.unwrap_or_default();
         match state.terminated {
@@ -172,7 +170,8 @@ fn progress(pod: Pod) -> Result<Progress<()>> {
             }
             None => {
                 let log = if is_preparation {
-                    format!("`kubectl logs {name} -c {}` shows the installation", step.name)
+                    let selector = format!("{}={}", volume_pod::FILES_OF, target.object_name());
+                    format!("`kubectl logs -f -l {selector} -c {}` shows the installation", step.name)
                 } else {
                     starting()
                 };

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::backup::{Data, Transfer, exec, store_pod};
 use super::target::Target;
+use super::transfer::upload;
 use super::volume_pod::{VolumePod, spec, state_volume};
 use super::{first_start, fleet};
 use crate::kubectl::Kubectl;
@@ -112,7 +113,8 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
 
 pub(super) fn store(target: &Target, snapshot: File, replace: bool) -> Result<()> {
     let command = with_replace(&["snapshot", "restore", "-"], replace);
-    exec(&target.kubectl, &store_pod(target)?, &command, Some(snapshot.into()), Stdio::null())
+    let (pod, activity) = (store_pod(target)?, format!("restoring the store of {}", target.node.network()));
+    upload(snapshot, &activity, |input| exec(&target.kubectl, &pod, &command, Some(input), Stdio::null()))
 }
 
 fn state(target: &Target, origin: Origin<'_>, args: &Args) -> Result<()> {
@@ -132,7 +134,9 @@ fn state(target: &Target, origin: Origin<'_>, args: &Args) -> Result<()> {
     let import = |flags: &[&str]| match origin {
         Origin::Archive(file) => {
             let command = with_replace(&[&["import", &limit], flags].concat(), args.replace);
-            volume.state(&command, Some(open(file)?.into()), Stdio::null())
+            let verb = if flags.is_empty() { "restoring" } else { "checking" };
+            let activity = format!("{}: {verb} {}", target.node.reference(), file.display());
+            upload(open(file)?, &activity, |input| volume.state(&command, Some(input), Stdio::null()))
         }
         Origin::Set(set) => volume.state(&[&["restore-set", "--set", set], flags].concat(), None, Stdio::null()),
     };

@@ -1,15 +1,23 @@
 //! A disk that a copy or a download fills would cost all pods of its machine. So the commands look at the free space first.
 
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::path::Path;
+
 use anyhow::{Result, anyhow, ensure};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 
 use super::target::{Target, machine};
-use crate::disk::{Disk, GIB, size};
+use crate::disk::{self, Disk, GIB, size};
+use crate::kubectl::Kubectl;
+use crate::node::Node;
 
 /// What a copy leaves to logs and to the other programs.
 const RESERVE: u64 = GIB;
 /// The size of an image or an environment is not known before its download. Few are smaller than this.
 const DOWNLOAD: u64 = GIB;
+/// What a backup leaves free. After `install`, the kubelet evicts pods below 3 GiB.
+const BACKUP_RESERVE: u64 = 4 * GIB;
 
 #[derive(clap::Args, Clone, Copy, Default)]
 pub(crate) struct Space {
@@ -50,6 +58,22 @@ impl Space {
         Some(Room { machine: machine.into(), disk: Disk::of_machine(&target.kubectl, machine)? })
     }
 
+    /// The reserve for a backup of these validators and miners to a local path.
+    pub(super) fn reserve_at<'a>(
+        self,
+        kubectl: &Kubectl,
+        path: &Path,
+        nodes: impl IntoIterator<Item = &'a Node>,
+    ) -> Result<Reserve> {
+        if self.skip_disk_check {
+            return Ok(Reserve(0));
+        }
+        let machines: BTreeSet<_> =
+            nodes.into_iter().filter_map(|node| node.status.pod.as_ref()?.node.as_ref()).collect();
+        let disks = machines.into_iter().filter_map(|machine| Disk::of_machine(kubectl, machine));
+        Ok(Reserve::of(disk::capacity_at(path)?, disks))
+    }
+
     pub(super) fn check_download(self, target: &Target) -> Result<()> {
         self.room(target).map_or(Ok(()), |room| room.check(DOWNLOAD))
     }
@@ -66,7 +90,7 @@ impl Space {
 impl Room {
     #[cfg(test)]
     pub(super) fn of(bytes: u64) -> Self {
-        Self { machine: "server".into(), disk: Disk { free: bytes + RESERVE, limit: 0, is_share: false } }
+        Self { machine: "server".into(), disk: Disk { free: bytes + RESERVE, ..Disk::default() } }
     }
 
     pub(super) fn check(&self, bytes: u64) -> Result<()> {
@@ -75,5 +99,50 @@ impl Room {
             DiskFull { machine: self.machine.clone(), bytes, state: self.disk.describe() }
         );
         Ok(())
+    }
+}
+
+/// The bytes that a backup leaves free on its disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Reserve(pub(super) u64);
+
+impl Reserve {
+    /// Kubernetes does not say which local path is on a kubelet's disk. A disk with exactly its size is taken to be that one.
+    fn of(capacity: u64, mut kubelet_disks: impl Iterator<Item = Disk>) -> Self {
+        match kubelet_disks.find(|disk| disk.capacity == capacity) {
+            Some(shared) => Self(BACKUP_RESERVE.max(shared.limit + RESERVE)),
+            None => Self(BACKUP_RESERVE.min(capacity / 10)),
+        }
+    }
+
+    /// Fails unless the reserve remains after these bytes are added to a file.
+    pub(super) fn check(self, file: &File, bytes: u64) -> Result<()> {
+        let stats = rustix::fs::fstatvfs(file)?;
+        let free = stats.f_bavail.saturating_mul(stats.f_frsize);
+        // Some network file systems report no size.
+        ensure!(
+            stats.f_blocks == 0 || free.saturating_sub(bytes) >= self.0,
+            "the backup's disk is down to {}, and {} must stay free so that no validator loses its data: \
+             free some space, back up to another disk, or pass --skip-disk-check",
+            size(free),
+            size(self.0)
+        );
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_disk_that_holds_no_validators_has_a_reserve_below_4_gib() {
+        let kubelets = [(20, 3), (2000, 200)].map(|(gib, limit)| Disk {
+            capacity: gib * GIB,
+            limit: limit * GIB,
+            ..Disk::default()
+        });
+        let reserves = [20, 2000, 10, 500].map(|gib| Reserve::of(gib * GIB, kubelets.into_iter()).0 / GIB);
+        assert_eq!(reserves, [4, 201, 1, 4]);
     }
 }

@@ -182,8 +182,9 @@ impl Target {
 
     /// Waits until `check` accepts the state of the node. An API server that fails for a moment does not end the wait.
     pub(crate) fn until<T>(&self, timeout: &Timeout, mut check: impl FnMut(Self) -> Result<Progress<T>>) -> Result<T> {
+        let name = self.node.reference();
         timeout.until(|| match self.reload() {
-            Ok(now) => check(now.with_context(|| format!("{} was deleted", self.node.reference()))?),
+            Ok(now) => Ok(check(now.with_context(|| format!("{name} was deleted"))?)?.of(&name)),
             Err(error) => Ok(Progress::Pending(format!("{error:#}"))),
         })
     }

@@ -3,7 +3,6 @@
 //! The program's image may have no `tar` and no shell, and the sidecar does not mount that volume. An ephemeral container would end
 //! with the program's pod, which a restore has to stop.
 
-use std::fs::File;
 use std::process::Stdio;
 
 use anyhow::{Context as _, Result};
@@ -20,6 +19,7 @@ use sidecar_util::random;
 use super::backup::{Data, exec, exec_in};
 use super::storage;
 use super::target::{Target, fault};
+use super::transfer::Download;
 use crate::kubectl::Kubectl;
 use crate::output;
 use crate::wait::{Progress, Timeout};
@@ -31,11 +31,15 @@ const LIFETIME_SECONDS: i64 = 3600;
 pub(super) const MEMORY_MIB: u32 = 1024;
 /// The emptyDir in which large SQLite databases are buffered.
 const BUFFER: &str = "mycelium-buffer";
+/// A label with the name of the validator's or miner's own pod.
+pub(super) const FILES_OF: &str = "mycelium.network/files-of";
 
 /// Deleted when it is dropped.
 pub(super) struct VolumePod {
     kubectl: Kubectl,
     name: String,
+    /// The validator or miner, whose name the user knows.
+    owner: String,
 }
 
 impl VolumePod {
@@ -46,18 +50,27 @@ impl VolumePod {
         state_volume(&pod).context("the pod has no spec.state volume: add that field, or use `store` for the store")?;
         let manifest = manifest(&pod, &[VOLUME], &storage::settings(&target.node), MEMORY_MIB.max(64 + 4 * max_mib))?;
         let started = Self::create(target, name, &manifest)?;
-        timeout.until(|| {
-            let fault = fault(&started.get()?)?;
-            Ok(fault.map_or(Progress::Done(()), |fault| Progress::Pending(format!("pod {}: {fault}", started.name))))
+        started.until(timeout, |pod| {
+            let pending = fault(&pod)?.map(|fault| format!("its volume is being mounted: {fault}"));
+            Ok(pending.map_or(Progress::Done(()), Progress::Pending))
         })?;
         Ok(started)
     }
 
     pub(super) fn create(target: &Target, name: String, spec: &PodSpec) -> Result<Self> {
-        let labels = json!({ "app.kubernetes.io/name": "mycelium", "app.kubernetes.io/component": "files" });
+        let labels = json!({
+            "app.kubernetes.io/name": "mycelium",
+            "app.kubernetes.io/component": "files",
+            FILES_OF: target.object_name(),
+        });
         let metadata = json!({ "name": name, "labels": labels });
         target.create_owned(json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec }))?;
-        Ok(Self { kubectl: target.kubectl.clone(), name })
+        Ok(Self { kubectl: target.kubectl.clone(), name, owner: target.node.reference() })
+    }
+
+    /// Waits until `check` accepts the pod.
+    pub(super) fn until<T>(&self, timeout: &Timeout, check: impl Fn(Pod) -> Result<Progress<T>>) -> Result<T> {
+        timeout.until(|| Ok(check(self.get()?)?.of(&self.owner)))
     }
 
     pub(super) fn get(&self) -> Result<Pod> {
@@ -76,10 +89,10 @@ impl VolumePod {
     }
 
     /// Streams a volume into an archive, and checks the result.
-    pub(super) fn export(&self, volume: usize, flags: &[&str], archive: &File) -> Result<ExportReport> {
-        let text =
-            self.state_at(volume, &[&["export", "--report"], flags].concat(), None, archive.try_clone()?.into())?;
-        Data::State.check_download(archive)?;
+    pub(super) fn export(&self, volume: usize, flags: &[&str], archive: Download<'_>) -> Result<ExportReport> {
+        let args = [&["export", "--report"], flags].concat();
+        let text = archive.receive(|output| self.state_at(volume, &args, None, output))?;
+        Data::State.check_download(archive.file)?;
         // kubectl can add warnings of its own.
         text.lines().rev().find_map(|line| serde_json::from_str(line).ok()).context("the copy was cut off: try again")
     }

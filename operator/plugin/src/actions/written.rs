@@ -9,7 +9,9 @@ use anyhow::Result;
 use k8s_openapi::api::core::v1::Pod;
 use sidecar_data::PackRequest;
 
+use super::space::Reserve;
 use super::target::Target;
+use super::transfer::Download;
 use super::{copy, prepare, volume_pod};
 use crate::wait::Timeout;
 
@@ -39,7 +41,7 @@ pub(crate) fn fetch(
     target: &Target,
     pod: &Pod,
     request: &Request,
-    archive: File,
+    archive: &File,
     timeout: &Timeout,
 ) -> Result<PathBuf> {
     let pod = volume_pod::spec(pod)?;
@@ -55,6 +57,8 @@ pub(crate) fn fetch(
         args.push("--compare");
         input = Some(file.into());
     }
-    volumes.state(&args, input, archive.into())?;
+    let activity = &format!("{}: copying {} back", target.node.reference(), request.path);
+    // A revert must not fail while there is any space left.
+    Download { file: archive, reserve: Reserve(0), activity }.receive(|output| volumes.state(&args, input, output))?;
     Ok(path.into())
 }

@@ -1,7 +1,7 @@
 //! Starts the worker unless it runs, and shows its log until it ends.
 
 use std::fs;
-use std::io::{self, Seek as _, SeekFrom};
+use std::io::{Read as _, Seek as _, SeekFrom};
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
@@ -9,9 +9,10 @@ use std::time::Duration;
 use anyhow::Result;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::record::{self, INTERRUPTED, LOG, Move, Stage, TAKEN_OVER};
+use super::record::{self, INTERRUPTED, LOG, Move, PROGRESS, Stage, TAKEN_OVER};
 use crate::kubectl::Kubectl;
 use crate::output;
+use crate::progress::relay::Follower;
 
 const POLL: Duration = Duration::from_millis(200);
 
@@ -28,6 +29,7 @@ pub(super) fn run(kubectl: &Kubectl, record: &Move, goal: Stage) -> Result<ExitC
     if record::lock(name)?.is_some() {
         fs::remove_file(record.path(INTERRUPTED)?).ok();
         fs::remove_file(record.path(TAKEN_OVER)?).ok();
+        fs::remove_file(record.path(PROGRESS)?).ok();
         // An upgrade may have replaced the plugin's file during the preparation.
         let mut command = Command::new("/proc/self/exe");
         command.arg0("kubectl-mycelium");
@@ -35,12 +37,17 @@ pub(super) fn run(kubectl: &Kubectl, record: &Move, goal: Stage) -> Result<ExitC
         let output = record::open(name, LOG)?;
         child = Some(command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).spawn()?);
     }
+    let (mut follower, mut unread) = (Follower::default(), Vec::new());
     loop {
         let has_ended = match &mut child {
             Some(child) => child.try_wait()?.is_some(),
             None => record::lock(name)?.is_some(),
         };
-        io::copy(&mut log, &mut io::stderr())?;
+        log.read_to_end(&mut unread)?;
+        // The worker may be in the middle of a line.
+        let complete = unread.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline + 1);
+        Follower::print_log(&String::from_utf8_lossy(unread.drain(..complete).as_slice()));
+        follower.update(&record.path(PROGRESS)?);
         if has_ended {
             let now = record.reload()?;
             let is_reached = if goal == Stage::Moved { now.has_succeeded() } else { now.stage == goal };

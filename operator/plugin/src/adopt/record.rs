@@ -25,6 +25,8 @@ const RECORD: &str = "move.json";
 const LOCK: &str = "lock";
 pub(super) const RESOURCES: &str = "resources.json";
 pub(super) const LOG: &str = "log";
+/// The worker's current progress line.
+pub(super) const PROGRESS: &str = "progress";
 /// Together with [`INTERRUPTED`], this file asks the worker to leave the migration to another command.
 pub(super) const TAKEN_OVER: &str = "taken-over";
 /// While this file exists, the worker reverts the migration.

@@ -14,6 +14,7 @@ use super::decide::{self, Action, Last, Observation, RevertCause, Step};
 use super::record::{self, Move, Stage};
 use crate::kubectl::Kubectl;
 use crate::output;
+use crate::progress::relay;
 
 /// Everything that the worker reads and changes. Each method reports its own errors.
 trait Host {
@@ -73,6 +74,7 @@ pub(super) fn run(kubectl: &Kubectl, name: &str) -> Result<ExitCode> {
     rustix::process::setsid()?;
     let _lock = record::wait_for_lock(name)?;
     let record = Move::find(name)?.context("the migration has no record")?;
+    relay::publish(record.path(record::PROGRESS)?);
     let mut worker = Worker::at(record.stage);
     let mut server = Server::new(kubectl, record);
     while worker.step(&mut server) {}

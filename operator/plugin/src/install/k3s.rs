@@ -315,7 +315,7 @@ mod tests {
             let annotations = json!({ "k3s.io/node-args": args, "flannel.alpha.coreos.com/backend-type": backend });
             let machine =
                 serde_json::from_value(json!({ "metadata": { "name": "a", "annotations": annotations } })).unwrap();
-            let checks = advice(&machine, Some(Disk { free: 2, limit: 1, is_share }));
+            let checks = advice(&machine, Some(Disk { capacity: 3, free: 2, limit: 1, is_share }));
             checks.iter().map(|check| check.name).collect::<Vec<_>>()
         };
         assert_eq!(names(r#"["server","--disable","traefik"]"#, "vxlan", true), ["node name", "eviction", "firewall"]);

@@ -120,7 +120,7 @@ impl Server {
     }
 
     fn disk(&self) -> Check {
-        let disk = Disk { free: self.free_bytes, limit: k3s::DISK_LIMIT_GIB * GIB, is_share: false };
+        let disk = Disk { free: self.free_bytes, limit: k3s::DISK_LIMIT_GIB * GIB, ..Disk::default() };
         let fix = format!("free some space, or mount a larger disk at {}", k3s::data_directory().display());
         match disk.room() {
             ..DISK_MIN => Check::failed("disk", format!("{}: {fix}", disk.describe())),

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use indicatif::ProgressBar;
 use sidecar_data::{Class, Entry, Inventory, Tracked, Walker};
 
 use crate::actions::space::Room;
@@ -39,6 +40,8 @@ pub(super) struct Rules {
     /// Whether symlinks were resolved on the machine, and not in a container.
     pub(super) has_local_links: bool,
     pub(super) room: Option<Room>,
+    /// Counts the bytes of the copied files.
+    pub(super) progress: ProgressBar,
     /// Whether a file may change or disappear during the copy.
     pub(super) is_in_use: bool,
     pub(super) pass: Pass,
@@ -55,6 +58,7 @@ impl Rules {
             is_of_machine,
             has_local_links: is_of_machine,
             room: None,
+            progress: ProgressBar::hidden(),
             is_in_use: false,
             pass: Pass::Everything,
             volume_roots: Vec::new(),

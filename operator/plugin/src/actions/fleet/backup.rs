@@ -1,6 +1,7 @@
 //! `backup all`: saves the chart values, the stores, and then the nodes one after another.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
@@ -15,8 +16,10 @@ use super::index::{Backups, Saved};
 use super::save::Saver;
 use super::{BackupFlags, Failures, host_paths, objects, pause, say};
 use crate::actions::backup::save_store;
+use crate::actions::space::{Reserve, Space};
 use crate::actions::storage;
 use crate::actions::target::Target;
+use crate::actions::transfer::Download;
 use crate::kubectl::Kubectl;
 use crate::node::Node;
 use crate::output;
@@ -27,6 +30,7 @@ pub(in crate::actions) fn back_up(
     path: &Path,
     flags: &BackupFlags,
     force: bool,
+    space: Space,
     timeout: &Timeout,
 ) -> Result<()> {
     let nodes = Node::list(kubectl, kubectl.namespace.is_none())?;
@@ -38,8 +42,9 @@ pub(in crate::actions) fn back_up(
         pause::handle_signals()?;
     }
 
+    let reserve = space.reserve_at(kubectl, path, nodes.values())?;
     let mut node_saver =
-        Saver { keys: KnownKeys::default(), pull_secrets: BTreeSet::new(), may_stop: flags.stop, timeout };
+        Saver { keys: KnownKeys::default(), pull_secrets: BTreeSet::new(), may_stop: flags.stop, reserve, timeout };
     for (name, node) in &nodes {
         if node.annotation(pause::PAUSED).is_some() {
             failures.check(name, pause::resume(&Target::of(kubectl, node.clone())));
@@ -60,18 +65,19 @@ pub(in crate::actions) fn back_up(
     for network in nodes.values().map(Node::network).collect::<BTreeSet<_>>() {
         let validators: Vec<_> =
             nodes.values().filter(|node| node.is_validator() && node.network() == network).collect();
-        failures
-            .check(&format!("the store of {network}"), back_up_store(kubectl, &mut directory, network, &validators));
+        let saved = back_up_store(kubectl, &mut directory, network, &validators, reserve);
+        failures.check(&format!("the store of {network}"), saved);
     }
-    let mut omitted_keys = BTreeSet::new();
+    let mut omitted_keys = BTreeMap::<_, BTreeSet<_>>::new();
     for (name, node) in &nodes {
         if failures.0.contains(name) {
             continue;
         }
         let saved = node_saver.save(&directory, name, &Target::of(kubectl, node.clone()), &mut failures);
-        omitted_keys.extend(
-            saved.iter().flat_map(|saved| &saved.omitted_keys).map(|key| format!("{}: {key}", node.namespace())),
-        );
+        for key in saved.iter().flat_map(|saved| &saved.omitted_keys) {
+            let place = format!("entry `{}` of the Secret `{}/{}`", key.key, node.namespace(), key.secret);
+            omitted_keys.entry(key.describe()).or_default().insert(place);
+        }
         if failures.check(name, saved.and_then(|saved| record(&mut directory, name, saved, force))).is_none() {
             directory.remove_unlisted();
             match directory.index.nodes.get(name).and_then(|backups| backups.complete.as_ref()) {
@@ -90,8 +96,8 @@ pub(in crate::actions) fn back_up(
 
     if !omitted_keys.is_empty() {
         say("The backup does not contain these keys. Keep your own copy of them:");
-        for key in omitted_keys {
-            say(&format!("  {key}"));
+        for (key, places) in omitted_keys {
+            say(&format!("  {key} ({})", Vec::from_iter(places).join(", ")));
         }
     }
     failures.finish("backup")?;
@@ -124,7 +130,13 @@ fn record(directory: &mut Directory, name: &str, saved: Saved, force: bool) -> R
     Ok(())
 }
 
-fn back_up_store(kubectl: &Kubectl, directory: &mut Directory, name: &str, validators: &[&Node]) -> Result<()> {
+fn back_up_store(
+    kubectl: &Kubectl,
+    directory: &mut Directory,
+    name: &str,
+    validators: &[&Node],
+    reserve: Reserve,
+) -> Result<()> {
     let network: Option<Network> = kubectl.find(&storage::network_resource(name))?;
     let has_keys = network.and_then(|network| network.status?.group).is_some_and(|group| group.has_keys);
     if directory.index.stores.contains_key(name) && !has_keys {
@@ -134,16 +146,18 @@ fn back_up_store(kubectl: &Kubectl, directory: &mut Directory, name: &str, valid
     if !has_keys || validators.is_empty() {
         return Ok(());
     }
-    let mut result = Ok(());
+    let (mut result, activity) = (Ok(()), &format!("saving the store of {name}"));
     for node in validators {
         let target = Target::of(kubectl, (*node).clone());
-        match directory.add(&format!("store.{name}"), "db", |file| save_store(&target.now()?, file)) {
+        let save = |file: &File| save_store(&target.now()?, Download { file, reserve, activity });
+        match directory.add(&format!("store.{name}"), "db", save) {
             Ok((snapshot, ())) => {
                 directory.update(|index| drop(index.stores.insert(name.into(), snapshot)))?;
                 say(&format!("the store of {name}: saved"));
                 return Ok(());
             }
-            Err(error) => result = Err(error.context("only a running validator can save the store")),
+            Err(error) if node.pod().is_some() => result = Err(error),
+            Err(error) => result = result.and(Err(error.context("only a running validator can save the store"))),
         }
     }
     result

@@ -19,6 +19,7 @@ use tempfile::NamedTempFile;
 
 use super::index::{Index, StoredFile, VERSION};
 use crate::output::Format;
+use crate::progress;
 
 const INDEX: &str = "index.yaml";
 const FILES: &str = "files";
@@ -85,7 +86,7 @@ impl Directory {
             NamedTempFile::with_prefix_in(".partial-", self.path.join(FILES)).with_context(|| self.unwritable())?;
         let result = write(draft.as_file())?;
         draft.as_file().sync_all().with_context(|| self.unwritable())?;
-        let (bytes, sha256) = checksum(draft.as_file())?;
+        let (bytes, sha256) = checksum(draft.as_file(), stem)?;
         let stored = StoredFile { name: format!("{stem:.200}.{sha256:.12}.{extension}"), bytes, sha256 };
         draft.persist(self.path_of(&stored)).with_context(|| self.unwritable())?;
         File::open(self.path.join(FILES))?.sync_all()?;
@@ -137,7 +138,7 @@ impl Directory {
     }
 
     pub(super) fn verify(&self, file: &StoredFile) -> Result<()> {
-        let (_, sha256) = checksum(&self.read(file)?)?;
+        let (_, sha256) = checksum(&self.read(file)?, &file.name)?;
         ensure!(sha256 == file.sha256, "`{}` {DAMAGED}", self.path_of(file).display());
         Ok(())
     }
@@ -166,10 +167,11 @@ fn yaml(value: &impl Serialize) -> Result<String> {
     Ok(text)
 }
 
-fn checksum(mut file: &File) -> Result<(u64, String)> {
+fn checksum(mut file: &File, name: &str) -> Result<(u64, String)> {
     let mut digest = Sha256::new();
     file.rewind()?;
-    let bytes = io::copy(&mut BufReader::with_capacity(1 << 18, file), &mut digest)?;
+    let content = progress::check(&format!("verifying {name}"), Some(file.metadata()?.len())).wrap_read(file);
+    let bytes = io::copy(&mut BufReader::with_capacity(1 << 18, content), &mut digest)?;
     Ok((bytes, format!("{:x}", digest.finalize())))
 }
 

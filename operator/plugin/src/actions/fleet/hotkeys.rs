@@ -49,10 +49,16 @@ impl WalletFile {
     }
 }
 
+impl OmittedKey {
+    /// Such as `the hotkey 5Grw…`. Several Secrets can contain the same key.
+    pub(super) fn describe(&self) -> String {
+        self.address.as_ref().map_or(self.content.clone(), |address| format!("{} {address}", self.content))
+    }
+}
+
 impl fmt::Display for OmittedKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let address = self.address.as_ref().map(|address| format!(" {address}")).unwrap_or_default();
-        write!(f, "{}{address} (entry `{}` of the Secret `{}`)", self.content, self.key, self.secret)
+        write!(f, "{} (entry `{}` of the Secret `{}`)", self.describe(), self.key, self.secret)
     }
 }
 

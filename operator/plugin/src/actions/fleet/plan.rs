@@ -127,7 +127,7 @@ impl Plan {
             let source = hotkeys::locate(&target.kubectl, key, &wallets)?;
             self.notes.extend(match &source {
                 KeySource::Cluster => None,
-                KeySource::Wallet(file) => Some(format!("Found {key} in {}", file.display())),
+                KeySource::Wallet(file) => Some(format!("Found {} in {}", key.describe(), file.display())),
                 KeySource::Missing => Some(format!("MISSING for {name}: {key}")),
             });
             keys.push((key.clone(), source));

@@ -15,6 +15,7 @@ use super::objects::{CLAIM, MANAGED_BY, Object, SECRET};
 use super::plan::{NodePlan, Step};
 use super::{AWAITS_START, IN_PROGRESS, RESTORED_FROM, Request, hotkeys, save, say};
 use crate::actions::target::Target;
+use crate::actions::transfer::upload;
 use crate::actions::volume_pod::{self, VolumePod};
 use crate::actions::{prepare, storage};
 use crate::kubectl::Kubectl;
@@ -67,7 +68,9 @@ pub(super) fn run(
                 command.push("--template-volume");
             }
             let archive = directory.read(&plan.saved.volumes[volume].archive)?;
-            let imported = pod.state_at(position, &command, Some(archive.into()), Stdio::null());
+            let activity = format!("{}: restoring the volume `{volume}`", plan.name);
+            let imported =
+                upload(archive, &activity, |input| pod.state_at(position, &command, Some(input), Stdio::null()));
             imported.with_context(|| format!("cannot restore the volume `{volume}`"))?;
         }
         write_history(&target, &revisions)?;
@@ -133,7 +136,7 @@ fn start_pod(
         Ok(account.map_or(Progress::Pending("the namespace is being set up".into()), |_| Progress::Done(())))
     })?;
     let pod = VolumePod::create(target, name, &manifest)?;
-    request.timeout.until(|| progress(pod.get()?))?;
+    pod.until(request.timeout, progress)?;
     Ok(pod)
 }
 

@@ -1,6 +1,7 @@
 //! The backup of one validator or miner: its resources, its revision, and an archive for each PVC.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 
 use anyhow::{Context as _, Result, ensure};
 use crds::v1alpha1::Phase;
@@ -17,7 +18,9 @@ use super::hotkeys::KnownKeys;
 use super::index::{OmittedKey, Saved, StoredFile, Volume};
 use super::objects::{self, Object, SECRET};
 use super::{AWAITS_START, Failures, pause};
+use crate::actions::space::Reserve;
 use crate::actions::target::Target;
+use crate::actions::transfer::Download;
 use crate::actions::volume_pod::{self, VolumePod};
 use crate::actions::{prepare, storage};
 use crate::node::Node;
@@ -29,6 +32,7 @@ pub(super) struct Saver<'a> {
     /// The chart's image pull Secrets, which each namespace needs.
     pub(super) pull_secrets: BTreeSet<String>,
     pub(super) may_stop: bool,
+    pub(super) reserve: Reserve,
     pub(super) timeout: &'a Timeout,
 }
 
@@ -44,7 +48,7 @@ impl Saver<'_> {
         target: &Target,
         failures: &mut Failures,
     ) -> Result<Saved> {
-        let (target, stem) = (&until_settled(target, self.timeout)?, name.replace('/', "."));
+        let target = &until_settled(target, self.timeout)?;
         let (time, revisions) = (Timestamp::now(), read_revisions(target)?);
         let claims = storage::data_claims(target)?;
         let (resources, omitted_keys) = self.resources(target, claims.get(DATA_VOLUME))?;
@@ -54,7 +58,7 @@ impl Saver<'_> {
             // The old program of an unfinished migration may still run.
             is_suspended: (target.node.is_suspended() || state_gate::is_closed(&target.kubectl, &target.node)?)
                 && target.node.annotation(AWAITS_START).is_none(),
-            resources: directory.add_yaml(&stem, &objects::list(&resources))?,
+            resources: directory.add_yaml(&file_stem(name), &objects::list(&resources))?,
             volumes: BTreeMap::new(),
             omitted_keys,
             problems: missing_objects(target, &resources)?,
@@ -75,7 +79,7 @@ impl Saver<'_> {
         }
         let pod = prepare::run_pod(target, &manifest(target, &storage::model_pod(target)?, &volumes)?, self.timeout)?;
         let export = |is_stopped| {
-            let archives = export(directory, &stem, &pod, &volumes, is_stopped)?;
+            let archives = self.export(directory, name, &pod, &volumes, is_stopped)?;
             let has_same_code = read_revisions(target)?.updates == saved.revisions.updates;
             ensure!(has_same_code, "it was updated during the copy: try again");
             Ok(archives)
@@ -97,6 +101,25 @@ impl Saver<'_> {
             add_volume(&mut saved, &claims[&volume], volume.clone(), archive, report);
         }
         Ok(saved)
+    }
+
+    fn export(
+        &self,
+        directory: &Directory,
+        name: &str,
+        pod: &VolumePod,
+        volumes: &[&str],
+        is_stopped: bool,
+    ) -> Result<Archives> {
+        let flags: &[&str] = if is_stopped { &["--all", "--stopped"] } else { &["--all"] };
+        let mut archives = Archives::new();
+        for (position, volume) in volumes.iter().enumerate() {
+            let activity = &format!("{name}: saving the volume `{volume}`");
+            let export = |file: &File| pod.export(position, flags, Download { file, reserve: self.reserve, activity });
+            let added = directory.add(&format!("{}.{volume}", file_stem(name)), "tar.gz", export);
+            archives.insert((*volume).into(), added.with_context(|| format!("cannot copy the volume `{volume}`"))?);
+        }
+        Ok(archives)
     }
 
     /// The objects in the order of their creation, and the Secret entries that they lack.
@@ -191,14 +214,8 @@ pub(super) fn manifest(target: &Target, model: &PodSpec, volumes: &[&str]) -> Re
     Ok(pod)
 }
 
-fn export(directory: &Directory, stem: &str, pod: &VolumePod, volumes: &[&str], is_stopped: bool) -> Result<Archives> {
-    let flags: &[&str] = if is_stopped { &["--all", "--stopped"] } else { &["--all"] };
-    let mut archives = Archives::new();
-    for (position, volume) in volumes.iter().enumerate() {
-        let added = directory.add(&format!("{stem}.{volume}"), "tar.gz", |file| pod.export(position, flags, file));
-        archives.insert((*volume).into(), added.with_context(|| format!("cannot copy the volume `{volume}`"))?);
-    }
-    Ok(archives)
+fn file_stem(name: &str) -> String {
+    name.replace('/', ".")
 }
 
 fn add_volume(saved: &mut Saved, claim: &str, name: String, archive: StoredFile, mut report: ExportReport) {

@@ -120,7 +120,7 @@ fn download<'a>(
         compare: compare.as_ref(),
     };
     let (output, file) = NamedTempFile::new_in(record::directory(record.name())?)?.into_parts();
-    let archive = Archive { file, prefix: written::fetch(target, &pod, &request, output, &MOUNT)? };
+    let archive = Archive { file, prefix: written::fetch(target, &pod, &request, &output, &MOUNT)? };
     let comparison =
         Comparison { copied: inventory.unwrap_or_default(), pod: archive.list()?, excluded: skipped, is_new };
     Ok(Download { path, destination, archive, comparison })

@@ -162,6 +162,8 @@ impl Host for Server {
     }
 
     fn perform(&mut self, action: Action) -> bool {
+        // The last wait is over.
+        self.pacer = Pacer::default();
         let Err(error) = self.run(action) else { return true };
         self.error = Some(error);
         false
