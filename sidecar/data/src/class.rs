@@ -140,6 +140,18 @@ impl Class {
     }
 }
 
+/// The known caches that are only recognised if a directory's own path is taken into account, relative to that directory.
+/// An empty path means that the directory is a cache itself, or part of one.
+pub fn caches_below(directory: &Path) -> impl Iterator<Item = &'static Path> {
+    CACHES.iter().map(Path::new).filter_map(move |cache| {
+        if directory.ancestors().any(|above| above.ends_with(cache)) {
+            return Some(Path::new(""));
+        }
+        let start = cache.ancestors().find(|start| !start.as_os_str().is_empty() && directory.ends_with(start))?;
+        cache.strip_prefix(start).ok()
+    })
+}
+
 /// A directory whose files are only usable together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Database {

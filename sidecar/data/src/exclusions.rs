@@ -36,7 +36,8 @@ impl Exclusions {
         Ok(Self(Some(built.map_err(|error| PatternError { pattern: patterns.join(" "), cause: error.to_string() })?)))
     }
 
-    pub(crate) fn matches(&self, path: &Path, is_directory: bool) -> bool {
+    /// Whether a path, or a directory above it, is excluded.
+    pub fn matches(&self, path: &Path, is_directory: bool) -> bool {
         let Some(patterns) = &self.0 else { return false };
         let top = match Area::of(path) {
             Area::Bittensor => Area::Home,

@@ -27,7 +27,7 @@ mod walk;
 
 pub use self::area::{Area, INTERNAL, Layout, NEEDS_CODE, PACKAGES, SOURCE, Tree};
 pub use self::budget::{Need, Size};
-pub use self::class::{Class, Database, SQLITE_SUFFIXES, database_file};
+pub use self::class::{Class, Database, SQLITE_SUFFIXES, caches_below, database_file};
 pub use self::exclusions::{Exclusions, PatternError};
 pub use self::git::Tracked;
 pub use self::inventory::{Inventory, Item, PackRequest};

@@ -104,6 +104,9 @@ pub struct ExportReport {
     pub data_bytes: u64,
     /// The data that is missing, or that may be inconsistent.
     pub skipped: Vec<Skipped>,
+    /// Whether the volume has ever received a checkpoint. Earlier releases do not report this.
+    #[serde(default)]
+    pub is_from_checkpoint: bool,
 }
 
 /// A saved set of files, as `state sets` lists it.

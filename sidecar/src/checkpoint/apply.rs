@@ -19,6 +19,9 @@ pub(crate) fn apply(directory: &Directory, snapshot: &Snapshot, settings: &Setti
         stage(&snapshot.files, &scope, &volume, Layout::Volume, staging)?;
         Ok(scope)
     })?;
+    if let Err(error) = directory.record_checkpoint() {
+        warn!(%error, "cannot record the takeover: the next backup will take it for a loss of data");
+    }
 
     let sets = Sets { root: directory.root.clone() };
     let Some(id) = snapshot.update.as_ref().filter(|id| !sets.has(COPY, id)) else { return Ok(()) };

@@ -22,7 +22,7 @@ use sidecar_util::{check_version, rename_durably};
 
 use super::description::{Description, NEVER_COPIED};
 use super::exchange::Exchange;
-use super::files::{discard, is_directory, read, remove};
+use super::files::{discard, exists, is_directory, read, remove, write_record};
 use super::now_ms;
 use super::sets::Sets;
 use super::staging::Staging;
@@ -34,6 +34,9 @@ pub(super) const PREVIOUS: &str = "previous";
 const RUN_FILE: &str = "run.json";
 const RUN_VERSION: u32 = 1;
 const RUN_BYTES_MAX: u64 = 4096;
+
+/// An empty file on a volume that has received a checkpoint. It tells a backup that a takeover has lost no data.
+const CHECKPOINT_MARKER: &str = "from-checkpoint";
 
 /// The program's directory.
 #[derive(Debug, Clone)]
@@ -82,6 +85,15 @@ impl Directory {
     /// The run for restored files. With an earlier one, `state restore` would prefer the last checkpoint to them.
     pub(crate) fn next_run(&self) -> anyhow::Result<u64> {
         Ok(now_ms().max(self.run()?.unwrap_or_default().saturating_add(1)))
+    }
+
+    /// The validator must not run.
+    pub(super) fn record_checkpoint(&self) -> io::Result<()> {
+        write_record(&self.own(CHECKPOINT_MARKER), &[])
+    }
+
+    pub(super) fn is_from_checkpoint(&self) -> bool {
+        exists(&self.own(CHECKPOINT_MARKER))
     }
 
     pub(crate) fn unwritable(&self) -> String {

@@ -88,7 +88,11 @@ pub(crate) fn export(
         copied: BTreeMap::new(),
         databases: BTreeSet::new(),
         unlocked: BTreeSet::new(),
-        report: ExportReport { skipped: selection.scope().skipped.clone(), ..ExportReport::default() },
+        report: ExportReport {
+            skipped: selection.scope().skipped.clone(),
+            is_from_checkpoint: directory.is_from_checkpoint(),
+            ..ExportReport::default()
+        },
     };
     let mut busy = export.settle(&selection)?;
     for path in export.databases.clone() {

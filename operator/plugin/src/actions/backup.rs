@@ -48,8 +48,8 @@ pub(crate) struct Args {
     transfer: Transfer,
     /// Local file to write, for `state` and `store`.
     file: Option<PathBuf>,
-    /// Overwrite an existing file. With `all`, continue even if a validator's data has disappeared since the last
-    /// backup.
+    /// Overwrite an existing file. With `all`, discard the archive that is kept for a volume whose data has
+    /// disappeared.
     #[arg(long)]
     force: bool,
     #[command(flatten)]

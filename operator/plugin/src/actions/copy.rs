@@ -27,10 +27,10 @@ pub(crate) use self::report::{Cause, Omission, Report};
 use self::rules::Rules;
 pub(crate) use self::rules::{Pass, is_package_metadata};
 use super::first_start::{self, COPIED, COPYING};
-use super::prepare;
 use super::space::{DiskFull, Space};
 use super::target::Target;
 use super::volume_pod::{self, state_volume};
+use super::{prepare, storage};
 use crate::kubectl::Kubectl;
 use crate::output::{self, shell};
 use crate::progress;
@@ -262,6 +262,10 @@ fn send(
         unpacked?;
     }
     let report = packed?;
+    let claims = storage::claims(pod.clone());
+    for claim in volume_pod::mounts(container).filter_map(|mount| claims.get(&mount.name)).collect::<BTreeSet<_>>() {
+        storage::mark_filled(target, claim);
+    }
     target.say(&format!("received the data in {} (files: {}, bytes: {})", request.to, report.files, report.bytes))?;
     Ok(report)
 }

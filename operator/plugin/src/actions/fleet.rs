@@ -5,6 +5,7 @@
 //! | [`index`], [`directory`] | The format of a backup, and how it is replaced without damaging the previous one |
 //! | [`objects`], [`hotkeys`], [`chart`] | Which Kubernetes objects are saved, and which Secret entries are not |
 //! | [`mod@backup`], [`save`], [`pause`], [`host_paths`] | The backup of the fleet and of one node, `--stop`, and the data that stays on the server |
+//! | [`patterns`], [`loss`] | Which files a volume's archive leaves out, and when the earlier archive is kept instead |
 //! | [`plan`], [`rebuild`], [`start`] | The restore: what it will do, the suspended nodes with their data, and their start |
 //!
 //! A restore keeps its progress in annotations, so it can be repeated from any machine. A Validator is created only after its
@@ -16,7 +17,9 @@ mod directory;
 mod host_paths;
 mod hotkeys;
 mod index;
+mod loss;
 mod objects;
+mod patterns;
 mod pause;
 mod plan;
 mod rebuild;

@@ -6,13 +6,14 @@ use std::process::Stdio;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use crds::v1alpha1::conditions::UP_TO_DATE;
+use crds::v1alpha1::files::DATA_VOLUME;
 use serde_json::json;
 
 use super::backup::{Data, Transfer, exec, store_pod};
 use super::target::Target;
 use super::transfer::upload;
 use super::volume_pod::{VolumePod, spec, state_volume};
-use super::{first_start, fleet};
+use super::{first_start, fleet, storage};
 use crate::kubectl::Kubectl;
 use crate::{output, state_gate};
 
@@ -141,15 +142,25 @@ fn state(target: &Target, origin: Origin<'_>, args: &Args) -> Result<()> {
         Origin::Set(set) => volume.state(&[&["restore-set", "--set", set], flags].concat(), None, Stdio::null()),
     };
     import(&["--dry-run"])?;
+    let claim = storage::data_claims(&target)?.remove(DATA_VOLUME);
+    let replace = || -> Result<()> {
+        target.until_stopped(timeout)?;
+        import(&[])?;
+        // A saved set comes from the same volume, so it brings back nothing that an earlier PVC had.
+        if let (Origin::Archive(_), Some(claim)) = (origin, &claim) {
+            storage::mark_filled(&target, claim);
+        }
+        Ok(())
+    };
 
     let name = target.node.reference();
     if target.node.is_suspended() {
         output::note(&format!("{name} stays suspended until you set spec.suspend to false"));
-        return target.until_stopped(timeout).and_then(|()| import(&[]));
+        return replace();
     }
     output::note(&format!("suspending {name}. If you interrupt this command, set spec.suspend to false again"));
     target.patch_node(&json!({ "spec": { "suspend": true } }))?;
-    let mut imported = target.until_stopped(timeout).and_then(|()| import(&[]));
+    let mut imported = replace();
     if is_first && imported.is_ok() {
         imported = first_start::allow(&target);
     }

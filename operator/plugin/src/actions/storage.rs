@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result};
 use crds::v1alpha1::annotations::{ACTIVE_REPLICA, LEFT_BEHIND};
 use crds::v1alpha1::files::{DATA_VOLUME, SIDECAR_ID, data_claim};
 use crds::v1alpha1::{GROUP, Network};
+use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{
     Container, LocalObjectReference, PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, PodSpec, Volume,
@@ -18,6 +19,20 @@ use super::target::{Target, machine};
 use super::volume_pod;
 use crate::kubectl::{Kubectl, List};
 use crate::node::Node;
+use crate::output;
+
+/// Of a PVC: when a restore or a copy has last filled it. A backup then accepts it in place of an earlier PVC.
+pub(super) const FILLED_AT: &str = "mycelium.network/filled-at";
+
+/// Without the annotation, the data is still in place, so a failure is only a warning.
+pub(super) fn mark_filled(target: &Target, claim: &str) {
+    let patch = json!({ "metadata": { "annotations": { FILLED_AT: Timestamp::now() } } });
+    if let Err(error) = target.patch(&format!("persistentvolumeclaim/{claim}"), &patch) {
+        output::note(&format!(
+            "warning: cannot annotate the PVC `{claim}`, so the next `backup all` may need --force: {error:#}"
+        ));
+    }
+}
 
 pub(super) fn template(node: &Node) -> PodSpec {
     serde_json::from_value(node.spec["template"]["spec"].clone()).unwrap_or_default()

@@ -48,7 +48,8 @@ impl VolumePod {
         let name = format!("mycelium-files-{:08x}", random::value::<u32>());
         let pod = storage::model_pod(target)?;
         state_volume(&pod).context("the pod has no spec.state volume: add that field, or use `store` for the store")?;
-        let manifest = manifest(&pod, &[VOLUME], &storage::settings(&target.node), MEMORY_MIB.max(64 + 4 * max_mib))?;
+        let manifest =
+            manifest(&pod, &[VOLUME], |_| storage::settings(&target.node), MEMORY_MIB.max(64 + 4 * max_mib))?;
         let started = Self::create(target, name, &manifest)?;
         started.until(timeout, |pod| {
             let pending = fault(&pod)?.map(|fault| format!("its volume is being mounted: {fault}"));
@@ -137,16 +138,21 @@ fn container_name(volume: usize) -> String {
 }
 
 /// A pod with one container for each of these volumes of `pod`, because their files can belong to different users.
-pub(super) fn manifest(pod: &PodSpec, volumes: &[&str], settings: &Settings, memory_mib: u32) -> Result<PodSpec> {
+pub(super) fn manifest(
+    pod: &PodSpec,
+    volumes: &[&str],
+    settings: impl Fn(&str) -> Settings,
+    memory_mib: u32,
+) -> Result<PodSpec> {
     let mut made = beside(pod);
-    // The kubelet expands `$(NAME)` in variables.
-    let settings = serde_json::to_string(settings)?.replace('$', "$$");
-    let variable = EnvVar { name: Settings::VARIABLE.into(), value: Some(settings), value_from: None };
     for (position, volume) in volumes.iter().enumerate() {
+        // The kubelet expands `$(NAME)` in variables.
+        let settings = serde_json::to_string(&settings(volume))?.replace('$', "$$");
+        let variable = EnvVar { name: Settings::VARIABLE.into(), value: Some(settings), value_from: None };
         made.containers.push(Container {
             name: container_name(position),
             volume_mounts: Some(vec![mount(volume, DIRECTORY), mount(BUFFER, "/tmp")]),
-            env: Some(vec![variable.clone()]),
+            env: Some(vec![variable]),
             ..reader_of(pod, volume, memory_mib)?
         });
     }
@@ -245,7 +251,7 @@ mod tests {
                 "initContainers": [{ "name": "sidecar", "securityContext": { "runAsUser": 65532 } }],
                 "containers": [{}, { "securityContext": of_program, "volumeMounts": [{ "name": VOLUME }] }],
             });
-            let made = manifest(&serde_json::from_value(spec).unwrap(), &[VOLUME], &Settings::default(), 1).unwrap();
+            let made = manifest(&serde_json::from_value(spec).unwrap(), &[VOLUME], |_| Settings::default(), 1).unwrap();
             assert_eq!(json!(made.volumes), json!([{ "name": VOLUME }, { "name": BUFFER, "emptyDir": {} }]));
             user_of(&made.containers[0])
         };

@@ -18,7 +18,7 @@ case "$*" in
   *pod/validator-sn7*) cat now.json; [ -e calls ] || cp first.json now.json ;;
   *"get "*) cat now.json ;;
   *create*) cat "${3#--filename=}" >> calls ;;
-  *--dry-run*) ;;
+  *--dry-run* | *"patch persistentvolumeclaim/"*) ;;
   *exec*) echo copy >> calls; [ ! -e full ] ;;
   *'"suspend":true'*) echo suspend >> calls; cp suspended.json now.json ;;
   *patch*) echo resume >> calls; cp second.json now.json ;;
@@ -37,7 +37,7 @@ fn restore(file: &str, content: &str, flags: &[&str]) -> (String, Option<String>
     let imported = project.write("kubectl", KUBECTL).write("data/scores.json", "[1]").write(file, content).import(ARGS);
     let pod = |uid: &str| {
         let spec = json!({
-            "nodeName": "m", "volumes": [{ "name": "mycelium-data" }], "initContainers": [{ "name": "sidecar" }], "containers": [],
+            "nodeName": "m", "volumes": [{ "name": "mycelium-data", "persistentVolumeClaim": { "claimName": "data" } }], "initContainers": [{ "name": "sidecar" }], "containers": [],
         });
         let status = json!({ "conditions": [{ "type": "Ready", "status": "True" }] });
         json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "uid": uid }, "spec": spec, "status": status })

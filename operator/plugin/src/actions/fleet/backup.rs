@@ -4,10 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::Path;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, anyhow, ensure};
 use crds::v1alpha1::Network;
 use serde_json::json;
-use sidecar_data::Area;
 
 use super::chart::{self, Release};
 use super::directory::Directory;
@@ -43,8 +42,14 @@ pub(in crate::actions) fn back_up(
     }
 
     let reserve = space.reserve_at(kubectl, path, nodes.values())?;
-    let mut node_saver =
-        Saver { keys: KnownKeys::default(), pull_secrets: BTreeSet::new(), may_stop: flags.stop, reserve, timeout };
+    let mut node_saver = Saver {
+        keys: KnownKeys::default(),
+        pull_secrets: BTreeSet::new(),
+        may_stop: flags.stop,
+        accepts_losses: force,
+        reserve,
+        timeout,
+    };
     for (name, node) in &nodes {
         if node.annotation(pause::PAUSED).is_some() {
             failures.check(name, pause::resume(&Target::of(kubectl, node.clone())));
@@ -78,7 +83,8 @@ pub(in crate::actions) fn back_up(
             let place = format!("entry `{}` of the Secret `{}/{}`", key.key, node.namespace(), key.secret);
             omitted_keys.entry(key.describe()).or_default().insert(place);
         }
-        if failures.check(name, saved.and_then(|saved| record(&mut directory, name, saved, force))).is_none() {
+        let recorded = saved.and_then(|saved| record(&mut directory, name, saved, &mut failures));
+        if failures.check(name, recorded).is_none() {
             directory.remove_unlisted();
             match directory.index.nodes.get(name).and_then(|backups| backups.complete.as_ref()) {
                 Some(last) => {
@@ -107,23 +113,17 @@ pub(in crate::actions) fn back_up(
     Ok(())
 }
 
-/// Adds a node's backup to the index. Fails if it is incomplete.
-fn record(directory: &mut Directory, name: &str, saved: Saved, force: bool) -> Result<()> {
-    let vanished = directory.index.nodes.get(name).and_then(|earlier| earlier.vanished_in(&saved));
-    if let (Some((volume, area)), false) = (vanished, force) {
-        let place = if area == Area::State {
-            format!("on the volume `{volume}`")
-        } else {
-            format!("in {}", area.path().display())
-        };
-        bail!(
-            "its data {place} has disappeared, so the previous backup is kept: restore it, or pass --force if this is intended"
-        );
+/// Adds a node's backup to the index. Fails if it is incomplete. A lost volume is a failure too, but the rest is usable.
+fn record(directory: &mut Directory, name: &str, saved: Saved, failures: &mut Failures) -> Result<()> {
+    let mut limit = "";
+    for (volume, loss) in saved.losses() {
+        failures.check::<()>(name, Err(anyhow!("{}: {}", loss.describe(volume), loss.fix())));
+        limit = ", apart from the lost data";
     }
     let (data, problems, notes) = (saved.describe_data(), saved.problems.join("\n"), saved.notes.clone());
     directory.update(|index| index.nodes.entry(name.into()).or_default().add(saved))?;
     ensure!(problems.is_empty(), problems);
-    say(&format!("{name}: saved ({data})"));
+    say(&format!("{name}: saved{limit} ({data})"));
     for note in notes {
         say(&format!("  note: {note}"));
     }

@@ -51,7 +51,7 @@ impl Directory {
         let lock = lock(path, File::try_lock)?;
         let mut index = Index { version: VERSION, ..Index::default() };
         if path.join(INDEX).exists() {
-            index = read_index(&path.join(INDEX))?;
+            index = Index { version: VERSION, ..read_index(&path.join(INDEX))? };
         } else {
             let mut names = fs::read_dir(path)?.flatten().map(|entry| entry.file_name());
             let is_empty = names.all(|name| name == "lost+found" || name == "index.new");
@@ -197,7 +197,13 @@ fn read_index(path: &Path) -> Result<Index> {
 
 #[cfg(test)]
 mod tests {
+    use std::process::Command;
+
     use super::*;
+
+    fn sample(name: &str) -> PathBuf {
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../e2e/compatibility").join(name)
+    }
 
     fn save(directory: &mut Directory, content: &str) -> StoredFile {
         let file = directory.add_yaml("store", &content).unwrap();
@@ -211,14 +217,23 @@ mod tests {
 
     #[test]
     fn backup_of_version_1_opens() {
-        let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/../../e2e/compatibility/70e15b6f/backup.v1");
-        let directory = Directory::open(sample.as_ref()).unwrap();
+        let directory = Directory::open(&sample("70e15b6f/backup.v1")).unwrap();
         assert_eq!(directory.index.files().filter(|file| directory.verify(file).is_ok()).count(), 4);
         let saved = directory.index.nodes["real/validator/plain"].complete.as_ref().unwrap();
         assert_eq!(saved.describe_data(), "1 file, 1 KiB");
         assert_eq!(saved.omitted_keys[0].address.as_deref(), Some("5ERrbUmgFMykZGD8JJhxeuJGBUgb2gofYGkXpeW7nQaLgX8W"));
         let resources: Value = directory.read_yaml(&saved.resources).unwrap();
         assert_eq!(resources["items"][4]["spec"]["state"]["path"], "/data");
+    }
+
+    #[test]
+    fn backup_of_version_1_is_updated_in_place() {
+        let (root, sample) = (tempfile::tempdir().unwrap(), sample("70e15b6f/backup.v1"));
+        assert!(Command::new("cp").arg("-R").arg(sample.join(".")).arg(root.path()).status().unwrap().success());
+        save(&mut Directory::create(root.path()).unwrap(), "second night");
+        let directory = Directory::open(root.path()).unwrap();
+        assert_eq!(directory.index.version, 2);
+        assert_eq!(directory.index.files().filter(|file| directory.verify(file).is_ok()).count(), 5);
     }
 
     #[test]
@@ -251,7 +266,7 @@ mod tests {
         let refusal = |text: &str| fs::write(&index, text).map(|()| error(read_index(&index))).unwrap();
         assert!((0..text.len() - 1).all(|end| refusal(&text[..end]).contains("truncated or altered")));
         assert!(refusal(&text.replace("net", "other")).contains("truncated or altered"));
-        assert!(refusal(&text.replace("version: 1", "version: 2")).contains("has version 2"));
+        assert!(refusal(&text.replace("version: 2", "version: 3")).contains("has version 3"));
         directory.update(|index| index.stores.get_mut("net").unwrap().name = "../../key".into()).unwrap();
         assert!(error(read_index(&index)).contains("outside the backup"));
     }

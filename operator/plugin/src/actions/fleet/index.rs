@@ -7,7 +7,8 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use sidecar_data::Area;
 
-pub(super) const VERSION: u32 = 1;
+/// Version 2 adds the PVC and the loss of a [`Volume`].
+pub(super) const VERSION: u32 = 2;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Index {
@@ -45,7 +46,7 @@ pub(super) struct Backups {
     pub(super) is_deleted: bool,
 }
 
-/// Resources, revision and data from one run, which are only restored together.
+/// Resources, revision and data from one run, which are only restored together. Only the archive of a lost volume is older.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Saved {
@@ -70,6 +71,30 @@ pub(super) struct Volume {
     pub(super) archive: StoredFile,
     pub(super) data_files: BTreeMap<Area, u64>,
     pub(super) data_bytes: u64,
+    /// The PVC from which the archive was made.
+    pub(super) claim_uid: Option<String>,
+    /// The last known value of the PVC's annotation [`crate::actions::storage::FILLED_AT`].
+    pub(super) filled_at: Option<String>,
+    /// Set if the archive is kept from an earlier backup.
+    pub(super) loss: Option<Loss>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Loss {
+    pub(super) cause: Cause,
+    pub(super) archive_time: Timestamp,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Cause {
+    /// The same PVC had no data.
+    Emptied,
+    /// The volume has another PVC, which no restore, copy or checkpoint has filled.
+    Replaced,
+    /// The volume has no bound PVC, or was removed from the spec.
+    Missing,
 }
 
 /// A Secret entry that the backup leaves out.
@@ -110,21 +135,16 @@ impl Backups {
             self.incomplete = Some(saved);
         }
     }
-
-    /// A directory that had data in an earlier backup, and has none in a new one.
-    pub(super) fn vanished_in(&self, new: &Saved) -> Option<(&str, Area)> {
-        self.all().flat_map(|earlier| &earlier.volumes).find_map(|(name, earlier)| {
-            let has_data = |area: &Area| new.volumes.get(name).is_some_and(|now| now.data_files.contains_key(area));
-            // The installer empties that directory after a rollback.
-            let area = earlier.data_files.keys().find(|area| **area != Area::Replaced && !has_data(area))?;
-            Some((&**name, *area))
-        })
-    }
 }
 
 impl Saved {
     pub(super) fn files(&self) -> impl Iterator<Item = &StoredFile> {
         self.volumes.values().map(|volume| &volume.archive).chain([&self.resources])
+    }
+
+    /// The lost volumes, by their names.
+    pub(super) fn losses(&self) -> impl Iterator<Item = (&str, &Loss)> {
+        self.volumes.iter().filter_map(|(name, volume)| Some((&**name, volume.loss.as_ref()?)))
     }
 
     /// Such as `12 files, 3 MiB`.

@@ -34,6 +34,8 @@ pub(super) struct NodePlan {
     /// `NAMESPACE/KIND/NAME`.
     pub(super) name: String,
     pub(super) saved: Saved,
+    /// The backup that is not restored, if there are two.
+    other: Option<Saved>,
     pub(super) step: Step,
     /// The saved Validator or Miner.
     pub(super) resource: Object,
@@ -100,9 +102,10 @@ impl Plan {
         (name, backups): (&str, &Backups),
         request: &Request<'_>,
     ) -> Result<NodePlan> {
-        let saved = self.choose(name, backups, request.flags.incomplete)?.clone();
+        let (saved, other) = self.choose(name, backups, request.flags.incomplete)?;
         saved.files().chain(directory.index.stores.get(&saved.network)).try_for_each(|file| directory.verify(file))?;
         self.notes.extend(saved.notes.iter().chain(&saved.problems).map(|note| format!("{name}: {note}")));
+        self.notes.extend(saved.losses().map(|(volume, loss)| format!("{name}: {}.", loss.describe(volume))));
         if directory.index.stores.contains_key(&saved.network) {
             self.notes.insert(format!("The store of {} is restored when its validators start.", saved.network));
         }
@@ -132,18 +135,21 @@ impl Plan {
             });
             keys.push((key.clone(), source));
         }
-        Ok(NodePlan { name: name.into(), saved, step, resource, objects, target, keys })
+        Ok(NodePlan { name: name.into(), saved, other, step, resource, objects, target, keys })
     }
 
-    fn choose<'a>(&mut self, name: &str, backups: &'a Backups, accepts_incomplete: bool) -> Result<&'a Saved> {
-        match (&backups.complete, &backups.incomplete) {
-            (_, Some(latest)) if accepts_incomplete => Ok(latest),
+    /// Returns the backup to restore, and the other one.
+    fn choose(&mut self, name: &str, backups: &Backups, accepts_incomplete: bool) -> Result<(Saved, Option<Saved>)> {
+        match (backups.complete.clone(), backups.incomplete.clone()) {
+            (complete, Some(latest)) if accepts_incomplete => Ok((latest, complete)),
             (Some(complete), latest) => {
-                let times = latest.iter().map(|latest| output::time(latest.time));
-                self.notes.extend(
-                    times.map(|time| format!("{name}: --incomplete would restore its incomplete backup from {time}")),
-                );
-                Ok(complete)
+                if let Some(Saved { time, problems, .. }) = &latest {
+                    let (time, problems) = (output::time(*time), problems.join("; "));
+                    self.notes.insert(format!(
+                        "{name}: pass --incomplete to restore the newer backup from {time}. What it lacks: {problems}"
+                    ));
+                }
+                Ok((complete, latest))
             }
             (None, _) => bail!(
                 "it has only an incomplete backup: pass --incomplete to see what is missing, and to restore the rest"
@@ -195,6 +201,11 @@ impl Plan {
                 revision,
                 format!("{action}{start}"),
             ]);
+            if let Some(other) = &node.other {
+                let reason = if other.problems.is_empty() { "older, but complete" } else { "NEWER, but incomplete" };
+                let (time, data) = (output::time(other.time), other.describe_data());
+                rows.push(vec![node.name.clone(), time, data, String::new(), format!("not used: {reason}")]);
+            }
         }
         if !self.nodes.is_empty() {
             output::table(&rows).iter().chain([&String::new()]).chain(&self.notes).for_each(|line| say(line));

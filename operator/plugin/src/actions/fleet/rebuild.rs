@@ -11,6 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
 use super::directory::Directory;
+use super::index::Cause;
 use super::objects::{CLAIM, MANAGED_BY, Object, SECRET};
 use super::plan::{NodePlan, Step};
 use super::{AWAITS_START, IN_PROGRESS, RESTORED_FROM, Request, hotkeys, save, say};
@@ -45,6 +46,11 @@ pub(super) fn run(
     let mut claims = storage::data_claims(&target)?;
     let key = |claim: &String| (target.node.namespace().to_owned(), claim.clone());
     claims.retain(|volume, claim| plan.saved.volumes.contains_key(volume) && !filled.contains(&key(claim)));
+    // An incomplete backup can keep the archive of a PVC that was deleted.
+    claims.retain(|volume, claim| {
+        let is_missing = plan.saved.volumes[volume].loss.as_ref().is_some_and(|loss| loss.cause == Cause::Missing);
+        !is_missing || plan.objects.iter().any(|object| object.kind == CLAIM && object.name() == claim)
+    });
 
     if plan.step != Step::Keep {
         for claim in plan.objects.iter().filter(|object| object.kind == CLAIM) {
@@ -72,6 +78,7 @@ pub(super) fn run(
             let imported =
                 upload(archive, &activity, |input| pod.state_at(position, &command, Some(input), Stdio::null()));
             imported.with_context(|| format!("cannot restore the volume `{volume}`"))?;
+            storage::mark_filled(&target, &claims[volume]);
         }
         write_history(&target, &revisions)?;
         write_node(plan, resource)?;

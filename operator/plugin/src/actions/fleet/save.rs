@@ -10,14 +10,16 @@ use crds::v1alpha1::first_start::remove_instructions;
 use crds::v1alpha1::restore::{HISTORY_SUFFIX, Revisions};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, PodSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
-use sidecar_data::{ExportReport, Reason, describe};
+use sidecar_data::{ExportReport, Reason, Settings, Skipped, describe};
 
 use super::directory::Directory;
 use super::hotkeys::KnownKeys;
 use super::index::{OmittedKey, Saved, StoredFile, Volume};
+use super::loss::{self, Found};
 use super::objects::{self, Object, SECRET};
-use super::{AWAITS_START, Failures, pause};
+use super::{AWAITS_START, Failures, patterns, pause};
 use crate::actions::space::Reserve;
 use crate::actions::target::Target;
 use crate::actions::transfer::Download;
@@ -32,6 +34,8 @@ pub(super) struct Saver<'a> {
     /// The chart's image pull Secrets, which each namespace needs.
     pub(super) pull_secrets: BTreeSet<String>,
     pub(super) may_stop: bool,
+    /// Whether the archive of a lost volume is replaced.
+    pub(super) accepts_losses: bool,
     pub(super) reserve: Reserve,
     pub(super) timeout: &'a Timeout,
 }
@@ -73,14 +77,48 @@ impl Saver<'_> {
                 .push(format!("{resource} contains a wallet key, so the backup does too: move the key into a Secret"));
         }
 
-        let volumes = bound_volumes(target, &claims)?;
-        if volumes.is_empty() {
-            return Ok(saved);
+        let bound = bound_claims(target, &claims)?;
+        let volumes: Vec<_> = bound.keys().map(String::as_str).collect();
+        let (mut found, mut omissions) = (BTreeMap::new(), Vec::new());
+        for (volume, (archive, report)) in self.copy(directory, name, target, &volumes, &saved.revisions, failures)? {
+            let now = Found::new(&bound[&volume], &report);
+            let (claim_uid, filled_at) = (now.claim_uid.clone(), now.filled_at.clone());
+            let ExportReport { data_files, data_bytes, skipped, .. } = report;
+            saved
+                .volumes
+                .insert(volume.clone(), Volume { archive, data_files, data_bytes, claim_uid, filled_at, loss: None });
+            found.insert(volume.clone(), now);
+            omissions.push((volume, skipped));
         }
-        let pod = prepare::run_pod(target, &manifest(target, &storage::model_pod(target)?, &volumes)?, self.timeout)?;
+        if let Some(earlier) = directory.index.nodes.get(name).filter(|_| !self.accepts_losses) {
+            loss::keep_archives(directory, earlier, &target.node, &found, &mut saved);
+        }
+        for (volume, skipped) in omissions {
+            // The new archive of a lost volume was discarded.
+            if saved.volumes[&volume].loss.is_none() {
+                report_omissions(&mut saved, &claims[&volume], &skipped);
+            }
+        }
+        Ok(saved)
+    }
+
+    /// Copies the volumes, and again while the node is stopped if that is necessary and allowed.
+    fn copy(
+        &self,
+        directory: &Directory,
+        name: &str,
+        target: &Target,
+        volumes: &[&str],
+        revisions: &Revisions,
+        failures: &mut Failures,
+    ) -> Result<Archives> {
+        if volumes.is_empty() {
+            return Ok(Archives::new());
+        }
+        let pod = prepare::run_pod(target, &manifest(target, &storage::model_pod(target)?, volumes)?, self.timeout)?;
         let export = |is_stopped| {
-            let archives = self.export(directory, name, &pod, &volumes, is_stopped)?;
-            let has_same_code = read_revisions(target)?.updates == saved.revisions.updates;
+            let archives = self.export(directory, name, &pod, volumes, is_stopped)?;
+            let has_same_code = read_revisions(target)?.updates == revisions.updates;
             ensure!(has_same_code, "it was updated during the copy: try again");
             Ok(archives)
         };
@@ -97,10 +135,7 @@ impl Saver<'_> {
             failures.check(name, restarted);
             archives = copied?;
         }
-        for (volume, (archive, report)) in archives {
-            add_volume(&mut saved, &claims[&volume], volume.clone(), archive, report);
-        }
-        Ok(saved)
+        Ok(archives)
     }
 
     fn export(
@@ -189,27 +224,31 @@ pub(super) fn history_name(target: &Target) -> String {
     format!("{}-{HISTORY_SUFFIX}", target.object_name())
 }
 
-fn read_revisions(target: &Target) -> Result<Revisions> {
+pub(super) fn read_revisions(target: &Target) -> Result<Revisions> {
     let history: Option<ConfigMap> = target.kubectl.find(&format!("configmap/{}", history_name(target)))?;
     let data = history.and_then(|history| history.data).unwrap_or_default();
     Revisions::read(&data, &storage::template_images(&target.node)).context("cannot read its history")
 }
 
-/// A PVC that was never bound has no data.
-fn bound_volumes<'a>(target: &Target, claims: &'a BTreeMap<String, String>) -> Result<Vec<&'a str>> {
-    let mut volumes = Vec::new();
+/// The PVCs by the name of their volume. One that was never bound has no data.
+fn bound_claims(target: &Target, claims: &BTreeMap<String, String>) -> Result<BTreeMap<String, ObjectMeta>> {
+    let mut bound = BTreeMap::new();
     for (volume, name) in claims {
         let claim: Option<PersistentVolumeClaim> = target.kubectl.find(&format!("persistentvolumeclaim/{name}"))?;
-        if claim.is_some_and(|claim| claim.spec.is_some_and(|spec| spec.volume_name.is_some())) {
-            volumes.push(&**volume);
+        if let Some(claim) = claim.filter(|claim| claim.spec.as_ref().is_some_and(|spec| spec.volume_name.is_some())) {
+            bound.insert(volume.clone(), claim.metadata);
         }
     }
-    Ok(volumes)
+    Ok(bound)
 }
 
 /// The temporary pod for a copy of any length.
 pub(super) fn manifest(target: &Target, model: &PodSpec, volumes: &[&str]) -> Result<PodSpec> {
-    let mut pod = volume_pod::manifest(model, volumes, &storage::settings(&target.node), volume_pod::MEMORY_MIB)?;
+    let settings = |volume: &str| Settings {
+        exclude: patterns::of_volume(&target.node, volume),
+        ..storage::settings(&target.node)
+    };
+    let mut pod = volume_pod::manifest(model, volumes, settings, volume_pod::MEMORY_MIB)?;
     pod.active_deadline_seconds = Some(prepare::LIFETIME_SECONDS);
     Ok(pod)
 }
@@ -218,14 +257,10 @@ fn file_stem(name: &str) -> String {
     name.replace('/', ".")
 }
 
-fn add_volume(saved: &mut Saved, claim: &str, name: String, archive: StoredFile, mut report: ExportReport) {
-    let (wallets, missing): (Vec<_>, Vec<_>) = report.skipped.iter().partition(|one| one.reason == Reason::Key);
+fn report_omissions(saved: &mut Saved, claim: &str, skipped: &[Skipped]) {
+    let (wallets, missing): (Vec<_>, Vec<_>) = skipped.iter().partition(|one| one.reason == Reason::Key);
     if !wallets.is_empty() {
         saved.notes.push(format!("the backup leaves out {}", describe(wallets)));
-    }
-    // Skipped data has not disappeared.
-    for one in &missing {
-        report.data_files.entry(one.area()).or_default();
     }
     if !missing.is_empty() {
         let is_inaccessible = missing.iter().all(|one| one.reason == Reason::Inaccessible);
@@ -235,7 +270,6 @@ fn add_volume(saved: &mut Saved, claim: &str, name: String, archive: StoredFile,
             describe(missing)
         ));
     }
-    saved.volumes.insert(name, Volume { archive, data_files: report.data_files, data_bytes: report.data_bytes });
 }
 
 /// What a restore will need besides the backup and the keys.

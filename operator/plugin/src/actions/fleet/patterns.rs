@@ -1,0 +1,92 @@
+//! The files that a backup leaves out of a volume.
+//!
+//! The sidecar only sees paths on the volume, so it cannot tell that a PVC is mounted at `~/.cache/huggingface`. The plugin
+//! passes such caches to it as exclusion patterns, which also makes a restore leave them alone.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use crds::v1alpha1::files::DATA_VOLUME;
+use sidecar_data::caches_below;
+
+use crate::actions::storage;
+use crate::actions::volume_pod::{containers, mounts};
+use crate::node::Node;
+
+/// The user's patterns come last, so that one with `!` can bring a cache back.
+pub(super) fn of_volume(node: &Node, volume: &str) -> Vec<String> {
+    let mut patterns: Vec<_> = caches(node, volume).iter().map(|path| pattern(path)).collect();
+    patterns.extend(storage::settings(node).exclude);
+    patterns
+}
+
+/// The paths on a volume that are download caches in the pod.
+fn caches(node: &Node, volume: &str) -> BTreeSet<PathBuf> {
+    let template = storage::template(node);
+    let own =
+        containers(&template).flat_map(mounts).filter(|mount| mount.name == volume && mount.sub_path_expr.is_none());
+    let mut all: Vec<_> =
+        own.map(|mount| (mount.sub_path.as_deref().unwrap_or_default(), &*mount.mount_path)).collect();
+    if volume == DATA_VOLUME {
+        // Patterns would also apply to the checkout and the home directory on this volume.
+        if node.has_source() {
+            return BTreeSet::new();
+        }
+        all.extend(node.spec["state"]["path"].as_str().map(|path| ("", path)));
+    }
+
+    // If the same directory is also mounted as ordinary data, it may contain scores.
+    let mut by_directory = BTreeMap::<_, BTreeSet<PathBuf>>::new();
+    for (sub_path, mount_path) in all {
+        let found: BTreeSet<_> =
+            caches_below(Path::new(mount_path)).map(|cache| Path::new(sub_path).join(cache)).collect();
+        by_directory.entry(sub_path).or_insert_with(|| found.clone()).retain(|cache| found.contains(cache));
+    }
+    by_directory.into_values().flatten().collect()
+}
+
+/// The gitignore pattern for exactly this path.
+fn pattern(path: &Path) -> String {
+    let mut pattern = String::new();
+    for part in path.iter().filter(|part| *part != ".") {
+        pattern.push('/');
+        for sign in part.to_string_lossy().chars() {
+            if "\\*?[]{} ".contains(sign) {
+                pattern.push('\\');
+            }
+            pattern.push(sign);
+        }
+    }
+    if pattern.is_empty() { "/*".into() } else { pattern }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+    use sidecar_data::Exclusions;
+
+    use super::*;
+
+    /// Which of some files a backup takes from a volume with these mounts.
+    fn saved(mounts: &[(&str, Option<&str>)], exclude: &[&str]) -> Vec<&'static str> {
+        let mounts: Value = mounts
+            .iter()
+            .map(|(path, sub_path)| json!({ "name": "a", "mountPath": path, "subPath": sub_path }))
+            .collect();
+        let template = json!({ "spec": { "containers": [{ "name": "main", "volumeMounts": mounts }] } });
+        let node = json!({ "kind": "Validator", "metadata": {}, "spec": { "template": template, "state": { "exclude": exclude } } });
+        let exclusions = Exclusions::new(&of_volume(&serde_json::from_value(node).unwrap(), "a")).unwrap();
+        let files = ["hub/model", "token", "[1]/hub/model", "1/hub/model"];
+        files.into_iter().filter(|file| !exclusions.matches(Path::new(file), false)).collect()
+    }
+
+    #[test]
+    fn caches_are_recognised_by_their_path_in_the_pod() {
+        let (hugging_face, torch) = ("/root/.cache/huggingface", "/home/app/.cache/torch/");
+        assert_eq!(saved(&[(hugging_face, None)], &[]), ["token", "[1]/hub/model", "1/hub/model"]);
+        assert_eq!(saved(&[(hugging_face, Some("[1]"))], &[]), ["hub/model", "token", "1/hub/model"]);
+        assert_eq!(saved(&[(torch, None)], &["!token"]), ["token"]);
+        assert_eq!(saved(&[(torch, None), ("/data", None)], &[]).len(), 4);
+        assert_eq!(saved(&[("/root/.cache/subnet", None)], &[]).len(), 4);
+    }
+}
