@@ -7,6 +7,7 @@
 //! | [`mod@backup`], [`save`], [`pause`], [`host_paths`] | The backup of the fleet and of one node, `--stop`, and the data that stays on the server |
 //! | [`patterns`], [`loss`] | Which files a volume's archive leaves out, and when the earlier archive is kept instead |
 //! | [`plan`], [`rebuild`], [`start`] | The restore: what it will do, the suspended nodes with their data, and their start |
+//! | [`obstacles`], [`placement`] | What a restored node still needs before it can start |
 //!
 //! A restore keeps its progress in annotations, so it can be repeated from any machine. A Validator is created only after its
 //! volumes are filled.
@@ -19,8 +20,10 @@ mod hotkeys;
 mod index;
 mod loss;
 mod objects;
+mod obstacles;
 mod patterns;
 mod pause;
+mod placement;
 mod plan;
 mod rebuild;
 mod save;
@@ -143,14 +146,18 @@ pub(super) fn restore(kubectl: &Kubectl, path: &Path, request: &Request<'_>) -> 
         if node.step != Step::Keep {
             say(&format!("{}: restored, and suspended", node.name));
         }
-        if failures.check(&node.name, hotkeys::check_present(&node.keys)).is_some() {
+        failures.check(&node.name, hotkeys::check_present(&node.keys));
+        if node.step != Step::Keep || node.awaits_start() {
+            failures.check(&node.name, obstacles::check(&directory, node, request));
+        }
+        if !failures.0.contains(&node.name) {
             restored.push(node);
         }
     }
     if request.flags.old_server_is_off {
         start::run(&directory, &restored, request, &mut failures);
     } else if restored.iter().any(|node| node.awaits_start()) {
-        say("Nothing was started. When the old server is off, repeat this command with --old-server-is-off.");
+        say("Nothing was started. Once no other server runs them, repeat this command with --old-server-is-off.");
     }
     failures.finish("restore")
 }

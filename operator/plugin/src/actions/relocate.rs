@@ -149,7 +149,7 @@ fn reach(kubectl: &Kubectl, claim: &str) -> Result<Option<NodeSelector>> {
     Ok(volume.spec.and_then(|spec| spec.node_affinity?.required))
 }
 
-fn matches(machine: &Machine, selector: &NodeSelector) -> bool {
+pub(super) fn matches(machine: &Machine, selector: &NodeSelector) -> bool {
     let holds = |rule: &NodeSelectorRequirement| {
         let label = machine.metadata.labels.as_ref().and_then(|labels| labels.get(&rule.key));
         let value = if rule.key == "metadata.name" { machine.metadata.name.as_ref() } else { label };

@@ -21,6 +21,7 @@ use crate::kubectl::{Kubectl, List};
 use crate::node::Node;
 use crate::output;
 
+const SIDECAR_IMAGE: &str = "MYCELIUM_SIDECAR_IMAGE";
 /// Of a PVC: when a restore or a copy has last filled it. A backup then accepts it in place of an earlier PVC.
 pub(super) const FILLED_AT: &str = "mycelium.network/filled-at";
 
@@ -128,15 +129,24 @@ pub(super) fn model_pod(target: &Target) -> Result<PodSpec> {
     Ok(pod)
 }
 
+fn operator_variables(kubectl: &Kubectl) -> Result<BTreeMap<String, String>> {
+    let containers = operator(kubectl)?.spec.and_then(|spec| spec.template.spec).unwrap_or_default().containers;
+    let variables = containers.into_iter().flat_map(|container| container.env.into_iter().flatten());
+    Ok(variables.filter_map(|variable| Some((variable.name, variable.value?))).collect())
+}
+
+/// The sidecar image of this installation.
+pub(super) fn default_sidecar_image(kubectl: &Kubectl) -> Result<Option<String>> {
+    Ok(operator_variables(kubectl)?.remove(SIDECAR_IMAGE))
+}
+
 fn add_sidecar(target: &Target, pod: &mut PodSpec) -> Result<()> {
     let network: Option<Network> = target.kubectl.find(&network_resource(target.node.network()))?;
     let of_network = network.map(|network| network.spec.sidecar).unwrap_or_default();
-    let containers = operator(&target.kubectl)?.spec.and_then(|spec| spec.template.spec).unwrap_or_default().containers;
-    let of_operator = |name: &str| {
-        containers.iter().flat_map(|one| one.env.iter().flatten()).find(|one| one.name == name)?.value.as_deref()
-    };
+    let variables = operator_variables(&target.kubectl)?;
+    let of_operator = |name: &str| variables.get(name).map(String::as_str);
     let own = target.node.spec["sidecar"]["image"].as_str();
-    let image = own.or(of_network.image.as_deref()).or(of_operator("MYCELIUM_SIDECAR_IMAGE"));
+    let image = own.or(of_network.image.as_deref()).or(of_operator(SIDECAR_IMAGE));
     let security = json!({
         "runAsNonRoot": true, "allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true,
         "capabilities": { "drop": ["ALL"] }, "seccompProfile": { "type": "RuntimeDefault" },

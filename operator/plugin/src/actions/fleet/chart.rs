@@ -2,6 +2,8 @@
 //!
 //! The values come from Helm's release Secret, because cron may not have Helm in its `PATH`.
 
+use std::io::Write as _;
+
 use anyhow::{Context as _, Result};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use flate2::read::GzDecoder;
@@ -16,7 +18,7 @@ use super::objects::{self, Object, SECRET};
 use super::say;
 use crate::actions::storage;
 use crate::kubectl::{Kubectl, List};
-use crate::output::shell;
+use crate::output::{Format, shell};
 
 pub(super) const SUBJECT: &str = "the chart values";
 const DEFAULT_NOTIFICATION_SECRET: &str = "mycelium-notifications";
@@ -49,7 +51,7 @@ impl Release {
     }
 
     pub(super) fn save(&self, directory: &mut Directory, keys: &KnownKeys) -> Result<()> {
-        let values = self.values.clone().unwrap_or(json!({}));
+        let values = without_images(self.values.clone().unwrap_or(json!({})));
         let mut references = objects::references(&values);
         references.extend(objects::references(&json!({ "secret": notification_secret(&values) })));
         let mut resources = objects::fetch(&self.kubectl, &references)?;
@@ -75,22 +77,33 @@ fn notification_secret(values: &Value) -> &str {
 
 /// Verifies the saved files, and says how to apply the values if this installation has others.
 pub(super) fn compare(kubectl: &Kubectl, directory: &Directory) -> Result<Option<String>> {
-    // Each installation has its own images.
-    let settings = |mut values: Value| {
-        for section in
-            values.as_object_mut().into_iter().flat_map(|all| all.values_mut()).filter_map(Value::as_object_mut)
-        {
-            section.remove("image");
-        }
-        values
-    };
     let (Some(chart), installed) = (&directory.index.chart, Release::find(kubectl)?.values) else { return Ok(None) };
     directory.verify(&chart.resources)?;
-    let saved = settings(directory.read_yaml(&chart.values)?);
-    let command =
-        shell(["kubectl", "mycelium", "install", "--values", &directory.path_of(&chart.values).to_string_lossy()]);
-    let differs = installed.is_some_and(|installed| settings(installed) != saved);
-    Ok(differs.then(|| format!("This installation has different chart values. To use the saved ones: {command}")))
+    let stored: Value = directory.read_yaml(&chart.values)?;
+    let saved = without_images(stored.clone());
+    if installed.is_none_or(|installed| without_images(installed) == saved) {
+        return Ok(None);
+    }
+    let mut file = directory.path_of(&chart.values);
+    // Version 1 has saved the images too. The backup may be read-only, and its files must keep their checksums.
+    if saved != stored {
+        let mut copy = tempfile::Builder::new().prefix("mycelium-values-").suffix(".yaml").tempfile()?;
+        copy.write_all(Format::Yaml.text(&saved)?.as_bytes())?;
+        file = copy.keep()?.1;
+    }
+    let command = shell(["kubectl", "mycelium", "install", "--values", &file.to_string_lossy()]);
+    Ok(Some(format!("This installation has different chart values. To use the saved ones: {command}")))
+}
+
+/// Each installation has its own images, and a new server may not have those of the old one.
+fn without_images(mut values: Value) -> Value {
+    if let Some(sections) = values.as_object_mut() {
+        sections.retain(|_, section| {
+            let Some(fields) = section.as_object_mut() else { return true };
+            fields.remove("image").is_none() || !fields.is_empty()
+        });
+    }
+    values
 }
 
 /// A practice restore gets no notification URLs: it would send false alerts, and its heartbeat would hide a real outage.
@@ -104,4 +117,16 @@ pub(super) fn restore(kubectl: &Kubectl, directory: &Directory, is_production: b
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn images_are_no_settings() {
+        let image = json!({ "repository": "localhost/mycelium", "tag": "old" });
+        let values = json!({ "operator": { "image": image, "replicas": 1 }, "sidecar": { "image": image }, "imagePullSecrets": ["a"] });
+        assert_eq!(without_images(values), json!({ "operator": { "replicas": 1 }, "imagePullSecrets": ["a"] }));
+    }
 }

@@ -28,7 +28,7 @@ const CHECKSUM: &str = "# sha256: ";
 const DAMAGED: &str = "is truncated or altered: use another copy of the backup";
 
 pub(super) struct Directory {
-    path: PathBuf,
+    pub(super) path: PathBuf,
     pub(super) index: Index,
     /// Keeps a second backup from deleting the files that this command uses.
     _lock: File,

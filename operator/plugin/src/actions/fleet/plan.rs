@@ -51,6 +51,11 @@ impl NodePlan {
         self.target.node.metadata.uid.is_some()
     }
 
+    /// Whether `--newest` applies. It also does if an earlier run has restored the node, as long as that has not started.
+    pub(super) fn takes_newest(&self, request: &Request<'_>) -> bool {
+        request.flags.newest && (self.step != Step::Keep || (self.awaits_start() && self.target.node.is_suspended()))
+    }
+
     pub(super) fn awaits_start(&self) -> bool {
         if self.step == Step::Keep {
             self.target.node.annotation(AWAITS_START).is_some()
@@ -193,7 +198,7 @@ impl Plan {
                 false if node.step == Step::Keep => "",
                 _ => ", keep suspended",
             };
-            let revision = if request.flags.newest && node.step != Step::Keep { "the newest".into() } else { revision };
+            let revision = if node.takes_newest(request) { "the newest".into() } else { revision };
             rows.push(vec![
                 node.name.clone(),
                 output::time(node.saved.time),

@@ -1,24 +1,26 @@
 //! Restores one validator or miner, and leaves it suspended. Every step can be repeated.
+//!
+//! Nothing here needs the node's own images or its placement. [`super::obstacles`] checks those afterwards.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::process::Stdio;
 
 use anyhow::{Context as _, Result, bail};
 use crds::v1alpha1::annotations::FIRST_START;
 use crds::v1alpha1::files::DATA_VOLUME;
 use crds::v1alpha1::restore::{REVISIONS, Revisions};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use serde_json::{Value, json};
 
 use super::directory::Directory;
 use super::index::Cause;
 use super::objects::{CLAIM, MANAGED_BY, Object, SECRET};
 use super::plan::{NodePlan, Step};
-use super::{AWAITS_START, IN_PROGRESS, RESTORED_FROM, Request, hotkeys, save, say};
+use super::{AWAITS_START, IN_PROGRESS, RESTORED_FROM, Request, hotkeys, placement, save, say};
+use crate::actions::storage;
 use crate::actions::target::Target;
 use crate::actions::transfer::upload;
 use crate::actions::volume_pod::{self, VolumePod};
-use crate::actions::{prepare, storage};
 use crate::kubectl::Kubectl;
 use crate::wait::Progress;
 
@@ -43,14 +45,9 @@ pub(super) fn run(
         unpin_followed_images(resource.spec_mut());
     }
     target.node.spec = resource.field("spec").clone();
-    let mut claims = storage::data_claims(&target)?;
+    let mut claims = restored_claims(&target, plan)?;
     let key = |claim: &String| (target.node.namespace().to_owned(), claim.clone());
-    claims.retain(|volume, claim| plan.saved.volumes.contains_key(volume) && !filled.contains(&key(claim)));
-    // An incomplete backup can keep the archive of a PVC that was deleted.
-    claims.retain(|volume, claim| {
-        let is_missing = plan.saved.volumes[volume].loss.as_ref().is_some_and(|loss| loss.cause == Cause::Missing);
-        !is_missing || plan.objects.iter().any(|object| object.kind == CLAIM && object.name() == claim)
-    });
+    claims.retain(|_, claim| !filled.contains(&key(claim)));
 
     if plan.step != Step::Keep {
         for claim in plan.objects.iter().filter(|object| object.kind == CLAIM) {
@@ -59,7 +56,7 @@ pub(super) fn run(
         if plan.step == Step::Create {
             mark(&target, &claims, &json!(IN_PROGRESS))?;
         }
-        let pod = start_pod(&target, plan, &claims, &revisions, request)?;
+        let pod = start_writer(&target, plan, &claims, request)?;
         if plan.exists() {
             say(&format!("{}: stopping it. It stays suspended if this command is interrupted", plan.name));
             let annotations = json!({ RESTORED_FROM: null, AWAITS_START: null });
@@ -82,13 +79,28 @@ pub(super) fn run(
         }
         write_history(&target, &revisions)?;
         write_node(plan, resource)?;
+    } else if plan.takes_newest(request) {
+        write_history(&target, &revisions)?;
+        plan.target.rewrite(|spec, _| unpin_followed_images(spec))?;
     }
     filled.extend(claims.values().map(key));
     mark(&target, &claims, &Value::Null)
 }
 
+/// The PVCs for which the backup has an archive, by the name of their volume.
+pub(super) fn restored_claims(target: &Target, plan: &NodePlan) -> Result<BTreeMap<String, String>> {
+    let mut claims = storage::data_claims(target)?;
+    claims.retain(|volume, claim| {
+        let Some(saved) = plan.saved.volumes.get(volume) else { return false };
+        // An incomplete backup can keep the archive of a PVC that was deleted.
+        let is_missing = saved.loss.as_ref().is_some_and(|loss| loss.cause == Cause::Missing);
+        !is_missing || plan.objects.iter().any(|object| object.kind == CLAIM && object.name() == claim)
+    });
+    Ok(claims)
+}
+
 /// `adopt` pins the digest of the day of the migration, which the registry may have deleted as well.
-fn unpin_followed_images(spec: &mut Value) {
+pub(super) fn unpin_followed_images(spec: &mut Value) {
     if spec["updates"].is_null() {
         return;
     }
@@ -118,23 +130,51 @@ fn mark(target: &Target, claims: &BTreeMap<String, String>, value: &Value) -> Re
     claims.values().try_for_each(|claim| target.patch(&format!("persistentvolumeclaim/{claim}"), &patch))
 }
 
-/// Starts the pod that writes the volumes. It also pulls the node's images, so a practice restore shows that they still exist.
-fn start_pod(
+/// Starts the pod that writes the volumes.
+fn start_writer(
     target: &Target,
     plan: &NodePlan,
     claims: &BTreeMap<String, String>,
-    revisions: &Revisions,
     request: &Request<'_>,
 ) -> Result<VolumePod> {
-    let (mut model, templates) = (storage::model_pod(target)?, storage::template_images(&target.node));
+    let mut model = storage::model_pod(target)?;
+    placement::remove_unmatched(&target.kubectl, &mut model);
     if let Some(running) = plan.target.pod.as_ref().and_then(|pod| pod.spec.as_ref()) {
         model.node_name.clone_from(&running.node_name);
     }
-    let images: BTreeSet<_> = templates.values().map(|image| revisions.image_for(image).unwrap_or(image)).collect();
     let mut manifest = save::manifest(target, &model, &claims.keys().map(String::as_str).collect::<Vec<_>>())?;
-    let like = volume_pod::reader_of(&model, DATA_VOLUME, volume_pod::MEMORY_MIB)?;
-    manifest.containers.extend(prepare::downloads(&model, &images, &like));
+    if manifest.containers.is_empty() {
+        manifest.containers.push(volume_pod::idle_sidecar(&model, None, volume_pod::MEMORY_MIB)?);
+    }
+    let (pod, missing) = start_pod(target, &manifest, request)?;
+    if missing.is_empty() {
+        return Ok(pod);
+    }
 
+    // The spec or the Network may name a sidecar image that only the old server had.
+    drop(pod);
+    let image = storage::default_sidecar_image(&target.kubectl)?;
+    for container in &mut manifest.containers {
+        (container.image, container.image_pull_policy) = (image.clone(), None);
+    }
+    let (pod, missing) = start_pod(target, &manifest, request)?;
+    if let Some(MissingImage { image, cause }) = missing.first() {
+        bail!("the sidecar image `{image}` is not available ({cause}): run `kubectl mycelium install` again");
+    }
+    Ok(pod)
+}
+
+pub(super) struct MissingImage {
+    pub(super) image: String,
+    pub(super) cause: String,
+}
+
+/// Waits until each container of a temporary pod has its image, or is known not to get it.
+pub(super) fn start_pod(
+    target: &Target,
+    manifest: &PodSpec,
+    request: &Request<'_>,
+) -> Result<(VolumePod, Vec<MissingImage>)> {
     let name = format!("mycelium-files-{}", target.object_name());
     target.kubectl.run(&["delete", "pod", &name, "--ignore-not-found"])?;
     // A new namespace accepts no pod until it has this account.
@@ -142,30 +182,28 @@ fn start_pod(
         let account = target.kubectl.find::<Value>("serviceaccount/default")?;
         Ok(account.map_or(Progress::Pending("the namespace is being set up".into()), |_| Progress::Done(())))
     })?;
-    let pod = VolumePod::create(target, name, &manifest)?;
-    pod.until(request.timeout, progress)?;
-    Ok(pod)
+    let pod = VolumePod::create(target, name, manifest)?;
+    let missing = pod.until(request.timeout, |pod| Ok(missing_images(pod)))?;
+    Ok((pod, missing))
 }
 
-fn progress(pod: Pod) -> Result<Progress<()>> {
+fn missing_images(pod: Pod) -> Progress<Vec<MissingImage>> {
     let status = pod.status.unwrap_or_default();
     let Some(containers) = status.container_statuses else {
         let cause = status.conditions.into_iter().flatten().find_map(|condition| condition.message).or(status.message);
-        return Ok(Progress::Pending(cause.unwrap_or("the volumes are being created".into())));
+        return Progress::Pending(cause.unwrap_or("its volumes are being created".into()));
     };
-    let mut progress = Progress::Done(());
+    let mut missing = BTreeMap::new();
     for container in containers {
         let Some(waiting) = container.state.and_then(|state| state.waiting) else { continue };
-        if matches!(waiting.reason.as_deref(), Some("ImagePullBackOff" | "ErrImageNeverPull" | "InvalidImageName")) {
-            bail!(
-                "the image `{}` is not available ({}): provide it, or pass --newest to start with the newest image instead",
-                container.image,
-                waiting.message.unwrap_or_default()
-            );
+        let reason = waiting.reason.unwrap_or_default();
+        // The kubelet alternates between `ErrImagePull` and `ImagePullBackOff`, separately for each container.
+        if !["ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"].contains(&&*reason) {
+            return Progress::Pending(waiting.message.unwrap_or("its images are being pulled".into()));
         }
-        progress = Progress::Pending(waiting.message.unwrap_or("the images are being pulled".into()));
+        missing.insert(container.image, waiting.message.unwrap_or(reason));
     }
-    Ok(progress)
+    Progress::Done(missing.into_iter().map(|(image, cause)| MissingImage { image, cause }).collect())
 }
 
 /// Replaces the node's history, so that the operator starts the saved revision.

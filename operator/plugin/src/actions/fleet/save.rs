@@ -19,7 +19,7 @@ use super::hotkeys::KnownKeys;
 use super::index::{OmittedKey, Saved, StoredFile, Volume};
 use super::loss::{self, Found};
 use super::objects::{self, Object, SECRET};
-use super::{AWAITS_START, Failures, patterns, pause};
+use super::{AWAITS_START, Failures, patterns, pause, placement};
 use crate::actions::space::Reserve;
 use crate::actions::target::Target;
 use crate::actions::transfer::Download;
@@ -115,7 +115,12 @@ impl Saver<'_> {
         if volumes.is_empty() {
             return Ok(Archives::new());
         }
-        let pod = prepare::run_pod(target, &manifest(target, &storage::model_pod(target)?, volumes)?, self.timeout)?;
+        let mut model = storage::model_pod(target)?;
+        // A restored node that still waits for a new placement has data too.
+        if model.node_name.is_none() {
+            placement::remove_unmatched(&target.kubectl, &mut model);
+        }
+        let pod = prepare::run_pod(target, &manifest(target, &model, volumes)?, self.timeout)?;
         let export = |is_stopped| {
             let archives = self.export(directory, name, &pod, volumes, is_stopped)?;
             let has_same_code = read_revisions(target)?.updates == revisions.updates;
