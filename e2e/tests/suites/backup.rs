@@ -1,5 +1,7 @@
 //! A fleet returns from `backup all` after its cluster was deleted.
 
+mod second_night;
+
 use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::os::unix::process::CommandExt as _;
@@ -60,6 +62,26 @@ fn expose(subnet: &Subnet, pod: &str, port: u16) -> Result<String> {
     Ok(format!("{pod}.{}.svc:{port}", subnet.name()))
 }
 
+fn use_chain_by_name(subnet: &Subnet) -> Result<()> {
+    let chain = json!({ "spec": { "chain": { "endpoints": [format!("ws://{}", expose(subnet, "chain", 9944)?)] } } });
+    subnet.run(&["patch", "network", subnet.name(), "--type=merge", &format!("--patch={chain}")]).map(drop)
+}
+
+fn claim(subnet: &Subnet, name: &str) -> Result<Value> {
+    let storage = json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Gi" } } });
+    subnet.apply("v1", "PersistentVolumeClaim", name, json!({ "spec": storage }))?;
+    Ok(json!({ "name": name, "persistentVolumeClaim": { "claimName": name } }))
+}
+
+fn write_wallets(subnet: &Subnet, wallets: &Path, names: &[&str]) -> Result<()> {
+    fs::create_dir_all(wallets.join("owner/hotkeys"))?;
+    for (number, name) in names.iter().enumerate() {
+        let file = json!({ "secretSeed": format!("0x{}", hex::encode(subnet.seed(name)?)), "ss58Address": subnet.hotkey(name)? });
+        fs::write(wallets.join(format!("owner/hotkeys/{number}")), file.to_string())?;
+    }
+    Ok(())
+}
+
 fn sql(subnet: &Subnet, statement: &str) -> Result<String> {
     let psql = r#"/usr/lib/postgresql/*/bin/psql -h /tmp -Atc "$0" postgres"#;
     wait_until(PATIENCE, statement, || subnet.exec("validator-second", "postgres", &["sh", "-c", psql, statement]))
@@ -99,13 +121,11 @@ fn until_weights(subnet: &Subnet, node: &str, revision: &str) -> Result<()> {
 }
 
 fn with_database(subnet: &Subnet) -> Result<Value> {
-    let storage = json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Gi" } } });
-    subnet.apply("v1", "PersistentVolumeClaim", "database", json!({ "spec": storage }))?;
     let mut spec = actions::spec();
     spec["signer"] = json!({ "policy": { "rates": { "weights": { "burst": 4, "everySeconds": 2 } } } });
     let pod = &mut spec["template"]["spec"];
     pod["containers"][0]["command"][2] = json!(WITH_DATABASE);
-    pod["volumes"] = json!([{ "name": "database", "persistentVolumeClaim": { "claimName": "database" } }]);
+    pod["volumes"] = json!([claim(subnet, "database")?]);
     pod["initContainers"] = json!([{
         "name": "postgres", "image": image("postgres")?, "restartPolicy": "Always", "command": ["sh", "-ec", POSTGRES],
         "securityContext": { "runAsUser": 65532 }, "volumeMounts": [{ "name": "database", "mountPath": "/database" }],
@@ -115,8 +135,7 @@ fn with_database(subnet: &Subnet) -> Result<Value> {
 
 /// Returns the commit that the git validator runs after its update.
 fn start_fleet(subnet: &Subnet) -> Result<String> {
-    let chain = json!({ "spec": { "chain": { "endpoints": [format!("ws://{}", expose(subnet, "chain", 9944)?)] } } });
-    subnet.run(&["patch", "network", subnet.name(), "--type=merge", &format!("--patch={chain}")])?;
+    use_chain_by_name(subnet)?;
     let base = image("python")?;
     repository::serve(subnet, &base)?;
     create_login(subnet)?;
@@ -197,7 +216,7 @@ fn back_up(subnet: &Subnet, directory: &str) -> Result<()> {
 /// Takes the backup through restic, with the line of the guide.
 fn through_restic(home: &Path) -> Result<()> {
     let mut page = include_str!("../../../docs/backup.md").lines();
-    let line = page.find(|line| line.starts_with("restic ")).context("the guide has no line for restic")?;
+    let line = page.find(|line| line.starts_with("restic backup ")).context("the guide has no line for restic")?;
     let restic = e2e::packages::unpacked("restic", "restic")?;
     let script = format!(
         r#"PATH=$(dirname "$0"):$PATH; restic init; {line}; rm -r mycelium-backup
@@ -208,15 +227,20 @@ fn through_restic(home: &Path) -> Result<()> {
     command::run(shell.env("RESTIC_REPOSITORY", home.join("restic")).env("RESTIC_PASSWORD", "test")).map(drop)
 }
 
-/// The chain and the git server are pods, so they start again too. The owner's repository then has only a newer commit.
-fn lose_the_cluster(subnet: &Subnet) -> Result<String> {
+/// The chain is a pod, so it starts again too.
+fn replace_cluster(subnet: &Subnet) -> Result<()> {
     let (genesis, chain) = (subnet.get("configmap/genesis")?["data"].take(), subnet.get("pod/chain")?["spec"].take());
     new_cluster()?;
     subnet.run(&["create", "namespace", subnet.name()])?;
     subnet.apply("v1", "ConfigMap", "genesis", json!({ "data": genesis }))?;
     subnet.serve("chain", chain, 9944)?;
+    expose(subnet, "chain", 9944).map(drop)
+}
+
+/// The owner's repository then has only a newer commit.
+fn lose_the_cluster(subnet: &Subnet) -> Result<String> {
+    replace_cluster(subnet)?;
     repository::serve(subnet, &image("python")?)?;
-    expose(subnet, "chain", 9944)?;
     expose(subnet, "forge", 8000)?;
     push(subnet, &release("c"), "bittensor\nscoring")
 }
@@ -226,14 +250,10 @@ fn restore(subnet: &Subnet, directory: &str, wallets: &Path) -> Result<()> {
     let practice = &flags[..6];
     fails(subnet, &flags[..5], &["MISSING", "nothing was changed"])?;
     interrupt(subnet, practice, "waiting:", Signal::INT)?;
-    fails(subnet, practice, &["cannot start without the hotkey", "postgres", "is not available", "--newest"])?;
+    fails(subnet, practice, &["cannot start without the hotkey", "postgres", "is not available", "data is restored"])?;
 
     image("postgres")?;
-    fs::create_dir_all(wallets.join("owner/hotkeys"))?;
-    for (number, name) in ["validator", "second", "miner", "miner-off"].into_iter().enumerate() {
-        let file = json!({ "secretSeed": format!("0x{}", hex::encode(subnet.seed(name)?)), "ss58Address": subnet.hotkey(name)? });
-        fs::write(wallets.join(format!("owner/hotkeys/{number}")), file.to_string())?;
-    }
+    write_wallets(subnet, wallets, &["validator", "second", "miner", "miner-off"])?;
     succeeds(subnet, practice)?;
     for node in NODES {
         ensure!(subnet.get(node)?["spec"]["suspend"] == true, "a practice restore has started {node}");
