@@ -1,13 +1,14 @@
 //! The files that a backup leaves out of a volume.
 //!
-//! The sidecar only sees paths on the volume, so it cannot tell that a PVC is mounted at `~/.cache/huggingface`. The plugin
-//! passes such caches to it as exclusion patterns, which also makes a restore leave them alone.
+//! The sidecar only sees paths on the volume, so it cannot tell that a PVC is mounted at `~/.cache/huggingface` or
+//! `~/.bittensor/wallets`. The plugin passes such paths to it as exclusion patterns, which also makes a restore leave them
+//! alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use crds::v1alpha1::files::DATA_VOLUME;
-use sidecar_data::caches_below;
+use sidecar_data::{Class, caches_below};
 
 use crate::actions::storage;
 use crate::actions::volume_pod::{containers, mounts};
@@ -15,31 +16,56 @@ use crate::node::Node;
 
 /// The user's patterns come last, so that one with `!` can bring a cache back.
 pub(super) fn of_volume(node: &Node, volume: &str) -> Vec<String> {
-    let mut patterns: Vec<_> = caches(node, volume).iter().map(|path| pattern(path)).collect();
+    let mounts = mounts_of(node, volume);
+    let wallets = mounts.iter().filter(|mount| mount.is_wallet()).map(|mount| pattern(&mount.sub_path));
+    let mut patterns: Vec<_> = caches(&mounts).iter().map(|path| pattern(path)).chain(wallets).collect();
     patterns.extend(storage::settings(node).exclude);
     patterns
 }
 
-/// The paths on a volume that are download caches in the pod.
-fn caches(node: &Node, volume: &str) -> BTreeSet<PathBuf> {
-    let template = storage::template(node);
-    let own =
-        containers(&template).flat_map(mounts).filter(|mount| mount.name == volume && mount.sub_path_expr.is_none());
-    let mut all: Vec<_> =
-        own.map(|mount| (mount.sub_path.as_deref().unwrap_or_default(), &*mount.mount_path)).collect();
-    if volume == DATA_VOLUME {
-        // Patterns would also apply to the checkout and the home directory on this volume.
-        if node.has_source() {
-            return BTreeSet::new();
-        }
-        all.extend(node.spec["state"]["path"].as_str().map(|path| ("", path)));
-    }
+/// Whether [`of_volume`] leaves out a wallet, which the user must then be told.
+pub(super) fn has_wallet(node: &Node, volume: &str) -> bool {
+    mounts_of(node, volume).iter().any(Mount::is_wallet)
+}
 
+/// Where a directory of a volume appears in the pod.
+struct Mount {
+    sub_path: PathBuf,
+    in_pod: PathBuf,
+}
+
+impl Mount {
+    fn is_wallet(&self) -> bool {
+        Class::of_path(&self.in_pod, true) == Class::Key
+    }
+}
+
+fn mounts_of(node: &Node, volume: &str) -> Vec<Mount> {
+    // Patterns would also apply to the checkout and the home directory on this volume.
+    if volume == DATA_VOLUME && node.has_source() {
+        return Vec::new();
+    }
+    let (template, mut found) = (storage::template(node), Vec::new());
+    for mount in containers(&template).flat_map(mounts) {
+        if mount.name == volume && mount.sub_path_expr.is_none() {
+            let sub_path = mount.sub_path.clone().unwrap_or_default().into();
+            found.push(Mount { sub_path, in_pod: mount.mount_path.clone().into() });
+        }
+    }
+    if volume == DATA_VOLUME
+        && let Some(path) = node.spec["state"]["path"].as_str()
+    {
+        found.push(Mount { sub_path: PathBuf::new(), in_pod: path.into() });
+    }
+    found
+}
+
+/// The paths on a volume that are download caches in the pod.
+fn caches(mounts: &[Mount]) -> BTreeSet<PathBuf> {
     // If the same directory is also mounted as ordinary data, it may contain scores.
     let mut by_directory = BTreeMap::<_, BTreeSet<PathBuf>>::new();
-    for (sub_path, mount_path) in all {
-        let found: BTreeSet<_> =
-            caches_below(Path::new(mount_path)).map(|cache| Path::new(sub_path).join(cache)).collect();
+    for Mount { sub_path, in_pod } in mounts {
+        let found: BTreeSet<_> = caches_below(in_pod).map(|cache| sub_path.join(cache)).collect();
         by_directory.entry(sub_path).or_insert_with(|| found.clone()).retain(|cache| found.contains(cache));
     }
     by_directory.into_values().flatten().collect()
@@ -88,5 +114,12 @@ mod tests {
         assert_eq!(saved(&[(torch, None)], &["!token"]), ["token"]);
         assert_eq!(saved(&[(torch, None), ("/data", None)], &[]).len(), 4);
         assert_eq!(saved(&[("/root/.cache/subnet", None)], &[]).len(), 4);
+    }
+
+    #[test]
+    fn wallets_are_recognised_by_their_path_in_the_pod() {
+        let wallets = "/root/.bittensor/wallets";
+        assert_eq!(saved(&[(wallets, None)], &[]).len(), 0);
+        assert_eq!(saved(&[(wallets, Some("1")), ("/data", None)], &[]), ["hub/model", "token", "[1]/hub/model"]);
     }
 }

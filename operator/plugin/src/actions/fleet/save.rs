@@ -94,6 +94,9 @@ impl Saver<'_> {
             loss::keep_archives(directory, earlier, &target.node, &found, &mut saved);
         }
         for (volume, skipped) in omissions {
+            if patterns::has_wallet(&target.node, &volume) {
+                saved.notes.push(format!("the backup leaves out the wallet on the volume `{volume}`"));
+            }
             // The new archive of a lost volume was discarded.
             if saved.volumes[&volume].loss.is_none() {
                 report_omissions(&mut saved, &claims[&volume], &skipped);
