@@ -200,6 +200,7 @@ mod tests {
     use std::process::Command;
 
     use super::*;
+    use crate::actions::fleet::index::Cause;
 
     fn sample(name: &str) -> PathBuf {
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../../e2e/compatibility").join(name)
@@ -224,6 +225,17 @@ mod tests {
         assert_eq!(saved.omitted_keys[0].address.as_deref(), Some("5ERrbUmgFMykZGD8JJhxeuJGBUgb2gofYGkXpeW7nQaLgX8W"));
         let resources: Value = directory.read_yaml(&saved.resources).unwrap();
         assert_eq!(resources["items"][4]["spec"]["state"]["path"], "/data");
+    }
+
+    #[test]
+    fn backup_of_version_2_opens_with_its_lost_volume() {
+        let directory = Directory::open(&sample("unreleased/backup.v2")).unwrap();
+        assert_eq!(directory.index.files().filter(|file| directory.verify(file).is_ok()).count(), 6);
+        let volume = |name: &str| &directory.index.nodes[name].complete.as_ref().unwrap().volumes["mycelium-data"];
+        let (lost, restored) = (volume("quickstart/validator/val-sn2"), volume("quickstart/validator/val-sn3"));
+        assert_eq!(lost.loss.as_ref().unwrap().cause, Cause::Replaced);
+        assert_eq!(lost.claim_uid.as_deref(), Some("10eef524-42e3-463a-9a93-395064fded8c"));
+        assert!(restored.loss.is_none() && restored.filled_at.is_some());
     }
 
     #[test]
