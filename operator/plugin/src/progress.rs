@@ -42,15 +42,11 @@ pub(crate) fn suspend<T>(write: impl FnOnce() -> T) -> T {
     SCREEN.suspend(write)
 }
 
-/// Starts the line for a wait. [`show_wait`] gives it its text.
-pub(crate) fn wait() -> ProgressBar {
-    start(WAIT_TEMPLATE, String::new(), None)
-}
-
-pub(crate) fn show_wait(line: &ProgressBar, state: &str) {
+/// Shows a wait in its line, which is started if there is none yet.
+pub(crate) fn show_wait(line: &mut Option<ProgressBar>, state: &str) {
     let text = format!("{WAITING}{}", output::line(state));
     print_step(&text);
-    line.set_message(text);
+    line.get_or_insert_with(|| start(WAIT_TEMPLATE, text.clone(), None)).set_message(text);
 }
 
 /// Starts the line for a copy, which counts the bytes that pass through `wrap_read` or `wrap_write`.

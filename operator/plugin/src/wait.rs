@@ -55,7 +55,7 @@ impl Pacer {
         if self.shown.as_ref() == Some(&state) {
             self.pause = PAUSE_MAX.min(self.pause + self.pause / 8);
         } else {
-            progress::show_wait(self.line.get_or_insert_with(progress::wait), &state);
+            progress::show_wait(&mut self.line, &state);
             self.shown = Some(state);
             self.pause = PAUSE_MIN;
         }

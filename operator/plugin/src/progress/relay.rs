@@ -8,7 +8,7 @@ use std::thread;
 use indicatif::{ProgressBar, WeakProgressBar};
 use serde::{Deserialize, Serialize};
 
-use super::{REDRAW_INTERVAL, WAITING, has_terminal, lock};
+use super::{REDRAW_INTERVAL, WAIT_TEMPLATE, WAITING, has_terminal, lock};
 use crate::output;
 
 /// The lines of this process, the newest last.
@@ -75,7 +75,8 @@ impl Follower {
         };
         let is_wait = text.starts_with(WAITING);
         self.line.take_if(|line| line.message() != text && !(is_wait && line.message().starts_with(WAITING)));
-        let start = || if is_wait { super::wait() } else { super::check(&text, total_bytes) };
+        let start =
+            || if is_wait { super::start(WAIT_TEMPLATE, text.clone(), None) } else { super::check(&text, total_bytes) };
         let line = self.line.get_or_insert_with(start);
         line.set_message(text);
         line.set_position(bytes);
