@@ -46,6 +46,8 @@ fn program_moves_to_a_standby_with_its_files() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let backup = directory.path().join("state.tar.gz");
     succeeds(&subnet, &["backup", "state", "validator", text(&backup)?])?;
+    let nightly = directory.path().join("nightly");
+    succeeds(&subnet, &["backup", "all", text(&nightly)?])?;
 
     let first = machine(&subnet)?;
     fails(&subnet, &["move", "validator", "--to=7"], "choose from 1 on")?;
@@ -53,6 +55,8 @@ fn program_moves_to_a_standby_with_its_files() -> Result<()> {
     succeeds(&subnet, &["move", "validator", "--to=2"])?;
     ensure!(machine(&subnet)? != first && pod(&subnet)?["metadata"]["labels"]["mycelium.network/replica"] == "2");
     ensure!(python(&subnet, READ)? == "new");
+    // The standby has another PVC, but its checkpoint has filled it.
+    succeeds(&subnet, &["backup", "all", text(&nightly)?])?;
 
     // A restored directory wins over the checkpoint, and reaches the standbys.
     succeeds(&subnet, &["restore", "state", "validator", text(&backup)?, "--replace"])?;
@@ -60,7 +64,7 @@ fn program_moves_to_a_standby_with_its_files() -> Result<()> {
     until_ready()?;
     succeeds(&subnet, &["move", "validator", "--to", &first])?;
     ensure!(machine(&subnet)? == first && python(&subnet, READ)? == "old");
-    Ok(())
+    succeeds(&subnet, &["backup", "all", text(&nightly)?]).map(drop)
 }
 
 #[test]
