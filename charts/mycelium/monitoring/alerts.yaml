@@ -7,7 +7,7 @@ groups:
       - alert: MyceliumWeightsOld
         expr: >-
           max by (cluster, network, kind, namespace, name) (mycelium_node_weights_age_blocks)
-          > max by (cluster, network, kind, namespace, name) (mycelium_node_activity_cutoff_blocks) / 2
+          > max by (cluster, network, kind, namespace, name) (mycelium_node_weights_age_limit_blocks)
         for: 5m
         labels:
           severity: critical

@@ -16,7 +16,8 @@ pub struct FailoverSpec {
     pub enabled: bool,
     /// Seconds to wait for a lost Kubernetes node when the `state` volume cannot be moved, 30 to 2592000. After this
     /// time, the pod starts elsewhere with an empty volume. Default: 10 minutes. By default, a validator also waits
-    /// until the age of its weights reaches half the subnet's activity cutoff (typically about 8 hours).
+    /// until the age of its weights reaches half the subnet's activity cutoff (typically about 8 hours), and at least two
+    /// epochs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 30, max = 2_592_000))]
     pub empty_state_after_seconds: Option<u32>,

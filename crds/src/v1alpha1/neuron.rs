@@ -51,6 +51,7 @@ pub fn neuron_status(neuron: &Neuron, metagraph: &Metagraph) -> NeuronStatus {
         weights_due_block: None,
         weights_due_time: None,
         weights_age_blocks: oldest.map(age),
+        weights_age_limit_blocks: Some(metagraph.weights_age_limit()),
         activity_cutoff_blocks: Some(metagraph.limits.activity_cutoff),
         mechanisms: metagraph
             .mechanisms_of(neuron)

@@ -131,6 +131,13 @@ pub fn weights_age(neuron: &NeuronStatus, now: Timestamp) -> Option<(u64, u64)> 
     Some((seconds, neuron.weights_age_blocks?.max(seconds / BLOCK_SECONDS)))
 }
 
+impl NeuronStatus {
+    /// The age above which the weights are late for any validator. An earlier operator has only written the cutoff.
+    pub fn weights_age_limit(&self) -> Option<u64> {
+        self.weights_age_limit_blocks.or(self.activity_cutoff_blocks.map(|cutoff| cutoff / 2))
+    }
+}
+
 impl NodeStatus {
     /// The condition of a type.
     pub fn condition(&self, type_: &str) -> Option<&Condition> {
@@ -272,13 +279,15 @@ fn late_weights(node: &NodeStatus, now: Timestamp) -> Option<Problem> {
 
 fn late_at_age(neuron: &NeuronStatus, age: u64) -> Option<Problem> {
     let (last, cutoff) = (neuron.last_weights_block, neuron.activity_cutoff_blocks?);
-    let due = neuron.weights_due_block.unwrap_or(last + cutoff / 2);
+    let due = neuron.weights_due_block.unwrap_or(last + neuron.weights_age_limit()?);
+    // The chain only compares the age with the cutoff at the end of an epoch, so weights above a short cutoff can be on time.
+    if last + age <= due {
+        return None;
+    }
     let (health, limit) = if age > cutoff {
         (Health::Failing, format!("are older than the activity cutoff of {cutoff} blocks"))
-    } else if last + age > due {
-        (Health::Warning, format!("the next ones were due at block {due}"))
     } else {
-        return None;
+        (Health::Warning, format!("the next ones were due at block {due}"))
     };
     let message = format!("the last weights are from block {last}, and {limit}");
     Some(Problem::new(health, WEIGHTS_LATE, message))

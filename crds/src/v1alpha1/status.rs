@@ -167,6 +167,10 @@ pub struct NeuronStatus {
     /// Estimated time of `weightsDueBlock`, at 12 seconds per block.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weights_due_time: Option<Time>,
+    /// Age in blocks above which the weights are late for any validator: half of the activity cutoff, but at least two
+    /// epochs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub weights_age_limit_blocks: Option<u64>,
     /// Age of the weights in blocks at which the chain starts to ignore them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub activity_cutoff_blocks: Option<u64>,

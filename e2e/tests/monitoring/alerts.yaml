@@ -14,7 +14,7 @@ tests:
       - { series: 'mycelium_node_registered{network="default", kind="validator", namespace="a", name="v", pod="o"}', values: 1x60 }
       - { series: 'mycelium_node_validator_permit{network="default", kind="validator", namespace="a", name="v", pod="o"}', values: 1x60 }
       - { series: 'mycelium_node_weights_age_blocks{network="default", kind="validator", namespace="a", name="v", pod="o"}', values: 2500x60 }
-      - { series: 'mycelium_node_activity_cutoff_blocks{network="default", kind="validator", namespace="a", name="v", pod="o"}', values: 5000x60 }
+      - { series: 'mycelium_node_weights_age_limit_blocks{network="default", kind="validator", namespace="a", name="v", pod="o"}', values: 2500x60 }
       - { series: 'mycelium_node_replaced_after_registrations{network="default", kind="validator", namespace="a", name="v", pod="o"}', values: 5x60 }
       - { series: 'mycelium_node_axon_reachable{network="default", kind="validator", namespace="a", name="v", pod="o"}', values: 1x60 }
       - { series: 'mycelium_node_reveal_overdue{network="default", kind="validator", namespace="a", name="v", pod="o"}', values: 0x60 }
@@ -36,7 +36,7 @@ tests:
       - { series: 'mycelium_node_registered{network="default", kind="validator", namespace="a", name="v"}', values: 0x60 }
       - { series: 'mycelium_node_validator_permit{network="default", kind="validator", namespace="a", name="v"}', values: 0x60 }
       - { series: 'mycelium_node_weights_age_blocks{network="default", kind="validator", namespace="a", name="v"}', values: 2501x60 }
-      - { series: 'mycelium_node_activity_cutoff_blocks{network="default", kind="validator", namespace="a", name="v"}', values: 5000x60 }
+      - { series: 'mycelium_node_weights_age_limit_blocks{network="default", kind="validator", namespace="a", name="v"}', values: 2500x60 }
       - { series: 'mycelium_node_replaced_after_registrations{network="default", kind="validator", namespace="a", name="v"}', values: 4x60 }
       - { series: 'mycelium_node_axon_reachable{network="default", kind="validator", namespace="a", name="v"}', values: 0x60 }
       - { series: 'mycelium_node_reveal_overdue{network="default", kind="validator", namespace="a", name="v"}', values: 1x60 }
@@ -74,7 +74,7 @@ tests:
     input_series:
       - { series: 'mycelium_node_weights_age_blocks{network="default", kind="validator", namespace="a", name="v"}', values: 700+5x20 }
       - { series: 'mycelium_node_weights_due_blocks{network="default", kind="validator", namespace="a", name="v"}', values: 720x20 }
-      - { series: 'mycelium_node_activity_cutoff_blocks{network="default", kind="validator", namespace="a", name="v"}', values: 5000x20 }
+      - { series: 'mycelium_node_weights_age_limit_blocks{network="default", kind="validator", namespace="a", name="v"}', values: 2500x20 }
       - { series: 'mycelium_node_rolled_back{network="default", kind="validator", namespace="a", name="v"}', values: 1x9 0x10 }
       - { series: 'mycelium_network_chain_synced{network="default"}', values: 1x20 }
     promql_expr_test:
@@ -86,6 +86,20 @@ tests:
         eval_time: 10m
         exp_samples:
           - { labels: '{alertname="MyceliumWeightsLate"}', value: 1 }
+
+  - name: Weights in every epoch are on time with a cutoff of one epoch
+    interval: 1m
+    input_series:
+      - { series: 'mycelium_node_weights_age_blocks{network="default", kind="validator", namespace="a", name="v"}', values: 0+5x160 }
+      - { series: 'mycelium_node_weights_age_limit_blocks{network="default", kind="validator", namespace="a", name="v"}', values: 720x160 }
+      - { series: 'mycelium_node_activity_cutoff_blocks{network="default", kind="validator", namespace="a", name="v"}', values: 360x160 }
+      - { series: 'mycelium_network_chain_synced{network="default"}', values: 1x160 }
+    promql_expr_test:
+      - { expr: 'ALERTS', eval_time: 80m, exp_samples: [] }
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 150m
+        exp_samples:
+          - { labels: '{alertname="MyceliumWeightsOld"}', value: 1 }
 
   - name: A change that is stuck fires, and other problems have their own alerts
     interval: 1m

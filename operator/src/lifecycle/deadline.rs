@@ -95,5 +95,5 @@ pub(crate) fn weights_due(metagraph: &Metagraph, status: &WatchdogStatus, last: 
     if let Some(started) = status.started_block.filter(|started| *started <= due) {
         due = due.max(started + warm_up(metagraph, status).unwrap_or(0) + usual / 2);
     }
-    due.min(last + metagraph.limits.activity_cutoff / 2)
+    due.min(last + metagraph.weights_age_limit())
 }

@@ -528,6 +528,7 @@ fn without_chain_drift(status: &NodeStatus) -> NodeStatus {
             validator_permit: neuron.validator_permit,
             active: neuron.active,
             last_weights_block: neuron.last_weights_block,
+            weights_age_limit_blocks: neuron.weights_age_limit_blocks,
             activity_cutoff_blocks: neuron.activity_cutoff_blocks,
             mechanisms: std::mem::take(&mut neuron.mechanisms),
             axon: neuron.axon.take(),

@@ -103,14 +103,14 @@ fn is_usual_gap(status: &NodeStatus) -> bool {
         .any(|epoch| epoch.alpha_per_day > 0.0 || epoch.burn >= Some(problems::FULL_BURN))
 }
 
-/// Real validators often skip a few epochs and recover, which costs almost nothing. Half of the cutoff still leaves eight hours to act.
+/// Real validators often skip a few epochs and recover, which costs almost nothing. The usual age limit still leaves eight hours to act.
 fn can_weights_wait(status: &NodeStatus, now: Timestamp) -> bool {
     if matches!(status.phase, Some(Phase::OnTrial | Phase::RollbackOnTrial)) {
         return false;
     }
     let Some(neuron) = &status.neuron else { return false };
     let age = problems::weights_age(neuron, now).map(|(_, blocks)| blocks);
-    age.zip(neuron.activity_cutoff_blocks).is_some_and(|(age, cutoff)| age <= cutoff / 2)
+    age.zip(neuron.weights_age_limit()).is_some_and(|(age, limit)| age <= limit)
 }
 
 fn change(status: &NodeStatus, now: Timestamp) -> Option<Change> {

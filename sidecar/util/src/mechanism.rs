@@ -59,6 +59,12 @@ impl Metagraph {
         self.block.saturating_sub(self.oldest_weights(neuron).map_or(neuron.last_update, |oldest| oldest.last_update))
     }
 
+    /// The age above which weights are late, whatever the validator's habits: half of the activity cutoff, but at least two
+    /// epochs. Some subnets have a cutoff of one epoch, and a validator that sets weights once in each is healthy there.
+    pub fn weights_age_limit(&self) -> u64 {
+        (self.limits.activity_cutoff / 2).max(2 * u64::from(self.tempo))
+    }
+
     /// A copy whose neurons have `last_update` and `incentive` of this mechanism. `None` if the subnet has no such mechanism.
     pub fn of_mechanism(&self, mechanism: u8) -> Option<Self> {
         let of_mechanism = |neuron: &Neuron| {

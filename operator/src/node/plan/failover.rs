@@ -297,7 +297,7 @@ fn has_waited(node: &NodeObject, observed: &Observed, since: Timestamp, now: Tim
     }
     let are_old = || {
         let (metagraph, neuron) = (observed.chain.metagraph.as_ref()?, node.status.neuron.as_ref()?);
-        Some(metagraph.block.saturating_sub(neuron.last_weights_block) >= metagraph.limits.activity_cutoff / 2)
+        Some(metagraph.block.saturating_sub(neuron.last_weights_block) >= metagraph.weights_age_limit())
     };
     age(since, now) >= WAIT_MIN && (!sets_weights(node) || are_old() == Some(true))
 }

@@ -186,7 +186,11 @@ fn a_deleted_validator_reports_its_deletion_and_keeps_its_other_values() {
     assert_eq!(status.conditions[0].message, "the Validator is being deleted: the pod is terminating");
     assert_eq!(status.conditions[1..], node.status.conditions[1..]);
     assert_eq!(
-        deleting(&NodeObject { status: status.clone(), ..node }, "the pod is terminating", Timestamp::now()),
+        deleting(
+            &NodeObject { status: status.clone(), ..node },
+            "the pod is terminating",
+            Timestamp::from_second(60).unwrap()
+        ),
         status
     );
 }

@@ -99,7 +99,7 @@ type NodeGauge = (&'static str, &'static str, fn(&NodeFacts<'_>) -> Option<f64>)
 type MechanismGauge = (&'static str, &'static str, fn(&NodeFacts<'_>, NeuronMechanism) -> Option<f64>);
 type NetworkGauge = (&'static str, &'static str, fn(&Network, &ChainState) -> Option<f64>);
 
-const OF_NODES: [NodeGauge; 22] = [
+const OF_NODES: [NodeGauge; 23] = [
     ("ready", "1 if the condition Ready is true, otherwise 0. Absent while the node is suspended", |node| {
         node.unless_suspended(is_true(&node.status.conditions, c::READY))
     }),
@@ -148,6 +148,11 @@ const OF_NODES: [NodeGauge; 22] = [
             let neuron = node.status.neuron.as_ref()?;
             Some(number(neuron.weights_due_block?.saturating_sub(neuron.last_weights_block)))
         },
+    ),
+    (
+        "weights_age_limit_blocks",
+        "Age above which the weights are late for any validator: half of the activity cutoff, but at least two epochs",
+        |node| node.validator().and(node.chain).map(|(metagraph, _)| number(metagraph.weights_age_limit())),
     ),
     (
         "activity_cutoff_blocks",
@@ -278,7 +283,7 @@ type Sample<L, const N: usize> = (L, [Option<f64>; N]);
 #[derive(Default)]
 struct Samples {
     networks: Vec<Sample<NetworkLabels, 5>>,
-    nodes: Vec<Sample<NodeLabels, 22>>,
+    nodes: Vec<Sample<NodeLabels, 23>>,
     mechanisms: Vec<Sample<MechanismLabels, 3>>,
     problems: Vec<Sample<ProblemLabels, 1>>,
 }
