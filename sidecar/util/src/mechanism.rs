@@ -28,12 +28,23 @@ pub struct NeuronMechanism {
     pub active: bool,
     /// Share of the miners' emission.
     pub incentive: Score,
+    /// Whether the mechanism receives any of the subnet's emission.
+    pub is_paid: bool,
 }
 
 impl Metagraph {
     /// Number of mechanisms of the subnet.
     pub fn mechanism_count(&self) -> usize {
         1 + self.other_mechanisms.len()
+    }
+
+    /// Whether a mechanism receives any of the subnet's emission.
+    pub fn pays_mechanism(&self, mechanism: u8) -> bool {
+        let mut shares = self.other_mechanisms.iter().map(|columns| columns.share.0);
+        match usize::from(mechanism).checked_sub(1) {
+            Some(index) => shares.nth(index).is_some_and(|share| share > 0),
+            None => shares.fold(0, u16::saturating_add) < u16::MAX,
+        }
     }
 
     /// The values of a neuron in each mechanism, beginning with mechanism 0.
@@ -45,13 +56,19 @@ impl Metagraph {
             let is_recent = last_update.saturating_add(self.limits.activity_cutoff) >= self.last_step;
             let active = neuron.active && (is_recent || self.other_mechanisms.is_empty());
             let has_set_weights = last_update > neuron.registered_at;
-            NeuronMechanism { mechanism, last_update, has_set_weights, active, incentive }
+            let is_paid = self.pays_mechanism(mechanism);
+            NeuronMechanism { mechanism, last_update, has_set_weights, active, incentive, is_paid }
         })
     }
 
     /// Of the mechanisms in which a neuron has set weights, the one with the oldest weights.
+    ///
+    /// The chain remembers weights in a mechanism that no longer pays, and that the subnet's code has abandoned. So such a
+    /// mechanism only counts if the neuron has set weights nowhere else.
     pub fn oldest_weights(&self, neuron: &Neuron) -> Option<NeuronMechanism> {
-        self.mechanisms_of(neuron).filter(|values| values.has_set_weights).min_by_key(|values| values.last_update)
+        let used = || self.mechanisms_of(neuron).filter(|values| values.has_set_weights);
+        let paid = used().filter(|values| values.is_paid).min_by_key(|values| values.last_update);
+        paid.or_else(|| used().min_by_key(|values| values.last_update))
     }
 
     /// Blocks since [`Self::oldest_weights`], or since the registration if the neuron has set no weights.

@@ -62,7 +62,11 @@ pub(super) fn lost_commits(node: &NodeObject, observed: &Observed, neuron: Optio
         let mut recorded = node.status.lost_commits.iter().filter(|lost| is_same_node && lost.block > applied);
         reported.and_then(lost_commit).or_else(|| recorded.find(|lost| lost.mechanism == mechanism).cloned())
     };
-    metagraph.mechanisms_of(neuron).filter_map(|values| lost(values.mechanism)).collect()
+    metagraph
+        .mechanisms_of(neuron)
+        .filter(|values| values.is_paid)
+        .filter_map(|values| lost(values.mechanism))
+        .collect()
 }
 
 fn lost_commit(reported: &MechanismStatus) -> Option<LostCommitStatus> {

@@ -16,8 +16,11 @@ fn with_updates(first: u64, second: u64) -> Observed {
     let mut metagraph = metagraph(&[(1, 1000)]);
     metagraph.limits.activity_cutoff = 50;
     metagraph.neurons[0].last_update = first;
-    metagraph.other_mechanisms =
-        vec![MechanismColumns { last_update: vec![second], incentive: vec![Score(u16::MAX)], share: Score(0) }];
+    metagraph.other_mechanisms = vec![MechanismColumns {
+        last_update: vec![second],
+        incentive: vec![Score(u16::MAX)],
+        share: Score(u16::MAX / 2),
+    }];
     let mut observed = observed();
     observed.chain.metagraph = Some(Arc::new(metagraph));
     observed
@@ -67,6 +70,19 @@ fn each_mechanism_with_weights_must_be_current() {
     let mut later = node.status.clone();
     later.neuron.as_mut().unwrap().mechanisms[0].weights_age_blocks = Some(11);
     assert!(!worth_writing(&node.status, &later, Some(40)), "an age changes with every block");
+}
+
+#[test]
+fn mechanism_that_pays_nothing_is_ignored_unless_it_is_the_only_one_with_weights() {
+    let with_share = |share: u16, mut observed: Observed| {
+        Arc::make_mut(observed.chain.metagraph.as_mut().unwrap()).other_mechanisms[0].share = Score(share);
+        reconcile(&mut validator(|_| {}), &observed).0
+    };
+    assert_eq!(with_share(0, with_updates(90, 20)), reason::AS_EXPECTED);
+    assert_eq!(with_share(u16::MAX, with_updates(20, 90)), reason::AS_EXPECTED);
+    assert_eq!(with_share(u16::MAX - 1, with_updates(20, 90)), reason::WEIGHTS_STALE);
+    assert_eq!(with_share(0, with_updates(0, 20)), reason::WEIGHTS_STALE);
+    assert_eq!(with_share(0, with_results(Some(30), Some(70))), reason::AS_EXPECTED);
 }
 
 #[test]
