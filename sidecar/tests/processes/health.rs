@@ -102,3 +102,50 @@ fn address_is_enough_to_find_each_problem_also_behind_a_rate_limit() {
     let report: Value = serde_json::from_str(&text).unwrap_or_else(|_| panic!("{text}"));
     assert_eq!([&report["health"][0]["weights_expire_s"], &report["subnets"][5]["netuid"]], [0, 6]);
 }
+
+/// The hotkey validates on a subnet with a cutoff of one epoch, and on one that has abandoned mechanism 0. On the third, it
+/// is an unpaid miner with a permit.
+#[test]
+fn unusual_subnets_and_a_transient_error_raise_no_false_alarm() {
+    let subnet = |netuid: u8, mut rules: Value| {
+        rules["commit_reveal"] = json!(false);
+        rules["weights_rate_limit"] = json!(0);
+        let neurons = [
+            json!({ "hotkey": address(1), "coldkey": "//Bob", "stake": "2000" }),
+            json!({ "hotkey": "//Miner", "coldkey": "//Eve" }),
+            json!({ "hotkey": address(2), "coldkey": "//Dave", "stake": "2000", "weights": [[1, 1]] }),
+        ];
+        json!({ "netuid": netuid, "owner": "//Alice", "hyperparameters": rules, "neurons": neurons })
+    };
+    let mut chain = Devchain::with_genesis(&json!({ "subnets": [
+        subnet(1, json!({ "tempo": 60, "activity_cutoff_factor_milli": 1000 })),
+        subnet(2, json!({ "tempo": 10, "mechanism_count": 2, "mechanism_emission_split": [0, 65535] })),
+        subnet(3, json!({ "tempo": 10, "activity_cutoff_factor_milli": 50_000 })),
+    ] }));
+    chain.block_time = "instant";
+    chain.run();
+    let from = format!("--from=0x{}", hex::encode(seed(1)));
+    let set_weights = |netuid, mechanism| {
+        chain.transact(&["set-weights", &from, "--netuid", netuid, "--mecid", mechanism, "--weights", "1:1"]);
+    };
+    let check = |netuids| subnets(&chain, &address(1), &["--check", "--netuid", netuids]);
+    set_weights("2", "0");
+    for _ in 0..4 {
+        set_weights("1", "0");
+        set_weights("2", "1");
+        chain.make_blocks(45);
+    }
+    chain.fault(
+        &json!({ "kind": "reject", "code": -32000, "methods": ["state_call"], "containing": "SubnetInfo", "times": 1 }),
+    );
+    let (code, text) = check("1,2");
+    assert_eq!(code, 0, "{text}");
+    let (_, text) = check("3");
+    assert!(text.contains("NoIncentive") && !text.contains("set weights"), "{text}");
+
+    chain.make_blocks(120);
+    for netuid in ["1", "2"] {
+        let (code, text) = check(netuid);
+        assert!(code == 2 && text.contains("WeightsStale"), "{text}");
+    }
+}

@@ -1,7 +1,7 @@
 //! The rules that need only a metagraph. The operator's conditions and `mycelium-sidecar subnets` share them.
 
 use jiff::Timestamp;
-use sidecar_util::{EpochConsensus, Metagraph, Neuron, RAO_PER_TAO, Score};
+use sidecar_util::{EpochConsensus, Metagraph, Neuron, Score};
 
 use super::{Health, Problem, VTRUST_LOW, close_to_pruning, late_at_age, miner};
 use crate::v1alpha1::conditions::reason;
@@ -14,8 +14,6 @@ pub const NEW_VALIDATOR_EPOCHS: u64 = 10;
 /// The message of `NoValidatorPermit`.
 pub const NO_PERMIT: &str = "the hotkey did not receive a validator permit in the last epoch: add stake, \
     because permits go to the hotkeys with the most stake";
-/// Mainnet accepts weights only from a hotkey with this stake weight.
-const VALIDATOR_STAKE_MIN_RAO: u64 = 1000 * RAO_PER_TAO;
 
 /// The median of the validators whose weights count. The stake does not weight it: one with half of the stake always has a vtrust of 1.
 pub fn others_vtrust(metagraph: &Metagraph, own: &Neuron) -> Option<f64> {
@@ -46,13 +44,13 @@ pub fn of_mechanism(metagraph: &Metagraph, mechanism: u8, message: &str) -> Stri
     if metagraph.mechanism_count() > 1 { format!("mechanism {mechanism}: {message}") } else { message.to_owned() }
 }
 
-/// Guesses the role of a neuron, which the chain does not record. Miners can have a permit too, and some set weights on themselves.
+/// Guesses the role of a neuron, which the chain does not record. Only weights make a validator, because
+/// a successful miner has a permit too. Some miners also set weights on themselves.
 pub fn is_validator(metagraph: &Metagraph, neuron: &Neuron) -> bool {
     if neuron.vtrust == Score(0) && metagraph.earnings(neuron).rank.is_some() && neuron.incentive > Score(0) {
         return false;
     }
     metagraph.oldest_weights(neuron).is_some()
-        || (neuron.validator_permit && neuron.total_stake.rao >= VALIDATOR_STAKE_MIN_RAO)
 }
 
 /// The problems that one block shows, with causes before their results.

@@ -1,4 +1,5 @@
-//! Reads the metagraphs of a hotkey's subnets at one block, and continues after a rate limit or a lost connection.
+//! Reads the metagraphs of a hotkey's subnets at one block, and continues after a rate limit, a lost connection or a
+//! transient error.
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal as _, stderr};
@@ -69,6 +70,15 @@ pub(super) async fn run(request: &Request<'_>) -> anyhow::Result<Scan> {
                 *progress.limiter.budget() = Budget::of_gateway(Some(LIMITED_RATE), 1, Instant::now());
             }
             Some(ChainError::Disconnected { .. }) => progress.connection = None,
+            // Such as "Upstream overloaded" from a proxy in front of several subtensor nodes.
+            // That proxy can also send a call to a node that lacks the newest block.
+            Some(
+                ChainError::Rpc { .. }
+                | ChainError::Timeout { .. }
+                | ChainError::NodeUnavailable { .. }
+                | ChainError::NoBlock { .. }
+                | ChainError::StateDiscarded { .. },
+            ) => {}
             _ => return Err(error),
         }
         sleep(pause).await;
