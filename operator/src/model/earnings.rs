@@ -150,8 +150,15 @@ fn find_fall(baseline: &Epoch, rows: &[Epoch], now: Timestamp) -> Option<Earning
     let own = low_run(rows, |row| baseline.alpha_per_day * shared_factor(baseline, row));
     let run = own.or_else(|| low_run(rows, |_| baseline.alpha_per_day))?;
     let latest = Epoch::mean(run)?;
-    let (cause, explanation) =
-        if own.is_some() { own_cause(baseline, &latest) } else { shared_cause(baseline, &latest)? };
+    let shared = if own.is_some() { None } else { shared_cause(baseline, &latest) };
+    // The peers' loss may be too small to be the cause, yet large enough to hide the neuron's own. That is still a fall,
+    // unless a few unpaid epochs could explain it.
+    let has_unpaid = run.iter().any(|row| row.alpha_per_day == 0.0);
+    let has_lasted = after(rows, now - DAY).iter().all(|row| row.alpha_per_day < baseline.alpha_per_day * LOW);
+    if own.is_none() && shared.is_none() && has_unpaid && !has_lasted {
+        return None;
+    }
+    let (cause, explanation) = shared.unwrap_or_else(|| own_cause(baseline, &latest));
     Some(EarningsFall {
         since: whole_seconds(run[0].time),
         until: Some(whole_seconds(now + DAY)),

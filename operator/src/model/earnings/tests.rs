@@ -81,6 +81,26 @@ fn unpaid_day_or_burn_does_not_hide_a_decline() {
 }
 
 #[test]
+fn loss_above_half_is_reported_whatever_the_peers_lose() {
+    for peers_percent in (0..=100).step_by(5) {
+        for has_unpaid in [false, true] {
+            let mut is_unpaid = false;
+            let found = falls(10, |day| {
+                is_unpaid = has_unpaid && !is_unpaid;
+                let (own, peers) = match (day < 7.0, is_unpaid) {
+                    (true, _) => (55.0, 936.0),
+                    (false, false) => (24.0, 9.36 * f64::from(peers_percent)),
+                    (false, true) => (0.0, 9.36 * f64::from(peers_percent)),
+                };
+                Epoch { alpha_per_day: own, peers_alpha_per_day: Some(peers), ..miner(0.05, 0.0) }
+            });
+            let latest = if has_unpaid { 8.2 } else { 7.2 };
+            assert!(found.first().is_some_and(|(day, _)| *day < latest), "{peers_percent}% {has_unpaid}: {found:?}");
+        }
+    }
+}
+
+#[test]
 fn lucky_day_is_no_baseline() {
     for start in [4.0, 8.3, 8.5] {
         assert_eq!(falls(20, |day| miner(if (start..start + 1.0).contains(&day) { 0.95 } else { 0.001 }, 0.0)), []);
