@@ -20,6 +20,7 @@ mod handover;
 mod lease;
 mod limits;
 mod metrics;
+mod other_weights;
 mod policy;
 mod predecessor;
 mod remote;
@@ -59,6 +60,7 @@ use keys::Keys;
 use lease::{FileStore, KubernetesStore, Lease, LeaseStore};
 use limits::Limits;
 pub(crate) use metrics::{Kind, SignerMetrics};
+use other_weights::OtherWeights;
 use policy::{Operation, Rates};
 pub(crate) use policy::{Policy, innermost};
 pub(crate) use remote::{RemoteConfig, RemoteSigner, WALLET_BODY_BYTES_MAX, create_identity, parse_identity};
@@ -230,6 +232,7 @@ pub(crate) struct Signer {
     settings: watch::Receiver<Arc<NodeSettings>>,
     accept_foreign_before: Option<u64>,
     foreign: Mutex<ForeignState>,
+    other_weights: Mutex<OtherWeights>,
     folder: PathBuf,
     /// Makes extrinsics; or why it does not.
     submitter: Mutex<Result<Running, String>>,
@@ -256,6 +259,7 @@ impl Signer {
         let SignerParts { keys, policy, settings, accept_foreign_before, folder, chain, network, metrics, wallet } =
             parts;
         let subject = subject(keys.signatory.account(), &network.borrow());
+        let other_weights = OtherWeights::open(folder.join("other-weights.json"), subject.clone());
         let foreign = ForeignState::open(folder.join("signer.json"), subject)?;
         let (rules, machine) = match place {
             LeaseLocation::Kubernetes { machine, is_strict, .. } => {
@@ -268,6 +272,7 @@ impl Signer {
             lease: Lease::new(rules, lease::identity(machine), Arc::new(MachineClock)),
             limits: Mutex::new(Arc::new(Limits::new(rates, wallet == Some(WalletMode::Sidecar)))),
             foreign: Mutex::new(foreign),
+            other_weights: Mutex::new(other_weights),
             keys,
             policy,
             settings,
@@ -569,6 +574,7 @@ impl Signer {
     /// Signatures that were found later, or a memory that cannot be written.
     pub(crate) fn acknowledge(&self, before: Option<u64>) -> Result<(), Refusal> {
         self.lease.acknowledge_predecessor();
+        self.other_weights.lock().acknowledge(before);
         let Some(finding) = self.foreign.lock().finding() else { return Ok(()) };
         if before.is_some_and(|before| finding.block >= before) {
             return Err(Refusal::Foreign(finding));

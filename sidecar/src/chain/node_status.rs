@@ -2,7 +2,7 @@
 //!
 //! A task reads them after new blocks, so that both are answered from memory, also while the chain is down.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -212,9 +212,11 @@ fn summary(submissions: &[Submission]) -> SubmissionsStatus {
     let is_refused =
         |one: &&Submission| one.problem.as_ref().is_some_and(|(reason, _)| reason == "IncorrectWeightVersionKey");
     let last = weights.clone().filter(|one| is_sent(one) || is_refused(one)).max_by_key(|one| one.made_at_s);
+    let mechanisms: BTreeSet<u8> = weights.clone().map(|one| one.mechanism).collect();
     let newest = weights.filter(is_sent).filter_map(|one| Some((one.block?, one.made_at_s))).max();
     SubmissionsStatus {
         weights_block: Some(newest.map_or(0, |(block, _)| block)),
+        weights_mechanisms: Some(mechanisms.into_iter().collect()),
         weights_requested_s: newest.map(|(_, time_s)| time_s),
         version_refused_s: last.filter(is_refused).map(|one| one.made_at_s),
         open: open.clone().count(),
@@ -243,6 +245,7 @@ mod tests {
             open: 2,
             open_since_s: Some(5),
             weights_block: Some(0),
+            weights_mechanisms: Some(vec![0]),
             ..SubmissionsStatus::default()
         };
         assert_eq!(summary(&all), expected);

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use sidecar_metagraph::extrinsics::{Authority, ForeignExtrinsic, SubnetCheck, Watched};
+use sidecar_metagraph::extrinsics::{Authority, ForeignExtrinsic, Request, SubnetCheck, Watched};
 use sidecar_util::Metagraph;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -84,7 +84,8 @@ impl Signer {
         }
         progress.watched.checked = progress.watched.checked.max(check.block);
         self.lease.note_check(progress.watched, &mut check);
-        let SubnetCheck { block, foreign, journal_problem, missing_grant, has_grant, .. } = check;
+        let SubnetCheck { block, foreign, other_weights, journal_problem, missing_grant, has_grant, .. } = check;
+        self.other_weights.lock().add(progress.watched.netuid, other_weights);
         *self.journal_problem.lock() = journal_problem;
         progress.changes = Some(changes).filter(|(weights, axon)| *weights.max(axon) <= block);
 
@@ -98,10 +99,26 @@ impl Signer {
             _ => {}
         }
         if let Some(ForeignExtrinsic { block, .. }) = foreign {
-            error!(block, "another process signs with this hotkey on this subnet: this sidecar has stopped signing");
-            if let Err(cause) = self.set_finding(Some(ForeignSignature { block })) {
-                warn!(%cause, "a restart would forget the second signer");
-            }
+            self.stop_for(ForeignSignature { block });
+        }
+    }
+
+    /// Stops signing if another process has already set weights for the mechanism of this request.
+    pub(super) fn check_mechanism(&self, request: &Request) {
+        let Some(mechanism) = request.weights_mechanism() else { return };
+        let now = self.chain.view().block.unwrap_or(0);
+        let Some(block) = self.other_weights.lock().block_in(request.netuid(), mechanism, now) else { return };
+        if self.foreign.lock().finding().is_none() {
+            self.stop_for(ForeignSignature { block });
+            self.accept_configured();
+        }
+    }
+
+    fn stop_for(&self, finding: ForeignSignature) {
+        let block = finding.block;
+        error!(block, "another process signs with this hotkey on this subnet: this sidecar has stopped signing");
+        if let Err(cause) = self.set_finding(Some(finding)) {
+            warn!(%cause, "a restart would forget the second signer");
         }
     }
 }

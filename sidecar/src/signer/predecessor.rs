@@ -49,6 +49,8 @@ impl Predecessor {
 
     /// Takes the foreign weights out of a check. This process has held the lease since the block `since`.
     pub(super) fn explain(&mut self, check: &mut SubnetCheck, since: u64) {
+        // The predecessor may have set these before this process's first request, which they must not stop.
+        check.other_weights.clear();
         if let Some(foreign) = check.foreign.take_if(|foreign| foreign.has_weights)
             && self.weights.replace(foreign.block) != Some(foreign.block)
         {
@@ -106,17 +108,17 @@ mod tests {
             (1300, None, Some(1290), false),
         ] {
             let foreign = foreign.map(|block| ForeignExtrinsic { block, has_weights: true });
-            predecessor.explain(
-                &mut SubnetCheck {
-                    block,
-                    foreign,
-                    own_weights,
-                    journal_problem: None,
-                    missing_grant: None,
-                    has_grant: true,
-                },
-                10,
-            );
+            let mut check = SubnetCheck {
+                block,
+                foreign,
+                other_weights: [(1, block)].into(),
+                own_weights,
+                journal_problem: None,
+                missing_grant: None,
+                has_grant: true,
+            };
+            predecessor.explain(&mut check, 10);
+            assert!(check.foreign.is_none() && check.other_weights.is_empty(), "{block}");
             assert_eq!(predecessor.for_next_holder().is_some(), is_expected, "{block}");
             let machine = predecessor.status().map(|status| status.machine);
             assert_eq!(machine.as_deref(), predecessor.report().map(|_| "a"), "{block}");

@@ -10,7 +10,7 @@ use sidecar_util::{Metagraph, Score};
 use super::chain::Devchain;
 use super::monitoring::value;
 use super::pod::{Pod, network};
-use super::signer::submit;
+use super::signer::{acknowledge, submit, wait_until_watching};
 use super::wallet::{self, Program};
 use super::{pair, until};
 
@@ -283,4 +283,48 @@ fn commit_needs_its_permit_only_at_the_reveal() {
     assert_eq!((lost.reason.as_deref(), lost.rejected), (Some("NeuronNoValidatorPermit"), false), "{lost:?}");
     chain.transact(&stake(2, 9000).split(' ').collect::<Vec<_>>());
     assert_eq!(reveal_after(&chain, &pod, "with-stake", &stake(2, 10)).state, RevealState::Revealed);
+}
+
+fn signer_state(pod: &Pod) -> Option<SignerState> {
+    Some(pod.status()?.signer?.state)
+}
+
+fn until_foreign_signer(pod: &Pod) {
+    until("the second signer in the status", || (signer_state(pod) == Some(SignerState::ForeignSigner)).then_some(()));
+}
+
+fn restart(pod: &mut Pod) {
+    pod.terminate();
+    pod.run_with(&[]);
+    wait_until_watching(pod);
+}
+
+/// Each sidecar has its own lease, so the other one is a process outside of the cluster.
+#[test]
+fn program_for_another_mechanism_stops_nothing_but_an_old_copy_does() {
+    let chain = start_chain(&json!({}));
+    let (mut pod, other) = (start(&network(&chain), &[]), start(&network(&chain), &[]));
+    for pod in [&pod, &other] {
+        wait_until_watching(pod);
+    }
+    for round in ["first", "second"] {
+        commit(&other, round, 1);
+        commit(&pod, round, 0);
+        wait_blocks(&pod, 10);
+    }
+    assert_eq!([&pod, &other].map(signer_state), [Some(SignerState::Held); 2]);
+    assert_eq!(pod.status().unwrap().submissions.unwrap().weights_mechanisms, Some(vec![0]));
+
+    // The other process turns out to be an old copy, because this validator serves both mechanisms.
+    restart(&mut pod);
+    let body = json!({"uids": [1], "weights": [1], "mechanism": 1});
+    assert_eq!(submit(&pod, "/v1/weights", "both", &body).body["type"], "urn:mycelium:foreign-signer");
+    until_foreign_signer(&pod);
+    acknowledge(&pod);
+
+    // After a restart, the journal still shows which mechanism is this validator's.
+    restart(&mut pod);
+    assert_eq!(other.post("/v1/signer/acknowledge", &[], &json!({})).unwrap().status, 200);
+    commit(&other, "copy", 0);
+    until_foreign_signer(&pod);
 }

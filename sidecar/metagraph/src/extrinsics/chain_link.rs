@@ -19,7 +19,7 @@ use super::journal::{CallResult, ChainEvent, ExtrinsicHash};
 use super::link::{Era, Found, RpcLink, SignError, Tips};
 use super::plan::{Plan, Planned};
 use super::request::Request;
-use super::second_signer::{ForeignExtrinsic, Watched};
+use super::second_signer::{Findings, OwnActivity, Watched};
 use super::unsigned::Signed;
 use crate::source::Head;
 use crate::{ChainConnection, ChainError};
@@ -84,14 +84,14 @@ pub(crate) trait ChainLink: Send + Sync {
     /// The nonce after all extrinsics of an account on the chain and in the node's pool, up to the first gap.
     async fn pool_nonce(&self, account: &Hotkey) -> Result<u64, ChainError>;
 
-    /// The newest extrinsic up to `at` with which a second signer has changed the neuron. `known` has the extrinsics of this signer.
+    /// Searches the blocks up to `at` for changes that a second signer has made to the neuron.
     async fn second_signer(
         &self,
         at: Head,
         signatory: &Signatory,
         watched: Watched,
-        known: &BTreeSet<ExtrinsicHash>,
-    ) -> Result<Option<ForeignExtrinsic>, ChainError>;
+        own: &OwnActivity,
+    ) -> Result<Findings, ChainError>;
 
     /// Makes the call for a request, for inclusion in one of the next blocks.
     async fn plan(&self, tips: Tips, signatory: &Signatory, request: &Request, beacon: Beacon) -> Planned<Plan>;

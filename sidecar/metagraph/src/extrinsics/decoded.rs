@@ -159,6 +159,11 @@ impl DecodedCall {
         self.argument("netuids").or_else(|| self.argument("netuid").map(|netuid| vec![netuid])).unwrap_or_default()
     }
 
+    /// The mechanism that the call names. Calls without one apply to mechanism 0.
+    pub(crate) fn mechanism(&self) -> u8 {
+        self.argument("mecid").unwrap_or(0)
+    }
+
     /// The request for this call on a subnet. An ordinary axon becomes [`Request::Axon`], which is not submitted if the chain
     /// already has it.
     pub fn into_request(self, netuid: NetUid) -> Request {

@@ -33,7 +33,7 @@ use super::failure::{Pause, Refusal};
 use super::journal::{CallResult, ChainEvent, ExtrinsicHash};
 use super::plan::{self, Plan, Planned};
 use super::request::Request;
-use super::second_signer::{self, ForeignExtrinsic, SignedInBlock, Watched};
+use super::second_signer::{self, Findings, OwnActivity, SignedInBlock, Watched};
 use super::unsigned::{Signed, Unsigned};
 use crate::ChainError;
 use crate::client::ChainConnection;
@@ -292,9 +292,9 @@ impl ChainLink for RpcLink {
         at: Head,
         signatory: &Signatory,
         watched: Watched,
-        known: &BTreeSet<ExtrinsicHash>,
-    ) -> Result<Option<ForeignExtrinsic>, ChainError> {
-        second_signer::find(self, &self.block(at).await?, signatory, watched, known).await
+        own: &OwnActivity,
+    ) -> Result<Findings, ChainError> {
+        second_signer::find(self, &self.block(at).await?, signatory, watched, own).await
     }
 
     async fn plan(&self, tips: Tips, signatory: &Signatory, request: &Request, beacon: Beacon) -> Planned<Plan> {

@@ -187,12 +187,17 @@ impl Request {
         }
     }
 
+    /// The mechanism whose weights the request sets, commits or reveals. `None` for any other request.
+    pub fn weights_mechanism(&self) -> Option<u8> {
+        sidecar_util::chain::is_weights_call(self.name()).then(|| self.mecid())
+    }
+
     /// The mechanism of the request, or 0.
     pub(crate) fn mecid(&self) -> u8 {
         match self {
             Self::Weights(weights) => weights.mecid.unwrap_or(0),
             Self::Axon(_) | Self::Commitment { .. } => 0,
-            Self::Call { call, .. } => call.argument("mecid").unwrap_or(0),
+            Self::Call { call, .. } => call.mechanism(),
         }
     }
 

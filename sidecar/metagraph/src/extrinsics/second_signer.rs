@@ -4,8 +4,11 @@
 //! weights, axon and commitment. So one call shows which blocks matter, and only those are read. An extrinsic in such a block is
 //! foreign if this account has signed it, no journal or lease knows it, and it can concern this subnet.
 //! Each change overwrites the block of the previous one, so the search continues in the state before the change.
+//!
+//! Some subnets have a separate validator program for each mechanism. So weights for a mechanism that this signer has not
+//! requested are only reported, and do not end the search.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value as Json, json};
 use sidecar_util::chain::is_weights_call;
@@ -19,7 +22,8 @@ use super::decoded::DecodedCall;
 use super::journal::ExtrinsicHash;
 use super::link::RpcLink;
 use super::request::{MECHANISMS, mechanism_index};
-use crate::reads::block::{Block, Name};
+use crate::queries::MECHANISM_COUNT;
+use crate::reads::block::{Block, Encoded, Name};
 use crate::source::Head;
 use crate::{ChainError, nesting};
 
@@ -58,6 +62,34 @@ pub struct ForeignExtrinsic {
     pub has_weights: bool,
 }
 
+/// What this signer has done itself.
+pub(crate) struct OwnActivity {
+    pub(crate) extrinsics: BTreeSet<ExtrinsicHash>,
+    /// The mechanisms for which weights were requested.
+    pub(crate) mechanisms: BTreeSet<u8>,
+}
+
+/// The result of a search.
+#[derive(Debug, Default)]
+pub(crate) struct Findings {
+    /// The newest extrinsic that conflicts with this signer.
+    pub(crate) foreign: Option<ForeignExtrinsic>,
+    /// The block of another process's newest weights, for each mechanism that this signer has not requested.
+    pub(crate) other_weights: BTreeMap<u8, u64>,
+}
+
+/// What an unknown extrinsic changes on the subnet.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Change {
+    Weights {
+        mechanism: u8,
+    },
+    /// A call that contains other calls, and may set weights in any mechanism.
+    Nested,
+    /// An axon or a commitment.
+    Other,
+}
+
 /// What an account has signed in a block.
 pub(super) struct SignedInBlock {
     pub(super) parent: Head,
@@ -67,28 +99,38 @@ pub(super) struct SignedInBlock {
     pub(super) unknown: Vec<Vec<u8>>,
 }
 
-/// The newest extrinsic up to `block` with which a second signer has changed the neuron. `known` has the extrinsics of this signer.
+/// Searches the blocks up to `block` for changes that a second signer has made to the neuron.
 pub(super) async fn find(
     link: &RpcLink,
     block: &Block,
     signatory: &Signatory,
     watched: Watched,
-    known: &BTreeSet<ExtrinsicHash>,
-) -> Result<Option<ForeignExtrinsic>, ChainError> {
+    own: &OwnActivity,
+) -> Result<Findings, ChainError> {
+    let mut findings = Findings::default();
     let mut changes = last_changes(block, watched.netuid, &signatory.hotkey).await?;
     for _ in 0..CHANGES_MAX {
         let Some(number) = changes.pop_last().filter(|number| *number > watched.checked) else { break };
         let SignedInBlock { parent, has_known, unknown } =
-            match link.signed_in(number, signatory.account(), known).await {
+            match link.signed_in(number, signatory.account(), &own.extrinsics).await {
                 Err(ChainError::NoBlock { .. }) => break,
                 signed => signed?,
             };
+        let mut is_explained = has_known;
         for bytes in unknown {
-            if let Some(foreign) = as_foreign(block, bytes, number, watched, has_known).await? {
-                return Ok(Some(foreign));
+            let Some(change) = foreign_change(block, bytes, number, watched, has_known).await? else { continue };
+            if let Change::Weights { mechanism } = change
+                && !own.mechanisms.contains(&mechanism)
+                && has_several_mechanisms(block, watched.netuid).await?
+            {
+                findings.other_weights.entry(mechanism).or_insert(number);
+                is_explained = true;
+                continue;
             }
+            findings.foreign = Some(ForeignExtrinsic { block: number, has_weights: change != Change::Other });
+            return Ok(findings);
         }
-        if !has_known {
+        if !is_explained {
             warn!(block = number, "an earlier program, another account or the chain has changed this neuron");
         }
         let is_too_old = watched.for_successor && parent.number + RECENT_BLOCKS < block.head.number;
@@ -102,7 +144,16 @@ pub(super) async fn find(
             }
         }
     }
-    Ok(None)
+    Ok(findings)
+}
+
+async fn has_several_mechanisms(block: &Block, netuid: NetUid) -> Result<bool, ChainError> {
+    let what = "the number of mechanisms";
+    if !block.has_entry(MECHANISM_COUNT) {
+        return Ok(false);
+    }
+    let values = block.values(what, &[(MECHANISM_COUNT, &[json!(netuid)])]).await?;
+    Ok(Encoded::or_default::<u8>(values.first().and_then(Option::as_ref), what)? > 1)
 }
 
 /// The blocks of the last weights in each mechanism, of the last axon and of the last commitment.
@@ -139,21 +190,24 @@ pub(super) fn signer(mut extrinsic: &[u8]) -> Option<Hotkey> {
 }
 
 /// An unknown extrinsic counts if it is recent, and its call can have changed the subnet. `number` is the block that contains it.
-async fn as_foreign(
+async fn foreign_change(
     block: &Block,
     bytes: Vec<u8>,
     number: u64,
     watched: Watched,
     has_known: bool,
-) -> Result<Option<ForeignExtrinsic>, ChainError> {
+) -> Result<Option<Change>, ChainError> {
     let at = block.runtimes.calls.at(block.head).await?;
     let decoded = at.extrinsics().from_bytes(vec![bytes]).await;
     // An extrinsic of the runtime before an upgrade may be undecodable. A second signer will send more.
     let Some(Ok(extrinsic)) = nesting::collect(decoded.iter()).pop() else { return Ok(None) };
-    let (concerns_subnet, has_weights) = match DecodedCall::of(block, extrinsic.call_data_bytes()) {
-        Ok(call) => (call.netuids().contains(&watched.netuid), is_weights_call(call.name.call)),
+    let change = match DecodedCall::of(block, extrinsic.call_data_bytes()) {
+        Ok(call) if !call.netuids().contains(&watched.netuid) => return Ok(None),
+        Ok(call) if is_weights_call(call.name.call) => Change::Weights { mechanism: call.mechanism() },
+        Ok(_) => Change::Other,
         // These contain other calls, and nothing else explains the change of the neuron in their block.
-        Err(_) => (!has_known && ["Utility", "Proxy"].contains(&extrinsic.pallet_name()), true),
+        Err(_) if !has_known && ["Utility", "Proxy"].contains(&extrinsic.pallet_name()) => Change::Nested,
+        Err(_) => return Ok(None),
     };
     let extensions = extrinsic.transaction_extensions();
     let era = extensions.and_then(|all| all.iter().find(|extension| extension.name() == "CheckMortality"));
@@ -161,6 +215,6 @@ async fn as_foreign(
         Some(Era::Mortal { period, phase }) => number - number.saturating_sub(phase) % period,
         _ => number,
     };
-    let counts = concerns_subnet && birth >= watched.since && (has_weights || !watched.for_successor);
-    Ok(counts.then_some(ForeignExtrinsic { block: number, has_weights }))
+    let counts = birth >= watched.since && (change != Change::Other || !watched.for_successor);
+    Ok(counts.then_some(change))
 }

@@ -30,7 +30,7 @@ use super::journal::{CallResult, ChainEvent, ExtrinsicHash};
 use super::link::{Era, Found, SignError, Tips};
 use super::plan::{Plan, Planned};
 use super::request::Request;
-use super::second_signer::{ForeignExtrinsic, Watched};
+use super::second_signer::{Findings, ForeignExtrinsic, OwnActivity, Watched};
 use super::unsigned::Signed;
 use crate::ChainError;
 use crate::source::Head;
@@ -648,8 +648,8 @@ impl ChainLink for SimulatedLink {
         at: Head,
         _: &Signatory,
         watched: Watched,
-        known: &BTreeSet<ExtrinsicHash>,
-    ) -> Result<Option<ForeignExtrinsic>, ChainError> {
+        own: &OwnActivity,
+    ) -> Result<Findings, ChainError> {
         let search = |state: &mut State| {
             for block in state.ancestors(index_of(at.hash)).take_while(|block| block.number > watched.checked) {
                 for (id, _) in block.extrinsics.iter().filter(|(_, has_succeeded)| *has_succeeded) {
@@ -658,7 +658,7 @@ impl ChainLink for SimulatedLink {
                     let has_weights = matches!(request, Request::Weights(_));
                     if is_watched
                         && (has_weights || !watched.for_successor)
-                        && !known.contains(&ExtrinsicHash(hash_of(*id)))
+                        && !own.extrinsics.contains(&ExtrinsicHash(hash_of(*id)))
                     {
                         return Some(ForeignExtrinsic { block: block.number, has_weights });
                     }
@@ -666,7 +666,8 @@ impl ChainLink for SimulatedLink {
             }
             None
         };
-        self.call(search).await
+        // The simulated subnets have one mechanism.
+        Ok(Findings { foreign: self.call(search).await?, ..Findings::default() })
     }
 
     async fn plan(&self, _tips: Tips, _signatory: &Signatory, request: &Request, _: Beacon) -> Planned<Plan> {

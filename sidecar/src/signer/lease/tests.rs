@@ -165,6 +165,7 @@ impl Sidecar {
         let mut check = SubnetCheck {
             block: 20,
             foreign,
+            other_weights: <_>::default(),
             own_weights: None,
             journal_problem: None,
             missing_grant: None,

@@ -143,7 +143,10 @@ pub struct SubmissionsStatus {
     /// Newest block with weights or a commit that this sidecar has sent in the last 48 hours, or 0; null for an earlier release.
     #[serde(default)]
     pub weights_block: Option<u64>,
-    /// Time at which the program has requested these weights, in seconds since 1970; absent without weights.
+    /// Mechanisms for which the validator has requested weights in the last 48 hours. Absent for an earlier release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub weights_mechanisms: Option<Vec<u8>>,
+    /// Time at which the program has requested the weights of `weights_block`, in seconds since 1970; absent without weights.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weights_requested_s: Option<u64>,
     /// Time of the last weights that were refused for their version key, in seconds since 1970; null if newer ones succeeded.

@@ -1,5 +1,7 @@
 //! The callers' side of the submitter: their requests, and the handle that sends them to the worker.
 
+use std::collections::BTreeMap;
+
 use tokio::sync::{mpsc, oneshot};
 
 use crate::extrinsics::failure::SubmitError;
@@ -37,6 +39,9 @@ pub struct SubnetCheck {
     pub block: u64,
     /// The newest extrinsic that another process has signed for the subnet with the same account.
     pub foreign: Option<ForeignExtrinsic>,
+    /// The block of another process's newest weights, for each mechanism that this submitter was not asked to serve. These
+    /// do not count for `foreign`.
+    pub other_weights: BTreeMap<u8, u64>,
     /// The newest final block with weights of this submitter.
     pub own_weights: Option<u64>,
     /// Why a part of the journal is only in memory.

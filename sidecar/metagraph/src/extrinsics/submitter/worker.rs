@@ -1,7 +1,7 @@
 //! The submitter's task: it keeps a connection and a queue, and takes each request through signature, transmission and
 //! inclusion. The parent module states the guarantees.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ use crate::extrinsics::link::{Era, Found, RpcLink, SignError, Tips, quiet};
 use crate::extrinsics::open_request::OpenRequest;
 use crate::extrinsics::plan::Plan;
 use crate::extrinsics::record::AttemptRecord;
-use crate::extrinsics::second_signer::{ForeignExtrinsic, Watched};
+use crate::extrinsics::second_signer::{Findings, ForeignExtrinsic, OwnActivity, Watched};
 use crate::extrinsics::unsigned::Signed;
 use crate::{ChainConnection, ChainError, Head};
 
@@ -514,7 +514,8 @@ impl Worker {
     async fn check_subnets(&mut self, link: &Link) -> Result<(), ChainError> {
         while let Some(&(watched, _)) = self.checks.last() {
             let at = link.announced_tips().await?.finalized;
-            let foreign = if_supported(self.second_signer(link, at, watched).await)?.flatten();
+            let Findings { foreign, other_weights } =
+                if_supported(self.second_signer(link, at, watched).await)?.unwrap_or_default();
             let grant = if_supported(link.missing_grant(at, &self.signatory, watched.netuid).await)?;
             let own_weights = self.journal.entries().filter_map(final_weights).max();
             let journal_problem = self.journal.flush().await.err().map(|error| with_cause(&error));
@@ -522,6 +523,7 @@ impl Worker {
                 let _ = reply.send(Ok(SubnetCheck {
                     block: at.number,
                     foreign,
+                    other_weights,
                     own_weights,
                     journal_problem,
                     has_grant: grant == Some(None),
@@ -532,15 +534,13 @@ impl Worker {
         Ok(())
     }
 
-    async fn second_signer(
-        &self,
-        link: &Link,
-        at: Head,
-        watched: Watched,
-    ) -> Result<Option<ForeignExtrinsic>, ChainError> {
-        let own = self.journal.entries().flat_map(|entry| &entry.attempts).map(|attempt| attempt.hash);
-        let known: BTreeSet<_> = own.chain(self.gate.recorded().into_iter().map(|record| record.hash)).collect();
-        link.second_signer(at, &self.signatory, watched, &known).await
+    async fn second_signer(&self, link: &Link, at: Head, watched: Watched) -> Result<Findings, ChainError> {
+        let sent = self.journal.entries().flat_map(|entry| &entry.attempts).map(|attempt| attempt.hash);
+        let own = OwnActivity {
+            extrinsics: sent.chain(self.gate.recorded().into_iter().map(|record| record.hash)).collect(),
+            mechanisms: self.journal.entries().filter_map(|entry| entry.request.weights_mechanism()).collect(),
+        };
+        link.second_signer(at, &self.signatory, watched, &own).await
     }
 
     /// Weights of a process that has taken over without the gate's knowledge.
@@ -552,7 +552,7 @@ impl Worker {
                 warn!(error = error.chain(), "cannot search for a successor: setting weights anyway");
                 Ok(None)
             }
-            found => found,
+            findings => Ok(findings?.foreign),
         }
     }
 

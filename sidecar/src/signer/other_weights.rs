@@ -1,0 +1,116 @@
+//! Remembers the weights that another process has set for mechanisms which this validator has not requested.
+//!
+//! That process is usually the subnet's program for another mechanism, which must not stop this one. But it could also be an
+//! old copy of this validator, which shows as soon as the validator requests the same mechanism. The file lets that check
+//! survive a restart. It is separate from `signer.json`, because earlier releases refuse unknown fields there.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::{fs, io};
+
+use serde::{Deserialize, Serialize};
+use sidecar_util::{NetUid, write_durably};
+use tracing::{info, warn};
+
+const VERSION: u32 = 1;
+/// How long weights are remembered: a day. A process that has been silent for longer has stopped, and its weights have expired.
+const REMEMBERED_BLOCKS: u64 = 7200;
+
+#[derive(Default, Serialize, Deserialize)]
+struct Stored {
+    version: u32,
+    /// Account and genesis hash.
+    subject: String,
+    netuid: u16,
+    /// The block of the newest weights, by mechanism.
+    blocks: BTreeMap<u8, u64>,
+}
+
+/// See the module. Failures of the file only cause warnings: the other process's next weights are found in any case.
+pub(super) struct OtherWeights {
+    path: PathBuf,
+    stored: Stored,
+}
+
+impl OtherWeights {
+    /// Reads the file, if it exists. Weights of another subject do not count.
+    pub(super) fn open(path: PathBuf, subject: String) -> Self {
+        let read = || -> io::Result<Stored> { Ok(serde_json::from_slice(&fs::read(&path)?)?) };
+        let stored = match read() {
+            Ok(stored) if stored.version == VERSION && stored.subject == subject => stored,
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                warn!(path = %path.display(), %error, "cannot read which mechanisms other processes serve");
+                Stored::default()
+            }
+            _ => Stored::default(),
+        };
+        Self { path, stored: Stored { version: VERSION, subject, ..stored } }
+    }
+
+    /// The block of the other process's weights in a mechanism, unless they are too old at block `now`.
+    pub(super) fn block_in(&self, netuid: NetUid, mechanism: u8, now: u64) -> Option<u64> {
+        let block = *self.stored.blocks.get(&mechanism)?;
+        (self.stored.netuid == netuid.0 && now < block + REMEMBERED_BLOCKS).then_some(block)
+    }
+
+    pub(super) fn add(&mut self, netuid: NetUid, blocks: BTreeMap<u8, u64>) {
+        if blocks.is_empty() {
+            return;
+        }
+        if self.stored.netuid != netuid.0 {
+            self.stored.netuid = netuid.0;
+            self.stored.blocks.clear();
+        }
+        for (mechanism, block) in blocks {
+            info!(
+                mechanism,
+                block, "another process sets weights for a mechanism that this validator has not requested"
+            );
+            self.stored.blocks.insert(mechanism, block);
+        }
+        self.save();
+    }
+
+    /// Forgets the weights before a block, or all of them.
+    pub(super) fn acknowledge(&mut self, before: Option<u64>) {
+        let count = self.stored.blocks.len();
+        self.stored.blocks.retain(|_, block| before.is_some_and(|before| *block >= before));
+        if self.stored.blocks.len() < count {
+            self.save();
+        }
+    }
+
+    fn save(&self) {
+        let write = || write_durably(&self.path, &[&serde_json::to_vec(&self.stored)?]);
+        if let Err(error) = write() {
+            warn!(path = %self.path.display(), %error, "cannot save which mechanisms other processes serve");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SAMPLE: &str = include_str!("../../../e2e/compatibility/unreleased/other-weights.v1.json");
+    const SUBJECT: &str = "5CcyqxXnJucaCnQQvvUg5EPzj1uoNAxACZvzArHw5aVDvgNH ";
+
+    #[test]
+    fn weights_count_for_a_day_on_their_own_subnet_and_survive_a_restart() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("other-weights.json");
+        let open = |subject: &str| OtherWeights::open(path.clone(), subject.into());
+        open(SUBJECT).add(NetUid(7), [(1, 620), (2, 700)].into());
+        assert_eq!(fs::read_to_string(&path).unwrap(), SAMPLE.trim_end());
+
+        let cases = [(7, 1, 7819), (7, 1, 7820), (7, 0, 700), (8, 1, 700)];
+        let found = cases.map(|(netuid, mechanism, now)| open(SUBJECT).block_in(NetUid(netuid), mechanism, now));
+        assert_eq!(found, [Some(620), None, None, None]);
+        assert_eq!(open("another account").block_in(NetUid(7), 1, 700), None);
+
+        open(SUBJECT).acknowledge(Some(700));
+        assert_eq!([1, 2].map(|mechanism| open(SUBJECT).block_in(NetUid(7), mechanism, 700)), [None, Some(700)]);
+        fs::write(&path, "{").unwrap();
+        assert_eq!(open(SUBJECT).block_in(NetUid(7), 2, 700), None);
+    }
+}
