@@ -110,6 +110,13 @@ impl DeadlineRule {
     }
 }
 
+impl WatchdogStatus {
+    /// Whether the weights in a mechanism can be this Validator's, and not those of another program with its hotkey.
+    pub fn serves(&self, mechanism: u8) -> bool {
+        self.mechanisms.as_ref().is_none_or(|own| own.contains(&mechanism))
+    }
+}
+
 /// Whether the pod works.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -146,7 +153,11 @@ pub struct WatchdogStatus {
     /// Block at which the watchdog timer started: when the pod started, or when the last external problem ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub counting_since_block: Option<u64>,
-    /// Block of the validator's latest weights or weight commit, in any mechanism.
+    /// Mechanisms for which this Validator has requested weights in the last 48 hours. Weights in other mechanisms do not
+    /// prove that its pod works. Absent if the subnet has one mechanism, or if the sidecar does not submit the weights.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mechanisms: Option<Vec<u8>>,
+    /// Block of the validator's latest weights or weight commit, in any of its own mechanisms.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub newest_weights_block: Option<u64>,
     /// Block of the latest weights or weight commit submitted by this Validator. Only its own submissions are used to

@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use serde_json::json;
-use sidecar_util::http::{CommitStatus, SignerState};
+use sidecar_util::http::{CommitStatus, MechanismStatus, SignerState};
 use sidecar_util::{Metagraph, Neuron};
 
 use super::deadline::{is_own, latest_start, need, period};
@@ -61,7 +61,8 @@ pub(super) fn measure(facts: &Facts<'_>, history: &History) -> WatchdogStatus {
         if let Some(block) = requested_weights(facts) {
             status.started_block = status.started_block.map(|started| started.min(latest_start(block)));
         }
-        let newest = facts.neuron.and_then(|neuron| newest_weights(metagraph, neuron));
+        status.mechanisms = requested_mechanisms(facts, metagraph, status.mechanisms.take());
+        let newest = facts.neuron.and_then(|neuron| newest_weights(metagraph, neuron, &status));
         if let Some(sent) = sent_weights(facts, newest) {
             note_weights(&mut status, facts, metagraph, sent);
         }
@@ -145,8 +146,41 @@ fn requested_weights(facts: &Facts<'_>) -> Option<u64> {
     if sent.weights_requested_s? > started.as_second().unsigned_abs() { sent.weights_block } else { None }
 }
 
-fn newest_weights(metagraph: &Metagraph, neuron: &Neuron) -> Option<u64> {
-    metagraph.mechanisms_of(neuron).filter(|values| values.has_set_weights).map(|values| values.last_update).max()
+/// The value for `status.watchdog.mechanisms`. The last report stays valid while the sidecar does not respond.
+fn requested_mechanisms(facts: &Facts<'_>, metagraph: &Metagraph, before: Option<Vec<u8>>) -> Option<Vec<u8>> {
+    if metagraph.mechanism_count() == 1 || !facts.pod.is_none_or(sidecar_signs) {
+        return None;
+    }
+    match facts.sidecar.body().and_then(|sidecar| sidecar.submissions.as_ref()) {
+        Some(submissions) => submissions.weights_mechanisms.clone(),
+        None => Some(before.unwrap_or_default()),
+    }
+}
+
+/// Block of the newest weights in the mechanisms that this validator serves.
+fn newest_weights(metagraph: &Metagraph, neuron: &Neuron, status: &WatchdogStatus) -> Option<u64> {
+    let used: Vec<_> = metagraph.mechanisms_of(neuron).filter(|values| values.has_set_weights).collect();
+    let own = used.iter().filter(|values| status.serves(values.mechanism)).map(|values| values.last_update).max();
+    if own.is_some() || used.is_empty() {
+        return own;
+    }
+    // The validator has requested nothing yet. Its predecessor may have set any weights that are older than the pod.
+    let earlier = used.iter().map(|values| values.last_update).filter(|block| !is_own(status, Some(*block)));
+    status.newest_weights_block.or(earlier.max())
+}
+
+/// What the sidecar reports about the mechanisms that this validator serves.
+fn own_mechanisms<'a>(facts: &Facts<'a>, status: &WatchdogStatus) -> impl Iterator<Item = &'a MechanismStatus> {
+    let all = facts.sidecar.body().into_iter().flat_map(|sidecar| &sidecar.mechanisms);
+    all.filter(|one| status.serves(one.mechanism))
+}
+
+/// The lost commits of the running pod. A loss in a mechanism that pays nothing costs nothing.
+fn lost_commits<'a>(facts: &Facts<'a>, status: &WatchdogStatus) -> Vec<&'a CommitStatus> {
+    let is_paid = |mechanism| facts.metagraph().is_none_or(|metagraph| metagraph.pays_mechanism(mechanism));
+    let lost =
+        own_mechanisms(facts, status).filter(|one| is_paid(one.mechanism)).filter_map(|one| one.lost_commit.as_ref());
+    lost.filter(|commit| is_own(status, Some(commit.block))).collect()
 }
 
 /// Block of the newest weights of this node. The chain does not tell them from those of a pod that is cut off, but a sidecar that signs does.
@@ -240,7 +274,7 @@ pub(super) fn applied_weights(facts: &Facts<'_>, status: &WatchdogStatus) -> Opt
     if sidecar.mechanisms.is_empty() {
         return status.newest_weights_block;
     }
-    sidecar.mechanisms.iter().filter_map(|one| one.applied_block).max().filter(|block| is_own(status, Some(*block)))
+    own_mechanisms(facts, status).filter_map(|one| one.applied_block).max().filter(|block| is_own(status, Some(*block)))
 }
 
 /// The commits of the running pod that the chain has rejected. An earlier outage is no excuse, because it does not change a commit.
@@ -248,9 +282,7 @@ fn rejected_commits<'a>(facts: &Facts<'a>, status: &WatchdogStatus) -> Vec<&'a C
     if status.hindrance.is_some() {
         return Vec::new();
     }
-    let mechanisms = facts.sidecar.body().into_iter().flat_map(|sidecar| &sidecar.mechanisms);
-    let lost = mechanisms.filter_map(|one| one.lost_commit.as_ref());
-    lost.filter(|commit| commit.rejected && is_own(status, Some(commit.block))).collect()
+    lost_commits(facts, status).into_iter().filter(|commit| commit.rejected).collect()
 }
 
 /// Why the chain has rejected a commit of the running pod.
@@ -260,10 +292,7 @@ pub(super) fn rejected_commit<'a>(facts: &Facts<'a>, status: &WatchdogStatus) ->
 
 /// Whether a commit of the running pod has expired, or is lost for another cause outside its content.
 pub(super) fn has_expired_commit(facts: &Facts<'_>, status: &WatchdogStatus) -> bool {
-    let mechanisms = facts.sidecar.body().into_iter().flat_map(|sidecar| &sidecar.mechanisms);
-    mechanisms
-        .filter_map(|one| one.lost_commit.as_ref())
-        .any(|commit| !commit.rejected && is_own(status, Some(commit.block)))
+    lost_commits(facts, status).iter().any(|commit| !commit.rejected)
 }
 
 /// Whether the subnet has raised its version key since the last weights that it has applied.

@@ -5,7 +5,7 @@ use jiff::civil::time;
 use jiff::{SignedDuration, Timestamp};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
-use sidecar_util::{Alpha, Metagraph, Score, http};
+use sidecar_util::{Alpha, MechanismColumns, Metagraph, Score, http};
 
 use super::daily::{self, Daily};
 use super::news::{self, News};
@@ -279,4 +279,75 @@ fn lasting_falls_are_told_in_their_third_epoch_and_the_next_morning() {
     assert!(text.contains("n19 needs attention (EarningsFell)") && text.contains("to 27 alpha a day"), "{text}");
     let morning = fleet.mornings.last().unwrap();
     assert!(morning.contains("n0 reports VtrustLow") && morning.contains("n19 earned 27 instead of"), "{morning}");
+}
+
+/// How a subnet differs from the typical one.
+#[derive(Debug, Clone, Copy)]
+enum Unusual {
+    CutoffOfOneEpoch,
+    /// Another program sets weights in mechanism 1, in every fifth epoch.
+    SeparatePrograms,
+    /// All validators have abandoned mechanism 1.
+    UnpaidMechanism,
+}
+
+impl Fleet {
+    /// All validators set weights once, at a varying point just after the start of the epoch, unless `n0` has stopped.
+    fn unusual_epoch(&mut self, subnet: Unusual, has_stopped: bool) {
+        let (previous, delay) = (self.chain.neurons[0].last_update, self.rng.random_range(0..20));
+        self.epoch(|chain| {
+            let (block, cutoff) = (chain.block, chain.limits.activity_cutoff);
+            for (number, neuron) in chain.neurons[..10].iter_mut().enumerate() {
+                neuron.last_update = if number == 0 && has_stopped { previous } else { block - delay };
+                neuron.active = neuron.last_update + cutoff >= block;
+            }
+            let (last_update, share) = match subnet {
+                Unusual::CutoffOfOneEpoch => return,
+                Unusual::SeparatePrograms => (block - block % 1800, Score(1)),
+                Unusual::UnpaidMechanism => (90_000, Score(0)),
+            };
+            chain.other_mechanisms =
+                vec![MechanismColumns { last_update: vec![last_update; 10], share, incentive: Vec::new() }];
+        });
+    }
+
+    /// The messages about weights, and the validators that report a problem with them.
+    fn weights_alarms(&self) -> Vec<String> {
+        let has_problem = |node: &&Node| {
+            let neuron = self.chain.neurons.iter().find(|neuron| node.key.name == format!("n{}", neuron.uid)).unwrap();
+            let of_health_check = problems::chain::at_block(&self.chain, neuron);
+            node.status.problems.iter().chain(&of_health_check).any(problems::Problem::is_symptom)
+        };
+        let reporting = self.nodes[..10].iter().filter(has_problem).map(|node| node.key.name.clone());
+        self.messages.iter().filter(|text| text.contains("(Weights")).cloned().chain(reporting).collect()
+    }
+}
+
+#[test]
+fn healthy_validators_on_unusual_subnets_cause_no_alarm_and_a_stopped_one_does() {
+    for (subnet, epochs) in
+        [(Unusual::CutoffOfOneEpoch, 2), (Unusual::SeparatePrograms, 7), (Unusual::UnpaidMechanism, 7)]
+    {
+        let mut fleet = Fleet::new(0);
+        if let Unusual::CutoffOfOneEpoch = subnet {
+            fleet.chain.limits.activity_cutoff = 360;
+        }
+        for node in &mut fleet.nodes {
+            node.status.watchdog.as_mut().unwrap().mechanisms = Some(vec![0]);
+        }
+        // A trial makes late weights urgent.
+        fleet.nodes[1].status.phase = Some(Phase::OnTrial);
+        for _ in 0..2 * EPOCHS_OF_DAY {
+            fleet.unusual_epoch(subnet, false);
+            assert_eq!(fleet.weights_alarms(), [""; 0], "{subnet:?}");
+        }
+        for _ in 0..epochs {
+            fleet.unusual_epoch(subnet, true);
+        }
+        let alarms = fleet.weights_alarms();
+        assert!(
+            alarms.iter().any(|text| text.contains("n0 ") && text.contains("(WeightsLate)")),
+            "{subnet:?}: {alarms:?}"
+        );
+    }
 }

@@ -180,7 +180,8 @@ fn digest(body: &StatusBody) -> impl PartialEq + use<> {
     });
     let results: Vec<_> = body.mechanisms.iter().map(|one| (one.applied_block, one.lost_commit.clone())).collect();
     let sent = body.submissions.as_ref().map(|all| {
-        (all.unsupported.clone(), all.fee_unpaid, all.weights_block, all.version_refused_s.map(|time_s| time_s / 60))
+        let own = (all.weights_block, all.weights_mechanisms.clone());
+        (all.unsupported.clone(), all.fee_unpaid, own, all.version_refused_s.map(|time_s| time_s / 60))
     });
     let weights = (results, sent);
     let serving = body.serving.as_ref().map(|serving| {

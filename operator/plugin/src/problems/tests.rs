@@ -116,7 +116,7 @@ fn validator_that_stands_by_under_null_consensus_has_no_problem() {
 
 #[test]
 fn worst_row_comes_first() {
-    let nodes = [
+    let nodes = vec![
         validator(1, &[]),
         validator(9000, &[(c::SUSPENDED, "True", reason::SUSPENDED)]),
         validator(800, &[]),

@@ -21,6 +21,7 @@ use crate::resources::{claim, lease, reservation, service, variables};
 
 mod expiry;
 mod files;
+mod mechanisms;
 mod obstacles;
 mod programs;
 mod records;

@@ -33,8 +33,12 @@ pub(crate) fn with_due(neuron: NeuronStatus, metagraph: &Metagraph, watchdog: Op
     else {
         return neuron;
     };
-    let due = deadline::weights_due(metagraph, watchdog, neuron.last_weights_block);
-    let wait = Duration::from_secs((due - neuron.last_weights_block).saturating_mul(BLOCK_SECONDS));
+    // The validator's habits say nothing about a mechanism that another program serves.
+    let oldest = neuron.last_weights_block;
+    let own = neuron.mechanisms.iter().filter(|one| watchdog.serves(one.mechanism)).map(|one| one.last_weights_block);
+    let oldest_own = own.filter(|block| *block >= oldest).min().unwrap_or(oldest);
+    let due = deadline::weights_due(metagraph, watchdog, oldest_own).min(oldest + metagraph.weights_age_limit());
+    let wait = Duration::from_secs((due - oldest).saturating_mul(BLOCK_SECONDS));
     let weights_due_time = neuron.last_weights_time.as_ref().and_then(|last| last.0.checked_add(wait).ok()).map(Time);
     NeuronStatus { weights_due_block: Some(due), weights_due_time, ..neuron }
 }

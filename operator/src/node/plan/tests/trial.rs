@@ -43,7 +43,7 @@ pub(super) fn ready_pod(node: &NodeObject) -> Pod {
     pod
 }
 
-fn sidecar(state: SignerState) -> StatusBody {
+pub(super) fn sidecar(state: SignerState) -> StatusBody {
     let signer = SignerStatus {
         state,
         held_since: None,
