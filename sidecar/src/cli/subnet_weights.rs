@@ -32,8 +32,13 @@ pub(super) async fn run(args: &SubnetWeightsArgs) -> anyhow::Result<()> {
     let mut mechanisms = Vec::new();
     for (mechanism, view) in (0..=u8::MAX).map_while(|number| Some((number, metagraph.of_mechanism(number)?))) {
         let weights = reads.weights(netuid, mechanism, At::Hash(metagraph.block_hash)).await?.value;
-        mechanisms.push(json!({ "neurons": view.neurons, "rows": weights.rows }));
+        let is_paid = metagraph.pays_mechanism(mechanism);
+        mechanisms.push(json!({ "neurons": view.neurons, "rows": weights.rows, "is_paid": is_paid }));
     }
-    let cutoff = metagraph.limits.activity_cutoff;
-    show_json(&json!({ "block": metagraph.block, "activity_cutoff": cutoff, "mechanisms": mechanisms }))
+    show_json(&json!({
+        "block": metagraph.block,
+        "activity_cutoff": metagraph.limits.activity_cutoff,
+        "age_limit": metagraph.weights_age_limit(),
+        "mechanisms": mechanisms,
+    }))
 }

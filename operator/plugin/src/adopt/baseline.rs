@@ -36,7 +36,8 @@ pub(super) struct Baseline {
 #[derive(Clone, Default)]
 pub(super) struct Standing {
     pub(super) block: u64,
-    pub(super) activity_cutoff: u64,
+    /// The age above which weights are late.
+    pub(super) age_limit: u64,
     pub(super) has_permit: bool,
     pub(super) has_axon: bool,
     /// Empty if the hotkey has no UID.
@@ -50,6 +51,8 @@ pub(super) struct Mechanism {
     pub(super) weights: Shares,
     /// The stake-weighted median of the other validators. The chain's own consensus would follow a validator with much stake.
     pub(super) consensus: Shares,
+    /// Whether it receives none of the subnet's emission.
+    pub(super) is_unpaid: bool,
 }
 
 impl Subject {
@@ -65,11 +68,12 @@ impl Subject {
     }
 
     fn standing(&self, subnet: &SubnetWeights) -> Standing {
-        let mut standing =
-            Standing { block: subnet.block, activity_cutoff: subnet.activity_cutoff, ..Standing::default() };
+        let age_limit = subnet.age_limit.unwrap_or(subnet.activity_cutoff / 2);
+        let mut standing = Standing { block: subnet.block, age_limit, ..Standing::default() };
+        let lifetime = standing.lifetime();
         for mechanism in &subnet.mechanisms {
             let Some(own) = mechanism.neurons.iter().find(|one| one.hotkey.to_string() == self.hotkey) else { break };
-            let is_recent = |block: u64| block.saturating_add(subnet.activity_cutoff) >= subnet.block;
+            let is_recent = |block: u64| block.saturating_add(lifetime) >= subnet.block;
             let (mut found, mut votes) = (Mechanism::default(), Vec::new());
             for row in &mechanism.rows {
                 let shares = row.shares().into_iter().map(|(uid, share)| (uid.0, share)).collect();
@@ -84,6 +88,7 @@ impl Subject {
             if own.last_update > own.registered_at && is_recent(own.last_update) {
                 found.last_update = Some(own.last_update);
             }
+            found.is_unpaid = mechanism.is_paid == Some(false);
             standing.has_permit = own.validator_permit;
             standing.has_axon = own.axon.is_some();
             standing.mechanisms.push(found);
@@ -93,8 +98,21 @@ impl Subject {
 }
 
 impl Standing {
-    pub(super) fn updates(&self) -> impl Iterator<Item = u64> {
-        self.mechanisms.iter().filter_map(|mechanism| mechanism.last_update)
+    /// How long weights count as current for a migration. That is the activity cutoff, unless the cutoff is too short for a
+    /// pod to commit weights and have them revealed.
+    pub(super) fn lifetime(&self) -> u64 {
+        self.age_limit.saturating_mul(2)
+    }
+
+    /// The block of the current weights that expire first. An unpaid mechanism only counts if no other has any.
+    pub(super) fn oldest_update(&self) -> Option<u64> {
+        let paid = self.mechanisms.iter().filter(|one| !one.is_unpaid).filter_map(|one| one.last_update).min();
+        paid.or_else(|| self.mechanisms.iter().filter_map(|one| one.last_update).min())
+    }
+
+    /// The mechanisms with their numbers.
+    pub(super) fn numbered(&self) -> impl Iterator<Item = (u8, &Mechanism)> {
+        (0..=u8::MAX).zip(&self.mechanisms)
     }
 }
 

@@ -34,6 +34,8 @@ pub(super) struct Chain {
 pub(super) struct SubnetWeights {
     pub(super) block: u64,
     pub(super) activity_cutoff: u64,
+    /// The age above which weights are late. An older sidecar prints neither this nor `is_paid`.
+    pub(super) age_limit: Option<u64>,
     pub(super) mechanisms: Vec<MechanismWeights>,
 }
 
@@ -41,6 +43,7 @@ pub(super) struct SubnetWeights {
 pub(super) struct MechanismWeights {
     pub(super) neurons: Vec<Neuron>,
     pub(super) rows: Vec<WeightRow>,
+    pub(super) is_paid: Option<bool>,
 }
 
 /// The output of `mycelium-sidecar subnets`.

@@ -37,8 +37,8 @@ impl Deadline {
         let duration = match revert_after {
             Some(duration) => duration,
             None if is_validator => {
-                let cutoff = standing.updates().min()?.saturating_add(standing.activity_cutoff);
-                let seconds = cutoff.saturating_sub(standing.block).saturating_mul(BLOCK_SECONDS);
+                let expiry = standing.oldest_update()?.saturating_add(standing.lifetime());
+                let seconds = expiry.saturating_sub(standing.block).saturating_mul(BLOCK_SECONDS);
                 Duration::from_secs(seconds / 2).max(VALIDATOR_MIN)
             }
             None if standing.has_axon => MINER,
@@ -73,12 +73,16 @@ fn excuse(baseline: &Baseline, now: &Standing, status: &NodeStatus) -> Option<&'
     if !now.has_permit {
         return Some("the hotkey has no validator permit");
     }
-    let started = status.watchdog.as_ref().and_then(|watchdog| watchdog.started_block).unwrap_or(baseline.block);
-    let is_recent = |block: u64| block > started && now.block.saturating_sub(block) < now.activity_cutoff / 2;
+    let watchdog = status.watchdog.clone().unwrap_or_default();
+    let started = watchdog.started_block.unwrap_or(baseline.block);
+    let is_recent = |block: u64| block > started && now.block.saturating_sub(block) < now.age_limit;
+    // Another program with the same hotkey may serve the other mechanisms.
+    let mut own = now.numbered().filter(|(number, _)| watchdog.serves(*number));
+    let has_committed = own.any(|(_, mechanism)| mechanism.last_update.is_some_and(is_recent));
     // A commit that has only expired says nothing about the next one.
-    let is_rejected = status.lost_commits.iter().any(|lost| lost.block > started && lost.reason.is_some());
-    (now.updates().any(is_recent) && !is_rejected)
-        .then_some("the pod has committed weights, which are not confirmed yet")
+    let mut lost = status.lost_commits.iter().filter(|lost| watchdog.serves(lost.mechanism));
+    let is_rejected = lost.any(|lost| lost.block > started && lost.reason.is_some());
+    (has_committed && !is_rejected).then_some("the pod has committed weights, which are not confirmed yet")
 }
 
 /// Reads the chain only after the deadline.
@@ -126,6 +130,9 @@ impl Watch {
 }
 
 #[cfg(test)]
+mod simulation;
+
+#[cfg(test)]
 mod tests {
     use serde_json::json;
 
@@ -134,7 +141,7 @@ mod tests {
 
     fn standing(block: u64, last_update: Option<u64>) -> Standing {
         let mechanisms = vec![Mechanism { last_update, ..Mechanism::default() }];
-        Standing { block, activity_cutoff: 5000, has_permit: true, has_axon: false, mechanisms }
+        Standing { block, age_limit: 2500, has_permit: true, has_axon: false, mechanisms }
     }
 
     #[test]

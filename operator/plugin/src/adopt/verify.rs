@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use crds::v1alpha1::WatchdogStatus;
 use serde::{Deserialize, Serialize};
 
 use super::baseline::{Baseline, Mechanism, Standing, Subject};
@@ -65,27 +66,36 @@ pub(super) fn run(kubectl: &Kubectl, record: &Move) -> Verdict {
             Ok(())
         });
     }
-    compare(&standing, baseline)
+    let Ok(node) = READ.retry(|| Node::find(kubectl, &record.node)) else { return Verdict::Unknown };
+    compare(&standing, baseline, &node.status.watchdog.unwrap_or_default())
 }
 
-/// The mechanisms that still show the old validator's weights.
-fn unchanged(standing: &Standing, baseline: Option<&Baseline>) -> Vec<usize> {
+/// The paid mechanisms that still show the old validator's weights.
+fn unchanged(standing: &Standing, baseline: Option<&Baseline>) -> Vec<u8> {
     // The operator has seen the pod's weights in at least one mechanism.
     let Some(baseline) = baseline.filter(|_| standing.mechanisms.len() > 1) else { return Vec::new() };
     let is_old = |now: &Mechanism| now.last_update.is_some_and(|block| block <= baseline.block);
-    standing.mechanisms.iter().enumerate().filter(|(_, now)| is_old(now)).map(|(number, _)| number).collect()
+    standing.numbered().filter(|(_, now)| !now.is_unpaid && is_old(now)).map(|(number, _)| number).collect()
 }
 
-fn compare(standing: &Standing, baseline: Option<&Baseline>) -> Verdict {
+fn compare(standing: &Standing, baseline: Option<&Baseline>, watchdog: &WatchdogStatus) -> Verdict {
+    let used = || standing.numbered().filter(|(_, now)| !now.weights.is_empty());
+    let serves_paid = used().any(|(number, now)| !now.is_unpaid && watchdog.serves(number));
     let mut verdicts = Vec::new();
-    for (number, now) in standing.mechanisms.iter().enumerate().filter(|(_, now)| !now.weights.is_empty()) {
+    for (number, now) in used().filter(|(_, now)| !now.is_unpaid || !serves_paid) {
         let place = if standing.mechanisms.len() > 1 { format!(" in mechanism {number}") } else { String::new() };
         if unchanged(standing, baseline).contains(&number) {
-            say(&format!("The old validator set weights{place}, and the pod has not done so yet."));
+            say(&format!(
+                "The hotkey had weights{place}, and neither the pod nor another program has set new ones yet."
+            ));
             verdicts.push(Verdict::Unknown);
             continue;
         }
-        let old = baseline.and_then(|baseline| baseline.weights.get(number)).cloned().unwrap_or_default();
+        if !watchdog.serves(number) {
+            say(&format!("The weights{place} are not the pod's, so they are not compared."));
+            continue;
+        }
+        let old = baseline.and_then(|baseline| baseline.weights.get(usize::from(number))).cloned().unwrap_or_default();
         for (name, reference) in [("the old validator's last weights", &old), ("the other validators", &now.consensus)]
         {
             if let Some(overlap) = overlap(&now.weights, reference) {
@@ -181,12 +191,21 @@ mod tests {
             weights: vec![weights.clone(); 2],
             deadline: None,
         };
-        let set_at = |block| Mechanism { last_update: Some(block), weights: weights.clone(), consensus: Shares::new() };
-        for (second, expected) in
-            [(set_at(120), Verdict::Works), (set_at(90), Verdict::Unknown), (Mechanism::default(), Verdict::Works)]
-        {
+        let set_at = |block| Mechanism { last_update: Some(block), weights: weights.clone(), ..Mechanism::default() };
+        let different = Mechanism { weights: Shares::from([(2, 1.0)]), ..set_at(120) };
+        // The second mechanism, the mechanisms that the pod serves, and the result.
+        for (second, served, expected) in [
+            (set_at(120), vec![0, 1], Verdict::Works),
+            (set_at(90), vec![0], Verdict::Unknown),
+            (Mechanism::default(), vec![0], Verdict::Works),
+            (Mechanism { is_unpaid: true, ..set_at(90) }, vec![0], Verdict::Works),
+            (different.clone(), vec![0, 1], Verdict::Differs),
+            (different, vec![0], Verdict::Works),
+            (set_at(120), vec![], Verdict::Unknown),
+        ] {
             let standing = Standing { mechanisms: vec![set_at(120), second], ..Standing::default() };
-            assert_eq!(compare(&standing, Some(&baseline)), expected);
+            let watchdog = WatchdogStatus { mechanisms: Some(served), ..WatchdogStatus::default() };
+            assert_eq!(compare(&standing, Some(&baseline), &watchdog), expected, "{watchdog:?}");
         }
     }
 
@@ -204,7 +223,7 @@ mod tests {
         ];
         for (case, lists, expected) in cases {
             let [weights, old, consensus] = lists.map(|list| (0..).zip(list.iter().copied()).collect());
-            assert_eq!(judge(&Mechanism { last_update: None, weights, consensus }, &old), expected, "{case}");
+            assert_eq!(judge(&Mechanism { weights, consensus, ..Mechanism::default() }, &old), expected, "{case}");
         }
     }
 }
