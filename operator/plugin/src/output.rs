@@ -95,9 +95,28 @@ pub(crate) fn change(ratio: f64) -> String {
 pub(crate) fn shell<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
     let is_plain =
         |word: &str| !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./=:@".contains(c));
-    let quote =
-        |word: &'a str| if is_plain(word) { Cow::from(word) } else { shlex::try_quote(word).unwrap_or_default() };
+    let quote = |word: &'a str| {
+        if is_plain(word) {
+            Cow::from(word)
+        } else if word.contains(escape::is_unsafe) {
+            Cow::from(with_escapes(word))
+        } else {
+            shlex::try_quote(word).unwrap_or_default()
+        }
+    };
     words.into_iter().map(quote).collect::<Vec<_>>().join(" ")
+}
+
+/// A word in the shell's `$'…'`. It contains no control characters, so printing it does not change its value.
+fn with_escapes(word: &str) -> String {
+    format!("$'{}'", word.as_bytes().escape_ascii())
+}
+
+/// A flag with its value, for a shell.
+pub(crate) fn flag(name: &str, value: &str) -> String {
+    // A separate word that starts with a dash would be taken for another flag.
+    let separator = if value.starts_with('-') { "=" } else { " " };
+    format!("{name}{separator}{}", shell([value]))
 }
 
 /// The SDK colours its log also without a terminal. Other escape sequences stay, and are shown as text.
@@ -116,6 +135,18 @@ pub(crate) fn without_colours(line: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn printed_flag_reaches_a_program_unchanged() {
+        for value in
+            ["plain", "my scores", "$(exit 1) `a` $A", "it's \"a\" \\n", "~", "*", "-x y", "a\nb\x1b'é\u{202e}", ""]
+        {
+            let script = format!("printf '%s\\0' {}", line(&flag("--stop", value)));
+            let output = std::process::Command::new("bash").args(["-c", &script]).output().unwrap().stdout;
+            let words = String::from_utf8(output).unwrap();
+            assert!([format!("--stop\0{value}\0"), format!("--stop={value}\0")].contains(&words), "{script}");
+        }
+    }
 
     #[test]
     fn foreign_text_cannot_control_the_terminal_or_add_a_row() {

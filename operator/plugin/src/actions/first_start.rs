@@ -53,7 +53,7 @@ pub(super) fn refuse_keys(archive: File, not_a_key: &[String]) -> Result<()> {
             bail!("{found}");
         }
         if !not_a_key.iter().any(|allowed| path.starts_with(allowed)) {
-            bail!("{found}. If it is not a wallet key, pass `--not-a-key={}`", shell([name.as_str()]));
+            bail!("{found}. If it is not a wallet key, pass `--not-a-key={}`", shell([&*path.to_string_lossy()]));
         }
         Ok(())
     })?;

@@ -27,6 +27,7 @@ use crate::host;
 use crate::import::ImportedSpec;
 use crate::kubectl::Kubectl;
 use crate::node::Node;
+use crate::output::shell;
 
 /// The files from which the packages of a commit follow.
 const REQUIREMENTS: [&str; 5] = ["*requirements*.txt", "*pyproject.toml", "*setup.py", "*uv.lock", "*poetry.lock"];
@@ -137,7 +138,8 @@ fn plan_commit(clone: &Path, commit: &str, sheet: &mut Sheet) -> Result<Update> 
     }
     let (place, verb) = (clone.display(), if is_newer { "merge --ff-only" } else { "checkout" });
     let question = format!(
-        "the pod runs a different git commit, whose packages may differ: run `git {verb} {commit}` in `{place}`, and install its requirements"
+        "the pod runs a different git commit, whose packages may differ: run `git {verb} {}` in `{place}`, and install its requirements",
+        shell([commit])
     );
     sheet.check(Check::Code, &question, "To start the clone's current commit instead");
     let changed = git(clone, &["diff", "-z", "--name-only", "--no-renames", "HEAD", commit])

@@ -115,7 +115,8 @@ fn compare(standing: &Standing, baseline: Option<&Baseline>, watchdog: &Watchdog
 /// Prints the last line of a migration, or fails with it.
 pub(super) fn conclude(record: &Move) -> Result<()> {
     let (name, node) = (record.name(), &record.node);
-    let back = format!("To revert: {}", shell(["kubectl", "mycelium", "adopt", name, "--back"]));
+    let arguments = if name.starts_with('-') { shell(["--back", "--", name]) } else { shell([name, "--back"]) };
+    let back = format!("To revert: kubectl mycelium adopt {arguments}");
     match record.verdict.unwrap_or(Verdict::Unknown) {
         Verdict::Works => say(&format!("{name} was migrated, and {node} is working. {back}")),
         Verdict::NoReference => {

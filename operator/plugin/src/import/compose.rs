@@ -16,6 +16,7 @@ use super::text::Text;
 use super::tree::{Node, Value};
 use super::variables::{Environment, Scope, Variable};
 use super::{Context, yaml};
+use crate::output::flag;
 
 const WATCHTOWER_LABEL: &str = "com.centurylinklabs.watchtower.";
 const UNKNOWN: &str = "import does not convert it. Add its counterpart to the pod template if the service needs it";
@@ -164,7 +165,8 @@ impl Reader<'_, '_> {
             if let Some(variable) = own.or_else(|| self.context.variables.known.get(&name).cloned()) {
                 self.service.environment.insert(name, variable);
             } else {
-                let reason = format!("it has no value. To use the value from your shell, pass `--env {name}`");
+                let reason =
+                    format!("it has no value. To use the value from your shell, pass `{}`", flag("--env", &name));
                 self.service.report.left_out(&place, &name, &reason);
             }
         }

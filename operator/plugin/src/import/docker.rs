@@ -15,6 +15,7 @@ use super::service::{Mount, Service, Source};
 use super::settings::WalletMount;
 use super::source::on_disk;
 use super::{Context, python};
+use crate::output::flag;
 
 const SOCKET: &str = "/var/run/docker.sock";
 
@@ -110,9 +111,10 @@ fn check_networks(services: &[Service]) -> Result<()> {
         for called in services.iter().filter(|service| service.name != starter.name) {
             let Some(network) = starter.values().find(|value| called.networks.contains(value)) else { continue };
             let (starter, name) = (&starter.name, &called.name);
+            let skip = flag("--skip", name);
             return Err(called.place.error(format!(
                 "`{starter}` names Docker's network `{network}`, but its containers cannot reach `{name}` in the pod from there.\n\
-                 To leave `{name}` running in Docker, pass `--skip {name}`. The pod then reaches it only at a published port.\n\
+                 To leave `{name}` running in Docker, pass `{skip}`. The pod then reaches it only at a published port.\n\
                  If those containers do not call it, pass --accept=no-docker-network"
             )));
         }

@@ -16,7 +16,7 @@ use super::text::{Origin, Text};
 use super::variables::Environment;
 use super::{Args, volumes};
 use crate::keys::{self, Kind};
-use crate::output::shell;
+use crate::output::{flag, shell};
 
 /// A key, with the name that the flags use for it: a variable, a file, `command` or `healthcheck`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -118,7 +118,10 @@ impl<'a> Guard<'a> {
                 if let Some(rule) = key.forbidden(is_program) {
                     let reason = if self.is_requested(&key) {
                         let own = &service.name;
-                        format!("`{own}` does not get the hotkey. If it needs it, pass `{programs} --service {own}`")
+                        format!(
+                            "`{own}` does not get the hotkey. If it needs it, pass `{programs} {}`",
+                            flag("--service", own)
+                        )
                     } else {
                         format!("it seems to contain {}, {rule}{}", key.kind.description(), key.way_out())
                     };
@@ -130,7 +133,7 @@ impl<'a> Guard<'a> {
                     &name,
                     &variable.place,
                     is_program,
-                    &format!("pass `--env {name}=`"),
+                    &format!("pass `{}`", flag("--env", &format!("{name}="))),
                 ));
                 conceal(&mut variable.text);
             }

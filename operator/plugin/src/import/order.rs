@@ -4,6 +4,7 @@ use anyhow::{Result, ensure};
 
 use super::Args;
 use super::service::{Condition, Life, Service};
+use crate::output::flag;
 
 /// The services that start before the program, each after its own dependencies, with what others wait for.
 ///
@@ -41,8 +42,9 @@ pub(super) fn init_containers(services: &mut [Service], args: &Args) -> Result<V
         if args.once.contains(name) {
             ensure!(
                 !is_late,
-                "{}: `{name}` depends on the main service, so it cannot run before it: pass `--skip {name}`",
-                service.place
+                "{}: `{name}` depends on the main service, so it cannot run before it: pass `{}`",
+                service.place,
+                flag("--skip", name)
             );
             awaited[index] = Some(Condition::Completed);
         } else if is_job && !args.keep_running.contains(name) {
@@ -50,7 +52,8 @@ pub(super) fn init_containers(services: &mut [Service], args: &Args) -> Result<V
                 awaited[index] = Some(Condition::Completed);
                 format!(
                     "the main service starts when `{name}` has succeeded: if it never exits, \
-                     pass `--keep-running {name}`"
+                     pass `{}`",
+                    flag("--keep-running", name)
                 )
             } else {
                 let flag = if is_late { "--skip" } else { "--once" };

@@ -11,7 +11,7 @@ use super::source::{Level, Place};
 use super::text::Text;
 use super::watchtower::{Followed, Watchtower};
 use super::{Args, Context, flags, pm2};
-use crate::output::shell;
+use crate::output::flag;
 
 /// Each service is a container of one pod.
 const MAX_SERVICES: usize = 32;
@@ -82,12 +82,13 @@ pub(super) fn select(mut others: Vec<Service>, start: &Place, context: &mut Cont
         } else if service.image_is("subtensor") {
             report.left_out(place, name, "the pod uses the Network's chain");
         } else if uses_wallet(&service) || (service.image.is_none() && service.build.is_none()) {
-            let both = format!("`{} --service {name}`", flags_of(&services[..programs]));
+            let both = format!("`{} {}`", flags_of(&services[..programs]), flag("--service", name));
             if services[..programs].iter().any(|program| program.dependencies.contains_key(name)) {
                 report.errors.push(place.error(format!(
                     "the main service depends on `{name}`, which needs a wallet too.\n\
                      To share the hotkey, pass {both}.\n\
-                     If the main service works without it, pass `--skip {name}`"
+                     If the main service works without it, pass `{}`",
+                    flag("--skip", name)
                 )));
             } else if !context.is_compose && may_restart(&service, &services[0], role) {
                 let reason = format!("the steps stop it as an updater. If your app needs it, pass {both}");
@@ -162,7 +163,7 @@ pub(super) fn miners(services: &[Service], context: &Context) -> Vec<String> {
 
 /// The flags that choose these services as programs.
 pub(super) fn flags_of(programs: &[Service]) -> String {
-    shell(programs.iter().flat_map(|program| ["--service", &program.name]))
+    programs.iter().map(|program| flag("--service", &program.name)).collect::<Vec<_>>().join(" ")
 }
 
 fn shares_data(service: &Service, program: &Service) -> bool {
@@ -303,9 +304,9 @@ fn role(service: &Service) -> Option<Role> {
 }
 
 fn set_image(service: &mut Service, is_program: bool, context: &Context) -> Result<()> {
-    let of_flag = context.args.image.iter().rev().find_map(|flag| match flag.split_once('=') {
+    let of_flag = context.args.image.iter().rev().find_map(|value| match value.split_once('=') {
         Some((name, image)) => (name == service.name).then_some(image),
-        None => is_program.then_some(flag.as_str()),
+        None => is_program.then_some(value.as_str()),
     });
     if let Some(place) = service.build.as_ref().filter(|_| of_flag.is_none()) {
         service.report.left_out(place, "build", "Kubernetes does not build images. Push this one to a registry");
@@ -317,7 +318,7 @@ fn set_image(service: &mut Service, is_program: bool, context: &Context) -> Resu
     let name = &service.name;
     let fix = match (&service.build, is_program) {
         (None, true) => "pass `--image IMAGE`, or `--git URL` for a pm2 app".into(),
-        _ => format!("build it, push it to a registry, and pass `--image {name}=IMAGE`"),
+        _ => format!("build it, push it to a registry, and pass `{}`", flag("--image", &format!("{name}=IMAGE"))),
     };
     let is_valid =
         service.image.as_ref().is_some_and(|image| !image.is_empty() && !image.contains(char::is_whitespace));

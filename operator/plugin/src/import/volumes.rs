@@ -14,6 +14,7 @@ use super::settings::{self, WalletMount};
 use super::source::{Level, on_disk};
 use super::text::slug;
 use super::{Args, docker};
+use crate::output::flag;
 
 /// Directories of the machine itself, not of the user's data.
 const SYSTEM: &str = "/var/run /run /proc /sys /dev /etc /boot /usr /lib /var/log \
@@ -273,8 +274,10 @@ pub(super) fn keep_home(app: &mut Service, role: Role) {
 pub(super) fn mention_cache(miner: &mut Service) {
     let path = CACHE.replacen('~', home(miner).trim_end_matches('/'), 1);
     if !miner.mounts.iter().any(|mount| mount.target.contains("cache") || Path::new(&path).starts_with(&mount.target)) {
-        let message =
-            format!("if the miner downloads models, each restart repeats that: pass `--with-data --keep-path {path}`");
+        let message = format!(
+            "if the miner downloads models, each restart repeats that: pass `--with-data {}`",
+            flag("--keep-path", &path)
+        );
         miner.report.warn(&miner.place, message);
     }
 }

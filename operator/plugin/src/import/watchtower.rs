@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::service::Service;
 use super::source::Level;
 use super::text::Text;
+use crate::output;
 
 /// The limit of `updates.additionalImages`, and the first image.
 const MAX_IMAGES: usize = 9;
@@ -126,8 +127,10 @@ impl Followed {
     /// The owner's updater can be a script or a container that import does not see.
     pub(super) fn mention_program(&self, program: &mut Service) {
         if !self.services.contains(&0) && !is_pinned(program) {
-            let message =
-                format!("the main service is not auto-updated: to follow its tag, pass `--follow {}`", program.name);
+            let message = format!(
+                "the main service is not auto-updated: to follow its tag, pass `{}`",
+                output::flag("--follow", &program.name)
+            );
             program.report.add(Level::Notice, &program.place, message);
         }
     }

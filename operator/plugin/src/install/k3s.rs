@@ -184,7 +184,10 @@ pub(super) fn advice(machine: &Machine, disk: Option<Disk>) -> Vec<Check> {
     }
     if disk.is_some_and(|disk| disk.is_share) {
         let (text, file) = (disk_limits(), kubelet_settings());
-        let fix = format!("echo '{text}' | sudo tee {} && sudo systemctl restart k3s", file.display());
+        let fix = format!(
+            "echo '{text}' | sudo tee {} && sudo systemctl restart k3s",
+            output::shell([&*file.to_string_lossy()])
+        );
         checks.push(Check::warning("eviction", format!("the eviction thresholds are percentages of the disk: {fix}")));
     }
     if has("flannel.alpha.coreos.com/backend-type", "vxlan") {

@@ -109,3 +109,18 @@ fn axon_and_the_ports_of_the_flag_are_opened() {
     let closed = Project::new(&[]).import(&[&line, "--image=subnet", "--close-port=8099"]);
     assert!(!closed.spec().to_string().to_lowercase().contains("hostport"));
 }
+
+#[test]
+fn suggested_flags_work_in_a_shell_whatever_an_app_is_called() {
+    let project = crate::git::clone_of("https://git.example/s");
+    for name in ["my api", "$(exit 1)", "it's", "-x", "a\tb"] {
+        let apps = serde_json::json!({ "apps": [{ "script": "validator.py" }, { "name": name, "script": "api.py", "args": "--port 9000" }] });
+        let notes = project.write("apps.json", apps.to_string()).import(&["apps.json", "--netuid=7"]).notes;
+        let flags = notes.split('`').find(|part| part.starts_with("--service")).unwrap();
+        let script = format!("printf '%s\\0' apps.json --netuid=7 {flags}");
+        let words = std::process::Command::new("bash").args(["-c", &script]).output().unwrap().stdout;
+        let words = String::from_utf8(words).unwrap();
+        let imported = project.import(&words.split_terminator('\0').collect::<Vec<_>>());
+        assert_eq!(imported.spec()["sidecar"]["containers"].as_array().unwrap().len(), 2, "{flags}");
+    }
+}

@@ -17,6 +17,7 @@ use super::plan::NodePlan;
 use super::{AWAITS_START, Failures, IN_PROGRESS, RESTORED_FROM, Request, say};
 use crate::actions::target::Target;
 use crate::actions::{first_start, restore, storage};
+use crate::output;
 use crate::state_gate;
 use crate::wait::Progress;
 
@@ -67,7 +68,7 @@ fn restore_store(
             "the store of {name}: not restored, because it already contains keys or has other owners. To overwrite it: \
              kubectl mycelium restore store {} {} --replace -n {}",
             target.node.reference(),
-            directory.path_of(snapshot).display(),
+            output::shell([&*directory.path_of(snapshot).to_string_lossy()]),
             target.node.namespace()
         ));
         return Ok(());

@@ -11,6 +11,7 @@ use crate::adopt::Check;
 use crate::adopt::plan::Sheet;
 use crate::import::{CHAIN_PORTS, DataOrigin, Imported, slug};
 use crate::install::Loader;
+use crate::output::{flag, shell};
 use crate::processes::Sockets;
 
 /// These directories of a container have no data of the program.
@@ -59,7 +60,8 @@ impl Service {
                 stopped.push(watchtower);
             } else if settings.contains("revive-stopped") {
                 let question = format!(
-                    "`{name}` restarts stopped containers: remove its revive-stopped setting, or pass `--stop {name}`"
+                    "`{name}` restarts stopped containers: remove its revive-stopped setting, or pass `{}`",
+                    flag("--stop", name)
                 );
                 sheet.check(Check::Updaters, &question, "If it does not manage this service");
             } else {
@@ -115,7 +117,10 @@ fn pin(container: &Container, name: &str, imported: &mut Imported, sheet: &mut S
         None => {
             let local = format!("localhost/adopted/{}:{:.12}", slug(service, 60), id.trim_start_matches("sha256:"));
             if is_followed || Loader::find(&sheet.kubectl)?.is_none() {
-                sheet.ask(format!("the image {named} of `{service}` is not in a registry: push it to one, and pass `--image {service}=IMAGE`"));
+                sheet.ask(format!(
+                    "the image {named} of `{service}` is not in a registry: push it to one, and pass `{}`",
+                    flag("--image", &format!("{service}=IMAGE"))
+                ));
             }
             sheet.local_images.push((id.into(), local.clone()));
             own.image_pull_policy = Some("Never".into());
@@ -144,12 +149,12 @@ fn unsaved_directories(container: &Container, imported: &Imported) -> Result<Vec
 fn check_files(program: &Container, imported: &Imported, sheet: &mut Sheet) -> Result<()> {
     let directories = unsaved_directories(program, imported)?;
     if !directories.is_empty() {
-        let flags: Vec<_> = directories.iter().map(|directory| format!("--keep-path {directory}")).collect();
+        let flags: Vec<_> = directories.iter().map(|directory| flag("--keep-path", directory)).collect();
         let question = format!(
             "the container has written files outside its volumes, which a pod loses on restart. \
              `docker diff {}` lists them.\n\
              Keep each directory that contains scores or models, but no code: `{}`",
-            program.name(),
+            shell([program.name()]),
             flags.join(" ")
         );
         sheet.check(Check::Files, &question, "If the remaining files are not needed");
@@ -161,7 +166,7 @@ fn check_files(program: &Container, imported: &Imported, sheet: &mut Sheet) -> R
 fn check_supporting_files(container: &Container, imported: &Imported, sheet: &mut Sheet) -> Result<()> {
     let directories = unsaved_directories(container, imported)?;
     if !directories.is_empty() {
-        let (service, name, directories) = (container.service(), container.name(), directories.join(", "));
+        let (service, name, directories) = (container.service(), shell([container.name()]), directories.join(", "));
         let question = format!(
             "`{service}` has written files in {directories}, outside its volumes, which would not be migrated. \
              `docker diff {name}` lists them.\n\
@@ -215,7 +220,7 @@ fn check_neighbour(neighbour: &Container, in_pod: &[&Container], sheet: &mut She
             .iter()
             .any(|called| addresses.contains(&&*called.ip().to_string()) && !CHAIN_PORTS.contains(&called.port()))
     };
-    let name = neighbour.name();
+    let (name, stop) = (neighbour.name(), flag("--stop", neighbour.name()));
     for own in in_pod {
         let service = own.service();
         let is_needed = neighbour.label("project") == own.label("project")
@@ -229,7 +234,7 @@ fn check_neighbour(neighbour: &Container, in_pod: &[&Container], sheet: &mut She
         } else if is_needed || calls(neighbour, own) {
             let question = format!(
                 "`{name}` stays in Docker, but depends on `{service}`: migrate it too with --service, \
-                 or pass `--stop {name}`"
+                 or pass `{stop}`"
             );
             sheet.check(Check::Neighbours, &question, "If it works without that service");
         }
@@ -241,7 +246,7 @@ fn check_neighbour(neighbour: &Container, in_pod: &[&Container], sheet: &mut She
     if !project.is_empty() && has_files && sources.iter().any(|source| source.ends_with("docker.sock")) {
         let question = format!(
             "`{name}` has access to Docker and the project's files, so it may restart the old container: \
-             pass `--stop {name}`"
+             pass `{stop}`"
         );
         sheet.check(Check::Updaters, &question, "If it does not");
     }

@@ -12,6 +12,7 @@ use crate::adopt::Check;
 use crate::adopt::plan::Sheet;
 use crate::host;
 use crate::import::{Imported, clone_of};
+use crate::output::flag;
 
 /// Of an app's script, or of a binary.
 const SEARCHED_BYTES: u64 = 1 << 20;
@@ -58,19 +59,22 @@ pub(super) fn to_stop(all: &[Value], imported: &Imported, sheet: &mut Sheet) -> 
             && names_program(&text)
             && !args.import.skip.iter().any(|skipped| skipped == app)
         {
-            let question =
-                format!("`{app}` may restart `{program}`: remove `{program}` from its script, or pass `--stop {app}`");
+            let question = format!(
+                "`{app}` may restart `{program}`: remove `{program}` from its script, or pass `{}`",
+                flag("--stop", app)
+            );
             sheet.check(Check::Updaters, &question, "If it does not");
         }
     }
 
     let mut names = args.stop.clone();
     for (app, is_certain) in decided.updaters.iter().filter(|(app, _)| !args.stop.contains(app)) {
+        let [stop, service, skip] = ["--stop", "--service", "--skip"].map(|name| flag(name, app));
         if !is_certain {
             sheet.ask(format!(
-                "`{app}` runs in the same directory. If it is an updater, pass `--stop {app}`.\n\
-                 If your validator or miner needs it, pass `--service {app}`. To leave it running, \
-                 pass `--skip {app}`"
+                "`{app}` runs in the same directory. If it is an updater, pass `{stop}`.\n\
+                 If your validator or miner needs it, pass `{service}`. To leave it running, \
+                 pass `{skip}`"
             ));
         } else if neighbours.is_empty() {
             names.push(app.clone());
@@ -78,7 +82,7 @@ pub(super) fn to_stop(all: &[Value], imported: &Imported, sheet: &mut Sheet) -> 
             let others = neighbours.join("`, `");
             sheet.ask(format!(
                 "the updater `{app}` also updates `{others}`, which would stop receiving updates. To stop it anyway, \
-                 pass `--stop {app}`.\nIf it cannot restart `{program}`, pass `--skip {app}`"
+                 pass `{stop}`.\nIf it cannot restart `{program}`, pass `{skip}`"
             ));
         }
     }

@@ -8,6 +8,7 @@ use super::Reader;
 use crate::import::ports;
 use crate::import::service::Condition;
 use crate::import::tree::Node;
+use crate::output::flag;
 
 impl Reader<'_, '_> {
     /// Returns whether the key is one of this module.
@@ -65,7 +66,8 @@ impl Reader<'_, '_> {
                 self.service.extra_hosts.insert(name.into(), address.into());
             } else if !self.context.args.add_host.iter().any(|(added, _)| added == name) {
                 let reason = format!(
-                    "a pod has no `host-gateway`. Pass `--add-host {name}=ADDRESS` with the address of your machine"
+                    "a pod has no `host-gateway`. Pass `{}` with the address of your machine",
+                    flag("--add-host", &format!("{name}=ADDRESS"))
                 );
                 self.left_out(entry, "extra_hosts", &reason);
             }
