@@ -9,6 +9,7 @@ mod chain;
 mod compose;
 mod decided;
 mod docker;
+mod dotenv;
 mod flags;
 mod git;
 mod guard;
@@ -34,7 +35,8 @@ mod wallet;
 mod watchtower;
 mod yaml;
 
-use std::path::Path;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::{env, io};
 
@@ -63,6 +65,8 @@ use crate::output;
 struct Context<'a> {
     args: &'a Args,
     variables: Variables,
+    /// The lines of the `.env` files, if a pm2 app reads those itself.
+    dotenv: Vec<dotenv::Assignment>,
     report: Report,
     is_compose: bool,
     /// Whether `adopt` has read the input from what runs.
@@ -205,7 +209,7 @@ fn document(text: &str, start: &Place) -> Result<Node> {
 impl<'a> Context<'a> {
     fn new(args: &'a Args) -> Self {
         let (variables, report) = (Variables::default(), Report::default());
-        Self { args, variables, report, is_compose: false, is_running: false, repository: None }
+        Self { args, variables, dotenv: Vec::new(), report, is_compose: false, is_running: false, repository: None }
     }
 
     /// The input, for a message.
@@ -213,7 +217,7 @@ impl<'a> Context<'a> {
         if self.is_running { "the command" } else { "the file" }
     }
 
-    fn read_variables(&mut self, default: &Path) -> Result<()> {
+    fn read_env_flags(&mut self) -> Result<()> {
         for flag in &self.args.env {
             let (name, value) =
                 flag.split_once('=').map_or((&**flag, None), |(name, value)| (name, Some(value.into())));
@@ -225,24 +229,71 @@ impl<'a> Context<'a> {
             let variable = Variable { text: Text::new(&value, Origin::Secret), place: Place::start("--env") };
             self.variables.known.insert(name.into(), variable);
         }
+        Ok(())
+    }
+
+    fn env_files(&self, default: &Path) -> Vec<PathBuf> {
+        if self.args.env_file.is_empty() && default.is_file() {
+            vec![default.into()]
+        } else {
+            self.args.env_file.clone()
+        }
+    }
+
+    /// Reads `--env`, and the files by the rules of Compose, which are close to those of a shell.
+    fn read_variables(&mut self, default: &Path) -> Result<()> {
+        self.read_env_flags()?;
         let mut of_files = Environment::new();
-        let default = Some(default.to_owned()).filter(|path| self.args.env_file.is_empty() && path.is_file());
-        for path in self.args.env_file.iter().chain(&default) {
-            self.variables.read(path, &mut of_files)?;
+        for path in self.env_files(default) {
+            self.variables.read(&path, &mut of_files)?;
         }
         of_files.append(&mut self.variables.known);
         self.variables.known = of_files;
         Ok(())
     }
 
+    /// Reads `--env`, and the files by the rules of python-dotenv.
+    fn read_dotenv(&mut self, default: &Path) -> Result<()> {
+        self.read_env_flags()?;
+        for path in self.env_files(default) {
+            self.dotenv.extend(dotenv::read(&path, &self.variables, &mut self.report)?);
+        }
+        self.variables.known = self.environment_of_app(&BTreeMap::new())?;
+        Ok(())
+    }
+
+    /// The variables of `.env` and of the flags. The file's values can refer to the variables that pm2 gives the app.
+    fn environment_of_app(&self, of_pm2: &BTreeMap<String, String>) -> Result<Environment> {
+        let files: BTreeSet<_> = self.dotenv.iter().map(|line| &line.place.file).collect();
+        let mut others = self.variables.known.clone();
+        others.retain(|_, variable| !files.contains(&variable.place.file));
+        let inherited = |name: &str| {
+            let home = || Some(env::home_dir().filter(|_| name == "HOME")?.to_string_lossy().into_owned());
+            others.get(name).map(|variable| variable.text.reveal()).or_else(|| of_pm2.get(name).cloned()).or_else(home)
+        };
+        let mut environment = dotenv::expand(&self.dotenv, inherited, &self.variables)?;
+        environment.extend(others);
+        Ok(environment)
+    }
+
     fn services(&mut self, text: &str, start: &Place) -> Result<Vec<Service>> {
         if let Some(processes) = pm2::Processes::read(text, start, self.args)? {
-            self.read_variables(&processes.directory().join(".env"))?;
+            self.read_dotenv(&processes.directory().join(".env"))?;
             self.repository = git::find(self.args, start, &processes.root())?;
             return processes.services(start, self);
         }
-        self.read_variables(&start.resolve(".env"))?;
         let root = document(text, start);
+        // A script that mentions the file has the shell read it.
+        let is_read_by_app = match &root {
+            Ok(root) if root.get("services").is_some() => false,
+            Ok(root) if pm2::apps(root).is_some() => true,
+            _ => !text.contains(".env"),
+        };
+        if is_read_by_app {
+            self.read_dotenv(&start.resolve(".env"))?;
+        } else {
+            self.read_variables(&start.resolve(".env"))?;
+        }
         match &root {
             Ok(root) if root.get("services").is_some() => {
                 ensure!(

@@ -8,6 +8,8 @@ mod bad_input;
 mod compose;
 #[path = "import/docker.rs"]
 mod docker;
+#[path = "import/dotenv.rs"]
+mod dotenv;
 #[path = "import/git.rs"]
 mod git;
 #[path = "import/jlist.rs"]

@@ -5,6 +5,7 @@ mod paths;
 mod script;
 mod supervisor;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::Result;
@@ -46,9 +47,17 @@ pub(super) fn services(root: &Node, profiles: &[String], context: &mut Context) 
 }
 
 fn of_app(node: &Node, profiles: &[String], context: &Context) -> Result<Service> {
-    let (mut service, mut app) = (start(&node.place, context)?, App::default());
     let sections: Vec<_> =
         ["env".into()].into_iter().chain(profiles.iter().map(|name| format!("env_{name}"))).collect();
+    let mut own = Environment::new();
+    for section in sections.iter().filter_map(|name| node.get(name)) {
+        for (name, node) in section.entries()?.iter().filter(|(_, node)| !node.is_null()) {
+            own.insert(name.clone(), Variable { text: node.scalar()?.into(), place: node.place.clone() });
+        }
+    }
+    let values = own.iter().map(|(name, variable)| (name.clone(), variable.text.reveal())).collect();
+    let (mut service, mut app) = (start(&node.place, &values, context)?, App::default());
+    service.environment.extend(own);
     for (key, node) in node.entries()?.iter().filter(|(key, node)| !node.is_null() && !sections.contains(key)) {
         let values = match &node.value {
             Value::Scalar(_) | Value::List(_) => {
@@ -58,24 +67,17 @@ fn of_app(node: &Node, profiles: &[String], context: &Context) -> Result<Service
         };
         app.set(&mut service, key, values, matches!(node.value, Value::List(_)), &node.place)?;
     }
-    for section in sections.iter().filter_map(|name| node.get(name)) {
-        for (name, node) in section.entries()?.iter().filter(|(_, node)| !node.is_null()) {
-            service
-                .environment
-                .insert(name.clone(), Variable { text: node.scalar()?.into(), place: node.place.clone() });
-        }
-    }
     app.finish(service, context)
 }
 
 /// A service with the variables of `.env`, which the program would read from its directory.
-fn start(place: &Place, context: &Context) -> Result<Service> {
-    let environment: &Environment = &context.variables.known;
+fn start(place: &Place, of_pm2: &BTreeMap<String, String>, context: &Context) -> Result<Service> {
+    let environment = context.environment_of_app(of_pm2)?;
     let size = environment.iter().map(|(name, variable)| name.len() + variable.text.0.len()).sum();
     context.variables.charge(size).map_err(|error| place.error(error))?;
     // A container has only 64 MiB of shared memory.
     let mounts = vec![Mount::new(place, Source::Memory(None), "/dev/shm", false)];
-    Ok(Service { environment: environment.clone(), mounts, is_on_host_network: true, ..Service::new("", place) })
+    Ok(Service { environment, mounts, is_on_host_network: true, ..Service::new("", place) })
 }
 
 impl App {

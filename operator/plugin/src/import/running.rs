@@ -166,7 +166,7 @@ impl Running {
         let Some((directory, pids)) = &self.project else {
             let processes = pm2::Processes::read(&self.text, start, context.args)?;
             let processes = processes.ok_or_else(|| start.error("pm2 did not print a process list"))?;
-            context.read_variables(&processes.directory().join(".env"))?;
+            context.read_dotenv(&processes.directory().join(".env"))?;
             context.repository = git::find(context.args, start, &processes.root())?;
             return processes.services(start, context);
         };

@@ -152,7 +152,9 @@ impl Process {
     }
 
     fn service(&self, place: &Place, context: &Context) -> Result<Service> {
-        let (mut service, mut app) = (super::start(place, context)?, self.app(place));
+        let of_pm2 = self.env.iter().filter_map(|(name, value)| Some((name.clone(), scalar(value)?))).collect();
+        let (mut service, mut app) = (super::start(place, &of_pm2, context)?, self.app(place));
+        let of_files: Vec<_> = service.environment.values().map(|variable| variable.text.reveal()).collect();
         service.name.clone_from(&self.name);
         for key in ["kill_timeout", "max_memory_restart", "cron_restart"] {
             if let Some(value) = self.setting(key) {
@@ -172,7 +174,6 @@ impl Process {
         self.add_variables(&mut service, context);
 
         let mut service = app.finish(service, context)?;
-        let of_files = context.variables.known.values().map(|variable| variable.text.reveal());
         service.conceal(self.env.values().filter_map(scalar).chain(of_files));
         // The list can be old, or from another machine.
         service.pid = self.pid.filter(|pid| processes::environment(*pid).get("name") == Some(&self.name));

@@ -1,5 +1,7 @@
 //! Finds `pm2 start` in a command line or a shell script. Nothing is run.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context as _, Result};
 
 use super::{App, start};
@@ -93,7 +95,7 @@ fn commands(text: &str) -> Vec<(usize, String)> {
 
 /// The apps of the arguments after `pm2 start`.
 fn started(mut words: impl Iterator<Item = Text>, place: &Place, context: &mut Context) -> Result<Vec<Service>> {
-    let (mut service, mut app) = (start(place, context)?, App::default());
+    let (mut service, mut app) = (start(place, &BTreeMap::new(), context)?, App::default());
     let (mut only, mut profiles) = (None, context.args.profile.clone());
     while let Some(word) = words.next() {
         let text = word.reveal();
