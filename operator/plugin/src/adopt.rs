@@ -108,7 +108,7 @@ pub(crate) struct Args {
     /// Also stop this pm2 app or container, such as an auto-updater. --back restarts it.
     #[arg(long, value_name = "NAME", help_heading = heading::MIGRATION)]
     stop: Vec<String>,
-    /// Also copy this directory from your home directory, or the target of this symlink in a copied directory. For pm2
+    /// Also copy this directory, which can be on any disk, or the target of this symlink in a copied directory. For pm2
     /// apps only.
     #[arg(long, value_name = "PATH", help_heading = heading::DATA)]
     copy: Vec<PathBuf>,

@@ -7,6 +7,7 @@
 mod args;
 mod chain;
 mod compose;
+mod copied;
 mod decided;
 mod docker;
 mod dotenv;
@@ -45,12 +46,14 @@ use serde_json::json;
 
 pub(crate) use self::args::{Args, Role};
 pub(crate) use self::chain::{is_own_node, is_testnet};
+pub(crate) use self::copied::obstacle as copy_obstacle;
 pub(crate) use self::git::{root as clone_of, split_login};
 use self::guard::Guard;
 pub(crate) use self::machine::CHAIN_PORTS;
 use self::resources::Output;
 pub(crate) use self::running::{Imported, ImportedSpec, Running};
 use self::service::Service;
+pub(crate) use self::source::normalised;
 use self::source::{Place, Report};
 pub(crate) use self::steps::Transfer;
 pub(crate) use self::text::slug;

@@ -12,13 +12,24 @@ use super::record::{self, Move};
 use super::{Args, transfer};
 use crate::actions::copy::{Cause, Omission, Report};
 use crate::host;
-use crate::import::{DataOrigin, Transfer};
+use crate::import::{DataOrigin, Transfer, normalised};
 use crate::output::shell;
 
 /// The most failed checks that are shown for one directory.
 const CHECKS_MAX: usize = 10;
 /// Docker's archive of a running container can break off when a file changes.
 const SCANS_MAX: usize = 3;
+
+pub(super) fn check_copy_flags(app: &App, args: &Args) -> Result<()> {
+    for path in &args.copy {
+        ensure!(
+            matches!(app, App::Pm2(_)),
+            "--copy only applies to pm2: for a directory in a container, pass --keep-path"
+        );
+        fs::metadata(path).with_context(|| format!("--copy {}: cannot read it", path.display()))?;
+    }
+    Ok(())
+}
 
 /// Applies `--copy` and `--leave-out`. Returns the pod's paths for the directories that are left out as a whole.
 pub(super) fn apply_flags(transfers: &mut Vec<Transfer>, app: &App, args: &Args) -> Result<Vec<String>> {
@@ -29,14 +40,12 @@ pub(super) fn apply_flags(transfers: &mut Vec<Transfer>, app: &App, args: &Args)
     }
     let is_pm2 = matches!(app, App::Pm2(_));
     for path in &args.copy {
-        ensure!(is_pm2, "--copy only applies to pm2: for a directory in a container, pass --keep-path");
         add(transfers, path).with_context(|| format!("--copy {}", path.display()))?;
     }
     for path in &args.leave_out {
-        // The flag also dismisses a directory in the home that the plan suggests.
-        let is_in_home = is_pm2 && path.exists() && std::path::absolute(path)?.starts_with(host::home()?);
+        // The flag also dismisses a directory that the plan suggests for a pm2 app.
         ensure!(
-            exclude(transfers, path).is_some() || is_in_home,
+            exclude(transfers, path).is_some() || (is_pm2 && path.exists()),
             "--leave-out has no effect on `{}`, which does not exist or is not copied: remove the flag",
             path.display()
         );
@@ -47,18 +56,16 @@ pub(super) fn apply_flags(transfers: &mut Vec<Transfer>, app: &App, args: &Args)
 
 /// A symlink in a copied directory becomes a directory with the content of its target.
 fn add(transfers: &mut Vec<Transfer>, path: &Path) -> Result<()> {
-    let from = fs::canonicalize(path).context("cannot read it")?;
+    let (from, whole) = (fs::canonicalize(path).context("cannot read it")?, normalised(path));
+    let has_own_volume =
+        |transfer: &Transfer| transfer.to.split_once(':').is_some_and(|(_, to)| Path::new(to) == whole);
+    if transfers.iter().any(has_own_volume) {
+        return Ok(());
+    }
     let in_copy = if path.is_symlink() { exclude_at(transfers, &without_symlinks_above(path)?) } else { None };
-    let to =
-        if let Some(to) = in_copy {
-            to
-        } else {
-            let whole = std::path::absolute(path)?;
-            let below = whole.strip_prefix(host::home()?).ok().filter(|below| below.parent().is_some());
-            Path::new("~").join(below.context(
-                "it is outside your home directory, and the pod does not keep other directories: move it there",
-            )?)
-        };
+    let in_home = whole.strip_prefix(host::home()?).ok().map(|below| Path::new("~").join(below));
+    // Any other path is part of a directory that is copied anyway.
+    let Some(to) = in_copy.or(in_home) else { return Ok(()) };
     let to = to.display().to_string();
     transfers.push(Transfer { from: DataOrigin::Machine(from), to, excluded: Vec::new(), is_optional: false });
     Ok(())

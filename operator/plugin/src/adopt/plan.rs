@@ -21,7 +21,7 @@ use super::chain::Chain;
 use super::hotkey::{self, Hotkey};
 use super::record::{self, Move, Stage};
 use super::{Args, Check, data};
-use crate::import::{Imported, Running, is_own_node, is_testnet};
+use crate::import::{Imported, Running, is_own_node, is_testnet, normalised};
 use crate::kubectl::{Kubectl, List};
 use crate::node::Node;
 use crate::output;
@@ -116,6 +116,7 @@ pub(super) fn make<'a>(kubectl: &Kubectl, args: &'a Args, app: &App) -> Result<P
     let kubectl = &kubectl.with_context(context).in_namespace(namespace);
     let nodes = Node::list(kubectl, false)?;
 
+    data::check_copy_flags(app, args)?;
     let mut sheet = Sheet::new(args, kubectl.clone());
     let (mut imported, chain, hotkey) = identify(&app.running(args)?, &mut sheet)?;
     sheet.warnings.append(&mut imported.warnings);
@@ -183,6 +184,7 @@ fn find_network(kubectl: &Kubectl, name: &str) -> Result<Option<Network>> {
 /// Imports, and then again with what the chain knows of the hotkey.
 fn identify(running: &Running, sheet: &mut Sheet) -> Result<(Imported, Chain, Option<Hotkey>)> {
     let (kubectl, mut flags) = (sheet.kubectl.clone(), sheet.args.import.clone());
+    flags.copied = sheet.args.copy.iter().map(|path| normalised(path)).collect();
     let first = running.import(&kubectl, &flags)?;
     let name = &first.decided.network;
     let network = find_network(&kubectl, name)?;

@@ -1,11 +1,11 @@
 //! The apps of the user's pm2: what they run, and how they leave pm2 and return.
 
 mod code;
+mod files;
 mod home;
 mod origin;
 mod updaters;
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::rc::Rc;
@@ -14,20 +14,16 @@ use std::{env, fs};
 use anyhow::{Context as _, Result, ensure};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use sidecar_data::Class;
 
 pub(super) use self::code::git;
 use super::decide::OldState;
 use super::plan::Sheet;
-use super::{Check, record};
+use super::record;
 use crate::host;
-use crate::import::{Imported, Running, Transfer, clone_of};
-use crate::output::shell;
-use crate::processes::{self, Sockets};
+use crate::import::{Imported, Running, clone_of};
+use crate::processes::Sockets;
 
 const DUMP: &str = "dump.pm2";
-/// The most directories in the home that the plan lists as possible state.
-const SUGGESTED_MAX: usize = 5;
 
 pub(super) struct App {
     pub(super) name: String,
@@ -142,68 +138,10 @@ impl App {
         Ok(Stopped { definitions, dumped, code })
     }
 
-    /// Looks for state that no copy takes, which would start empty.
-    fn check_files(&self, imported: &Imported, sheet: &mut Sheet) -> Result<()> {
-        let mut known = vec![home()?, record::root()?];
-        known.extend(imported.transfers.iter().filter_map(Transfer::local).map(Path::to_owned));
-        known.extend(sheet.args.leave_out.iter().flat_map(fs::canonicalize));
-        let mut lost = open_directories(self.pid()?, &known);
-
-        let (home, mut other_clones) = (&host::home()?, BTreeSet::new());
-        known.extend(lost.iter().cloned());
-        for other in (0..self.all.len()).filter(|index| *index != self.index) {
-            let other = Self { name: String::new(), index: other, all: self.all.clone() };
-            other_clones.extend(other.clone_directory());
-            known.extend(other.pid().into_iter().flat_map(processes::written));
-            known.extend(other.definition()["pm_exec_path"].as_str().map(PathBuf::from));
-        }
-        let search = home::Search {
-            home,
-            known,
-            own_code: self.clone_directory().map(|clone| home::references(&clone)).unwrap_or_default(),
-            other_code: other_clones.iter().map(|clone| home::references(clone) + "\n").collect(),
-            started: self.definition()["pm_uptime"].as_i64().unwrap_or_default() / 1000,
-        };
-        let found = search.run();
-        lost.extend(found.named);
-        for path in lost.iter().map(|path| path.display().to_string()) {
-            let mut question =
-                format!("`{}` uses `{path}`, which is not copied: pass `{}`", self.name, shell(["--copy", &path]));
-            if Path::new(&path).starts_with(home) {
-                question = format!("{question} or `{}`", shell(["--leave-out", &path]));
-            }
-            sheet.check(Check::Files, &question, "If it does not need any files outside the copied directories");
-        }
-        for path in found.changed.iter().take(SUGGESTED_MAX) {
-            sheet.row(
-                "check",
-                format!(
-                    "{} has changed since the app started. If the app stores data there, pass it to --copy",
-                    path.display()
-                ),
-            );
-        }
-        if found.changed.len() > SUGGESTED_MAX {
-            sheet.row("check", format!("{} more have older changes", found.changed.len() - SUGGESTED_MAX));
-        }
-        Ok(())
-    }
-
     fn clone_directory(&self) -> Option<PathBuf> {
         let path = |field: &str| self.definition()[field].as_str().map(Path::new);
         path("pm_cwd").and_then(clone_of).or_else(|| clone_of(path("pm_exec_path")?.parent()?))
     }
-}
-
-/// The directories outside `known` in which a process has data files open for writing.
-fn open_directories(pid: u32, known: &[PathBuf]) -> BTreeSet<PathBuf> {
-    let system = ["/dev", "/proc", "/run", "/sys", "/tmp", "/var/log", "/var/tmp"].map(PathBuf::from);
-    let is_lost = |file: &PathBuf| {
-        file.is_file()
-            && Class::of_path(file, false) == Class::Data
-            && !known.iter().chain(&system).any(|known| file.starts_with(known))
-    };
-    processes::written(pid).into_iter().filter(is_lost).filter_map(|file| Some(file.parent()?.to_owned())).collect()
 }
 
 impl Stopped {

@@ -152,6 +152,9 @@ pub(crate) struct Args {
     /// such directories.
     #[arg(long, value_name = "PATH", value_parser = container_directory, help_heading = heading::DATA)]
     pub(super) keep_path: Vec<String>,
+    /// The absolute paths of `adopt --copy`.
+    #[arg(skip)]
+    pub(crate) copied: Vec<PathBuf>,
     /// Override the start command, for example with the command that a wrapper script would run.
     #[arg(long, value_name = "LINE", help_heading = heading::CODE)]
     pub(super) command: Option<String>,

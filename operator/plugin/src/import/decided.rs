@@ -1,5 +1,6 @@
 //! What import has concluded, so that the user can check it.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -21,6 +22,8 @@ pub(crate) struct Decided {
     /// The chains that the program names. They can contain API keys.
     pub(crate) endpoints: Vec<String>,
     pub(crate) clone: Option<PathBuf>,
+    /// The paths on this machine that a running pm2 app's settings name, each with the name of its setting.
+    pub(crate) named_paths: BTreeMap<PathBuf, String>,
     /// Each service in the pod, with the name of its container. The first one is the program.
     pub(crate) services: Vec<(String, String)>,
     /// Each service that could start the old program again, and whether its script shows that.

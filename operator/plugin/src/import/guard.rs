@@ -93,7 +93,9 @@ impl<'a> Guard<'a> {
         for mount in &service.mounts {
             fields.push(mount.target.clone());
             match &mount.source {
-                Source::Bind(path) | Source::Machine(path) => fields.push(path.display().to_string()),
+                Source::Bind(path) | Source::Machine(path) | Source::Copied(path) => {
+                    fields.push(path.display().to_string());
+                }
                 Source::Volume(name) => fields.push(name.clone()),
                 Source::Memory(_) => {}
             }

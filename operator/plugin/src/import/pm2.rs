@@ -1,6 +1,7 @@
 //! Reads the apps of pm2. A command line is first turned into the form of an ecosystem file.
 
 mod jlist;
+mod named_paths;
 mod paths;
 mod script;
 mod supervisor;

@@ -12,7 +12,7 @@ use super::steps::{self, OldProgram, Steps};
 use super::text::slug;
 use super::volumes::{self, State, Volumes};
 use super::wallet::{self, Wallet};
-use super::{Args, Context, chain, docker, machine, pod, ports};
+use super::{Args, Context, chain, copied, docker, machine, pod, ports};
 use crate::kubectl::Kubectl;
 
 const API_VERSION: &str = "mycelium.network/v1alpha1";
@@ -120,6 +120,7 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
         wallet: format!("{}/{}", wallet.name, wallet.hotkey),
         endpoints,
         clone: context.repository.as_ref().and_then(|repository| repository.clone.clone()),
+        named_paths: services.iter().flat_map(|service| service.named_paths.clone()).collect(),
         services: services.iter().map(|service| service.name.clone()).zip(pod.names).collect(),
         updaters: selection.updaters.iter().map(|app| (app.name.clone(), app.life == Life::Supervises)).collect(),
     };
@@ -164,6 +165,12 @@ fn adapt(
         "--keep-path only applies to Compose: to keep all files of a pm2 app, run it from git"
     );
     volumes::keep_paths(&mut services[0], state, &args.keep_path);
+    if !context.is_compose {
+        let clone = context.repository.as_ref().and_then(|repository| repository.clone.as_deref());
+        for program in &mut services[..programs] {
+            copied::add_volumes(program, &args.copied, clone)?;
+        }
+    }
     if context.is_compose && args.with_data {
         volumes::keep_scores(&mut services[0], state);
     }

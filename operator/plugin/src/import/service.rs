@@ -46,6 +46,8 @@ pub(super) struct Service {
     pub(super) cron: Option<String>,
     /// Directories of the machine that may be its virtual environment, the likeliest first.
     pub(super) pythons: Vec<PathBuf>,
+    /// The paths on this machine that a running pm2 app's settings name, each with the name of its setting.
+    pub(super) named_paths: BTreeMap<PathBuf, String>,
     /// Its first process, if it runs on this machine.
     pub(super) pid: Option<u32>,
     pub(super) grace_seconds: Option<u32>,
@@ -81,6 +83,7 @@ impl Service {
             life: Life::Restarts,
             cron: None,
             pythons: Vec::new(),
+            named_paths: BTreeMap::new(),
             pid: None,
             grace_seconds: None,
             container: json!({}),
@@ -179,6 +182,8 @@ impl Mount {
 pub(super) enum Source {
     /// A named volume. The name of an anonymous one is that of its service with its target.
     Volume(String),
+    /// A directory of `adopt --copy`, which is data whatever it contains.
+    Copied(PathBuf),
     /// A path on the user's machine.
     Bind(PathBuf),
     /// A path that stays on the machine, because its Docker uses it.

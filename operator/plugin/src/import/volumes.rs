@@ -37,6 +37,7 @@ impl Origin {
     fn of(source: &Source, service: &Service, path: &str) -> Self {
         match source {
             Source::Bind(path) if !is_foreign(path) => Self::Machine(path.clone()),
+            Source::Copied(path) => Self::Machine(path.clone()),
             _ => Self::Container { service: service.name.clone(), path: path.into() },
         }
     }
@@ -209,8 +210,10 @@ impl Volumes {
         if let Some((_, directory)) = self.on_claim.iter().find(|(other, _)| other == source) {
             return directory.clone();
         }
+        let plain = |name: &str| name.replace(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c), "+");
         let directory = match source {
-            Source::Volume(name) => name.replace(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c), "+"),
+            Source::Volume(name) => plain(name),
+            Source::Copied(path) => plain(&format!("host{}", path.display())),
             _ => format!("bind+{fallback}"),
         };
         self.on_claim.push((source.clone(), directory.clone()));
@@ -249,7 +252,7 @@ fn is_foreign(path: &Path) -> bool {
     fs::read_dir(on_disk(path)).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
 }
 
-fn home(program: &Service) -> String {
+pub(super) fn home(program: &Service) -> String {
     program
         .environment
         .get("HOME")
@@ -332,6 +335,7 @@ pub(super) fn uploaded<'a>(mount: &'a Mount, service: &Service) -> Option<&'a Pa
 
 fn kind(mount: &Mount, service: &Service) -> Kind {
     let path = match &mount.source {
+        Source::Copied(_) => return Kind::MoreData,
         Source::Memory(size) => return Kind::Empty(json!({ "medium": "Memory", "sizeLimit": size.map(quantity) })),
         _ if !mount.is_read_only && settings::is_bittensor_directory(mount) => return Kind::MoreData,
         _ if WalletMount::of(mount, service).is_some() => return Kind::Wallet,

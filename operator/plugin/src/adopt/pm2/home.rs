@@ -55,14 +55,14 @@ fn names(code: &str, name: &str) -> bool {
     })
 }
 
-fn is_tool(name: &str) -> bool {
+pub(super) fn is_tool(name: &str) -> bool {
     let mut rests = TOOLS.split(' ').filter_map(|tool| name.trim_start_matches('.').strip_prefix(tool));
     rests.any(|rest| rest.is_empty() || (name.starts_with('.') && rest.starts_with(['.', '-', '_'])))
         || name == "nohup.out"
 }
 
 /// The Unix time of the newest data file in a directory, outside of git repositories and known paths.
-fn last_change(path: &Path, known: &[PathBuf]) -> Option<i64> {
+pub(super) fn last_change(path: &Path, known: &[PathBuf]) -> Option<i64> {
     let (mut newest, mut count) = (None, 0);
     let mut root = Entry::root(&path.canonicalize().ok()?, path).ok()?;
     root.class = Class::of_path(path, root.metadata.is_dir());

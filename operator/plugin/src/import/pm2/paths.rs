@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use crds::v1alpha1::source::{HOME, WORK_TREE};
 use serde_json::json;
 
+use super::named_paths;
 use crate::import::Context;
 use crate::import::service::Service;
 use crate::import::settings::WALLET_PATH;
@@ -36,10 +37,22 @@ pub(super) fn relocate(
             *program = "python3".into();
         }
     }
-    if let Some(clone) = context.repository.as_ref().and_then(|repository| repository.clone.as_ref()) {
+    let clone = context.repository.as_ref().and_then(|repository| repository.clone.as_deref());
+    if let Some((directory, _)) = directory.as_ref().filter(|_| context.is_running) {
+        named_paths::collect(words, service, Path::new(directory), clone);
+    }
+    if let Some(clone) = clone {
         let in_clone =
             |path: &str| Some(on_disk(Path::new(path)).strip_prefix(clone).ok()?.to_string_lossy().into_owned());
-        move_to_pod(words, service, clone);
+        let left = move_to_pod(words, service, clone);
+        // `adopt` checks what these paths contain.
+        if !left.is_empty() && !context.is_running {
+            let names = Vec::from_iter(left).join(", ");
+            let message = format!(
+                "a path in {names} is not copied: only the clone and the home directory `{HOME}` are persistent, so copy it there"
+            );
+            service.report.warn(&service.place, message);
+        }
         directory = directory.map(|(path, place)| (in_clone(&path).unwrap_or(path), place));
     }
     if let Some((directory, place)) = directory.filter(|(directory, _)| !matches!(directory.as_str(), "." | "./" | ""))
@@ -90,8 +103,17 @@ fn is_left_behind(text: &Text) -> bool {
     })
 }
 
-fn move_to_pod(words: &mut [Text], service: &mut Service, clone: &Path) {
+/// Returns the settings with a path that the pod lacks.
+fn move_to_pod(words: &mut [Text], service: &mut Service, clone: &Path) -> BTreeSet<String> {
     let home = if service.environment.contains_key("HOME") { None } else { env::home_dir() };
+    let rewrite = |text: &mut Text| {
+        replace(text, clone, WORK_TREE);
+        let Some(home) = &home else { return };
+        if let Ok(below) = clone.strip_prefix(home) {
+            replace(text, &Path::new("~").join(below).components().collect::<PathBuf>(), WORK_TREE);
+        }
+        replace(text, home, HOME);
+    };
     service.entrypoint = words.to_vec();
     let wallets = WALLET_PATH.find(service);
     let variables = service.environment.iter_mut().map(|(name, variable)| (name.as_str(), &mut variable.text));
@@ -102,17 +124,15 @@ fn move_to_pod(words: &mut [Text], service: &mut Service, clone: &Path) {
         if is_wallet && !text.reveal().contains(' ') {
             continue;
         }
-        replace(text, clone, WORK_TREE);
-        if let Some(home) = &home
-            && !is_wallet
-        {
-            if let Ok(below) = clone.strip_prefix(home) {
-                replace(text, &Path::new("~").join(below).components().collect::<PathBuf>(), WORK_TREE);
-            }
-            replace(text, home, HOME);
+        rewrite(text);
+        // A whole command line can have other paths beside the wallet's.
+        if let Some((path, _)) = wallets.as_ref().filter(|_| is_wallet) {
+            let mut rewritten = Text::from(path.as_str());
+            rewrite(&mut rewritten);
+            replace(text, Path::new(&rewritten.reveal()), path);
         }
         if is_left_behind(text) {
-            left.insert(name);
+            left.insert(name.to_owned());
         }
     }
     if home.is_some_and(|home| home.join(".netrc").exists()) {
@@ -120,11 +140,5 @@ fn move_to_pod(words: &mut [Text], service: &mut Service, clone: &Path) {
             such as the one from `wandb login`, set the matching environment variable with --env";
         service.report.warn(&service.place, message);
     }
-    if !left.is_empty() {
-        let names = Vec::from_iter(left).join(", ");
-        let message = format!(
-            "a path in {names} is not copied: only the clone and the home directory `{HOME}` are persistent, so copy it there"
-        );
-        service.report.warn(&service.place, message);
-    }
+    left
 }

@@ -1,0 +1,82 @@
+//! Gives the directories of `adopt --copy` their place in the pod.
+//!
+//! A pod that runs from git keeps its checkout and its home directory. Any other directory gets a volume at the path that
+//! it has on the machine. Rewriting the settings would not be enough, because code and configuration files name such paths too.
+
+use std::collections::BTreeSet;
+use std::env;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, bail};
+
+use super::service::{Mount, Service, Source};
+use super::source::on_disk;
+use super::volumes;
+
+/// No volume can be in these directories.
+const RESERVED: [&str; 6] = ["/code", "/dev", "/proc", "/run", "/sys", "/var/run"];
+/// A volume at or above one of these would hide the image's own files.
+const OF_IMAGE: [&str; 12] = [
+    "/bin",
+    "/etc",
+    "/lib",
+    "/lib64",
+    "/sbin",
+    "/tmp",
+    "/usr/bin",
+    "/usr/lib",
+    "/usr/local/bin",
+    "/usr/local/lib",
+    "/usr/share",
+    "/var/lib",
+];
+
+/// Why `--copy` refuses an absolute path that is not part of a copied directory, with the fix.
+pub(crate) fn obstacle(path: &Path, runs_from_git: bool) -> Option<&'static str> {
+    let home = env::home_dir().unwrap_or_default();
+    if home.starts_with(path) {
+        return Some("it contains your whole home directory: pass the files and directories in it");
+    }
+    if runs_from_git && path.starts_with(&home) {
+        return None;
+    }
+    if !path.is_dir() {
+        return Some("it is not a directory: move it into one, and pass that");
+    }
+    let is_reserved = RESERVED.iter().any(|reserved| path.starts_with(reserved));
+    let hides_image = OF_IMAGE.iter().any(|needed| Path::new(needed).starts_with(path));
+    if is_reserved || hides_image || path.to_str().is_none_or(|text| text.contains(':')) {
+        return Some("a pod cannot have a volume at that path: move the data to another directory");
+    }
+    None
+}
+
+/// Adds a volume for each of the paths that the pod would not keep otherwise.
+pub(super) fn add_volumes(app: &mut Service, paths: &[PathBuf], clone: Option<&Path>) -> Result<()> {
+    let home = env::home_dir().unwrap_or_default();
+    // In this order, a directory comes before the paths in it.
+    for path in BTreeSet::from_iter(paths) {
+        let is_in_copy = |mount: &Mount| match &mount.source {
+            Source::Bind(copied) | Source::Copied(copied) => path.starts_with(on_disk(copied)),
+            _ => false,
+        };
+        if clone.is_some_and(|clone| path.starts_with(clone)) || app.mounts.iter().any(is_in_copy) {
+            continue;
+        }
+        if let Some(obstacle) = obstacle(path, clone.is_some()) {
+            bail!("--copy {}: {obstacle}", path.display());
+        }
+        let mut targets = vec![path.clone()];
+        match path.strip_prefix(&home) {
+            Ok(_) if clone.is_some() => continue,
+            // The code may find it through `~`, which is another directory in an image.
+            Ok(below) => targets.push(Path::new(&volumes::home(app)).join(below)),
+            Err(_) => {}
+        }
+        targets.dedup();
+        for target in targets {
+            app.mounts.push(Mount::new(&app.place, Source::Copied(path.clone()), &target.to_string_lossy(), false));
+        }
+    }
+    Ok(())
+}
