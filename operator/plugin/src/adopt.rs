@@ -58,7 +58,7 @@ enum Check {
     Neighbours,
     /// The migration does not leave testnet, or switch from your own subtensor node to the public endpoint.
     Endpoint,
-    /// With --back, the host has the same code version that the pod last ran.
+    /// No volume hides the code of later images. With --back, the host has the same code version that the pod last ran.
     Code,
 }
 

@@ -44,7 +44,7 @@ use std::{env, io};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use serde_json::json;
 
-pub(crate) use self::args::{Args, Role};
+pub(crate) use self::args::{Args, Role, container_directory};
 pub(crate) use self::chain::{is_own_node, is_testnet};
 pub(crate) use self::copied::obstacle as copy_obstacle;
 pub(crate) use self::git::{root as clone_of, split_login};

@@ -2,6 +2,7 @@
 
 mod document;
 mod examine;
+mod files;
 mod hook;
 mod stopped;
 

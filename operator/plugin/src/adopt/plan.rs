@@ -257,13 +257,22 @@ fn describe_pod(imported: &mut Imported, sheet: &mut Sheet) {
         sheet.row("opens", port);
     }
     imported.resource.metadata.annotations.get_or_insert_default().insert(FIRST_START.into(), "true".into());
-    match &mut imported.resource.spec.updates {
-        Some(updates) => {
-            updates.wait_for_first_pod = true;
-            sheet.row("updates", "enabled once the first pod is working");
-        }
-        None => sheet.row("updates", "none"),
+    if let Some(updates) = &mut imported.resource.spec.updates {
+        updates.wait_for_first_pod = true;
+        sheet.row("updates", "enabled once the first pod is working");
+        return;
     }
+    let fix = if imported.decided.clone.is_some() {
+        "`--ref BRANCH` in place of --revision".into()
+    } else if sheet.local_images.is_empty() {
+        format!("`{}`", output::flag("--follow", &imported.decided.services[0].0))
+    } else {
+        "--image and --follow for an image in a registry".into()
+    };
+    sheet.row(
+        "updates",
+        format!("none, EVEN IF a script or cron job has updated it so far. To enable them, pass {fix}"),
+    );
 }
 
 fn describe_deadline(record: &Move, sheet: &mut Sheet) {

@@ -151,7 +151,7 @@ pub(crate) struct Args {
     /// Copy and persist a directory that the Compose container writes to outside its volumes. Use `docker diff` to find
     /// such directories.
     #[arg(long, value_name = "PATH", value_parser = container_directory, help_heading = heading::DATA)]
-    pub(super) keep_path: Vec<String>,
+    pub(crate) keep_path: Vec<String>,
     /// The absolute paths of `adopt --copy`.
     #[arg(skip)]
     pub(crate) copied: Vec<PathBuf>,
@@ -209,7 +209,7 @@ fn name<const LENGTH: usize>(text: &str) -> Result<String> {
     Ok(text.into())
 }
 
-fn container_directory(text: &str) -> Result<String> {
+pub(crate) fn container_directory(text: &str) -> Result<String> {
     let path = text.trim_end_matches('/');
     let is_plain = path.split('/').skip(1).all(|part| !matches!(part, "" | "." | "..")) && !path.contains([':', '$']);
     ensure!(

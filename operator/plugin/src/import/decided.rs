@@ -52,7 +52,10 @@ pub(super) fn line(output: &Output) -> String {
     ];
     if spec["source"].is_object() {
         let packages = spec["source"]["initialRequirements"].as_array().map_or(0, Vec::len);
-        parts.push(format!("newest commit of {}", spec["source"]["ref"].as_str().unwrap_or("the default branch")));
+        parts.push(match spec["updates"]["versions"].as_str() {
+            Some(versions) => format!("highest tag {versions}"),
+            None => format!("newest commit of {}", spec["source"]["ref"].as_str().unwrap_or("the default branch")),
+        });
         parts.push(format!("{packages} package versions of the old environment"));
     }
     let paths: Vec<&str> = output.steps.data.iter().map(|(_, path)| path.as_str()).collect();

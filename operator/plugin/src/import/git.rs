@@ -7,6 +7,7 @@ use anyhow::{Result, bail, ensure};
 use crds::v1alpha1::SourceSpec;
 use crds::v1alpha1::source::is_commit;
 use percent_encoding::percent_decode_str;
+use semver::{BuildMetadata, Version};
 use serde_json::{Value, json};
 
 use super::source::Place;
@@ -18,6 +19,8 @@ pub(super) struct Repository {
     /// The content of the Secret, if the URL had a login.
     pub(super) login: Option<Value>,
     pub(super) image: String,
+    /// The value for `updates.versions`, if the clone is at a release tag.
+    pub(super) versions: Option<String>,
     /// The user's own work tree.
     pub(super) clone: Option<PathBuf>,
 }
@@ -34,12 +37,19 @@ pub(super) fn find(args: &Args, start: &Place, directory: &Path) -> Result<Optio
     let remote = of_branch("remote").unwrap_or("origin".into());
     let of_clone = git(directory, &["config", &format!("remote.{remote}.url")]);
 
-    let mut git_ref = args.revision.clone().or(args.git_ref.clone());
+    let (mut git_ref, mut versions) = (args.revision.clone().or(args.git_ref.clone()), None);
     let url = match (&args.git, &of_clone) {
         (Some(url), _) => url,
         (None, Some(url)) if args.image.is_empty() || git_ref.is_some() => {
             let upstream = of_branch("merge").map(|name| name.trim_start_matches("refs/heads/").to_owned());
-            git_ref = git_ref.or(upstream).or_else(|| git(directory, &["rev-parse", "HEAD"]));
+            git_ref = git_ref.or(upstream);
+            // Some updaters check out each new release tag.
+            if git_ref.is_none() {
+                versions = release(directory).map(|version| format!(">={version}"));
+            }
+            if git_ref.is_none() && versions.is_none() {
+                git_ref = git(directory, &["rev-parse", "HEAD"]);
+            }
             url
         }
         _ if git_ref.is_some() => bail!("{start}: this is not a git clone, so --ref and --revision need `--git URL`"),
@@ -62,7 +72,14 @@ pub(super) fn find(args: &Args, start: &Place, directory: &Path) -> Result<Optio
         bail!("{start}: {problem}. --git and --ref set these fields");
     }
     let image = format!("python:3.{}", python::minor_version(clone.as_deref().unwrap_or(directory)));
-    Ok(Some(Repository { source, login, image, clone }))
+    Ok(Some(Repository { source, login, image, versions, clone }))
+}
+
+/// The highest version among the tags of the clone's commit, read as the operator reads them.
+fn release(directory: &Path) -> Option<Version> {
+    let tags = git(directory, &["tag", "--points-at", "HEAD"])?;
+    let versions = tags.lines().filter_map(|tag| tag.strip_prefix('v').unwrap_or(tag).parse::<Version>().ok());
+    versions.max().map(|version| Version { build: BuildMetadata::EMPTY, ..version })
 }
 
 impl Repository {

@@ -69,6 +69,8 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
     }
     let (source, login) = source(&prefix, context)?;
     let follows_repository = context.repository.as_ref().is_some_and(|repository| repository.source.commit().is_none());
+    let versions = context.repository.as_ref().and_then(|repository| repository.versions.clone());
+    check_pinned_commit(&services[0], context);
     let calls: Vec<_> =
         args.contract.iter().map(|address| json!({ "name": "Contracts.call", "contract": address })).collect();
     let volume_size = args.volume_size.as_deref().unwrap_or(if follows_repository { "30Gi" } else { "10Gi" });
@@ -79,7 +81,7 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
         "state": volumes.state.as_ref().map(|(path, _)| json!({ "path": path, "size": volume_size })),
         "source": source,
         "watchdog": watchdog(selection.role, volumes.has_database(&pod.names[..selection.programs])),
-        "updates": if follows_repository { Some(json!({})) } else { selection.followed.spec(&pod.names) },
+        "updates": if follows_repository { Some(json!({ "versions": versions })) } else { selection.followed.spec(&pod.names) },
         "signer": (!calls.is_empty()).then(|| json!({ "policy": { "otherCalls": calls } })),
         "axon": axon,
         "allowHostAccess": services.iter().any(|service| service.needs_host_access).then_some(true),
@@ -125,6 +127,18 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
         updaters: selection.updaters.iter().map(|app| (app.name.clone(), app.life == Life::Supervises)).collect(),
     };
     Ok(Output { network: new_network, objects, resource, steps, decided })
+}
+
+/// The subnet's updater stops working in the pod, so only the user may decide that the commit stays as it is.
+fn check_pinned_commit(program: &Service, context: &mut Context) {
+    let Some(commit) = context.repository.as_ref().and_then(|repository| repository.source.commit()) else { return };
+    if context.args.revision.is_none() && context.args.git_ref.is_none() {
+        let message = format!(
+            "the clone follows no branch and is at no release tag, so the pod would never be updated: \
+             pass `--ref BRANCH` to follow a branch, or `--revision {commit}` to stay at this commit"
+        );
+        context.report.obstacle(&program.place, message);
+    }
 }
 
 /// The chain endpoints that the Network replaces. `adopt` can read that Network, so it makes its own check.

@@ -139,3 +139,24 @@ fn logins_of_the_home_directory_are_mentioned() {
     assert!(!project.import(&[LINE]).notes.contains(".netrc"));
     project.write(".netrc", "password hidden").import(&[LINE]).warns("command:1", "`~/.netrc`");
 }
+
+#[test]
+fn clone_at_a_release_tag_follows_newer_releases_and_any_other_commit_needs_a_decision() {
+    let project = clone_of("https://git.example/s");
+    let git = |script: &str| {
+        assert!(Command::new("sh").args(["-ec", script]).current_dir(&project.0).status().unwrap().success());
+    };
+    git(
+        "git -c user.name=a -c user.email=a@git.example commit -q --allow-empty -m a; git checkout -q --detach; git tag latest",
+    );
+    let pinned = project.import(&[LINE]);
+    pinned.warns("command:1", "would never be updated");
+    let commit = pinned.spec()["source"]["ref"].as_str().unwrap();
+
+    git("git tag v1.9.0; git tag v1.10.0+build");
+    let following = project.import(&[LINE]);
+    assert_eq!(following.spec()["updates"], json!({ "versions": ">=1.10.0" }));
+    assert!(following.spec()["source"]["ref"].is_null());
+    let chosen = project.import(&[LINE, "--revision", commit]);
+    assert!(chosen.spec()["updates"].is_null() && !chosen.notes.contains("would never be updated"));
+}

@@ -1,22 +1,16 @@
-//! What the containers of the machine add to the plan: digests, files outside of volumes, neighbours and updaters.
+//! What the containers of the machine add to the plan: digests, neighbours and updaters.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
-use sidecar_data::Class;
 
-use super::{Container, Moved, Service, Stopped, docker, hook, inspect, items, text};
+use super::{Container, Moved, Service, Stopped, files, hook, inspect, items, text};
 use crate::adopt::Check;
 use crate::adopt::plan::Sheet;
-use crate::import::{CHAIN_PORTS, DataOrigin, Imported, slug};
+use crate::import::{CHAIN_PORTS, Imported, slug};
 use crate::install::Loader;
-use crate::output::{flag, shell};
+use crate::output::flag;
 use crate::processes::Sockets;
-
-/// These directories of a container have no data of the program.
-const SYSTEM: &str =
-    "/dev /etc /run /tmp /usr/bin /usr/lib /usr/local/bin /usr/local/lib /usr/share /var/cache /var/log /var/tmp";
 
 impl Service {
     pub(in crate::adopt) fn examine(&self, imported: &mut Imported, sheet: &mut Sheet) -> Result<Vec<Stopped>> {
@@ -32,9 +26,9 @@ impl Service {
         let in_pod: Vec<&Container> = moved.iter().map(|(container, _)| *container).collect();
         let is_public = |port: &String| !port.contains("127.0.0.1");
         sheet.serves = imported.ports.iter().any(is_public);
-        check_files(self.own(), imported, sheet)?;
+        files::check_program(self.own(), imported, sheet)?;
         for supporting in in_pod.iter().filter(|one| one.runs() && one.name() != self.own().name()) {
-            check_supporting_files(supporting, imported, sheet)?;
+            files::check_supporting(supporting, imported, sheet)?;
         }
         hook::reach(self.own(), &mut imported.resource.spec, sheet)?;
 
@@ -132,79 +126,6 @@ fn pin(container: &Container, name: &str, imported: &mut Imported, sheet: &mut S
     Ok(pinned)
 }
 
-/// Docker keeps the files of a container when it restarts, and Kubernetes does not.
-fn unsaved_directories(container: &Container, imported: &Imported) -> Result<Vec<String>> {
-    let mut kept: Vec<&str> = items(&container.0["Mounts"]).map(|mount| text(&mount["Destination"])).collect();
-    for transfer in &imported.transfers {
-        if let DataOrigin::Container { service, path } = &transfer.from
-            && service == container.service()
-        {
-            kept.push(path);
-        }
-    }
-    let changes = docker(&["diff", "--", container.name()])?;
-    Ok(lost_directories(&changes, &kept).iter().take(10).map(|directory| directory.display().to_string()).collect())
-}
-
-fn check_files(program: &Container, imported: &Imported, sheet: &mut Sheet) -> Result<()> {
-    let directories = unsaved_directories(program, imported)?;
-    if !directories.is_empty() {
-        let flags: Vec<_> = directories.iter().map(|directory| flag("--keep-path", directory)).collect();
-        let question = format!(
-            "the container has written files outside its volumes, which a pod loses on restart. \
-             `docker diff {}` lists them.\n\
-             Keep each directory that contains scores or models, but no code: `{}`",
-            shell([program.name()]),
-            flags.join(" ")
-        );
-        sheet.check(Check::Files, &question, "If the remaining files are not needed");
-    }
-    Ok(())
-}
-
-/// `--keep-path` only applies to the main service, so the others need a volume in the Compose file.
-fn check_supporting_files(container: &Container, imported: &Imported, sheet: &mut Sheet) -> Result<()> {
-    let directories = unsaved_directories(container, imported)?;
-    if !directories.is_empty() {
-        let (service, name, directories) = (container.service(), shell([container.name()]), directories.join(", "));
-        let question = format!(
-            "`{service}` has written files in {directories}, outside its volumes, which would not be migrated. \
-             `docker diff {name}` lists them.\n\
-             To keep them, stop the container, copy them to the host with `docker cp`, mount that copy in the \
-             Compose file, and start the service again"
-        );
-        sheet.check(Check::Files, &question, "If these files are not needed");
-    }
-    Ok(())
-}
-
-/// The directories of the added and changed files, without those that are below another one.
-fn lost_directories<'a>(changes: &'a str, kept: &[&str]) -> BTreeSet<&'a Path> {
-    let all: BTreeSet<&Path> = changes.lines().filter_map(|line| line.get(2..)).map(Path::new).collect();
-    let parents: BTreeSet<&Path> = all.iter().filter_map(|path| path.parent()).collect();
-    let is_lost = |path: &&Path| {
-        !parents.contains(path)
-            && !kept.iter().any(|kept| path.starts_with(kept) || Path::new(kept).starts_with(path))
-            && !SYSTEM.split(' ').any(|system| path.starts_with(system))
-            && is_worth_keeping(path)
-    };
-    let written = changes.lines().filter(|line| !line.starts_with('D')).filter_map(|line| line.get(2..)).map(Path::new);
-    let directories: BTreeSet<&Path> = written.filter(is_lost).filter_map(Path::parent).collect();
-    let is_top =
-        |path: &&Path| !path.ancestors().skip(1).any(|above| above.parent().is_some() && directories.contains(above));
-    directories.iter().copied().filter(is_top).collect()
-}
-
-/// A miner serves nothing while it downloads its models again, so `~/.cache` counts too.
-fn is_worth_keeping(path: &Path) -> bool {
-    // `docker diff` does not tell an empty directory from a file.
-    [false, true].into_iter().all(|is_directory| match Class::of_path(path, is_directory) {
-        Class::Data => true,
-        Class::Cache => path.iter().any(|part| part == ".cache"),
-        _ => false,
-    })
-}
-
 /// The pod is in none of Docker's networks.
 fn check_neighbour(neighbour: &Container, in_pod: &[&Container], sheet: &mut Sheet) {
     let calls = |client: &Container, server: &Container| {
@@ -255,14 +176,6 @@ fn check_neighbour(neighbour: &Container, in_pod: &[&Container], sheet: &mut She
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_data_outside_of_volumes_is_lost() {
-        let changes = "C /app\nA /app/state\nA /app/state/a\nA /app/state/a/b.db\nA /app/state/c.json\nA /app/out.log\nD /app/old\n\
-                       C /tmp\nA /tmp/x\nC /root\nA /root/.bittensor\nA /data\n";
-        assert_eq!(lost_directories(changes, &["/data", "/root/.bittensor/wallets"]), [Path::new("/app/state")].into());
-        assert!(lost_directories(changes, &["/data", "/root/.bittensor", "/app/state"]).is_empty());
-    }
 
     #[test]
     fn names_of_one_repository_are_equal() {

@@ -40,9 +40,10 @@ pub(super) fn pin(pid: u32, imported: &mut Imported, sheet: &mut Sheet) -> Resul
     if sheet.args.import.revision.as_ref().is_some_and(|revision| *revision != commit) {
         sheet.ask(format!("the clone's git commit does not match --revision: pass `--revision {commit}`"));
     }
+    let releases = spec.updates.as_ref().and_then(|updates| Some(format!("the tags {}", updates.versions.as_ref()?)));
     let source = spec.source.get_or_insert_default();
     source.initial_commit = Some(commit.clone());
-    let followed = source.git_ref.as_deref().unwrap_or_default();
+    let followed = releases.or(source.git_ref.clone()).unwrap_or_default();
     sheet.row("code", format!("commit {commit:.7} of {}, which follows {followed}", source.repository));
     sheet.untracked_modules = untracked_modules(&clone)?;
 
