@@ -2,7 +2,7 @@
 //!
 //! | modules | job |
 //! |---|---|
-//! | [`pm2`], [`compose`], [`plan`], [`data`] | Read what runs, convert it with `import`, and show the plan |
+//! | [`pm2`], [`compose`], [`plan`], [`data`], [`scripts`] | Read what runs, convert it with `import`, and show the plan |
 //! | [`preparation`] | Do everything that is possible while the old validator runs |
 //! | [`decide`], [`worker`], [`transfer`] | Choose and take each step after that, in a process that outlives the terminal |
 //! | [`baseline`], [`deadline`], [`verify`] | Judge the result by the chain |
@@ -23,6 +23,7 @@ mod plan;
 mod pm2;
 mod preparation;
 mod record;
+mod scripts;
 mod transfer;
 mod verify;
 mod worker;

@@ -62,12 +62,16 @@ impl App {
         }
     }
 
-    /// Pins the code that runs, and adds what only this machine shows to the plan.
-    pub(super) fn examine(&self, imported: &mut Imported, sheet: &mut Sheet) -> Result<Old> {
-        Ok(match self {
-            Self::Pm2(app) => Old::Pm2(app.examine(imported, sheet)?),
-            Self::Compose(service) => Old::Compose(service.examine(imported, sheet)?),
-        })
+    /// Pins the code that runs, and adds what only this machine shows to the plan. Also returns the pm2 apps that update a
+    /// Compose service.
+    pub(super) fn examine(&self, imported: &mut Imported, sheet: &mut Sheet) -> Result<(Old, Option<pm2::Stopped>)> {
+        match self {
+            Self::Pm2(app) => Ok((Old::Pm2(app.examine(imported, sheet)?), None)),
+            Self::Compose(service) => {
+                let (containers, apps) = service.examine(imported, sheet)?;
+                Ok((Old::Compose(containers), apps))
+            }
+        }
     }
 }
 

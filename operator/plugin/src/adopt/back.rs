@@ -53,7 +53,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args, record: &Move) -> Result<ExitC
             sheet.row("copies", format!("the pod's changes in {} back to this machine", transfer.to));
         }
     }
-    sheet.row("starts", record.old.names().join(", "));
+    sheet.row("starts", record.stopped_names());
     sheet.show()?;
     if args.dry_run {
         return Ok(ExitCode::SUCCESS);

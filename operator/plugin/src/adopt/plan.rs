@@ -123,7 +123,7 @@ pub(super) fn make<'a>(kubectl: &Kubectl, args: &'a Args, app: &App) -> Result<P
     sheet.questions.append(&mut imported.questions);
     describe_node(&imported, hotkey.as_ref(), &chain, &mut sheet);
     let mut not_copied = data::apply_flags(&mut imported.transfers, app, args)?;
-    let old = app.examine(&mut imported, &mut sheet)?;
+    let (old, pm2_updaters) = app.examine(&mut imported, &mut sheet)?;
     if old.checkout().is_some() {
         not_copied = vec![Area::BesideCheckout.path().display().to_string()];
     }
@@ -160,9 +160,11 @@ pub(super) fn make<'a>(kubectl: &Kubectl, args: &'a Args, app: &App) -> Result<P
         verdict: None,
         failure: None,
         returned_generation: None,
+        pm2_updaters,
+        hotkey_file: imported.hotkey_file.filter(|file| file.exists()).map(|file| normalised(&file)),
     };
     data::plan(&record, &mut sheet)?;
-    sheet.row("stops", record.old.names().join(", "));
+    sheet.row("stops", record.stopped_names());
     let hotkey = hotkey.zip(imported.decided.netuid);
     if let Some((Hotkey { address, .. }, netuid)) = &hotkey {
         let (network, is_validator) = (imported.decided.network, record.is_validator());

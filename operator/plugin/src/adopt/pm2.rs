@@ -18,9 +18,11 @@ use serde_json::Value;
 pub(super) use self::code::git;
 use super::decide::OldState;
 use super::plan::Sheet;
-use super::record;
+use super::scripts::{Mentions, Script};
+use super::{Check, record};
 use crate::host;
 use crate::import::{Imported, Running, clone_of};
+use crate::output::flag;
 use crate::processes::Sockets;
 
 const DUMP: &str = "dump.pm2";
@@ -122,9 +124,43 @@ impl App {
 
         let mut names = updaters::to_stop(&self.all, imported, sheet);
         names.extend(imported.decided.services.iter().map(|(name, _)| name.clone()));
+        Stopped::new(&self.all, &names, code)
+    }
+
+    fn clone_directory(&self) -> Option<PathBuf> {
+        let path = |field: &str| self.definition()[field].as_str().map(Path::new);
+        path("pm_cwd").and_then(clone_of).or_else(|| clone_of(path("pm_exec_path")?.parent()?))
+    }
+}
+
+/// The apps of `--stop` in the migration of a Compose service. Any other app that could restart it fails a check.
+pub(super) fn updaters_of(service: &Mentions<'_>, sheet: &mut Sheet) -> Result<Option<Stopped>> {
+    let apps = App::all()?;
+    let (stopped, staying): (Vec<_>, Vec<_>) = apps.iter().partition(|app| sheet.args.stop.contains(&app.name));
+    for app in staying {
+        // pm2 starts a stopped app again if it has a cron schedule.
+        let can_run = app.definition()["status"] != "stopped" || app.definition()["cron_restart"].is_string();
+        let script = Script::of_app(app.definition());
+        if can_run && !script.is_program() && script.may_restart(service) {
+            let question = format!(
+                "the pm2 app `{}` may restart `{}`: pass `{}`",
+                app.name,
+                service.name,
+                flag("--stop", &app.name)
+            );
+            sheet.check(Check::Updaters, &question, "If it does not");
+        }
+    }
+    let names: Vec<_> = stopped.iter().map(|app| app.name.clone()).collect();
+    stopped.first().map(|app| Stopped::new(&app.all, &names, None)).transpose()
+}
+
+impl Stopped {
+    /// `all` is the output of `pm2 jlist`.
+    fn new(all: &[Value], names: &[String], code: Option<(PathBuf, String)>) -> Result<Self> {
         let mut definitions = Vec::new();
-        for wanted in &names {
-            let mut found = self.all.iter().filter(|entry| name(entry) == wanted);
+        for wanted in names {
+            let mut found = all.iter().filter(|entry| name(entry) == wanted);
             let mut definition =
                 found.next().with_context(|| format!("--stop: no pm2 app named `{wanted}`"))?["pm2_env"].clone();
             ensure!(found.next().is_none(), "several pm2 apps are named `{wanted}`: give each a unique name");
@@ -135,16 +171,9 @@ impl App {
             definitions.push(definition);
         }
         let dumped = read_dump()?.into_iter().filter(|entry| names.iter().any(|own| own == name(entry))).collect();
-        Ok(Stopped { definitions, dumped, code })
+        Ok(Self { definitions, dumped, code })
     }
 
-    fn clone_directory(&self) -> Option<PathBuf> {
-        let path = |field: &str| self.definition()[field].as_str().map(Path::new);
-        path("pm_cwd").and_then(clone_of).or_else(|| clone_of(path("pm_exec_path")?.parent()?))
-    }
-}
-
-impl Stopped {
     pub(super) fn names(&self) -> Vec<&str> {
         self.definitions.iter().map(name).collect()
     }

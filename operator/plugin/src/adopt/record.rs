@@ -15,12 +15,13 @@ use sidecar_data::Inventory;
 use super::app::Old;
 use super::baseline::Baseline;
 use super::deadline::Deadline;
+use super::pm2;
 use super::verify::Verdict;
 use crate::host;
 use crate::import::{Transfer, slug};
 use crate::kubectl::Kubectl;
 
-pub(super) const VERSION: u32 = 2;
+pub(super) const VERSION: u32 = 3;
 const RECORD: &str = "move.json";
 const LOCK: &str = "lock";
 pub(super) const RESOURCES: &str = "resources.json";
@@ -89,6 +90,12 @@ pub(super) struct Move {
     pub(super) failure: Option<String>,
     /// The generation of the suspended Validator or Miner whose data has returned completely. With another one, its pod may have run again.
     pub(super) returned_generation: Option<i64>,
+    /// The pm2 apps that update a Compose service. Version 3 adds this field and the one below.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) pm2_updaters: Option<pm2::Stopped>,
+    /// The file on this machine from which the old program reads its hotkey.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) hotkey_file: Option<PathBuf>,
 }
 
 pub(super) fn root() -> Result<PathBuf> {
@@ -175,7 +182,7 @@ impl Move {
 
     fn parse(value: Value) -> Result<Self> {
         let version = &value["version"];
-        ensure!(*version == 1 || *version == VERSION, "it uses format version {version}: upgrade the plugin");
+        ensure!((1..=VERSION).any(|known| *version == known), "it uses format version {version}: upgrade the plugin");
         let mut record: Self = serde_json::from_value(value)?;
         if record.version == 1 && record.stage == Stage::Moved {
             record.verdict = Some(Verdict::NoReference);
@@ -209,6 +216,12 @@ impl Move {
 
     fn inventory_file(&self, index: usize) -> Result<PathBuf> {
         self.path(&format!("copied-{}.json", index + 1))
+    }
+
+    /// The apps and containers that the migration stops, in that order.
+    pub(super) fn stopped_names(&self) -> String {
+        let updaters = self.pm2_updaters.iter().flat_map(pm2::Stopped::names);
+        updaters.chain(self.old.names()).collect::<Vec<_>>().join(", ")
     }
 
     pub(super) fn deadline(&self) -> Option<Deadline> {
@@ -256,10 +269,21 @@ mod tests {
     #[test]
     fn record_and_inventory_of_version_2_open() {
         let text = include_str!("../../../../e2e/compatibility/70e15b6f/adopt.v2/move.json");
-        let sample: Value = serde_json::from_str(text).unwrap();
-        assert_eq!(serde_json::to_value(Move::parse(sample.clone()).unwrap()).unwrap(), sample);
+        let mut sample: Value = serde_json::from_str(text).unwrap();
+        let record = Move::parse(sample.clone()).unwrap();
+        sample["version"] = VERSION.into();
+        assert_eq!(serde_json::to_value(record).unwrap(), sample);
         let text = include_str!("../../../../e2e/compatibility/70e15b6f/adopt.v2/copied-1.json");
         assert!(serde_json::from_str::<Inventory>(text).unwrap()[Path::new("scores")].has_stamp(0, 1_800_000_000));
+    }
+
+    #[test]
+    fn record_of_version_3_opens() {
+        let text = include_str!("../../../../e2e/compatibility/unreleased/move.v3.json");
+        let sample: Value = serde_json::from_str(text).unwrap();
+        let record = Move::parse(sample.clone()).unwrap();
+        assert_eq!(record.stopped_names(), "updater, subnet-validator-1, watchtower");
+        assert_eq!(serde_json::to_value(record).unwrap(), sample);
     }
 
     #[test]

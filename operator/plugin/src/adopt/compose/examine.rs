@@ -2,18 +2,24 @@
 
 use std::path::Path;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 
 use super::{Container, Moved, Service, Stopped, files, hook, inspect, items, text};
-use crate::adopt::Check;
 use crate::adopt::plan::Sheet;
+use crate::adopt::scripts::{self, Mentions};
+use crate::adopt::{Check, pm2};
 use crate::import::{CHAIN_PORTS, Imported, slug};
 use crate::install::Loader;
 use crate::output::flag;
 use crate::processes::Sockets;
 
 impl Service {
-    pub(in crate::adopt) fn examine(&self, imported: &mut Imported, sheet: &mut Sheet) -> Result<Vec<Stopped>> {
+    /// Returns the containers and the pm2 apps that the migration stops.
+    pub(in crate::adopt) fn examine(
+        &self,
+        imported: &mut Imported,
+        sheet: &mut Sheet,
+    ) -> Result<(Vec<Stopped>, Option<pm2::Stopped>)> {
         let project = self.project();
         let mut moved = Vec::new();
         for (service, name) in imported.decided.services.clone() {
@@ -32,17 +38,20 @@ impl Service {
         }
         hook::reach(self.own(), &mut imported.resource.spec, sheet)?;
 
+        let directory = Some(Path::new(self.own().label("project.working_dir"))).filter(|path| path.is_absolute());
+        let old = Mentions { managers: &["docker", "docker-compose"], name: self.own().name(), directory };
+        scripts::check_crontab(&old, sheet);
+        let apps = pm2::updaters_of(&old, sheet)?;
+
         let mut stopped = Vec::new();
         for name in &sheet.args.stop {
             let is_meant = |one: &&Container| {
                 one.name() == name || (one.service() == name && one.label("project") == self.own().label("project"))
             };
-            stopped.push(
-                self.all
-                    .iter()
-                    .find(is_meant)
-                    .with_context(|| format!("--stop: no Docker container named `{name}`"))?,
-            );
+            let container = self.all.iter().find(is_meant);
+            let is_app = apps.as_ref().is_some_and(|apps| apps.names().contains(&name.as_str()));
+            ensure!(container.is_some() || is_app, "--stop: no Docker container or pm2 app named `{name}`");
+            stopped.extend(container);
         }
         let is_taken = |one: &Container| in_pod.iter().chain(&stopped).any(|other| other.name() == one.name());
         let (watchtowers, staying): (Vec<&Container>, Vec<&Container>) =
@@ -69,7 +78,8 @@ impl Service {
             check_neighbour(neighbour, &in_pod, sheet);
         }
         let updaters = stopped.into_iter().map(|container| Stopped::new(container, None));
-        Ok(updaters.chain(moved.into_iter().map(|(container, moved)| Stopped::new(container, Some(moved)))).collect())
+        let services = moved.into_iter().map(|(container, moved)| Stopped::new(container, Some(moved)));
+        Ok((updaters.chain(services).collect(), apps))
     }
 }
 

@@ -14,7 +14,7 @@ use crate::actions::target::Target;
 use crate::adopt::deadline::{Deadline, Watch};
 use crate::adopt::decide::{Action, Observation, OldState, PodState, RevertCause, Signal};
 use crate::adopt::record::{INTERRUPTED, Move, Stage, TAKEN_OVER};
-use crate::adopt::{back, transfer, verify};
+use crate::adopt::{back, pm2, transfer, verify};
 use crate::kubectl::Kubectl;
 use crate::wait::{Pacer, Timeout};
 
@@ -87,8 +87,11 @@ impl Server {
     fn run(&mut self, action: Action) -> Result<()> {
         match action {
             Action::StopOld => {
-                say(&format!("stopping {}", self.record.old.names().join(", ")));
+                say(&format!("stopping {}", self.record.stopped_names()));
                 self.old = Some((OldState::Stopped, Instant::now()));
+                if let Some(updaters) = &self.record.pm2_updaters {
+                    updaters.stop()?;
+                }
                 self.record.old.stop()?;
             }
             Action::Copy => {
@@ -121,7 +124,13 @@ impl Server {
                 say(&format!("The revert failed, so {} is being restarted.", self.record.node));
                 self.has_resumed = true;
             }
-            Action::StartOld => RETRIES.retry(|| self.record.old.start())?,
+            Action::StartOld => {
+                RETRIES.retry(|| self.record.old.start())?;
+                // The validator runs without its updater.
+                if let Some(Err(error)) = self.record.pm2_updaters.as_ref().map(pm2::Stopped::start) {
+                    say(&format!("warning: an updater was not started: {error:#}"));
+                }
+            }
         }
         Ok(())
     }
