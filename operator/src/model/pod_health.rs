@@ -97,14 +97,17 @@ pub(crate) fn last_failure(container: &ContainerStatus) -> Option<String> {
     }
 }
 
-/// Whether a container cannot start, or keeps ending. Such a container runs for moments.
+/// How long a run has lasted.
+fn duration(end: &ContainerStateTerminated) -> Option<SignedDuration> {
+    Some(end.finished_at.as_ref()?.0.duration_since(end.started_at.as_ref()?.0))
+}
+
+/// Whether a container cannot start, or keeps crashing. Such a container runs for moments.
 pub(crate) fn is_in_crash_loop(pod: &Pod, now: Timestamp) -> bool {
     let has_just_restarted = |container: &ContainerStatus| {
         let started = container.state.as_ref().and_then(|state| state.running.as_ref()?.started_at.as_ref());
         let last = container.last_state.as_ref().and_then(|state| state.terminated.as_ref());
-        let last_run =
-            last.and_then(|last| Some(last.finished_at.as_ref()?.0.duration_since(last.started_at.as_ref()?.0)));
-        last_run.is_some_and(|lasted| lasted < RECOVERED_AFTER)
+        last.is_some_and(|end| end.exit_code != 0 && duration(end).is_some_and(|lasted| lasted < RECOVERED_AFTER))
             && started.is_none_or(|started| now.duration_since(started.0) < RECOVERED_AFTER)
     };
     fault(pod).is_some_and(|(cause, _)| cause == reason::POD_FAILING) || main_containers(pod).any(has_just_restarted)
@@ -262,6 +265,11 @@ fn failure(container: &ContainerStatus) -> Option<String> {
         return None;
     }
     let last_end = container.last_state.as_ref().and_then(|state| state.terminated.as_ref());
+    // Some validators exit after each round. The kubelet delays their next start too, but they have not failed.
+    let is_round = |end: &ContainerStateTerminated| end.exit_code == 0 && duration(end) >= Some(RECOVERED_AFTER);
+    if why == "CrashLoopBackOff" && last_end.is_some_and(is_round) {
+        return None;
+    }
     let detail = match last_end.and_then(|end| end.message.as_deref()) {
         Some(output) if !REASONS_WITHOUT_OUTPUT.contains(&why) => output,
         _ => waiting.message.as_deref().unwrap_or_default(),

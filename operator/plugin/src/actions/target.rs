@@ -9,7 +9,7 @@ use crds::v1alpha1::annotations::{SETTINGS_HASH, SIDECAR_IMAGE, SOURCE, SPEC_HAS
 use crds::v1alpha1::conditions::{INVALID_SPEC, UP_TO_DATE, reason};
 use crds::v1alpha1::{GROUP, Phase};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde_json::{Value, json};
 
@@ -236,23 +236,41 @@ impl Target {
 
 /// Why a pod is not ready. A container that keeps crashing is an error.
 pub(crate) fn fault(pod: &Pod) -> Result<Option<String>> {
-    let status = pod.status.clone().unwrap_or_default();
-    let condition = |type_: &str| status.conditions.iter().flatten().find(|condition| condition.type_ == type_);
-    if condition("Ready").is_some_and(|ready| ready.status == "True") {
-        return Ok(None);
+    let Some(reason) = unready_reason(pod) else { return Ok(None) };
+    if let Some(container) = statuses(pod).find(|container| !container.ready && container.restart_count >= RESTARTS_MAX)
+    {
+        bail!("{}", keeps_failing(pod, container));
     }
+    Ok(Some(reason))
+}
+
+pub(crate) fn keeps_failing(pod: &Pod, container: &ContainerStatus) -> String {
     let name = pod.metadata.name.as_deref().unwrap_or_default();
-    let mut state = condition("PodScheduled").and_then(|scheduled| scheduled.message.clone());
-    for container in [&status.init_container_statuses, &status.container_statuses].into_iter().flatten().flatten() {
-        ensure!(
-            container.ready || container.restart_count < RESTARTS_MAX,
-            "container `{0}` keeps failing: `kubectl logs {name} -c {0} --previous` shows the cause",
-            container.name
-        );
-        let waiting = container.state.as_ref().and_then(|state| state.waiting.as_ref()?.message.as_ref());
-        state = state.or(waiting.map(|message| format!("container `{}`: {message}", container.name)));
+    format!("container `{0}` keeps failing: `kubectl logs {name} -c {0} --previous` shows the cause", container.name)
+}
+
+/// `None` if the pod is ready.
+pub(crate) fn unready_reason(pod: &Pod) -> Option<String> {
+    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    if conditions.clone().any(|condition| condition.type_ == "Ready" && condition.status == "True") {
+        return None;
     }
-    Ok(state.or_else(|| Some("the new pod is starting".into())))
+    let unscheduled =
+        conditions.find(|condition| condition.type_ == "PodScheduled").and_then(|one| one.message.clone());
+    let waiting = |container: &ContainerStatus| {
+        let message = container.state.as_ref()?.waiting.as_ref()?.message.as_ref()?;
+        Some(format!("container `{}`: {message}", container.name))
+    };
+    Some(unscheduled.or_else(|| statuses(pod).find_map(waiting)).unwrap_or("the new pod is starting".into()))
+}
+
+/// The init containers first.
+pub(crate) fn statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
+    pod.status
+        .iter()
+        .flat_map(|status| [&status.init_container_statuses, &status.container_statuses])
+        .flatten()
+        .flatten()
 }
 
 pub(crate) fn annotation<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {

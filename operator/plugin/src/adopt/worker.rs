@@ -1,5 +1,6 @@
 //! The process that runs a migration from the stop of the old validator on. It has its own session, so it outlives the terminal.
 
+mod crashes;
 mod pod;
 mod server;
 #[cfg(test)]

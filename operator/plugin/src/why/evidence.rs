@@ -18,6 +18,8 @@ use crate::problems::{self, Health, Problem};
 pub(super) const STATUS_OUTDATED: &str = "StatusOutdated";
 /// The kubelet also forgets the crashes of a container after this time.
 const CRASH_RECENT: SignedDuration = SignedDuration::from_mins(10);
+/// A shorter run with exit code 0 is more likely a failed start than a round of work.
+const ROUND_MIN: SignedDuration = SignedDuration::from_mins(1);
 /// Problems that keep even a perfect pod from earning. Problems of the pod and of its submissions follow them.
 const OF_NEURON: [&str; 6] =
     [c::SUSPENDED, c::HOTKEY_RESERVED, c::CHAIN_SYNCED, c::REGISTERED, c::STAKE_SUFFICIENT, c::VALIDATOR_PERMIT];
@@ -126,7 +128,10 @@ impl Evidence {
             let is_loop =
                 finished.duration_since(started) < CRASH_RECENT && now.duration_since(finished) < CRASH_RECENT;
             // An init container that has succeeded at last is done.
-            (is_loop && !(end.exit_code == 0 && container.ready)).then_some((container, end))
+            let is_done = end.exit_code == 0 && container.ready;
+            // Some validators exit after each round.
+            let is_round = end.exit_code == 0 && finished.duration_since(started) >= ROUND_MIN;
+            (is_loop && !is_done && !is_round).then_some((container, end))
         })
     }
 

@@ -10,7 +10,8 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{self as core, ContainerStatus};
 use serde_json::json;
 
-use crate::actions::target::{Target, fault};
+use super::crashes::{self, Crashes};
+use crate::actions::target::{Target, keeps_failing, statuses, unready_reason};
 use crate::actions::{prepare, start};
 use crate::adopt::decide::PodState;
 use crate::adopt::record::{Move, Stage};
@@ -38,6 +39,7 @@ pub(super) struct Pod {
     serves: bool,
     started: Instant,
     last_seen: Instant,
+    crashes: Crashes,
     /// The Validator or Miner at the last observation.
     pub(super) node: Option<Node>,
     /// That observation, for people.
@@ -53,6 +55,7 @@ impl Pod {
             serves: record.serves,
             started: Instant::now(),
             last_seen: Instant::now(),
+            crashes: Crashes::default(),
             node: None,
             state: String::new(),
         }
@@ -89,27 +92,24 @@ impl Pod {
         Ok((if is_gone { PodState::Stopped } else { PodState::Stopping }, "the pod is stopping".into()))
     }
 
-    fn judge(&self, target: &Target, stage: Stage) -> (PodState, String) {
+    fn judge(&mut self, target: &Target, stage: Stage) -> (PodState, String) {
         if self.works(target) {
             return (PodState::Working, "the pod is still running".into());
         }
-        let pod = target.pod.as_ref().filter(|pod| pod.metadata.deletion_timestamp.is_none());
-        let text = match pod.map(fault).transpose() {
-            Ok(text) => text.flatten().unwrap_or("the container is starting".into()),
-            Err(error) => return (PodState::Failing, format!("{error:#}")),
-        };
-        let running: Vec<_> = pod.into_iter().flat_map(running).collect();
-        let program = pod.and_then(|pod| Some(pod.spec.as_ref()?.containers.first()?.name.as_str()));
-        let is_up = |since: Timestamp| Timestamp::now().duration_since(since) >= RUNS_AFTER;
-        if running.iter().any(|(name, since)| program == Some(name) && is_up(*since)) {
+        let absent = core::Pod::default();
+        let pod = target.pod.as_ref().filter(|pod| pod.metadata.deletion_timestamp.is_none()).unwrap_or(&absent);
+        if let Some(container) = statuses(pod).find(|container| self.crashes.is_looping(container, Timestamp::now())) {
+            return (PodState::Failing, keeps_failing(pod, container));
+        }
+        if has_started(pod) {
             let why = format!("kubectl mycelium why {} --namespace {}", self.reference, target.node.namespace());
             return (PodState::Running, format!("{}. `{why}` shows its progress", self.awaited()));
         }
-        // A database can take long before the program starts.
-        if stage == Stage::Starting
-            && self.started.elapsed() > START
-            && running.iter().all(|(name, _)| *name == "sidecar")
-        {
+        let text = unready_reason(pod).unwrap_or("the container is starting".into());
+        // A database can take long before the program starts, and a program that has crashed is judged above.
+        let is_active = statuses(pod).any(|one| one.name != "sidecar" && crashes::running_since(one).is_some())
+            || program(pod).is_some_and(|program| crashes::last_end(program).is_some());
+        if stage == Stage::Starting && self.started.elapsed() > START && !is_active {
             return (PodState::Failing, format!("the pod failed to start: {text}"));
         }
         (PodState::Starting, text)
@@ -181,9 +181,16 @@ impl Pod {
     }
 }
 
-/// The containers that run, each with its start.
-fn running(pod: &core::Pod) -> impl Iterator<Item = (&str, Timestamp)> {
-    let all = pod.status.iter().flat_map(|status| [&status.init_container_statuses, &status.container_statuses]);
-    let start = |container: &ContainerStatus| Some(container.state.as_ref()?.running.as_ref()?.started_at.as_ref()?.0);
-    all.flatten().flatten().filter_map(move |container| Some((container.name.as_str(), start(container)?)))
+/// The status of the container with the validator or miner.
+fn program(pod: &core::Pod) -> Option<&ContainerStatus> {
+    let name = &pod.spec.as_ref()?.containers.first()?.name;
+    statuses(pod).find(|container| container.name == *name)
+}
+
+/// Whether the program has stayed up for a while, or has finished a round.
+fn has_started(pod: &core::Pod) -> bool {
+    let Some(program) = program(pod) else { return false };
+    let is_up =
+        crashes::running_since(program).is_some_and(|since| Timestamp::now().duration_since(since) >= RUNS_AFTER);
+    is_up || crashes::has_ended_normally(program)
 }

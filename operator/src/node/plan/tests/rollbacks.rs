@@ -122,19 +122,20 @@ fn the_deadline_includes_the_measured_warm_up() {
 
 #[test]
 fn weights_prove_a_pod_whose_probe_fails_unless_it_crashes_or_another_program_has_sent_them() {
-    let result = |last_run_s: u64, sent: u64| {
+    let result = |last_run_s: u64, exit_code: i32, sent: u64| {
         let mut run = Run::changed();
         let mut pod = json!(aged(ready_pod(&run.node), 3000, false, None));
         let ago = |seconds: u64| now() - Duration::from_secs(seconds);
         let container = &mut pod["status"]["containerStatuses"][0];
         container["state"] = json!({ "running": { "startedAt": ago(5) } });
-        container["lastState"] = json!({ "terminated": { "startedAt": ago(20 + last_run_s), "finishedAt": ago(20) } });
+        container["lastState"] = json!({ "terminated": { "exitCode": exit_code, "startedAt": ago(20 + last_run_s), "finishedAt": ago(20) } });
         run.observed.pod = serde_json::from_value(pod).unwrap();
         assert_eq!(run.at(100), "");
         run.submissions(SubmissionsStatus { weights_block: Some(sent), ..<_>::default() });
         run.weights_at(140)
     };
-    assert_eq!([result(600, 140), result(10, 140), result(600, 90)], ["Weights", "", ""]);
+    assert_eq!([result(600, 1, 140), result(10, 1, 140), result(600, 1, 90)], ["Weights", "", ""]);
+    assert_eq!(result(10, 0, 140), "Weights", "a short round is no crash");
 }
 
 #[test]

@@ -484,3 +484,19 @@ fn only_weights_that_the_own_sidecar_has_sent_are_measured() {
     let status = run.node.status.watchdog.unwrap();
     assert_eq!((status.warm_up_blocks, status.interval_blocks), (Some(100), Some(60)));
 }
+
+#[test]
+fn release_that_exits_after_each_round_is_not_rolled_back_during_the_backoff() {
+    for (exit_code, seconds, is_failing) in [(0, 70, false), (0, 5, true), (1, 70, true)] {
+        let mut run = Run::changed();
+        run.at(100);
+        let mut pod = aged(run.observed.pod.take().unwrap(), 120, false, Some("CrashLoopBackOff"));
+        let ended = now() - Duration::from_mins(2);
+        let end =
+            json!({ "exitCode": exit_code, "startedAt": ended - Duration::from_secs(seconds), "finishedAt": ended });
+        let container = &mut pod.status.as_mut().unwrap().container_statuses.as_mut().unwrap()[0];
+        container.last_state = serde_json::from_value(json!({ "terminated": end })).unwrap();
+        run.observed.pod = Some(pod);
+        assert_eq!(!run.at(110).is_empty(), is_failing, "exit code {exit_code} after {seconds} s");
+    }
+}

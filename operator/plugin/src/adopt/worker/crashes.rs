@@ -1,0 +1,91 @@
+//! Tells a crash loop from a container that exits now and then, which pm2 and Docker have always restarted.
+
+use std::collections::BTreeMap;
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus};
+
+/// A run of this length is no part of a crash loop, however it ends.
+const STABLE_AFTER: SignedDuration = SignedDuration::from_mins(1);
+/// How long a container may keep crashing. The subnet owner's API may refuse a new session until the old one has expired.
+const CRASH_LOOP_MAX: SignedDuration = SignedDuration::from_mins(5);
+
+/// The time of the first crash in each container's current series.
+#[derive(Default)]
+pub(super) struct Crashes(BTreeMap<String, Timestamp>);
+
+impl Crashes {
+    /// Returns whether the container has crashed again after crashing for five minutes. So it always gets a start after that
+    /// time, however long the kubelet waits.
+    pub(super) fn is_looping(&mut self, container: &ContainerStatus, now: Timestamp) -> bool {
+        let is_stable = running_since(container).is_some_and(|start| now.duration_since(start) >= STABLE_AFTER);
+        let crash = last_end(container).filter(|end| is_crash(end) && !is_stable);
+        let Some(crashed) = crash.and_then(|end| Some(end.finished_at.as_ref()?.0)) else {
+            self.0.remove(&container.name);
+            return false;
+        };
+        let first = *self.0.entry(container.name.clone()).or_insert(crashed);
+        crashed.duration_since(first) >= CRASH_LOOP_MAX
+    }
+}
+
+pub(super) fn running_since(container: &ContainerStatus) -> Option<Timestamp> {
+    Some(container.state.as_ref()?.running.as_ref()?.started_at.as_ref()?.0)
+}
+
+/// Whether the container has finished a round of work.
+pub(super) fn has_ended_normally(container: &ContainerStatus) -> bool {
+    last_end(container).is_some_and(|end| !is_crash(end))
+}
+
+pub(super) fn last_end(container: &ContainerStatus) -> Option<&ContainerStateTerminated> {
+    container.state.iter().chain(&container.last_state).find_map(|state| state.terminated.as_ref())
+}
+
+fn is_crash(end: &ContainerStateTerminated) -> bool {
+    // The start of a process that could not be created is in 1970.
+    let started = end.started_at.as_ref().map(|time| time.0).filter(|time| *time > Timestamp::UNIX_EPOCH);
+    let lasted = started.zip(end.finished_at.as_ref()).map(|(started, finished)| finished.0.duration_since(started));
+    end.exit_code != 0 && lasted.is_none_or(|lasted| lasted < STABLE_AFTER)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Plays an hour with the kubelet's backoff. `run` gives the length and the exit code of a run that starts at a second.
+    /// Returns the second at which the migration is reverted.
+    fn reverted_at(run: impl Fn(i64) -> (i64, i32)) -> Option<i64> {
+        let time = |second: i64| Timestamp::from_second(1_000_000 + second).unwrap();
+        let (mut crashes, mut last, mut start, mut backoff) = (Crashes::default(), json!(null), 0, 0);
+        while start < 3600 {
+            let (seconds, code) = run(start);
+            for now in start..start + seconds + backoff.max(1) {
+                let mut state = json!({ "running": { "startedAt": time(start) } });
+                if now >= start + seconds {
+                    state = json!({ "waiting": {} });
+                    last = json!({ "exitCode": code, "startedAt": time(start), "finishedAt": time(start + seconds) });
+                }
+                let container = json!({ "name": "main", "state": state, "lastState": { "terminated": last } });
+                if crashes.is_looping(&serde_json::from_value(container).unwrap(), time(now)) {
+                    return Some(now);
+                }
+            }
+            start += seconds + backoff.max(1);
+            backoff = (backoff * 2).clamp(10, 300);
+        }
+        None
+    }
+
+    #[test]
+    fn only_five_minutes_of_crashes_cause_a_revert() {
+        assert_eq!(reverted_at(|_| (70, 0)), None, "exits after each round");
+        assert_eq!(reverted_at(|_| (5, 0)), None, "has short rounds");
+        assert_eq!(reverted_at(|_| (90, 137)), None, "keeps reaching its memory limit");
+        assert_eq!(reverted_at(|start| if start < 290 { (2, 1) } else { (3600, 0) }), None, "is refused at first");
+        assert!(matches!(reverted_at(|_| (2, 1)), Some(300..360)));
+        assert!(matches!(reverted_at(|start| if start == 0 { (1000, 0) } else { (2, 1) }), Some(1300..1700)));
+    }
+}
