@@ -7,7 +7,7 @@
 //! | [`decide`], [`worker`], [`transfer`] | Choose and take each step after that, in a process that outlives the terminal |
 //! | [`baseline`], [`deadline`], [`verify`] | Judge the result by the chain |
 //! | [`record`], [`follow`] | Save the stage and show the worker's log, so that the same command continues after any interruption |
-//! | [`back`] | Revert a migration with the pod's files |
+//! | [`back`], [`restart`] | Revert a migration with the pod's files, and check that the old validator runs |
 
 mod app;
 mod back;
@@ -23,6 +23,7 @@ mod plan;
 mod pm2;
 mod preparation;
 mod record;
+mod restart;
 mod scripts;
 mod transfer;
 mod verify;
@@ -45,7 +46,7 @@ use crate::{host, import, output, wait};
 /// A check whose question the user can overrule.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Check {
-    /// The chain accepts weights from this hotkey.
+    /// The chain accepts weights from this hotkey. With --back, the host still has the hotkey file and the script.
     Doctor,
     /// The subnet's libraries and the signing hook load in the new environment.
     Libraries,

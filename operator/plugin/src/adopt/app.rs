@@ -1,12 +1,14 @@
 //! The two ways in which a program runs before its move.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::decide::OldState;
 use super::plan::Sheet;
+use super::restart::Run;
 use super::{Args, compose, pm2};
 use crate::import::{Imported, Running};
 
@@ -96,6 +98,30 @@ impl Old {
         match self {
             Self::Pm2(_) => pm2::state(name),
             Self::Compose(containers) => compose::state(containers),
+        }
+    }
+
+    /// The files without which the old program cannot start, each with its description.
+    pub(super) fn required_files(&self, name: &str) -> Vec<(&'static str, PathBuf)> {
+        match self {
+            Self::Pm2(apps) => apps.required_files(name),
+            Self::Compose(_) => Vec::new(),
+        }
+    }
+
+    /// What has become of the old program since its start at the time `started`.
+    pub(super) fn run(&self, name: &str, started: Timestamp) -> Result<Run> {
+        match self {
+            Self::Pm2(_) => pm2::run(name),
+            Self::Compose(containers) => compose::program(containers, name)?.run(started),
+        }
+    }
+
+    /// The last lines of the old program's log.
+    pub(super) fn log(&self, name: &str) -> Result<String> {
+        match self {
+            Self::Pm2(_) => pm2::log(name),
+            Self::Compose(containers) => compose::program(containers, name)?.log(),
         }
     }
 

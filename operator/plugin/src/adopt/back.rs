@@ -21,7 +21,7 @@ use super::plan::Sheet;
 use super::pm2::git;
 use super::record::{self, Move, Stage};
 use super::worker::say;
-use super::{Args, Check, compose, decide, follow};
+use super::{Args, Check, compose, decide, follow, restart};
 use crate::actions::target::{self, annotation};
 use crate::host;
 use crate::import::ImportedSpec;
@@ -52,6 +52,10 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args, record: &Move) -> Result<ExitC
         for transfer in &record.transfers {
             sheet.row("copies", format!("the pod's changes in {} back to this machine", transfer.to));
         }
+    }
+    for missing in restart::missing(record) {
+        let question = format!("`{}` cannot start, because {missing}: put it back", record.name());
+        sheet.check(Check::Doctor, &question, "If it starts without that");
     }
     sheet.row("starts", record.stopped_names());
     sheet.show()?;

@@ -157,6 +157,11 @@ pub(super) fn container_of<'a>(containers: &'a [Stopped], service: &str) -> Resu
     found.with_context(|| format!("the migration does not include a service named `{service}`"))
 }
 
+/// The container of the validator or miner. `name` is that of its migration, `PROJECT/SERVICE`.
+pub(super) fn program<'a>(containers: &'a [Stopped], name: &str) -> Result<&'a Stopped> {
+    container_of(containers, name.split_once('/').map_or(name, |(_, service)| service))
+}
+
 /// The id of a container's image.
 pub(super) fn image_of(container: &str) -> Result<String> {
     Ok(text(&inspect("container", container)?["Image"]).into())

@@ -24,7 +24,9 @@ pub(super) enum Action {
     /// Only makes the request. The observation shows when the pod is gone.
     StopPod,
     ReturnFiles,
+    /// Succeeds once the pod's program runs.
     ResumePod,
+    /// Succeeds once the old validator has run for a minute, or has exited with 0.
     StartOld,
 }
 
@@ -68,6 +70,7 @@ pub(super) enum Signal {
 }
 
 #[derive(Debug, Clone, Copy)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent observations")]
 pub(super) struct Observation {
     pub(super) pod: PodState,
     pub(super) old: OldState,
@@ -78,6 +81,10 @@ pub(super) struct Observation {
     pub(super) is_copied: bool,
     /// Whether the pod has ever set weights or served.
     pub(super) has_worked: bool,
+    /// Whether its weights have been compared too.
+    pub(super) is_verified: bool,
+    /// Whether the old validator lacks something that it needs for a start, such as its hotkey file.
+    pub(super) is_old_broken: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -111,6 +118,8 @@ pub(super) fn next(stage: Stage, last: Last, seen: Observation) -> Step {
     match stage {
         Stage::Starting | Stage::Started if seen.signal == Some(Signal::TakeOver) => Step::End,
         Stage::Switching | Stage::Starting | Stage::Started => match revert_cause(stage, last, seen) {
+            // The pod may yet recover, and the old validator cannot start.
+            Some(RevertCause::PodFails | RevertCause::Silence) if seen.is_old_broken => Step::End,
             // Only the pod still has the files of a removed container.
             Some(cause) if seen.old == OldState::Removed && seen.is_copied => Step::Revert(Stage::Returning, cause),
             Some(cause) => Step::Revert(Stage::Undoing, cause),
@@ -125,7 +134,7 @@ pub(super) fn next(stage: Stage, last: Last, seen: Observation) -> Step {
         Stage::Restarting => restart(last, seen),
         Stage::Resuming => match last {
             Last::Nothing => Step::Do(Action::ResumePod),
-            Last::Done(_) if seen.has_worked => Step::Finish(Stage::Moved),
+            Last::Done(_) if seen.is_verified => Step::Finish(Stage::Moved),
             // The pod may never have started, and it still has a deadline.
             Last::Done(_) => Step::Enter(Stage::Starting),
             Last::Failed(_) | Last::NotSaved => Step::End,
@@ -192,7 +201,7 @@ fn restart(last: Last, seen: Observation) -> Step {
         Last::Nothing if is_pod_back => Step::Enter(Stage::Undoing),
         Last::Nothing => Step::Do(Action::StartOld),
         Last::Done(Action::StartOld) => Step::Finish(Stage::Returned),
-        // A part of it may have started.
+        // It may be crashing, or a part of it may have started.
         Last::Failed(Action::StartOld) if seen.has_worked => Step::Do(Action::StopOld),
         Last::Done(_) => Step::Commit(Stage::Resuming),
         Last::Failed(_) | Last::NotSaved => Step::End,

@@ -4,6 +4,7 @@ mod code;
 mod files;
 mod home;
 mod origin;
+mod runs;
 mod updaters;
 
 use std::path::{Path, PathBuf};
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 pub(super) use self::code::git;
+pub(super) use self::runs::{log, run};
 use super::decide::OldState;
 use super::plan::Sheet;
 use super::scripts::{Mentions, Script};
@@ -178,6 +180,15 @@ impl Stopped {
         self.definitions.iter().map(name).collect()
     }
 
+    /// An interpreter without a path is left to pm2, which searches the app's `PATH`.
+    pub(super) fn required_files(&self, app: &str) -> Vec<(&'static str, PathBuf)> {
+        let Some(definition) = self.definitions.iter().find(|one| name(one) == app) else { return Vec::new() };
+        let fields = [("directory", "pm_cwd"), ("script", "pm_exec_path"), ("interpreter", "exec_interpreter")];
+        let paths =
+            fields.into_iter().filter_map(|(what, field)| Some((what, PathBuf::from(definition[field].as_str()?))));
+        paths.filter(|(_, path)| path.is_absolute()).collect()
+    }
+
     pub(super) fn check_unchanged(&self) -> Result<()> {
         let Some((clone, commit)) = &self.code else { return Ok(()) };
         ensure!(
@@ -214,14 +225,19 @@ impl Stopped {
             }
         }
         let file = tempfile::NamedTempFile::new()?;
-        serde_json::to_writer(&file, &self.definitions.iter().rev().collect::<Vec<_>>())?;
+        let mut definitions: Vec<_> = self.definitions.iter().rev().cloned().collect();
+        // An exit from before the migration says nothing about this start.
+        for fields in definitions.iter_mut().filter_map(Value::as_object_mut) {
+            fields.remove("exit_code");
+            if let Some(variables) = fields.get_mut("env").and_then(Value::as_object_mut) {
+                variables.remove("exit_code");
+            }
+        }
+        serde_json::to_writer(&file, &definitions)?;
         host::run(Command::new("pm2").arg("resurrect").env("PM2_DUMP_FILE_PATH", file.path()))?;
         let listed = list()?;
         for own in self.names() {
-            ensure!(
-                listed.iter().any(|entry| name(entry) == own && entry["pm2_env"]["status"] != "errored"),
-                "pm2 did not start `{own}`"
-            );
+            ensure!(listed.iter().any(|entry| name(entry) == own), "pm2 did not start `{own}`");
         }
         self.change_dump(&self.dumped)
     }

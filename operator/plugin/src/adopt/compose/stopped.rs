@@ -1,10 +1,14 @@
 //! Stops the containers of a migration, and starts them again, also after `docker system prune` has removed them.
 
+use std::process::Command;
+
 use anyhow::{Context as _, Result, bail, ensure};
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::{Container, docker, inspect, items, text};
 use crate::adopt::decide::OldState;
+use crate::adopt::restart::{LOG_LINES, Run};
 use crate::adopt::worker::say;
 use crate::output::shell;
 
@@ -96,6 +100,35 @@ impl Stopped {
         Ok(self.find()?.is_none_or(|now| now.0["Id"] != self.id))
     }
 
+    /// What has become of the container since its start at the time `started`.
+    pub(in crate::adopt) fn run(&self, started: Timestamp) -> Result<Run> {
+        // A restart resets the exit code, so only the events show it.
+        let (since, until) = (format!("--since={started}"), format!("--until={}", Timestamp::now()));
+        let (container, format) = (
+            format!("--filter=container={}", self.name),
+            "--format={{.Action}} {{.Actor.Attributes.name}} {{.Actor.Attributes.exitCode}}",
+        );
+        let events =
+            docker(&["events", &since, &until, &container, "--filter=event=die", "--filter=event=kill", format])?;
+        if has_completed(&events, &self.name) {
+            return Ok(Run::Completed);
+        }
+        // An updater may be replacing the container.
+        let Some(now) = self.find()? else { return Ok(Run::Restarting) };
+        let state = &now.0["State"];
+        Ok(match text(&state["Status"]) {
+            "running" => Run::Since(text(&state["StartedAt"]).parse()?),
+            "exited" | "dead" if !events.contains("kill ") && state["ExitCode"] != 0 => Run::Failed,
+            _ => Run::Restarting,
+        })
+    }
+
+    pub(in crate::adopt) fn log(&self) -> Result<String> {
+        let output =
+            Command::new("docker").args(["logs", &format!("--tail={LOG_LINES}"), "--", &self.name]).output()?;
+        Ok(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into())
+    }
+
     /// The commands that give this container the pod's image. `None` if it has that image, or gets it when it is created.
     pub(in crate::adopt) fn commands_for(&self, image: &str) -> Result<Option<String>> {
         let digest = |image: &str| image.rsplit('@').next().unwrap_or_default().to_owned();
@@ -129,6 +162,23 @@ impl Stopped {
         }
         docker(&["update", "--restart=no", "--", name]).map(drop)
     }
+}
+
+/// Whether the events show an exit with code 0 that no `docker stop` has caused. Docker's filter also matches longer names.
+fn has_completed(events: &str, name: &str) -> bool {
+    let (kill, exit) = (format!("kill {name} "), format!("die {name} "));
+    let mut is_killed = false;
+    for event in events.lines() {
+        if event.starts_with(&kill) {
+            is_killed = true;
+        } else if let Some(code) = event.strip_prefix(&exit) {
+            if code == "0" && !is_killed {
+                return true;
+            }
+            is_killed = false;
+        }
+    }
+    false
 }
 
 pub(in crate::adopt) fn state(containers: &[Stopped]) -> Result<OldState> {
@@ -192,6 +242,13 @@ pub(in crate::adopt) fn start(containers: &[Stopped]) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_exit_of_its_own_completes_a_container() {
+        let events =
+            ["die a 0", "die a 1", "die a-2 0", "kill a <no value>\ndie a 0", "kill a <no value>\ndie a 0\ndie a 0"];
+        assert_eq!(events.map(|events| has_completed(events, "a")), [true, false, false, false, true]);
+    }
 
     #[test]
     fn container_is_created_from_the_files_of_its_project() {

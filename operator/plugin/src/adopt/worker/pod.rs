@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use crds::v1alpha1::Proof;
 use crds::v1alpha1::conditions::SERVING;
 use crds::v1alpha1::problems::Health;
@@ -17,6 +17,7 @@ use crate::adopt::decide::PodState;
 use crate::adopt::record::{Move, Stage};
 use crate::kubectl::Kubectl;
 use crate::node::Node;
+use crate::wait::{Progress, Timeout};
 use crate::{output, state_gate};
 
 /// How long the container must stay up before it counts as started. Most startup crashes happen sooner.
@@ -163,6 +164,30 @@ impl Pod {
 
     pub(super) fn resume(&self) -> Result<()> {
         self.suspend(false)
+    }
+
+    /// Waits until the program of a resumed pod runs. The status of the Validator may still describe the previous pod.
+    pub(super) fn until_running(&mut self) -> Result<()> {
+        Timeout::new(START).until(|| {
+            let pod = match self.kubectl().find::<core::Pod>(&self.object) {
+                Ok(pod) => pod.filter(|pod| pod.metadata.deletion_timestamp.is_none()).unwrap_or_default(),
+                Err(error) => return Ok(Progress::Pending(format!("for the API server: {error:#}"))),
+            };
+            if let Some(container) = statuses(&pod).find(|one| self.crashes.is_looping(one, Timestamp::now())) {
+                bail!("{}", keeps_failing(&pod, container));
+            }
+            Ok(if has_started(&pod) {
+                Progress::Done(())
+            } else {
+                Progress::Pending(format!("for {} to run again", self.reference))
+            })
+        })
+    }
+
+    /// Whether the operator has ever seen the chain apply this validator's weights.
+    pub(super) fn has_set_weights(&self) -> bool {
+        let watchdog = self.node.as_ref().and_then(|node| node.status.watchdog.as_ref());
+        watchdog.is_some_and(|watchdog| watchdog.applied_block.is_some())
     }
 
     fn suspend(&self, is_on: bool) -> Result<()> {

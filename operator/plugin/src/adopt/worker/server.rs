@@ -14,7 +14,7 @@ use crate::actions::target::Target;
 use crate::adopt::deadline::{Deadline, Watch};
 use crate::adopt::decide::{Action, Observation, OldState, PodState, RevertCause, Signal};
 use crate::adopt::record::{INTERRUPTED, Move, Stage, TAKEN_OVER};
-use crate::adopt::{back, pm2, transfer, verify};
+use crate::adopt::{back, pm2, restart, transfer, verify};
 use crate::kubectl::Kubectl;
 use crate::wait::{Pacer, Timeout};
 
@@ -31,6 +31,11 @@ pub(super) struct Server {
     old: Option<(OldState, Instant)>,
     pacer: Pacer,
     has_resumed: bool,
+    has_worked: bool,
+    /// Whether the last attempt to start the old validator or the pod has ended with neither running.
+    is_down: bool,
+    /// Why the old validator could not start, if the pod has failed.
+    missing: Vec<String>,
     /// The error of the last step that has failed.
     error: Option<Error>,
 }
@@ -46,6 +51,9 @@ impl Server {
             old: None,
             pacer: Pacer::default(),
             has_resumed: false,
+            has_worked: false,
+            is_down: false,
+            missing: Vec::new(),
             error: None,
         }
     }
@@ -84,16 +92,54 @@ impl Server {
         Ok(())
     }
 
+    fn stop_old(&mut self) -> Result<()> {
+        say(&format!("stopping {}", self.record.stopped_names()));
+        self.old = Some((OldState::Stopped, Instant::now()));
+        if let Some(updaters) = &self.record.pm2_updaters {
+            updaters.stop()?;
+        }
+        self.record.old.stop()?;
+        let name = self.record.name();
+        ensure!(self.record.old.state(name)? != OldState::Running, "something has started {name} again: stop it");
+        Ok(())
+    }
+
+    fn start_old(&mut self) -> Result<()> {
+        let mut started = Timestamp::now();
+        RETRIES.retry(|| {
+            started = Timestamp::now();
+            self.record.old.start()
+        })?;
+        // The validator runs without its updater.
+        if let Some(Err(error)) = self.record.pm2_updaters.as_ref().map(pm2::Stopped::start) {
+            say(&format!("warning: an updater was not started: {error:#}"));
+        }
+        let result = restart::confirm(&self.record, started);
+        self.is_down = result.is_err();
+        result
+    }
+
+    fn resume_pod(&mut self) -> Result<()> {
+        if let Some(error) = self.error.take() {
+            say(&format!("error: {error:#}"));
+        }
+        say(&format!("The revert failed, so {} is being restarted.", self.record.node));
+        self.record.failure = None;
+        self.is_down = true;
+        RETRIES.retry(|| self.pod.resume())?;
+        // Any other pod is judged as at its first start.
+        if self.record.verdict.is_some() {
+            self.pod.until_running().inspect_err(|_| self.pod.show_log())?;
+            say(&format!("{} runs again, and {} is stopped.", self.record.node, self.record.name()));
+        }
+        self.is_down = false;
+        self.has_resumed = true;
+        Ok(())
+    }
+
     fn run(&mut self, action: Action) -> Result<()> {
         match action {
-            Action::StopOld => {
-                say(&format!("stopping {}", self.record.stopped_names()));
-                self.old = Some((OldState::Stopped, Instant::now()));
-                if let Some(updaters) = &self.record.pm2_updaters {
-                    updaters.stop()?;
-                }
-                self.record.old.stop()?;
-            }
+            Action::StopOld => self.stop_old()?,
             Action::Copy => {
                 self.record.old.check_unchanged()?;
                 self.copy()?;
@@ -115,22 +161,8 @@ impl Server {
                     )
                 })?;
             }
-            Action::ResumePod => {
-                self.record.failure = None;
-                RETRIES.retry(|| self.pod.resume())?;
-                if let Some(error) = self.error.take() {
-                    say(&format!("error: {error:#}"));
-                }
-                say(&format!("The revert failed, so {} is being restarted.", self.record.node));
-                self.has_resumed = true;
-            }
-            Action::StartOld => {
-                RETRIES.retry(|| self.record.old.start())?;
-                // The validator runs without its updater.
-                if let Some(Err(error)) = self.record.pm2_updaters.as_ref().map(pm2::Stopped::start) {
-                    say(&format!("warning: an updater was not started: {error:#}"));
-                }
-            }
+            Action::ResumePod => self.resume_pod()?,
+            Action::StartOld => self.start_old()?,
         }
         Ok(())
     }
@@ -148,6 +180,14 @@ impl Server {
             }
             (Stage::Moved, _) if self.has_resumed => Ok(()),
             (Stage::Moved, _) => verify::conclude(&self.record),
+            (Stage::Starting | Stage::Started, _) if !self.missing.is_empty() => bail!(
+                "{node} does not work, but the migration is not reverted, because {name} cannot start: {}. \
+                 Put it back, and repeat the command",
+                self.missing.join(", and ")
+            ),
+            (_, Some(error)) if self.is_down => {
+                bail!("NEITHER {name} NOR {node} IS RUNNING: {error:#}. Correct the cause, and repeat the command")
+            }
             (_, Some(error)) => {
                 bail!("{name} MAY NOT BE RUNNING: {error:#}. Correct the cause, and repeat the command")
             }
@@ -163,11 +203,23 @@ impl Host for Server {
         if matches!(stage, Stage::Starting | Stage::Started) && pod != PodState::Working {
             is_overdue = self.deadline.is_overdue(&self.kubectl, &mut self.record, self.pod.node.as_ref());
         }
+        self.missing.clear();
         if is_overdue || pod == PodState::Failing {
             self.old = None;
+            self.missing = restart::missing(&self.record);
         }
-        let (is_copied, has_worked) = (self.record.copied_at.is_some(), self.record.verdict.is_some());
-        Observation { pod, old: self.old_state(), signal: self.signal(), is_overdue, is_copied, has_worked }
+        let is_verified = self.record.verdict.is_some();
+        self.has_worked |= is_verified || self.pod.has_set_weights();
+        Observation {
+            pod,
+            old: self.old_state(),
+            signal: self.signal(),
+            is_overdue,
+            is_copied: self.record.copied_at.is_some(),
+            has_worked: self.has_worked,
+            is_verified,
+            is_old_broken: stage != Stage::Switching && !self.missing.is_empty(),
+        }
     }
 
     fn perform(&mut self, action: Action) -> bool {

@@ -19,6 +19,14 @@ struct Record {
     has_worked: bool,
 }
 
+/// What happens when the old validator is started again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OldFate {
+    Runs,
+    Crashes,
+    LacksHotkey,
+}
+
 #[expect(clippy::struct_excessive_bools, reason = "they are independent facts of the model")]
 struct Model {
     random: StdRng,
@@ -33,6 +41,7 @@ struct Model {
     pod_age: Option<u32>,
     /// What becomes of the pod: `Running` is a pod that stays silent.
     fate: PodState,
+    old_fate: OldFate,
     machine: Scores,
     volume: Scores,
     /// The files that a return has replaced.
@@ -62,6 +71,7 @@ impl Model {
             is_gate_open: false,
             is_suspended: false,
             pod_age: None,
+            old_fate: OldFate::Runs,
             machine: [0].into(),
             volume: Scores::new(),
             saved: Scores::new(),
@@ -157,12 +167,21 @@ impl Host for Model {
         let Record { is_copied, has_worked, .. } = self.in_memory;
         let is_overdue = self.pod_age > Some(8) && self.fate != PodState::Working;
         self.trace.push(format!("{stage:?}: pod {pod:?}, old {:?}, {:?}", self.old, self.signal));
-        Observation { pod, old: self.old, signal: self.signal, is_overdue, is_copied, has_worked }
+        Observation {
+            pod,
+            old: self.old,
+            signal: self.signal,
+            is_overdue,
+            is_copied,
+            has_worked,
+            is_verified: has_worked,
+            is_old_broken: self.old_fate == OldFate::LacksHotkey,
+        }
     }
 
     /// An action that fails can have had its effect, or a part of it.
     fn perform(&mut self, action: Action) -> bool {
-        let fails = self.has_fault();
+        let fails = self.has_fault() || (action == Action::StartOld && self.old_fate != OldFate::Runs);
         self.performed = Some((action, fails));
         self.trace.push(format!("  {action:?}, fails: {fails}"));
         match action {
@@ -238,5 +257,20 @@ fn without_faults_only_a_working_pod_stays() {
         model.check(model.on_disk.stage == expected, "wrong result");
         model.command(true, &mut BTreeSet::new());
         model.check(model.on_disk.stage == Stage::Returned && model.old == OldState::Running, "--back has failed");
+    }
+}
+
+#[test]
+fn old_validator_that_cannot_run_never_counts_as_reverted() {
+    for seed in 0..200 {
+        let old_fate = if seed % 2 == 0 { OldFate::Crashes } else { OldFate::LacksHotkey };
+        let mut model = Model { fault_rate: 0.0, old_fate, ..Model::new(seed) };
+        model.command(false, &mut BTreeSet::new());
+        if model.fate == PodState::Working {
+            model.command(true, &mut BTreeSet::new());
+        }
+        model.check(model.on_disk.stage != Stage::Returned, "a false success");
+        let must_keep_pod = model.fate == PodState::Working || old_fate == OldFate::LacksHotkey;
+        model.check(!must_keep_pod || (!model.is_suspended && model.old == OldState::Stopped), "the pod does not run");
     }
 }
