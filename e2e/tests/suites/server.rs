@@ -46,16 +46,22 @@ impl Server {
     /// Installs pm2, and starts the owner's git server, whose address is in `FORGE`.
     pub(crate) fn with_pm2(subnet: &Subnet) -> Result<Self> {
         let (python, mut server) = (image("python")?, Self::of(subnet)?);
-        server.variables.extend([
-            ("FORGE", serve(subnet, &python)?),
+        server
+            .variables
+            .extend([("FORGE", serve(subnet, &python)?), ("FLAGS", format!("--image={python} --ref=main"))]);
+        server.install_pm2()?;
+        Ok(server)
+    }
+
+    pub(crate) fn install_pm2(&mut self) -> Result<()> {
+        self.variables.extend([
             ("PM2", env::var("PM2").context("PM2 is not set")?),
             ("PM2_DISABLE_VERSION_CHECK", "true".into()),
-            ("MORE_PATH", directory_of(Path::new(command::run(Command::new("which").arg("node"))?.trim()))?),
-            ("FLAGS", format!("--image={python} --ref=main")),
         ]);
         // Without the file `touch`, the first command of pm2 looks for a newer version in spite of that variable.
-        server.run(r#"mkdir bin .pm2; touch .pm2/touch; ln -s "$PM2" bin/pm2"#)?;
-        Ok(server)
+        self.run(r#"mkdir bin .pm2; touch .pm2/touch; ln -s "$PM2" bin/pm2"#)?;
+        let node = command::run(Command::new("which").arg("node"))?;
+        Ok(std::os::unix::fs::symlink(node.trim(), self.home.path().join("bin/node"))?)
     }
 
     /// Commits a program without dependencies, and starts it as the pm2 app `sn7`. The script `setup` runs in its clone first.
@@ -99,7 +105,7 @@ impl Server {
         let mut shell = Command::new("/bin/bash");
         shell.env_clear().envs(self.plugin.get_envs().filter_map(|(name, value)| Some((name, value?))));
         shell.envs(self.variables.clone()).env("HOME", self.home.path()).current_dir(&self.home);
-        let prelude = r#"export PATH=$HOME/bin:$PATH:$MORE_PATH:/usr/bin:/bin:/usr/sbin
+        let prelude = r#"export PATH=$HOME/bin:$PATH:${MORE_PATH:-/usr/bin}:/usr/bin:/bin:/usr/sbin
             adopt() { kubectl mycelium adopt --namespace=$NAMESPACE --network=$ADOPT_NETWORK $FLAGS ${INSTALL:+--install="$INSTALL"} "$@"; }"#;
         shell.args(["-ec", &format!("{prelude}\n{script}")]);
         shell

@@ -3,6 +3,7 @@
 mod compose;
 mod pm2;
 mod result;
+mod rounds;
 
 use std::process::Command;
 

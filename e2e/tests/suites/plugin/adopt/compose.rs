@@ -51,16 +51,22 @@ while True:
 ";
 const PASSWORD: &str = "a$(NETUID)$$b-long-enough";
 const START: &str = r#"
-mkdir -p bin subnet/scores/open; echo job >subnet/scores/open/1
+mkdir -p subnet/scores/open; echo job >subnet/scores/open/1
 printf '#!/bin/sh\nexport CONTAINERD_ADDRESS=%s\nexec "$@"\n' "$CONTAINERD" >bin/k3s; chmod +x bin/k3s
 for image in "$SDK_IMAGE" "$REDIS_IMAGE"; do k3s ctr --namespace k8s.io images export - "$image" | docker load; done
 cd subnet; "$COMPOSE" up --detach
+"#;
+/// Two updaters that are not containers.
+const UPDATERS: &str = r#"
+printf '#!/bin/sh\necho "@hourly cd ~/subnet && docker compose up -d"\n' >bin/crontab; chmod +x bin/crontab
+cd subnet; echo 'while sleep 3600; do docker compose up -d; done' >update.sh; pm2 start update.sh --name 'my updater'
 "#;
 /// The validator only sleeps, so that it never connects.
 const ON_TESTNET: &str = r#"cd subnet; CHAIN=test PROGRAM='import time; time.sleep(3600)' "$COMPOSE" up --detach"#;
 
 fn start(subnet: &Subnet) -> Result<Server> {
     let mut server = Server::of(subnet)?;
+    server.install_pm2()?;
     let machine = subnet.run(&["get", "nodes", "--output=jsonpath={.items[0].metadata.name}"])?;
     let layout = Layout::new(env::var_os("MYCELIUM_HOME").map(Into::into))?;
     server.variables.extend([
@@ -89,25 +95,33 @@ fn services_move_with_their_files_and_return() -> Result<()> {
 
     // This container shows adopt what a Watchtower of another project would.
     server.run("docker tag $REDIS_IMAGE watchtower; docker run --detach --name=shared --network=none --entrypoint=redis-server watchtower")?;
-    server.adopt(
-        "validator --yes",
-        false,
-        &["--keep-path /state", "enabled once the first pod is working", "shared, which other"],
+    server.run(UPDATERS)?;
+    let plan = [
+        "--keep-path /state",
+        "enabled once the first pod is working",
+        "shared, which other",
+        "line 1 of your crontab",
+        "--stop 'my updater'",
+    ];
+    server.adopt("validator --yes", false, &plan)?;
+    server.run(
+        "rm bin/crontab; docker rm --force shared; docker cp subnet/scores/open/1 subnet-validator-1:/state/open",
     )?;
-    server.run("docker rm --force shared; docker cp subnet/scores/open/1 subnet-validator-1:/state/open")?;
     server.adopt(
-        "validator --yes --keep-path /state",
+        "validator --yes --keep-path /state --stop 'my updater'",
         true,
-        &["redis:/data (", "subnet-validator-1, subnet-redis-1", "was migrated"],
+        &["redis:/data (", "my updater, subnet-validator-1, subnet-redis-1", "was migrated"],
     )?;
     subnet.until_logged(POD, &json!({ "runs": [2, 2, 2] }))?;
     server.until_output(states, "exited {no 0}\nexited {no 0}")?;
+    ensure!(server.run("pm2 jlist")? == "[]", "the updater runs");
     let node = subnet.get(NODE)?.to_string();
     ensure!(!node.contains("long-enough"), "the password is visible: {node}");
 
     let rename = "import os\nfor top in '/scores', '/state': os.rename(top + '/open', top + '/scored')";
     subnet.exec(POD, "validator", &["python3", "-c", rename])?;
     server.adopt("subnet/validator --back --yes", true, &["runs on this machine again"])?;
+    server.run("pm2 delete 'my updater'")?;
     server.until_output("cd subnet/scores; echo * scored/*", "runs scored scored/1")?;
     server.until_output("echo $(docker cp subnet-validator-1:/state - | tar t)", "state/ state/runs state/scored")?;
     server.until_output(last_start, r#"{"event": "started", "runs": [3, 3, 3]}"#)?;
