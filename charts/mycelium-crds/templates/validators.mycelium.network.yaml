@@ -277,7 +277,8 @@ spec:
                     description: |-
                       Seconds to wait for a lost Kubernetes node when the `state` volume cannot be moved, 30 to 2592000. After this
                       time, the pod starts elsewhere with an empty volume. Default: 10 minutes. By default, a validator also waits
-                      until the age of its weights reaches half the subnet's activity cutoff (typically about 8 hours).
+                      until the age of its weights reaches half the subnet's activity cutoff (typically about 8 hours), and at least two
+                      epochs.
                     format: uint32
                     maximum: 2592000.0
                     minimum: 30.0
@@ -5346,6 +5347,14 @@ spec:
                     minimum: 0.0
                     nullable: true
                     type: integer
+                  weightsAgeLimitBlocks:
+                    description: |-
+                      Age in blocks above which the weights are late for any validator: half of the activity cutoff, but at least two
+                      epochs.
+                    format: uint64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
                   weightsDueBlock:
                     description: Block after which the validator's next weights are considered late.
                     format: uint64
@@ -5860,8 +5869,21 @@ spec:
                     minimum: 0.0
                     nullable: true
                     type: integer
+                  mechanisms:
+                    description: |-
+                      Mechanisms for which this Validator has requested weights in the last 48 hours. Weights in other mechanisms do not
+                      prove that its pod works. Absent if the subnet has one mechanism, or if the sidecar does not submit the weights.
+                    items:
+                      format: uint8
+                      maximum: 255.0
+                      minimum: 0.0
+                      type: integer
+                    nullable: true
+                    type: array
                   newestWeightsBlock:
-                    description: Block of the validator's latest weights or weight commit, in any mechanism.
+                    description: >-
+                      Block of the validator's latest weights or weight commit, in any of its own
+                      mechanisms.
                     format: uint64
                     minimum: 0.0
                     nullable: true
