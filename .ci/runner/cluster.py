@@ -68,6 +68,7 @@ STEPS = {
         ),
     ],
     "adopt": [Batch(["plugin::adopt::"], threads=3)],
+    "adopt-results": [Batch(["plugin::adopt::result::", "plugin::adopt::rounds::"], threads=3)],
     "backup": [Batch(["backup::"])],
     "machines": [
         Batch(["updates::long_warm_ups"]),
@@ -115,7 +116,7 @@ def prepare(step: Step, on: On) -> bool:
     if on is On.QUICKSTART and step.name == "plugin":
         return step.make("up") and check_first_table(step)
     if on is On.QUICKSTART:
-        return step.make("up", *([str(PM2)] if step.name == "adopt" else []))
+        return step.make("up", *([str(PM2)] if step.name.startswith("adopt") else []))
     # The validators and miners of the quickstart would only take processor time.
     nodes = ["validators,miners", "--all", "--namespace=quickstart"]
     return step.make("up", "NODES=3") and step.run(CLUSTER, "kubectl", "delete", *nodes)

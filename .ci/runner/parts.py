@@ -64,6 +64,7 @@ ALL = {
     "operator": ["operator"],
     "plugin": ["plugin"],
     "adopt": ["adopt"],
+    "adopt-results": ["adopt-results"],
     "machines": ["machines"],
     "release": ["release"],
     "install": ["install"],
