@@ -7,8 +7,8 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::{Arg, Command, FromArgMatches as _};
 
-use crate::kubectl::Kubectl;
-use crate::node::Node;
+use crate::cluster::kubectl::Kubectl;
+use crate::cluster::node::Node;
 use crate::output;
 
 /// The words after `kubectl mycelium`, if kubectl asks for completions. The last one is the word that the user types.

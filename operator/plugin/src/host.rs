@@ -1,5 +1,10 @@
 //! Programs and files of the machine on which the plugin runs.
 
+pub(crate) mod checksum;
+pub(crate) mod keys;
+pub(crate) mod local_file;
+pub(crate) mod processes;
+
 use std::env;
 use std::ffi::OsStr;
 use std::io::{self, BufRead as _, Write as _};
@@ -8,7 +13,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, bail, ensure};
 
-use crate::kubectl::own_errors;
+use crate::output::own_errors;
 
 /// The path of a program in PATH.
 pub(crate) fn find(name: &str) -> Option<PathBuf> {

@@ -1,44 +1,26 @@
 //! `kubectl mycelium`: installs Mycelium, and imports, inspects and repairs validators and miners.
+//!
+//! The code has four layers: `commands` uses `view`, which uses `cluster`, which uses `host`. All of them print through
+//! `output` and `progress`.
 
-mod actions;
-mod adopt;
-mod checksum;
+mod cluster;
+mod commands;
 mod complete;
-mod dashboard;
-mod disk;
-mod doctor;
 mod help;
-mod history;
 mod host;
-mod import;
-mod install;
-mod keys;
-mod kubectl;
-mod last_lines;
-mod launch;
-mod logs;
-mod node;
-mod notify;
-mod operator;
 mod output;
-mod plot;
-mod problems;
-mod processes;
 mod progress;
-mod requests;
-mod state_gate;
-mod status;
-mod summary;
-mod wait;
-mod why;
+mod view;
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use anyhow::Result;
-use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 
-use crate::kubectl::Kubectl;
+use crate::cluster::kubectl::Kubectl;
+use crate::cluster::launch;
+use crate::commands::Command;
 
 /// Install Mycelium and manage Bittensor validators and miners on Kubernetes.
 #[derive(Parser)]
@@ -50,36 +32,8 @@ struct Args {
     command: Command,
 }
 
-#[derive(Subcommand)]
-enum Command {
-    Install(Box<install::Args>),
-    Adopt(Box<adopt::Args>),
-    Import(Box<import::Args>),
-    Status(status::Args),
-    Why(why::Args),
-    Logs(logs::Args),
-    Doctor(doctor::Args),
-    History(history::Args),
-    Dashboard(dashboard::Args),
-    Notify(notify::Args),
-    #[command(flatten)]
-    Action(actions::Command),
-}
-
 fn run(Args { kubectl, command }: Args) -> Result<ExitCode> {
-    match command {
-        Command::Install(args) => install::run(&kubectl, &args),
-        Command::Adopt(args) => adopt::run(&kubectl, &args),
-        Command::Import(args) => import::run(&kubectl, &args),
-        Command::Status(args) => status::run(&kubectl, &args),
-        Command::Why(args) => why::run(&kubectl, &args),
-        Command::Logs(args) => logs::run(&kubectl, &args),
-        Command::Doctor(args) => doctor::run(&kubectl, &args),
-        Command::History(args) => history::run(&kubectl, &args),
-        Command::Dashboard(args) => dashboard::run(&kubectl, &args),
-        Command::Notify(_) => notify::run(&kubectl),
-        Command::Action(command) => actions::run(&kubectl, &command),
-    }
+    commands::run(&kubectl, &command)
 }
 
 fn parse() -> Args {

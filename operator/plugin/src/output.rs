@@ -132,6 +132,13 @@ pub(crate) fn without_colours(line: &str) -> String {
     plain
 }
 
+/// The standard error of a command, without the line that `kubectl exec` adds.
+pub(crate) fn own_errors(stderr: &[u8]) -> String {
+    let message = String::from_utf8_lossy(stderr);
+    let own = message.split("\ncommand terminated with exit code").next().unwrap_or_default();
+    own.trim().trim_start_matches("error: ").to_owned()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

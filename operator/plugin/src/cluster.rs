@@ -1,0 +1,17 @@
+//! Reads and changes the cluster through the user's `kubectl`: validators, miners, their pods and their volumes.
+
+pub(crate) mod disk;
+pub(crate) mod first_start;
+pub(crate) mod kubectl;
+pub(crate) mod last_lines;
+pub(crate) mod launch;
+pub(crate) mod node;
+pub(crate) mod operator;
+pub(crate) mod sidecar;
+pub(crate) mod space;
+pub(crate) mod state_gate;
+pub(crate) mod storage;
+pub(crate) mod target;
+pub(crate) mod transfer;
+pub(crate) mod volume_pod;
+pub(crate) mod wait;

@@ -1,0 +1,103 @@
+//! How much can be written to a disk before its kubelet evicts all pods.
+
+use std::path::Path;
+
+use anyhow::{Context as _, Result};
+use crds::quantity;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use rustix::fs::StatVfs;
+use serde_json::Value;
+pub(crate) use sidecar_data::format_size as size;
+
+use crate::cluster::kubectl::Kubectl;
+
+pub(crate) const GIB: u64 = 1 << 30;
+
+/// The disk of a Kubernetes node, in bytes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Disk {
+    pub(crate) capacity: u64,
+    pub(crate) free: u64,
+    /// The kubelet evicts pods when less is free.
+    pub(crate) limit: u64,
+    /// Whether the limit is a share of the disk, which is a lot on a large one.
+    pub(crate) is_share: bool,
+}
+
+impl Disk {
+    /// `None` if the user may not ask the kubelet, or it does not answer.
+    pub(crate) fn of_machine(kubectl: &Kubectl, machine: &str) -> Option<Self> {
+        let get = |path: &str| {
+            let url = format!("--raw=/api/v1/nodes/{machine}/proxy/{path}");
+            serde_json::from_str::<Value>(&kubectl.run(&["get", &url, "--request-timeout=10s"]).ok()?).ok()
+        };
+        Self::parse(&get("stats/summary")?, &get("configz")?)
+    }
+
+    /// Images can have a file system of their own. The one that is closer to its limit counts.
+    fn parse(summary: &Value, config: &Value) -> Option<Self> {
+        let disk = |stats: &Value, signal: &str| {
+            let text = config["kubeletconfig"]["evictionHard"][signal].as_str().unwrap_or("0");
+            let limit = match text.strip_suffix('%') {
+                // This turns the limit off.
+                Some("100") => 0.0,
+                Some(percent) => percent.parse::<f64>().ok()? / 100.0 * stats["capacityBytes"].as_f64()?,
+                None => quantity::value(&Quantity(text.into()))?,
+            };
+            #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a size in bytes")]
+            let limit = limit as u64;
+            let (capacity, free) = (stats["capacityBytes"].as_u64()?, stats["availableBytes"].as_u64()?);
+            Some(Self { capacity, free, limit, is_share: text.ends_with('%') && limit > 0 })
+        };
+        let node = &summary["node"];
+        let disks = [disk(&node["fs"], "nodefs.available"), disk(&node["runtime"]["imageFs"], "imagefs.available")];
+        disks.into_iter().flatten().min_by_key(Self::room)
+    }
+
+    pub(crate) fn room(&self) -> u64 {
+        self.free.saturating_sub(self.limit)
+    }
+
+    pub(crate) fn describe(&self) -> String {
+        match self.limit {
+            0 => format!("{} are free", size(self.free)),
+            limit => format!("{} are free, and pods are evicted below {}", size(self.free), size(limit)),
+        }
+    }
+}
+
+/// Free bytes on this machine, where a path is or will be.
+pub(crate) fn free_at(path: &Path) -> Result<u64> {
+    statistics(path).map(|stats| stats.f_bavail.saturating_mul(stats.f_frsize))
+}
+
+/// The size of that file system.
+pub(crate) fn capacity_at(path: &Path) -> Result<u64> {
+    statistics(path).map(|stats| stats.f_blocks.saturating_mul(stats.f_frsize))
+}
+
+fn statistics(path: &Path) -> Result<StatVfs> {
+    let stats = std::path::absolute(path)?.ancestors().find_map(|part| rustix::fs::statvfs(part).ok());
+    stats.with_context(|| format!("cannot read the free space of `{}`", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn room_ends_at_the_nearest_limit_of_the_kubelet() {
+        let room = |limits: Value| {
+            let stats = json!({ "capacityBytes": 2000 * GIB, "availableBytes": 110 * GIB });
+            let summary = json!({ "node": { "fs": stats, "runtime": { "imageFs": stats } } });
+            let disk = Disk::parse(&summary, &json!({ "kubeletconfig": { "evictionHard": limits } })).unwrap();
+            (size(disk.room()), disk.is_share)
+        };
+        assert_eq!(room(json!({ "nodefs.available": "5%", "imagefs.available": "5%" })), ("10.0 GiB".into(), true));
+        assert_eq!(room(json!({ "nodefs.available": "3Gi", "imagefs.available": "15%" })), ("0 KiB".into(), true));
+        assert_eq!(room(json!({ "nodefs.available": "3Gi", "imagefs.available": "3Gi" })), ("107.0 GiB".into(), false));
+        assert_eq!(room(json!({ "nodefs.available": "0%", "imagefs.available": "100%" })), ("110.0 GiB".into(), false));
+    }
+}

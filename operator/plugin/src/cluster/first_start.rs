@@ -1,0 +1,92 @@
+//! What the commands for a program that waits for its files share. [`crate::cluster::state_gate`] has the design.
+
+use std::fs::File;
+use std::io::Read as _;
+
+use anyhow::{Result, bail, ensure};
+use crds::v1alpha1::annotations::FIRST_START;
+use crds::v1alpha1::conditions::READY;
+use crds::v1alpha1::first_start::remove_instructions;
+use flate2::read::MultiGzDecoder;
+use serde_json::json;
+use sidecar_data::for_each_tar_entry;
+
+use super::target::{Target, machine};
+use crate::cluster::kubectl::Kubectl;
+use crate::cluster::state_gate;
+use crate::cluster::wait::{Progress, Timeout};
+use crate::host::keys::{self, Kind};
+use crate::output::{self, shell};
+
+/// Prefix of the node's annotations that name an unfinished `copy`.
+pub(crate) const COPYING: &str = "mycelium.network/copying-";
+/// Annotation of a node for which a `copy` has succeeded.
+pub(crate) const COPIED: &str = "mycelium.network/copied";
+
+/// A node of which nothing runs yet.
+pub(crate) fn find_held(kubectl: &Kubectl, name: &str) -> Result<Target> {
+    let target = Target::find(kubectl, name)?;
+    ensure!(
+        state_gate::is_mounted(&target.node) && state_gate::is_closed(kubectl, &target.node)?,
+        "{} is not waiting for its data: this command works between `import --with-data` and `start`. \
+         Once it has started, use `restore state` or `kubectl cp`",
+        target.node.reference()
+    );
+    Ok(target)
+}
+
+/// The first archive comes from the user's machine, where a wallet can be beside the scores.
+pub(crate) fn refuse_keys(archive: File, not_a_key: &[String]) -> Result<()> {
+    for_each_tar_entry(MultiGzDecoder::new(archive), |entry| {
+        // Only a backup of a pod has that directory, and the tests in a checkout often contain example keys.
+        if !entry.header().entry_type().is_file() || entry.path()?.starts_with(sidecar_data::SOURCE) {
+            return Ok(());
+        }
+        let path = entry.path()?.into_owned();
+        let mut content = Vec::new();
+        entry.take(keys::SEARCHED_BYTES).read_to_end(&mut content)?;
+        let Some(kind) = keys::in_file(&path, &content) else { return Ok(()) };
+        let name = output::line(&path.to_string_lossy());
+        let found =
+            format!("`{name}` in the archive seems to contain {}: pack the files without it", kind.description());
+        if kind == Kind::Coldkey {
+            bail!("{found}");
+        }
+        if !not_a_key.iter().any(|allowed| path.starts_with(allowed)) {
+            bail!("{found}. If it is not a wallet key, pass `--not-a-key={}`", shell([&*path.to_string_lossy()]));
+        }
+        Ok(())
+    })?;
+    Ok(())
+}
+
+/// The user has just applied the node, so its pod may have no machine yet.
+pub(crate) fn until_scheduled(target: &Target, timeout: &Timeout) -> Result<Target> {
+    target.until(timeout, |now| {
+        // A Secret that was missing may be there by now.
+        if let Err(error) = now.check_managed() {
+            return Ok(Progress::Pending(error.to_string()));
+        }
+        if now.pod.as_ref().is_some_and(|pod| !machine(pod).is_empty()) {
+            return Ok(Progress::Done(now));
+        }
+        Ok(now.explain(READY))
+    })
+}
+
+/// Lets the program start.
+pub(crate) fn allow(target: &Target) -> Result<()> {
+    let name = state_gate::name(&target.object_name());
+    target.create_owned(json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": name } }))
+}
+
+/// Removes the instructions for the first start from the spec, if that needs no restart.
+pub(crate) fn finish(target: &Target) -> Result<()> {
+    if target.node.annotation(FIRST_START).is_none() {
+        return Ok(());
+    }
+    target.rewrite(|spec, annotations| {
+        remove_instructions(spec);
+        annotations.remove(FIRST_START);
+    })
+}

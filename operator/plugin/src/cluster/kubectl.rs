@@ -1,0 +1,144 @@
+//! Access to the cluster, through the user's own kubectl.
+//!
+//! A client library would know only some of kubectl's logins, proxies and flags, and the commands need `kubectl exec` anyway.
+
+use std::io::{Seek as _, Write as _};
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
+use std::time::Instant;
+
+use anyhow::{Context as _, Result, ensure};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::cluster::launch;
+use crate::output::own_errors;
+
+/// The flags that select cluster, user and namespace. They are passed on to kubectl.
+#[derive(Debug, Clone, Default, clap::Args)]
+#[command(next_help_heading = "Global options")]
+pub(crate) struct Kubectl {
+    /// Namespace of the validators and miners. Default: the current context's namespace.
+    #[arg(short, long, global = true)]
+    pub(crate) namespace: Option<String>,
+    /// Name of the kubeconfig context to use.
+    #[arg(long, global = true)]
+    context: Option<String>,
+    /// Path to the kubeconfig file.
+    #[arg(long, global = true, value_name = "FILE")]
+    kubeconfig: Option<String>,
+    /// User to impersonate.
+    #[arg(long = "as", global = true, value_name = "USER")]
+    pub(crate) impersonate: Option<String>,
+    /// Timeout for a single Kubernetes API request, such as `5s`. 0 disables the timeout.
+    #[arg(long, global = true, value_name = "DURATION")]
+    request_timeout: Option<String>,
+    /// Time at which kubectl is stopped. Its own timeout does not end an `exec` on a machine that is frozen.
+    #[arg(skip)]
+    deadline: Option<Instant>,
+}
+
+impl Kubectl {
+    /// The same cluster and user with another namespace.
+    pub(crate) fn in_namespace(&self, namespace: &str) -> Self {
+        Self { namespace: Some(namespace.into()), ..self.clone() }
+    }
+
+    pub(crate) fn with_context(&self, context: &str) -> Self {
+        Self { context: Some(context.into()), ..self.clone() }
+    }
+
+    pub(crate) fn with_kubeconfig(&self, file: &Path) -> Self {
+        Self { kubeconfig: Some(file.display().to_string()), ..self.clone() }
+    }
+
+    /// Whether the user has chosen a cluster with a flag.
+    pub(crate) fn names_cluster(&self) -> bool {
+        self.context.is_some() || self.kubeconfig.is_some()
+    }
+
+    /// The same with an end for all commands of [`Self::run`].
+    pub(crate) fn until(&self, deadline: Instant) -> Self {
+        Self { deadline: Some(deadline), ..self.clone() }
+    }
+
+    /// The user's flags, for kubectl and for commands that we suggest.
+    pub(crate) fn flags(&self) -> Vec<String> {
+        let flags = [
+            ("kubeconfig", &self.kubeconfig),
+            ("context", &self.context),
+            ("as", &self.impersonate),
+            ("request-timeout", &self.request_timeout),
+            ("namespace", &self.namespace),
+        ];
+        flags.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value.as_ref()?))).collect()
+    }
+
+    /// A command line of kubectl, for callers that stream its input or output.
+    pub(crate) fn command(&self, args: &[&str]) -> Command {
+        let mut command = Command::new(launch::kubectl());
+        command.args(self.flags()).args(args);
+        command
+    }
+
+    /// Runs kubectl and returns its output. A failure has kubectl's message.
+    pub(crate) fn run(&self, args: &[&str]) -> Result<String> {
+        // A login plugin of the kubeconfig may ask for a password.
+        let mut command = self.command(args);
+        command.stdin(Stdio::inherit());
+        let output = match self.deadline {
+            None => command.output(),
+            Some(deadline) => output_until(command, deadline)?,
+        };
+        let output = output.context("cannot run kubectl: install it, and add its directory to PATH")?;
+        ensure!(output.status.success(), "{}", own_errors(&output.stderr));
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+
+    /// Runs `kubectl get`, and parses the result. A list takes one request, whatever its length.
+    pub(crate) fn get<T: DeserializeOwned>(&self, args: &[&str]) -> Result<T> {
+        let text = self.run(&[&["get", "--output=json", "--chunk-size=0"], args].concat())?;
+        serde_json::from_str(&text)
+            .with_context(|| format!("cannot read the output of `kubectl get {}`", args.join(" ")))
+    }
+
+    /// Gets one object, such as `secret/NAME`. Returns `None` if it does not exist.
+    pub(crate) fn find<T: DeserializeOwned>(&self, object: &str) -> Result<Option<T>> {
+        let text = self.run(&["get", object, "--ignore-not-found", "--output=json"])?;
+        if text.trim().is_empty() {
+            return Ok(None);
+        }
+        serde_json::from_str(&text).with_context(|| format!("cannot read the output of `kubectl get {object}`"))
+    }
+
+    /// Runs kubectl with JSON on its standard input. A secret in it is in no argument, and in no file that has a name.
+    pub(crate) fn send(&self, args: &[&str], json: &Value) -> Result<String> {
+        let mut input = tempfile::tempfile()?;
+        input.write_all(json.to_string().as_bytes())?;
+        input.rewind()?;
+        let output = self.command(args).stdin(input).output().context("cannot run kubectl")?;
+        ensure!(output.status.success(), "{}", own_errors(&output.stderr));
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+
+    /// Runs a command of `mycelium-sidecar` in a pod.
+    pub(crate) fn sidecar(&self, pod: &str, args: &[&str]) -> Result<String> {
+        let pod = format!("pod/{pod}");
+        self.run(&[&["exec", &pod, "--container=sidecar", "--", "mycelium-sidecar"], args].concat())
+    }
+}
+
+fn output_until(command: Command, deadline: Instant) -> Result<std::io::Result<Output>> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let output = runtime.block_on(async {
+        tokio::time::timeout_at(deadline.into(), tokio::process::Command::from(command).kill_on_drop(true).output())
+            .await
+    });
+    output.ok().context("no answer in time: check the pod's Kubernetes node")
+}
+
+/// The answer of `kubectl get` without a name.
+#[derive(serde::Deserialize)]
+pub(crate) struct List<T> {
+    pub(crate) items: Vec<T>,
+}

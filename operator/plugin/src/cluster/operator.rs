@@ -1,0 +1,53 @@
+//! Finds out whether an operator is running, because only the operator keeps the status of the resources current.
+
+use std::time::{Duration, Instant};
+
+use jiff::Timestamp;
+use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
+
+use crate::cluster::kubectl::{Kubectl, List};
+use crate::output;
+
+const SELECTOR: &str = "--selector=app.kubernetes.io/name=mycelium,app.kubernetes.io/component=operator";
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for another replica to take over a Lease that has ended, and for the difference between two clocks.
+const TAKEOVER_SECONDS: u64 = 20;
+
+/// The warning to show before any status. `None` also if the user may not list Leases, or the operator is of an earlier release.
+pub(crate) fn outage(kubectl: &Kubectl) -> Option<String> {
+    let kubectl = kubectl.until(Instant::now() + TIMEOUT);
+    let leases: List<Lease> = kubectl.get(&["leases", "--all-namespaces", SELECTOR]).ok()?;
+    let newest = leases.items.into_iter().filter_map(|lease| lease.spec).max_by_key(|spec| spec.renew_time.clone())?;
+    let age = output::duration(seconds_down(&newest, Timestamp::now())?);
+    Some(format!(
+        "No operator is running, so this status is {age} old. Running pods keep signing, but are not updated or replaced. \
+         Check `kubectl get pods -A -l app.kubernetes.io/component=operator`."
+    ))
+}
+
+fn seconds_down(lease: &LeaseSpec, now: Timestamp) -> Option<u64> {
+    let age = u64::try_from(now.as_second() - lease.renew_time.as_ref()?.0.as_second()).ok()?;
+    let is_released = lease.holder_identity.as_deref().is_none_or(str::is_empty);
+    let valid_for = if is_released { 0 } else { u64::try_from(lease.lease_duration_seconds?).ok()? };
+    (age > valid_for + TAKEOVER_SECONDS).then_some(age)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_takeover_is_no_outage() {
+        for (holder, age, expected) in
+            [("a", -5, None), ("a", 70, None), ("a", 90, Some(90)), ("", 5, None), ("", 30, Some(30))]
+        {
+            let lease = serde_json::json!({
+                "holderIdentity": holder, "leaseDurationSeconds": 60, "renewTime": "1970-01-01T00:00:00.000000Z",
+            });
+            assert_eq!(
+                seconds_down(&serde_json::from_value(lease).unwrap(), Timestamp::from_second(age).unwrap()),
+                expected
+            );
+        }
+    }
+}

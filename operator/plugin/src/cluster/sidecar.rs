@@ -1,0 +1,50 @@
+//! Runs commands of `mycelium-sidecar` in a pod.
+
+use std::fmt;
+use std::process::Stdio;
+
+use anyhow::{Context as _, Result, ensure};
+
+use crate::cluster::kubectl::Kubectl;
+use crate::output;
+
+/// The sidecar lacks a command or a flag.
+#[derive(Debug)]
+pub(crate) struct SidecarTooOld;
+
+impl fmt::Display for SidecarTooOld {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the sidecar is too old for this command: upgrade it")
+    }
+}
+
+/// Runs `mycelium-sidecar` in a pod, with streams in place of text.
+pub(crate) fn exec(kubectl: &Kubectl, pod: &str, args: &[&str], input: Option<Stdio>, result: Stdio) -> Result<()> {
+    let warnings = exec_in(kubectl, (pod, "sidecar"), args, input, result)?;
+    if !warnings.is_empty() {
+        output::note(&warnings);
+    }
+    Ok(())
+}
+
+/// The same in any container. Returns the standard error.
+pub(crate) fn exec_in(
+    kubectl: &Kubectl,
+    (pod, container): (&str, &str),
+    args: &[&str],
+    input: Option<Stdio>,
+    result: Stdio,
+) -> Result<String> {
+    let (container, stdin) = (format!("--container={container}"), format!("--stdin={}", input.is_some()));
+    let mut command = kubectl.command(&[&["exec", pod, &container, &stdin, "--", "mycelium-sidecar"], args].concat());
+    let ended =
+        command.stdin(input.unwrap_or_else(Stdio::inherit)).stdout(result).output().context("cannot run kubectl")?;
+    let message = String::from_utf8_lossy(&ended.stderr);
+    let message = message.trim().trim_end_matches("command terminated with exit code 1").trim_end();
+    ensure!(
+        !message.contains("error: unrecognized subcommand") && !message.contains("error: unexpected argument"),
+        SidecarTooOld
+    );
+    ensure!(ended.status.success(), "{}", message.trim_start_matches("error: "));
+    Ok(message.into())
+}

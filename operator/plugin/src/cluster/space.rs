@@ -1,0 +1,148 @@
+//! A disk that a copy or a download fills would cost all pods of its machine. So the commands look at the free space first.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::path::Path;
+
+use anyhow::{Result, anyhow, ensure};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+
+use super::target::{Target, machine};
+use crate::cluster::disk::{self, Disk, GIB, size};
+use crate::cluster::kubectl::Kubectl;
+use crate::cluster::node::Node;
+
+/// What a copy leaves to logs and to the other programs.
+const RESERVE: u64 = GIB;
+/// The size of an image or an environment is not known before its download. Few are smaller than this.
+const DOWNLOAD: u64 = GIB;
+/// What a backup leaves free. After `install`, the kubelet evicts pods below 3 GiB.
+const BACKUP_RESERVE: u64 = 4 * GIB;
+
+#[derive(clap::Args, Clone, Copy, Default)]
+pub(crate) struct Space {
+    /// Continue even if there does not appear to be enough free disk space.
+    #[arg(long)]
+    skip_disk_check: bool,
+}
+
+/// The bytes that may be written to the disk of a machine.
+#[derive(Clone)]
+pub(crate) struct Room {
+    machine: String,
+    disk: Disk,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("the disk of {machine} is too full for {}: {state}. Free some space", size(*bytes))]
+pub(crate) struct DiskFull {
+    machine: String,
+    bytes: u64,
+    state: String,
+}
+
+impl DiskFull {
+    /// The error of a command that has the flag of [`Space`].
+    pub(crate) fn with_flag(self) -> anyhow::Error {
+        anyhow!("{self}, or pass --skip-disk-check")
+    }
+}
+
+impl Space {
+    /// `None` if it is not known, or the user does not care.
+    fn room(self, target: &Target) -> Option<Room> {
+        if self.skip_disk_check {
+            return None;
+        }
+        let machine = machine(target.pod.as_ref()?);
+        Some(Room { machine: machine.into(), disk: Disk::of_machine(&target.kubectl, machine)? })
+    }
+
+    /// The reserve for a backup of these validators and miners to a local path.
+    pub(crate) fn reserve_at<'a>(
+        self,
+        kubectl: &Kubectl,
+        path: &Path,
+        nodes: impl IntoIterator<Item = &'a Node>,
+    ) -> Result<Reserve> {
+        if self.skip_disk_check {
+            return Ok(Reserve(0));
+        }
+        let machines: BTreeSet<_> =
+            nodes.into_iter().filter_map(|node| node.status.pod.as_ref()?.node.as_ref()).collect();
+        let disks = machines.into_iter().filter_map(|machine| Disk::of_machine(kubectl, machine));
+        Ok(Reserve::of(disk::capacity_at(path)?, disks))
+    }
+
+    pub(crate) fn check_download(self, target: &Target) -> Result<()> {
+        self.room(target).map_or(Ok(()), |room| room.check(DOWNLOAD))
+    }
+
+    /// `None` also for a volume with a disk of its own.
+    pub(crate) fn of_claim(self, target: &Target, claim: &str) -> Option<Room> {
+        let claim: PersistentVolumeClaim = target.kubectl.get(&["persistentvolumeclaim", claim]).ok()?;
+        let volume: PersistentVolume = target.kubectl.get(&["persistentvolume", &claim.spec?.volume_name?]).ok()?;
+        volume.spec.filter(|spec| spec.local.is_some() || spec.host_path.is_some())?;
+        self.room(target)
+    }
+}
+
+impl Room {
+    #[cfg(test)]
+    pub(crate) fn of(bytes: u64) -> Self {
+        Self { machine: "server".into(), disk: Disk { free: bytes + RESERVE, ..Disk::default() } }
+    }
+
+    pub(crate) fn check(&self, bytes: u64) -> Result<()> {
+        ensure!(
+            bytes + RESERVE <= self.disk.room(),
+            DiskFull { machine: self.machine.clone(), bytes, state: self.disk.describe() }
+        );
+        Ok(())
+    }
+}
+
+/// The bytes that a backup leaves free on its disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Reserve(pub(crate) u64);
+
+impl Reserve {
+    /// Kubernetes does not say which local path is on a kubelet's disk. A disk with exactly its size is taken to be that one.
+    fn of(capacity: u64, mut kubelet_disks: impl Iterator<Item = Disk>) -> Self {
+        match kubelet_disks.find(|disk| disk.capacity == capacity) {
+            Some(shared) => Self(BACKUP_RESERVE.max(shared.limit + RESERVE)),
+            None => Self(BACKUP_RESERVE.min(capacity / 10)),
+        }
+    }
+
+    /// Fails unless the reserve remains after these bytes are added to a file.
+    pub(crate) fn check(self, file: &File, bytes: u64) -> Result<()> {
+        let stats = rustix::fs::fstatvfs(file)?;
+        let free = stats.f_bavail.saturating_mul(stats.f_frsize);
+        // Some network file systems report no size.
+        ensure!(
+            stats.f_blocks == 0 || free.saturating_sub(bytes) >= self.0,
+            "the backup's disk is down to {}, and {} must stay free so that no validator loses its data: \
+             free some space, back up to another disk, or pass --skip-disk-check",
+            size(free),
+            size(self.0)
+        );
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_disk_that_holds_no_validators_has_a_reserve_below_4_gib() {
+        let kubelets = [(20, 3), (2000, 200)].map(|(gib, limit)| Disk {
+            capacity: gib * GIB,
+            limit: limit * GIB,
+            ..Disk::default()
+        });
+        let reserves = [20, 2000, 10, 500].map(|gib| Reserve::of(gib * GIB, kubelets.into_iter()).0 / GIB);
+        assert_eq!(reserves, [4, 201, 1, 4]);
+    }
+}

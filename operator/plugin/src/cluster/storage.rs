@@ -1,0 +1,165 @@
+//! Where a validator or miner stores its data, also while it has no pod.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, Result};
+use crds::v1alpha1::annotations::{ACTIVE_REPLICA, LEFT_BEHIND};
+use crds::v1alpha1::files::{DATA_VOLUME, SIDECAR_ID, data_claim};
+use crds::v1alpha1::{GROUP, Network};
+use jiff::Timestamp;
+use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::core::v1::{
+    Container, LocalObjectReference, PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, PodSpec, Volume,
+    VolumeMount,
+};
+use serde_json::json;
+use sidecar_data::Settings;
+
+use super::target::{Target, machine};
+use super::volume_pod;
+use crate::cluster::kubectl::{Kubectl, List};
+use crate::cluster::node::Node;
+use crate::output;
+
+const SIDECAR_IMAGE: &str = "MYCELIUM_SIDECAR_IMAGE";
+/// Of a PVC: when a restore or a copy has last filled it. A backup then accepts it in place of an earlier PVC.
+pub(crate) const FILLED_AT: &str = "mycelium.network/filled-at";
+
+/// Without the annotation, the data is still in place, so a failure is only a warning.
+pub(crate) fn mark_filled(target: &Target, claim: &str) {
+    let patch = json!({ "metadata": { "annotations": { FILLED_AT: Timestamp::now() } } });
+    if let Err(error) = target.patch(&format!("persistentvolumeclaim/{claim}"), &patch) {
+        output::note(&format!(
+            "warning: cannot annotate the PVC `{claim}`, so the next `backup all` may need --force: {error:#}"
+        ));
+    }
+}
+
+pub(crate) fn template(node: &Node) -> PodSpec {
+    serde_json::from_value(node.spec["template"]["spec"].clone()).unwrap_or_default()
+}
+
+/// The PVCs of a pod, by the name of their volume.
+pub(crate) fn claims(pod: PodSpec) -> BTreeMap<String, String> {
+    pod.volumes
+        .into_iter()
+        .flatten()
+        .filter_map(|one| Some((one.name, one.persistent_volume_claim?.claim_name)))
+        .collect()
+}
+
+pub(crate) fn template_claims(node: &Node) -> BTreeMap<String, String> {
+    claims(template(node))
+}
+
+/// The images of the template, by the name of their container.
+pub(crate) fn template_images(node: &Node) -> BTreeMap<String, String> {
+    let pod = template(node);
+    let containers = pod.containers.into_iter().chain(pod.init_containers.into_iter().flatten());
+    containers.filter_map(|one| Some((one.name, one.image?))).collect()
+}
+
+/// The PVCs with a node's data, by the name of their volume.
+pub(crate) fn data_claims(target: &Target) -> Result<BTreeMap<String, String>> {
+    let mut all = template_claims(&target.node);
+    if target.node.has_state() {
+        all.insert(DATA_VOLUME.into(), state_claim(target)?);
+    }
+    Ok(all)
+}
+
+pub(crate) fn first_state_claim(target: &Target) -> String {
+    data_claim(&target.object_name())
+}
+
+/// The PVC of `spec.state` that the active replica uses. It may not exist yet.
+fn state_claim(target: &Target) -> Result<String> {
+    if let Some(mounted) = target.pod.clone().and_then(|pod| claims(pod.spec?).remove(DATA_VOLUME)) {
+        return Ok(mounted);
+    }
+    let (first, replica) = (first_state_claim(target), target.node.annotation(ACTIVE_REPLICA).unwrap_or("0"));
+    let all = target.kubectl.get::<List<PersistentVolumeClaim>>(&["persistentvolumeclaims"])?.items;
+    let in_use = all
+        .into_iter()
+        .map(|claim| claim.metadata)
+        .filter(|claim| claim.annotations.as_ref().is_none_or(|annotations| !annotations.contains_key(LEFT_BEHIND)));
+    let is_own = |name: &String| name.starts_with(&format!("{first}.{replica}.")) || (replica == "0" && *name == first);
+    let found = in_use.filter_map(|claim| claim.name).filter(is_own).min();
+    Ok(found.unwrap_or(first))
+}
+
+pub(crate) fn settings(node: &Node) -> Settings {
+    Settings {
+        exclude: serde_json::from_value(node.spec["state"]["exclude"].clone()).unwrap_or_default(),
+        new_revision: node.status.pod.as_ref().and_then(|pod| pod.image.clone()),
+        ..Settings::default()
+    }
+}
+
+pub(crate) fn operator(kubectl: &Kubectl) -> Result<Deployment> {
+    let selector = "--selector=app.kubernetes.io/name=mycelium,app.kubernetes.io/component=operator";
+    let mut found: List<Deployment> = kubectl.get(&["deployments", "--all-namespaces", selector])?;
+    found.items.pop().context("Mycelium is not installed in this cluster: run `kubectl mycelium install`")
+}
+
+pub(crate) fn network_resource(name: &str) -> String {
+    format!("networks.{GROUP}/{name}")
+}
+
+/// The pod from which a temporary pod takes its volumes, users and sidecar image: the running one, or else one from the spec.
+pub(crate) fn model_pod(target: &Target) -> Result<PodSpec> {
+    if let Some(pod) = target.pod.as_ref().filter(|pod| !machine(pod).is_empty()) {
+        return volume_pod::spec(pod).cloned();
+    }
+    let (node, mut pod) = (&target.node, template(&target.node));
+    let security = pod.security_context.get_or_insert_default();
+    security.fs_group.get_or_insert(SIDECAR_ID);
+    security.fs_group_change_policy.get_or_insert("OnRootMismatch".into());
+    if node.has_state() {
+        let claim = PersistentVolumeClaimVolumeSource { claim_name: state_claim(target)?, read_only: None };
+        let volume = Volume { name: DATA_VOLUME.into(), persistent_volume_claim: Some(claim), ..Volume::default() };
+        pod.volumes.get_or_insert_default().push(volume);
+        let program = node.spec["sidecar"]["containers"][0].as_str();
+        if let Some(program) = pod.containers.iter_mut().find(|one| program.is_none_or(|name| name == one.name)) {
+            let mount = VolumeMount { name: DATA_VOLUME.into(), ..VolumeMount::default() };
+            program.volume_mounts.get_or_insert_default().push(mount);
+        }
+    }
+    add_sidecar(target, &mut pod)?;
+    Ok(pod)
+}
+
+fn operator_variables(kubectl: &Kubectl) -> Result<BTreeMap<String, String>> {
+    let containers = operator(kubectl)?.spec.and_then(|spec| spec.template.spec).unwrap_or_default().containers;
+    let variables = containers.into_iter().flat_map(|container| container.env.into_iter().flatten());
+    Ok(variables.filter_map(|variable| Some((variable.name, variable.value?))).collect())
+}
+
+/// The sidecar image of this installation.
+pub(crate) fn default_sidecar_image(kubectl: &Kubectl) -> Result<Option<String>> {
+    Ok(operator_variables(kubectl)?.remove(SIDECAR_IMAGE))
+}
+
+fn add_sidecar(target: &Target, pod: &mut PodSpec) -> Result<()> {
+    let network: Option<Network> = target.kubectl.find(&network_resource(target.node.network()))?;
+    let of_network = network.map(|network| network.spec.sidecar).unwrap_or_default();
+    let variables = operator_variables(&target.kubectl)?;
+    let of_operator = |name: &str| variables.get(name).map(String::as_str);
+    let own = target.node.spec["sidecar"]["image"].as_str();
+    let image = own.or(of_network.image.as_deref()).or(of_operator(SIDECAR_IMAGE));
+    let security = json!({
+        "runAsNonRoot": true, "allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true,
+        "capabilities": { "drop": ["ALL"] }, "seccompProfile": { "type": "RuntimeDefault" },
+    });
+    pod.init_containers.get_or_insert_default().push(Container {
+        name: "sidecar".into(),
+        image: Some(image.context("the operator has no default sidecar image: set spec.sidecar.image")?.into()),
+        image_pull_policy: of_network.image_pull_policy.map(|policy| policy.as_str().into()),
+        security_context: serde_json::from_value(security)?,
+        ..Container::default()
+    });
+    let names = of_operator("MYCELIUM_IMAGE_PULL_SECRETS").into_iter().flat_map(|names| names.split(','));
+    let secrets = names.map(|name| LocalObjectReference { name: name.into() }).chain(of_network.image_pull_secrets);
+    pod.image_pull_secrets.get_or_insert_default().extend(secrets);
+    Ok(())
+}

@@ -1,0 +1,316 @@
+//! The node that a command acts on, with its pod.
+//!
+//! A status can be older than a command's change. So results are read from the pod, and conditions only explain a wait.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use crds::v1alpha1::annotations::{SETTINGS_HASH, SIDECAR_IMAGE, SOURCE, SPEC_HASH};
+use crds::v1alpha1::conditions::{INVALID_SPEC, UP_TO_DATE, reason};
+use crds::v1alpha1::{GROUP, Phase};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use serde_json::{Value, json};
+
+use crate::cluster::kubectl::{Kubectl, List};
+use crate::cluster::node::Node;
+use crate::cluster::wait::{Progress, Timeout};
+use crate::output;
+
+/// A program may fail while its chain or its database starts. After this many restarts, the wait for it ends.
+const RESTARTS_MAX: i32 = 3;
+
+#[derive(Clone)]
+pub(crate) struct Target {
+    pub(crate) kubectl: Kubectl,
+    pub(crate) node: Node,
+    pub(crate) pod: Option<Pod>,
+}
+
+impl Target {
+    pub(crate) fn find(kubectl: &Kubectl, name: &str) -> Result<Self> {
+        Self::of(kubectl, Node::find(kubectl, name)?).now()
+    }
+
+    /// A node whose pod is not known yet. It need not exist in the cluster.
+    pub(crate) fn of(kubectl: &Kubectl, node: Node) -> Self {
+        Self { kubectl: kubectl.in_namespace(node.namespace()), node, pod: None }
+    }
+
+    /// The node and its pod as they are now.
+    pub(crate) fn now(&self) -> Result<Self> {
+        self.reload()?.with_context(|| format!("`{}` was deleted", self.node.reference()))
+    }
+
+    /// Like [`Self::find`], for commands that need the operator to act.
+    pub(crate) fn find_managed(kubectl: &Kubectl, name: &str) -> Result<Self> {
+        let target = Self::find(kubectl, name)?;
+        target.check_managed()?;
+        Ok(target)
+    }
+
+    pub(crate) fn check_managed(&self) -> Result<()> {
+        let name = self.node.reference();
+        ensure!(self.node.metadata.deletion_timestamp.is_none(), "{name} is being deleted");
+        ensure!(self.node.spec["paused"] != true, "{name} is paused: set spec.paused to false");
+        ensure!(self.node.spec["suspend"] != true, "{name} is suspended: set spec.suspend to false");
+        match self.current(INVALID_SPEC).filter(|invalid| invalid.status == "True") {
+            Some(invalid) => bail!("the spec of {name} is invalid: {}", invalid.message),
+            None => Ok(()),
+        }
+    }
+
+    /// `None` if the node is gone.
+    pub(crate) fn reload(&self) -> Result<Option<Self>> {
+        let pod = format!("pod/{}", self.object_name());
+        let text = self.kubectl.run(&["get", &self.resource(), &pod, "--ignore-not-found", "--output=json"])?;
+        let items = if text.trim().is_empty() { Vec::new() } else { serde_json::from_str::<List<Value>>(&text)?.items };
+        let of_kind = |kind: &str| items.iter().find(|item| item["kind"] == kind).cloned();
+        let Some(node) = of_kind(&self.node.kind) else { return Ok(None) };
+        let pod = of_kind("Pod").map(serde_json::from_value).transpose()?;
+        Ok(Some(Self { kubectl: self.kubectl.clone(), node: serde_json::from_value(node)?, pod }))
+    }
+
+    pub(crate) fn resource(&self) -> String {
+        format!("{}s.{GROUP}/{}", self.node.kind.to_lowercase(), self.node.name())
+    }
+
+    /// Name of the pod.
+    pub(crate) fn object_name(&self) -> String {
+        format!("{}-{}", self.node.kind.to_lowercase(), self.node.name())
+    }
+
+    pub(crate) fn pod(&self) -> Result<&Pod> {
+        let name = self.node.reference();
+        self.pod.as_ref().with_context(|| format!("{name} has no pod: `kubectl mycelium why {name}` shows the cause"))
+    }
+
+    /// A condition, unless it describes an earlier spec.
+    pub(crate) fn current(&self, type_: &str) -> Option<&Condition> {
+        self.node.condition(type_).filter(|_| self.node.status.observed_generation == self.node.metadata.generation)
+    }
+
+    pub(crate) fn has_reason(&self, type_: &str, reason: &str) -> bool {
+        self.current(type_).is_some_and(|condition| condition.reason == reason)
+    }
+
+    pub(crate) fn patch(&self, object: &str, patch: &Value) -> Result<()> {
+        // Flux takes back the fields of managers whose name starts with `kubectl`.
+        let args = ["patch", object, "--type=merge", "--field-manager=mycelium-plugin", &format!("--patch={patch}")];
+        self.kubectl.run(&args).map(drop)
+    }
+
+    pub(crate) fn patch_node(&self, patch: &Value) -> Result<()> {
+        self.patch(&self.resource(), patch)
+    }
+
+    /// Replaces the spec and the annotations in one step, unless somebody has edited the spec in the meantime.
+    pub(crate) fn rewrite(&self, change: impl FnOnce(&mut Value, &mut BTreeMap<String, String>)) -> Result<()> {
+        let (mut spec, mut annotations) =
+            (self.node.spec.clone(), self.node.metadata.annotations.clone().unwrap_or_default());
+        change(&mut spec, &mut annotations);
+        let patch = json!([
+            { "op": "test", "path": "/metadata/generation", "value": self.node.metadata.generation },
+            { "op": "replace", "path": "/spec", "value": spec },
+            { "op": "add", "path": "/metadata/annotations", "value": annotations },
+        ]);
+        let args =
+            ["patch", &self.resource(), "--type=json", "--field-manager=mycelium-plugin", "--patch-file=/dev/stdin"];
+        self.kubectl.send(&args, &patch).map(drop)
+    }
+
+    /// Waits until a node that was just suspended has no pod, and gets none.
+    pub(crate) fn until_stopped(&self, timeout: &Timeout) -> Result<()> {
+        self.until(timeout, |now| {
+            ensure!(now.node.is_suspended(), "something has reset spec.suspend: pause your GitOps tool, and try again");
+            let is_stopped = now.pod.is_none() && now.node.status.observed_generation == now.node.metadata.generation;
+            Ok(if is_stopped { Progress::Done(()) } else { Progress::Pending("the pod is stopping".into()) })
+        })
+    }
+
+    /// Creates an object that is deleted together with the node, if that exists.
+    pub(crate) fn create_owned(&self, mut manifest: Value) -> Result<()> {
+        let (node, version) = (&self.node, format!("{GROUP}/v1alpha1"));
+        let owner = json!({ "apiVersion": version, "kind": node.kind, "name": node.name(), "uid": node.metadata.uid });
+        if node.metadata.uid.is_some() {
+            manifest["metadata"]["ownerReferences"] = json!([owner]);
+        }
+        let mut file = tempfile::NamedTempFile::new()?;
+        serde_json::to_writer(&mut file, &manifest)?;
+        self.kubectl.run(&["create", &format!("--filename={}", file.path().display())]).map(drop)
+    }
+
+    /// Annotates this pod, and no later one with its name.
+    pub(crate) fn annotate_pod(&self, annotations: &Value) -> Result<()> {
+        let metadata = json!({ "uid": self.pod()?.metadata.uid, "annotations": annotations });
+        self.patch(&format!("pod/{}", self.object_name()), &json!({ "metadata": metadata }))
+    }
+
+    /// Asks the operator for something, with one of the annotations for requests.
+    pub(crate) fn request(&self, annotation: &str) -> Result<()> {
+        self.annotate_pod(&json!({ annotation: Timestamp::now() }))
+    }
+
+    /// Waits for a pod that is there to stay, because a request ends with its pod.
+    pub(crate) fn until_settled(&self, timeout: &Timeout) -> Result<Self> {
+        self.until(timeout, |now| {
+            let stays = now.pod.as_ref().is_some_and(|pod| pod.metadata.deletion_timestamp.is_none());
+            let is_changing = |reason: &str| [reason::REPLACING, reason::POD_STARTING].contains(&reason);
+            if !stays || now.current(UP_TO_DATE).is_none_or(|condition| is_changing(&condition.reason)) {
+                return Ok(now.explain(UP_TO_DATE));
+            }
+            match now.node.status.phase {
+                None => bail!(
+                    "the operator is older than this plugin: upgrade the operator, \
+                     or use the plugin from the same release"
+                ),
+                Some(Phase::RollingBack) => Ok(Progress::Pending("the rollback has not finished yet".into())),
+                Some(_) => Ok(Progress::Done(now)),
+            }
+        })
+    }
+
+    pub(crate) fn is_other(&self, pod: &Pod) -> bool {
+        self.pod.as_ref().is_none_or(|own| own.metadata.uid != pod.metadata.uid)
+    }
+
+    /// Prints the result of a command.
+    pub(crate) fn say(&self, result: &str) -> Result<()> {
+        output::print(&(output::line(&format!("{} {result}", self.node.reference())) + "\n"))
+    }
+
+    /// Waits until `check` accepts the state of the node. An API server that fails for a moment does not end the wait.
+    pub(crate) fn until<T>(&self, timeout: &Timeout, mut check: impl FnMut(Self) -> Result<Progress<T>>) -> Result<T> {
+        let name = self.node.reference();
+        timeout.until(|| match self.reload() {
+            Ok(now) => Ok(check(now.with_context(|| format!("{name} was deleted"))?)?.of(&name)),
+            Err(error) => Ok(Progress::Pending(format!("{error:#}"))),
+        })
+    }
+
+    /// Waits until a pod that `is_new` accepts is ready. Before that pod exists, `UpToDate` or the condition `cause` explains the wait.
+    pub(crate) fn until_ready(
+        &self,
+        timeout: &Timeout,
+        cause: &str,
+        mut is_new: impl FnMut(&Self, &Pod) -> Result<bool>,
+    ) -> Result<Pod> {
+        let (mut was_new, mut was_ready) = (false, false);
+        let ready = self.until(timeout, |now| {
+            now.check_managed()?;
+            let had_been_ready = std::mem::take(&mut was_ready);
+            let pod = match &now.pod {
+                None => return Ok(now.explain(UP_TO_DATE)),
+                Some(pod) if pod.metadata.deletion_timestamp.is_some() => {
+                    return Ok(Progress::Pending("the old pod is terminating".into()));
+                }
+                Some(pod) => pod,
+            };
+            if !is_new(&now, pod)? {
+                ensure!(!was_new, "the new pod did not work, and was rolled back");
+                return Ok(now.explain(cause));
+            }
+            was_new = true;
+            // A program that crashes is ready for a moment after each start.
+            Ok(match fault(pod)? {
+                None if had_been_ready => Progress::Done(pod.clone()),
+                fault => {
+                    was_ready = fault.is_none();
+                    Progress::Pending(fault.unwrap_or_else(|| "the new pod is starting".into()))
+                }
+            })
+        });
+        ready.with_context(|| format!("the request for {} was made, but has not succeeded", self.node.reference()))
+    }
+
+    /// What the operator waits for, by `UpToDate` or else by the condition `cause`.
+    pub(crate) fn explain<T>(&self, cause: &str) -> Progress<T> {
+        // These reasons are what the commands answer, so they are from before the request.
+        let answered = [reason::ROLLED_BACK, reason::UPDATE_FAILED, reason::AWAITING_APPROVAL];
+        let mut conditions = [UP_TO_DATE, cause].into_iter().filter_map(|type_| self.current(type_));
+        let found = conditions.find(|found| found.status == "False" && !answered.contains(&found.reason.as_str()));
+        Progress::Pending(found.map_or("the operator has not acted yet", |found| &found.message).into())
+    }
+}
+
+/// Why a pod is not ready. A container that keeps crashing is an error.
+pub(crate) fn fault(pod: &Pod) -> Result<Option<String>> {
+    let Some(reason) = unready_reason(pod) else { return Ok(None) };
+    if let Some(container) = statuses(pod).find(|container| !container.ready && container.restart_count >= RESTARTS_MAX)
+    {
+        bail!("{}", keeps_failing(pod, container));
+    }
+    Ok(Some(reason))
+}
+
+pub(crate) fn keeps_failing(pod: &Pod, container: &ContainerStatus) -> String {
+    let name = pod.metadata.name.as_deref().unwrap_or_default();
+    format!("container `{0}` keeps failing: `kubectl logs {name} -c {0} --previous` shows the cause", container.name)
+}
+
+/// `None` if the pod is ready.
+pub(crate) fn unready_reason(pod: &Pod) -> Option<String> {
+    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    if conditions.clone().any(|condition| condition.type_ == "Ready" && condition.status == "True") {
+        return None;
+    }
+    let unscheduled =
+        conditions.find(|condition| condition.type_ == "PodScheduled").and_then(|one| one.message.clone());
+    let waiting = |container: &ContainerStatus| {
+        let message = container.state.as_ref()?.waiting.as_ref()?.message.as_ref()?;
+        Some(format!("container `{}`: {message}", container.name))
+    };
+    Some(unscheduled.or_else(|| statuses(pod).find_map(waiting)).unwrap_or("the new pod is starting".into()))
+}
+
+/// The init containers first.
+pub(crate) fn statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
+    pod.status
+        .iter()
+        .flat_map(|status| [&status.init_container_statuses, &status.container_statuses])
+        .flatten()
+        .flatten()
+}
+
+pub(crate) fn annotation<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
+    pod.metadata.annotations.as_ref()?.get(name).map(String::as_str)
+}
+
+pub(crate) fn machine(pod: &Pod) -> &str {
+    pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default()
+}
+
+/// Differs between a pod and the one to which it is rolled back. That one has a digest in place of a tag that has moved.
+pub(crate) fn fingerprint(pod: &Pod) -> String {
+    format!("{:?} {}", [SPEC_HASH, SETTINGS_HASH, SIDECAR_IMAGE].map(|name| annotation(pod, name)), images(pod))
+}
+
+/// The commit, and the images of the program's containers.
+pub(crate) fn images(pod: &Pod) -> String {
+    let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
+    annotation(pod, SOURCE)
+        .into_iter()
+        .chain(containers.filter_map(|container| container.image.as_deref()))
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_container_that_keeps_failing_ends_the_wait() {
+        let after = |restarts: i32, ready: &str| {
+            let state = json!({ "waiting": { "reason": "CrashLoopBackOff", "message": "back-off" } });
+            let container = json!({ "name": "main", "ready": false, "restartCount": restarts, "state": state });
+            let status =
+                json!({ "conditions": [{ "type": "Ready", "status": ready }], "containerStatuses": [container] });
+            fault(&serde_json::from_value(json!({ "status": status })).unwrap()).map_err(|error| error.to_string())
+        };
+        assert_eq!(after(2, "False"), Ok(Some("container `main`: back-off".into())));
+        assert!(after(3, "False").unwrap_err().contains("-c main --previous"));
+        assert_eq!(after(3, "True"), Ok(None));
+    }
+}

@@ -1,0 +1,60 @@
+//! `acknowledge`: lets a sidecar sign again after it has found a second signer.
+
+use anyhow::{Context as _, Result, bail};
+use crds::v1alpha1::conditions::SIGNING;
+use crds::v1alpha1::conditions::reason::PREVIOUS_POD_ACTIVE;
+use sidecar_util::http::{SignerState, SignerStatus};
+
+use crate::cluster::kubectl::Kubectl;
+use crate::cluster::target::Target;
+use crate::cluster::wait::{Progress, Wait};
+use crate::output;
+
+/// Resume signing after a second signer was detected.
+///
+/// The sidecar stops signing when another process uses the same hotkey on the same subnet. Stop that process before you
+/// run this command, or its next signature will stop the sidecar again.
+#[derive(clap::Args)]
+#[command(after_help = "Examples:
+  kubectl mycelium acknowledge val-1")]
+pub(crate) struct Args {
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME.
+    name: String,
+    #[command(flatten)]
+    wait: Wait,
+}
+
+pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
+    let target = Target::find(kubectl, &args.name)?;
+    target.pod()?;
+    let before = signer(&target)?;
+    if before.state != SignerState::ForeignSigner && before.reason != PREVIOUS_POD_ACTIVE {
+        return target.say("has not detected a second signer, so nothing was changed");
+    }
+    output::note(&format!("acknowledging: {}", before.detail.unwrap_or_default()));
+    target.kubectl.sidecar(&target.object_name(), &["signer", "acknowledge"])?;
+    if !args.wait.is_on {
+        return target.say("acknowledged");
+    }
+    target.until(&args.wait.timeout, |now| {
+        let signer = signer(&now)?;
+        let is_shown = now.node.condition(SIGNING).is_some_and(|signing| signing.status == "True");
+        Ok(match signer.state {
+            SignerState::ForeignSigner => {
+                bail!("the other process is still signing: {}", signer.detail.unwrap_or_default())
+            }
+            SignerState::Held if is_shown => Progress::Done(()),
+            SignerState::Held => {
+                Progress::Pending("the sidecar is signing, but the status does not show it yet".into())
+            }
+            _ => Progress::Pending(signer.detail.unwrap_or(signer.reason)),
+        })
+    })?;
+    target.say("is signing again")
+}
+
+fn signer(target: &Target) -> Result<SignerStatus> {
+    let status = target.kubectl.sidecar(&target.object_name(), &["status", "--output=json"])?;
+    let mut status: serde_json::Value = serde_json::from_str(&status)?;
+    serde_json::from_value(status["signer"].take()).context("the sidecar is starting: try again in a moment")
+}

@@ -1,0 +1,246 @@
+//! `adopt`: moves a program that pm2 or Compose runs on this machine into the cluster, and back.
+//!
+//! | modules | job |
+//! |---|---|
+//! | [`pm2`], [`compose`], [`plan`], [`data`], [`scripts`] | Read what runs, convert it with `import`, and show the plan |
+//! | [`preparation`] | Do everything that is possible while the old validator runs |
+//! | [`decide`], [`worker`], [`transfer`] | Choose and take each step after that, in a process that outlives the terminal |
+//! | [`baseline`], [`deadline`], [`verify`] | Judge the result by the chain |
+//! | [`record`], [`follow`] | Save the stage and show the worker's log, so that the same command continues after any interruption |
+//! | [`back`], [`restart`] | Revert a migration with the pod's files, and check that the old validator runs |
+
+mod app;
+mod back;
+mod baseline;
+mod chain;
+mod compose;
+mod data;
+mod deadline;
+mod decide;
+mod follow;
+mod hotkey;
+mod plan;
+mod pm2;
+mod preparation;
+mod record;
+mod restart;
+mod scripts;
+mod transfer;
+mod verify;
+mod worker;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::ValueEnum;
+
+use self::app::App;
+use self::deadline::Deadline;
+use self::record::{Move, Stage};
+use crate::cluster::kubectl::Kubectl;
+use crate::cluster::wait;
+use crate::commands::import;
+use crate::help::heading;
+use crate::{host, output};
+
+/// A check whose question the user can overrule.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Check {
+    /// The chain accepts weights from this hotkey. With --back, the host still has the hotkey file and the script.
+    Doctor,
+    /// The subnet's libraries and the signing hook load in the new environment.
+    Libraries,
+    /// The pod installs the same package versions as the host.
+    Packages,
+    /// All required files are copied to the pod or, with --back, to the host.
+    Files,
+    /// No updater left on the host can restart the old process.
+    Updaters,
+    /// There are no dependencies between the migrated services and those left on the host.
+    Neighbours,
+    /// The migration does not leave testnet, or switch from your own subtensor node to the public endpoint.
+    Endpoint,
+    /// No volume hides the code of later images. With --back, the host has the same code version that the pod last ran.
+    Code,
+}
+
+/// Migrate a running validator or miner from pm2 or Docker Compose.
+///
+/// Run this command on the machine where the validator or miner runs. It shows a plan, asks for confirmation, and
+/// migrates the process into the cluster together with its scores. The first pod runs the same code with the same
+/// packages.
+///
+/// If the pod keeps crashing or misses the --revert-after deadline, the migration is reverted automatically. The
+/// command also fails if the pod's first weights match neither the old validator's weights nor the consensus. To resume
+/// an interrupted migration, run the same command again.
+#[derive(clap::Args)]
+#[group(skip)]
+#[command(
+    mut_arg("input", |arg| arg.required(false).value_name("NAME").help("pm2 app, or Compose service as SERVICE or PROJECT/SERVICE. Omit NAME to list the candidates")),
+    mut_arg("profile", |arg| arg.hide(true)),
+    mut_arg("project_name", |arg| arg.hide(true)),
+    mut_arg("git", |arg| arg.hide(true)),
+    mut_arg("with_data", |arg| arg.hide(true)),
+    mut_arg("wait_for_state", |arg| arg.hide(true)),
+    mut_arg("output", |arg| arg.hide(true)),
+    after_help = "Examples:
+  # List the pm2 apps and Compose services that can be migrated
+  kubectl mycelium adopt
+
+  # Review the plan for the app sn7
+  kubectl mycelium adopt sn7 --dry-run
+
+  # Migrate it
+  kubectl mycelium adopt sn7
+
+  # Revert the migration
+  kubectl mycelium adopt sn7 --back"
+)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
+pub(crate) struct Args {
+    /// Show the plan without changing anything.
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    yes: bool,
+    /// Revert the migration: stop the pod, copy the files that it wrote back to the host, and restart the old process.
+    #[arg(long, help_heading = heading::MIGRATION)]
+    back: bool,
+    /// Also stop this pm2 app or container, such as an auto-updater. --back restarts it.
+    #[arg(long, value_name = "NAME", help_heading = heading::MIGRATION)]
+    stop: Vec<String>,
+    /// Also copy this directory, which can be on any disk, or the target of this symlink in a copied directory. For pm2
+    /// apps only.
+    #[arg(long, value_name = "PATH", help_heading = heading::DATA)]
+    copy: Vec<PathBuf>,
+    /// Do not copy this file or directory, for example another subnet's models. For a path inside a container, use
+    /// SERVICE:PATH.
+    #[arg(long, value_name = "PATH", help_heading = heading::DATA)]
+    leave_out: Vec<PathBuf>,
+    /// Path to the hotkey file, if it is not in the validator's or miner's wallet on this machine.
+    #[arg(long, value_name = "FILE", help_heading = heading::WALLET)]
+    hotkey_file: Option<PathBuf>,
+    /// Revert the migration if the pod has not set weights this long after the old process stopped, for example `3h`. 0
+    /// disables the deadline. Default: half the time until the old weights expire, or one hour for a miner.
+    #[arg(long, value_name = "DURATION", value_parser = wait::parse, help_heading = heading::MIGRATION)]
+    revert_after: Option<Duration>,
+    /// Delete volumes left by an earlier attempt, even if they contain data that was never copied back to this machine.
+    #[arg(long, help_heading = heading::DATA)]
+    delete_volumes: bool,
+    /// Continue even if this preflight check fails.
+    #[arg(long, value_name = "CHECK", value_delimiter = ',', help_heading = heading::MIGRATION)]
+    skip_check: Vec<Check>,
+    /// Be the process that outlives the terminal.
+    #[arg(long, hide = true)]
+    worker: bool,
+    #[command(flatten)]
+    import: import::Args,
+}
+
+impl Args {
+    fn skips(&self, check: Check) -> bool {
+        self.skip_check.contains(&check)
+    }
+}
+
+pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
+    let Some(name) = args.import.input.as_ref().map(|name| name.to_string_lossy()) else {
+        ensure!(
+            !args.back,
+            "--back needs the name of an app or service: `kubectl mycelium adopt` lists the migrations"
+        );
+        return list();
+    };
+    if args.worker {
+        return worker::run(kubectl, &name);
+    }
+    let mut moved = Move::all()?;
+    // Until its stop and after its return, the app itself is listed.
+    moved.retain(|one| !one.stage.is_at_home() && one.names.iter().any(|own| *own == name));
+    if args.back {
+        return back::run(kubectl, args, &only(moved, &name, Move::name)?);
+    }
+    let mut apps = App::all()?;
+    apps.retain(|app| app.names().iter().any(|own| *own == name) && moved.iter().all(|one| one.name() != app.name()));
+    match (moved.len(), apps.len()) {
+        (1, 0) => resume(kubectl, args, moved.remove(0)),
+        (0, _) => start(kubectl, args, &only(apps, &name, App::name)?),
+        _ => {
+            let names: Vec<_> = moved.iter().map(Move::name).chain(apps.iter().map(App::name)).collect();
+            bail!("`{name}` is ambiguous: use `{}`", names.join("` or `"))
+        }
+    }
+}
+
+fn only<T>(mut found: Vec<T>, name: &str, name_of: fn(&T) -> &str) -> Result<T> {
+    let names: Vec<_> = found.iter().map(name_of).collect();
+    ensure!(names.len() < 2, "`{name}` is ambiguous: use `{}`", names.join("` or `"));
+    found.pop().with_context(|| {
+        format!("no pm2 app or Compose service named `{name}` to migrate or revert: `kubectl mycelium adopt` lists the names. Run it as the user who started the validator or miner")
+    })
+}
+
+fn list() -> Result<ExitCode> {
+    let (at_home, moves): (Vec<_>, Vec<_>) = Move::all()?.into_iter().partition(|one| one.stage.is_at_home());
+    let mut rows = vec![["NAME", "UNDER", "STATE"].map(String::from).to_vec()];
+    for app in App::all()?.iter().filter(|app| moves.iter().all(|one| one.name() != app.name())) {
+        let reverted = at_home.iter().find(|one| one.name() == app.name() && one.failure.is_some());
+        rows.push(vec![app.name().into(), app.manager().into(), reverted.map_or(app.describe(), Move::describe)]);
+    }
+    rows.extend(moves.iter().map(|one| vec![one.name().into(), "Mycelium".into(), one.describe()]));
+    if rows.len() == 1 {
+        output::note("No pm2 apps or Compose services found. Run this command as the user who started them.");
+        return Ok(ExitCode::SUCCESS);
+    }
+    for cell in rows.iter_mut().flatten() {
+        *cell = output::line(cell);
+    }
+    output::print(&(output::table(&rows).join("\n") + "\n"))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn start(kubectl: &Kubectl, args: &Args, app: &App) -> Result<ExitCode> {
+    let mut plan = plan::make(kubectl, args, app)?;
+    plan.sheet.show()?;
+    if args.dry_run {
+        return Ok(ExitCode::SUCCESS);
+    }
+    host::confirm(args.yes)?;
+    let lock = record::lock(app.name())?
+        .context("another `adopt` is already running for this app or service: wait for it to finish")?;
+    preparation::run(kubectl, args, &mut plan).context("the old process is still running")?;
+    plan.record.enter(Stage::Switching)?;
+    drop(lock);
+    if let Some(deadline) = plan.record.deadline() {
+        output::note(&format!("The deadline for the pod is {}.", output::time(deadline.time)));
+    }
+    follow::run(kubectl, &plan.record, Stage::Moved)
+}
+
+fn resume(kubectl: &Kubectl, args: &Args, mut record: Move) -> Result<ExitCode> {
+    output::print(&(output::line(&format!("{}: {}", record.name(), record.describe())) + "\n"))?;
+    if args.dry_run || record.has_succeeded() {
+        return Ok(ExitCode::SUCCESS);
+    }
+    if record.stage == Stage::Moved {
+        let _lock = record::wait_for_lock(record.name())?;
+        record = record.reload()?;
+        record.verdict = Some(verify::run(&record.kubectl(kubectl), &record));
+        record.enter(record.stage)?;
+        return verify::conclude(&record).map(|()| ExitCode::SUCCESS);
+    }
+    if let Some(duration) = args.revert_after
+        && record.stage == Stage::Started
+    {
+        let _lock = record::take_over(record.name())?;
+        record = record.reload()?;
+        if let Some(baseline) = &mut record.baseline {
+            baseline.deadline = Deadline::after(baseline.time, baseline.block, duration);
+        }
+        record.enter(record.stage)?;
+    }
+    follow::run(kubectl, &record, Stage::Moved)
+}

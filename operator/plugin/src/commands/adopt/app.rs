@@ -1,0 +1,158 @@
+//! The two ways in which a program runs before its move.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::decide::OldState;
+use super::plan::Sheet;
+use super::restart::Run;
+use super::{Args, compose, pm2};
+use crate::commands::import::{Imported, Running};
+
+/// A program that could be adopted.
+pub(super) enum App {
+    Pm2(pm2::App),
+    Compose(compose::Service),
+}
+
+/// All that a move stops, and that the way back starts.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) enum Old {
+    Pm2(pm2::Stopped),
+    Compose(Vec<compose::Stopped>),
+}
+
+impl App {
+    pub(super) fn all() -> Result<Vec<Self>> {
+        let apps = pm2::App::all()?.into_iter().map(Self::Pm2);
+        Ok(apps.chain(compose::Service::all()?.into_iter().map(Self::Compose)).collect())
+    }
+
+    /// The first one is unique.
+    pub(super) fn names(&self) -> &[String] {
+        match self {
+            Self::Pm2(app) => std::slice::from_ref(&app.name),
+            Self::Compose(service) => &service.names,
+        }
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.names()[0]
+    }
+
+    pub(super) fn manager(&self) -> &'static str {
+        match self {
+            Self::Pm2(_) => "pm2",
+            Self::Compose(_) => "Compose",
+        }
+    }
+
+    pub(super) fn describe(&self) -> String {
+        match self {
+            Self::Pm2(app) => app.describe(),
+            Self::Compose(service) => service.describe(),
+        }
+    }
+
+    pub(super) fn running(&self, args: &Args) -> Result<Running> {
+        match self {
+            Self::Pm2(app) => app.running(),
+            Self::Compose(service) => service.running(args),
+        }
+    }
+
+    /// Pins the code that runs, and adds what only this machine shows to the plan. Also returns the pm2 apps that update a
+    /// Compose service.
+    pub(super) fn examine(&self, imported: &mut Imported, sheet: &mut Sheet) -> Result<(Old, Option<pm2::Stopped>)> {
+        match self {
+            Self::Pm2(app) => Ok((Old::Pm2(app.examine(imported, sheet)?), None)),
+            Self::Compose(service) => {
+                let (containers, apps) = service.examine(imported, sheet)?;
+                Ok((Old::Compose(containers), apps))
+            }
+        }
+    }
+}
+
+impl Old {
+    pub(super) fn names(&self) -> Vec<&str> {
+        match self {
+            Self::Pm2(apps) => apps.names(),
+            Self::Compose(containers) => containers.iter().map(|container| container.name.as_str()).collect(),
+        }
+    }
+
+    /// The git clone of a pm2 app whose pod runs from git.
+    pub(super) fn checkout(&self) -> Option<&Path> {
+        match self {
+            Self::Pm2(apps) => apps.code.as_ref().map(|(clone, _)| &**clone),
+            Self::Compose(_) => None,
+        }
+    }
+
+    /// `name` is that of the migration.
+    pub(super) fn state(&self, name: &str) -> Result<OldState> {
+        match self {
+            Self::Pm2(_) => pm2::state(name),
+            Self::Compose(containers) => compose::state(containers),
+        }
+    }
+
+    /// The files without which the old program cannot start, each with its description.
+    pub(super) fn required_files(&self, name: &str) -> Vec<(&'static str, PathBuf)> {
+        match self {
+            Self::Pm2(apps) => apps.required_files(name),
+            Self::Compose(_) => Vec::new(),
+        }
+    }
+
+    /// What has become of the old program since its start at the time `started`.
+    pub(super) fn run(&self, name: &str, started: Timestamp) -> Result<Run> {
+        match self {
+            Self::Pm2(_) => pm2::run(name),
+            Self::Compose(containers) => compose::program(containers, name)?.run(started),
+        }
+    }
+
+    /// The last lines of the old program's log.
+    pub(super) fn log(&self, name: &str) -> Result<String> {
+        match self {
+            Self::Pm2(_) => pm2::log(name),
+            Self::Compose(containers) => compose::program(containers, name)?.log(),
+        }
+    }
+
+    /// Creates the containers that were removed, and starts nothing.
+    pub(super) fn recreate(&self) -> Result<()> {
+        match self {
+            Self::Pm2(_) => Ok(()),
+            Self::Compose(containers) => compose::recreate(containers),
+        }
+    }
+
+    /// Fails if an updater has changed the code since the plan.
+    pub(super) fn check_unchanged(&self) -> Result<()> {
+        match self {
+            Self::Pm2(apps) => apps.check_unchanged(),
+            Self::Compose(containers) => compose::check_unchanged(containers),
+        }
+    }
+
+    /// Afterwards, no reboot starts them.
+    pub(super) fn stop(&self) -> Result<()> {
+        match self {
+            Self::Pm2(apps) => apps.stop(),
+            Self::Compose(containers) => compose::stop(containers),
+        }
+    }
+
+    pub(super) fn start(&self) -> Result<()> {
+        match self {
+            Self::Pm2(apps) => apps.start(),
+            Self::Compose(containers) => compose::start(containers),
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! The output of `state pack`. The pod's code has chosen the names in it, so none of them is trusted.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::{Component, Path, PathBuf};
+
+use anyhow::{Context as _, Result};
+use flate2::read::GzDecoder;
+use sidecar_data::Item;
+use tar::EntryType;
+use tempfile::TempPath;
+
+use crate::host::checksum::sha256;
+
+pub(super) type Entry<'a> = tar::Entry<'a, GzDecoder<File>>;
+/// The pod's entries. A file without an item is unchanged, and its content is not in the archive.
+pub(super) type Listing = BTreeMap<PathBuf, Option<Item>>;
+
+pub(super) struct Archive {
+    pub(super) file: TempPath,
+    /// The start of its names.
+    pub(super) prefix: PathBuf,
+}
+
+impl Archive {
+    /// Visits the entries below the prefix, and fails if the archive is damaged.
+    pub(super) fn visit(&self, mut visit: impl FnMut(&Path, &mut Entry) -> Result<()>) -> Result<()> {
+        let mut archive = tar::Archive::new(GzDecoder::new(File::open(&self.file)?));
+        for entry in archive.entries()? {
+            let mut entry = entry?;
+            let name = entry.path()?.into_owned();
+            if let Ok(path) = name.strip_prefix(&self.prefix)
+                && path.components().all(|part| matches!(part, Component::Normal(_)))
+            {
+                visit(path, &mut entry)?;
+            }
+        }
+        io::copy(&mut archive.into_inner(), &mut io::sink())?;
+        Ok(())
+    }
+
+    pub(super) fn list(&self) -> Result<Listing> {
+        let mut listing = Listing::new();
+        self.visit(|path, entry| {
+            let item = match entry.header().entry_type() {
+                EntryType::Directory => Some(Item::Directory),
+                EntryType::Symlink => Some(Item::Link(entry.link_name()?.unwrap_or_default().into())),
+                EntryType::Regular => {
+                    Some(Item::File { bytes: entry.size(), modified: entry.header().mtime()?, sha256: sha256(entry)? })
+                }
+                _ => None,
+            };
+            anyhow::ensure!(
+                listing.insert(path.into(), item).is_none(),
+                "the archive contains `{}` twice",
+                path.display()
+            );
+            Ok(())
+        })?;
+        Ok(listing)
+    }
+}
+
+/// `root` itself for the empty path, which can be a file.
+pub(super) fn below(root: &Path, path: &Path) -> PathBuf {
+    root.join(path).components().collect()
+}
+
+/// Saves a file in the migration's own directory. A symlink becomes a file with its target, so that nothing is written through it.
+pub(super) fn save(entry: &mut tar::Entry<impl Read>, file: &Path) -> Result<()> {
+    if entry.header().entry_type().is_dir() {
+        return Ok(());
+    }
+    fs::create_dir_all(file.parent().context("it has no directory")?)?;
+    if let Some(target) = entry.link_name()? {
+        return Ok(fs::write(file, format!("link to {}\n", target.display()))?);
+    }
+    io::copy(entry, &mut File::create(file)?)?;
+    Ok(())
+}

@@ -1,0 +1,162 @@
+//! Returns the files of a stopped pod. It downloads all directories before it changes the first one.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result};
+use crds::v1alpha1::source::WORK_TREE;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use serde::Deserialize as _;
+use sidecar_data::{Inventory, PackRequest};
+use tempfile::NamedTempFile;
+
+use super::archive::{self, Archive, below};
+use super::changes::{Changes, Comparison, Existing};
+use super::{container, machine};
+use crate::cluster::kubectl::Kubectl;
+use crate::cluster::target::Target;
+use crate::commands::adopt::app::Old;
+use crate::commands::adopt::compose;
+use crate::commands::adopt::record::{self, Move};
+use crate::commands::adopt::transfer::MOUNT;
+use crate::commands::adopt::worker::say;
+use crate::commands::copy::{is_package_metadata, split_container, written};
+use crate::commands::import::{DataOrigin, Transfer};
+
+/// How many diverted files are named for each directory.
+const LISTED_MAX: usize = 20;
+
+enum Destination<'a> {
+    Machine(&'a Path),
+    Container(container::Directory<'a>),
+    /// The directory was not copied.
+    Nowhere,
+}
+
+struct Download<'a> {
+    /// `[CONTAINER:]PATH` in the pod.
+    path: &'a str,
+    destination: Destination<'a>,
+    archive: Archive,
+    comparison: Comparison,
+}
+
+/// Returns the value for [`Move::returned_generation`]. A migration without lists of its files may leave data behind.
+pub(in crate::commands::adopt) fn return_files(kubectl: &Kubectl, record: &Move) -> Result<Option<i64>> {
+    record.old.recreate()?;
+    let target = Target::find(kubectl, &record.node)?;
+    let (mut downloads, mut is_complete) = (Vec::new(), true);
+    for (index, transfer) in record.transfers.iter().enumerate() {
+        let inventory = record.inventory(index)?;
+        is_complete &= inventory.is_some();
+        let mut download = download(&target, record, &transfer.to, destination(record, transfer)?, inventory)?;
+        download.comparison.excluded.extend(transfer.excluded.iter().map(PathBuf::from));
+        if transfer.to == WORK_TREE {
+            download.comparison.excluded.extend(record.code.iter().cloned());
+            download.comparison.pod.retain(|path, _| !is_package_metadata(path));
+        }
+        downloads.push(download);
+    }
+    for path in &record.not_copied {
+        let mut download = download(&target, record, path, (Destination::Nowhere, false), Some(Inventory::new()))?;
+        download.comparison.excluded.push(PathBuf::new());
+        downloads.push(download);
+    }
+
+    let time = Timestamp::now().strftime("%Y%m%d-%H%M%S");
+    for (number, download) in (1..).zip(&downloads) {
+        let name = Path::new(download.path).file_name().unwrap_or_default();
+        let place = |kind: &str| record.path(&format!("{kind}-{time}/{number}")).map(|path| path.join(name));
+        let changes = download.apply(&place("replaced")?)?;
+        download.divert(&changes, &place("new")?)?;
+    }
+    rustix::fs::sync();
+    Ok(if is_complete { target.node.metadata.generation } else { None })
+}
+
+/// Also returns whether the directory is in a new container.
+///
+/// The files of a service belong to its user, so Docker writes them. It cannot replace a file that is mounted by itself.
+fn destination<'a>(record: &'a Move, transfer: &'a Transfer) -> Result<(Destination<'a>, bool)> {
+    let containers = if let Old::Compose(containers) = &record.old { &containers[..] } else { &[] };
+    let inside =
+        |old: &'a compose::Stopped, root| Destination::Container(container::Directory { container: &old.name, root });
+    match &transfer.from {
+        DataOrigin::Container { service, path } => {
+            let old = compose::container_of(containers, service)?;
+            Ok((inside(old, path), old.is_replaced()?))
+        }
+        DataOrigin::Machine(path) => {
+            let (name, root) = split_container(&transfer.to).unwrap_or_default();
+            match containers.iter().find(|old| old.moved.as_ref().is_some_and(|moved| moved.container == name)) {
+                Some(old) if !path.is_file() => Ok((inside(old, root), false)),
+                // The user may have deleted the directory since the migration.
+                _ => Ok((Destination::Machine(path), !path.exists())),
+            }
+        }
+    }
+}
+
+fn download<'a>(
+    target: &Target,
+    record: &Move,
+    path: &'a str,
+    (destination, is_new): (Destination<'a>, bool),
+    inventory: Option<Inventory>,
+) -> Result<Download<'a>> {
+    let pod = Pod::deserialize(&record.pod)?;
+    let skipped = written::nested(&pod, path, record.transfers.iter().map(|transfer| &*transfer.to))?;
+    let only_data = matches!(destination, Destination::Nowhere);
+    let compare = inventory.as_ref().map(|copied| PackRequest {
+        copied: if is_new { Inventory::new() } else { copied.clone() },
+        skipped: skipped.clone(),
+        only_data,
+    });
+    let request = written::Request {
+        path,
+        is_file: matches!(destination, Destination::Machine(path) if path.is_file()),
+        since: if is_new { 0 } else { record.copied_at.context("the migration has copied nothing")? },
+        compare: compare.as_ref(),
+    };
+    let (output, file) = NamedTempFile::new_in(record::directory(record.name())?)?.into_parts();
+    let archive = Archive { file, prefix: written::fetch(target, &pod, &request, &output, &MOUNT)? };
+    let comparison =
+        Comparison { copied: inventory.unwrap_or_default(), pod: archive.list()?, excluded: skipped, is_new };
+    Ok(Download { path, destination, archive, comparison })
+}
+
+impl Download<'_> {
+    fn apply(&self, aside: &Path) -> Result<Changes> {
+        let changes = match &self.destination {
+            Destination::Machine(root) => machine::put(&self.archive, &self.comparison, root, aside)?,
+            Destination::Container(directory) => directory.put(&self.archive, &self.comparison, aside)?,
+            Destination::Nowhere => return Ok(self.comparison.changes(Path::new(self.path), &|_| Existing::Nothing)),
+        };
+        let saved =
+            if aside.exists() { format!(". The previous files are in {}", aside.display()) } else { String::new() };
+        say(&format!(
+            "{} was copied back (written: {}, removed: {}){saved}",
+            self.path,
+            changes.write.len(),
+            changes.remove.len()
+        ));
+        Ok(changes)
+    }
+
+    fn divert(&self, changes: &Changes, directory: &Path) -> Result<()> {
+        if changes.divert.is_empty() {
+            return Ok(());
+        }
+        self.archive.visit(|path, entry| {
+            if changes.divert.contains_key(path) { archive::save(entry, &below(directory, path)) } else { Ok(()) }
+        })?;
+        say(&format!("These files from the pod were not copied back, and are saved in {}:", directory.display()));
+        for (path, reason) in changes.divert.iter().take(LISTED_MAX) {
+            say(&format!("  {}: {reason}", below(Path::new(self.path), path).display()));
+        }
+        if changes.divert.len() > LISTED_MAX {
+            say(&format!("  and {} more", changes.divert.len() - LISTED_MAX));
+        }
+        Ok(())
+    }
+}

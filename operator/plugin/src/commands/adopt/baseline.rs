@@ -1,0 +1,126 @@
+//! What the chain shows about a hotkey, and what it showed before the old validator was stopped.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::chain::{Chain, SubnetWeights};
+use super::deadline::Deadline;
+use crate::cluster::kubectl::Kubectl;
+use crate::cluster::node::Node;
+use crate::view::plot::{Shares, median};
+
+/// Whose weights to read, and where.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Subject {
+    pub(super) network: String,
+    pub(super) netuid: u16,
+    pub(super) hotkey: String,
+    pub(super) is_validator: bool,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Baseline {
+    pub(super) subject: Subject,
+    pub(super) time: Timestamp,
+    pub(super) block: u64,
+    /// The old validator's last weights in each mechanism.
+    pub(super) weights: Vec<Shares>,
+    pub(super) deadline: Option<Deadline>,
+}
+
+/// A hotkey at one block.
+#[derive(Clone, Default)]
+pub(super) struct Standing {
+    pub(super) block: u64,
+    /// The age above which weights are late.
+    pub(super) age_limit: u64,
+    pub(super) has_permit: bool,
+    pub(super) has_axon: bool,
+    /// Empty if the hotkey has no UID.
+    pub(super) mechanisms: Vec<Mechanism>,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Mechanism {
+    /// The block of its last weights or weight commit, unless they have expired.
+    pub(super) last_update: Option<u64>,
+    pub(super) weights: Shares,
+    /// The stake-weighted median of the other validators. The chain's own consensus would follow a validator with much stake.
+    pub(super) consensus: Shares,
+    /// Whether it receives none of the subnet's emission.
+    pub(super) is_unpaid: bool,
+}
+
+impl Subject {
+    /// For a migration that an earlier release has begun.
+    pub(super) fn of(node: &Node) -> Option<Self> {
+        let (netuid, hotkey) = node.status.netuid.zip(node.status.hotkey.clone())?;
+        Some(Self { network: node.network().into(), netuid, hotkey, is_validator: node.is_validator() })
+    }
+
+    pub(super) fn read(&self, kubectl: &Kubectl) -> Result<Standing> {
+        let network = kubectl.find(&format!("network/{}", self.network))?;
+        Ok(self.standing(&Chain::of(kubectl, network.as_ref())?.weights(self.netuid)?))
+    }
+
+    fn standing(&self, subnet: &SubnetWeights) -> Standing {
+        let age_limit = subnet.age_limit.unwrap_or(subnet.activity_cutoff / 2);
+        let mut standing = Standing { block: subnet.block, age_limit, ..Standing::default() };
+        let lifetime = standing.lifetime();
+        for mechanism in &subnet.mechanisms {
+            let Some(own) = mechanism.neurons.iter().find(|one| one.hotkey.to_string() == self.hotkey) else { break };
+            let is_recent = |block: u64| block.saturating_add(lifetime) >= subnet.block;
+            let (mut found, mut votes) = (Mechanism::default(), Vec::new());
+            for row in &mechanism.rows {
+                let shares = row.shares().into_iter().map(|(uid, share)| (uid.0, share)).collect();
+                match mechanism.neurons.get(usize::from(row.uid.0)).filter(|one| is_recent(one.last_update)) {
+                    Some(neuron) if neuron.uid == own.uid => found.weights = shares,
+                    Some(neuron) if neuron.validator_permit => votes.push((neuron.total_stake.as_f64(), shares)),
+                    _ => {}
+                }
+            }
+            found.consensus = mechanism.neurons.iter().map(|one| (one.uid.0, median(&votes, one.uid.0))).collect();
+            found.consensus.retain(|_, share| *share > 0.0);
+            if own.last_update > own.registered_at && is_recent(own.last_update) {
+                found.last_update = Some(own.last_update);
+            }
+            found.is_unpaid = mechanism.is_paid == Some(false);
+            standing.has_permit = own.validator_permit;
+            standing.has_axon = own.axon.is_some();
+            standing.mechanisms.push(found);
+        }
+        standing
+    }
+}
+
+impl Standing {
+    /// How long weights count as current for a migration. That is the activity cutoff, unless the cutoff is too short for a
+    /// pod to commit weights and have them revealed.
+    pub(super) fn lifetime(&self) -> u64 {
+        self.age_limit.saturating_mul(2)
+    }
+
+    /// The block of the current weights that expire first. An unpaid mechanism only counts if no other has any.
+    pub(super) fn oldest_update(&self) -> Option<u64> {
+        let paid = self.mechanisms.iter().filter(|one| !one.is_unpaid).filter_map(|one| one.last_update).min();
+        paid.or_else(|| self.mechanisms.iter().filter_map(|one| one.last_update).min())
+    }
+
+    /// The mechanisms with their numbers.
+    pub(super) fn numbered(&self) -> impl Iterator<Item = (u8, &Mechanism)> {
+        (0..=u8::MAX).zip(&self.mechanisms)
+    }
+}
+
+impl Baseline {
+    pub(super) fn read(kubectl: &Kubectl, subject: Subject, revert_after: Option<Duration>) -> Result<Self> {
+        let standing = subject.read(kubectl)?;
+        let deadline = Deadline::new(&standing, subject.is_validator, revert_after);
+        let weights = standing.mechanisms.into_iter().map(|mechanism| mechanism.weights).collect();
+        Ok(Self { subject, time: Timestamp::now(), block: standing.block, weights, deadline })
+    }
+}

@@ -1,0 +1,153 @@
+//! Runs `mycelium-sidecar` on this machine, against the chain that the pod will use.
+
+use std::env;
+use std::io::{self, BufRead as _, BufReader};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::thread;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use crds::v1alpha1::Network;
+use k8s_openapi::api::core::v1::Service;
+use serde::Deserialize;
+use sidecar_util::chain::WeightRow;
+use sidecar_util::{Endpoint, Neuron};
+
+use crate::cluster::kubectl::{Kubectl, List};
+use crate::host;
+use crate::output::own_errors;
+
+const SIDECAR: &str = "mycelium-sidecar";
+
+pub(super) struct Chain {
+    /// For the plan.
+    pub(super) description: String,
+    endpoint: Endpoint,
+    is_local: bool,
+    /// `kubectl port-forward` to the gateway, so that these calls share its budget.
+    forward: Option<Child>,
+    /// The API server's path to the gateway's metrics.
+    metrics: Option<String>,
+}
+
+/// The output of `mycelium-sidecar subnet-weights`.
+#[derive(Deserialize)]
+pub(super) struct SubnetWeights {
+    pub(super) block: u64,
+    pub(super) activity_cutoff: u64,
+    /// The age above which weights are late. An older sidecar prints neither this nor `is_paid`.
+    pub(super) age_limit: Option<u64>,
+    pub(super) mechanisms: Vec<MechanismWeights>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct MechanismWeights {
+    pub(super) neurons: Vec<Neuron>,
+    pub(super) rows: Vec<WeightRow>,
+    pub(super) is_paid: Option<bool>,
+}
+
+/// The output of `mycelium-sidecar subnets`.
+#[derive(Deserialize)]
+pub(super) struct Registrations {
+    pub(super) hotkey: String,
+    pub(super) subnets: Vec<Registration>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Registration {
+    pub(super) netuid: u16,
+    pub(super) neuron: Neuron,
+}
+
+impl Chain {
+    /// A Network that does not exist yet will use the gateway.
+    pub(super) fn of(kubectl: &Kubectl, network: Option<&Network>) -> Result<Self> {
+        let is_local = network.is_some_and(|network| network.spec.allows_private_addresses());
+        if let Some(url) = network.and_then(|network| network.spec.chain.endpoints.first()) {
+            let endpoint = Endpoint::from(url.as_str());
+            return Ok(Self { description: endpoint.to_string(), endpoint, is_local, forward: None, metrics: None });
+        }
+        let selector = "--selector=app.kubernetes.io/name=mycelium,app.kubernetes.io/component=gateway";
+        let services: List<Service> = kubectl.get(&["services", "--all-namespaces", selector])?;
+        // The name of the standby is longer.
+        let gateway = services
+            .items
+            .into_iter()
+            .filter_map(|service| service.metadata.name.zip(service.metadata.namespace))
+            .min();
+        let (name, namespace) = gateway
+            .context("the cluster has no gateway: use --network to select a Network that has its own endpoints")?;
+        let mut command =
+            kubectl.in_namespace(&namespace).command(&["port-forward", &format!("service/{name}"), ":9944"]);
+        let mut forward = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+        let (mut output, mut line) =
+            (BufReader::new(forward.stdout.take().context("kubectl has no output")?), String::new());
+        output.read_line(&mut line)?;
+        // "Forwarding from 127.0.0.1:PORT -> 9944"
+        let Some(address) = line.split(' ').nth(2) else {
+            bail!("cannot reach the gateway: {}", own_errors(&forward.wait_with_output()?.stderr))
+        };
+        // kubectl ends if nobody reads its line for each connection.
+        thread::spawn(move || io::copy(&mut output, &mut io::sink()));
+        let (description, endpoint) = ("the cluster's gateway".into(), format!("ws://{address}").into());
+        let metrics = Some(format!("/api/v1/namespaces/{namespace}/services/{name}:9944/proxy/metrics"));
+        Ok(Self { description, endpoint, is_local, forward: Some(forward), metrics })
+    }
+
+    /// Whether the pod is known to use an endpoint of this kind.
+    pub(super) fn uses(&self, is_of_kind: fn(&str) -> bool, kubectl: &Kubectl) -> bool {
+        let Some(path) = &self.metrics else { return is_of_kind(&self.description) };
+        let metrics = kubectl.run(&["get", "--raw", path]).unwrap_or_default();
+        let mut in_use = metrics
+            .lines()
+            .filter_map(|line| line.strip_prefix("mycelium_gateway_endpoint_in_use")?.strip_suffix(" 1"));
+        in_use.any(is_of_kind)
+    }
+
+    pub(super) fn weights(&self, netuid: u16) -> Result<SubnetWeights> {
+        let text = host::run(self.sidecar("subnet-weights").arg(format!("--netuid={netuid}")));
+        Ok(serde_json::from_str(&text.with_context(|| format!("cannot read the weights at {}", self.description))?)?)
+    }
+
+    /// The address goes into a variable, because it can contain an API key.
+    fn sidecar(&self, command: &str) -> Command {
+        let beside = env::current_exe().ok().map(|own| own.with_file_name(SIDECAR)).filter(|path| path.is_file());
+        let mut sidecar = Command::new(beside.unwrap_or(SIDECAR.into()));
+        sidecar.arg(command).env("MYCELIUM_ENDPOINTS", self.endpoint.url());
+        sidecar
+    }
+
+    pub(super) fn registrations(&self, hotkey: &Path, netuid: Option<u16>) -> Result<Registrations> {
+        let mut command = self.sidecar("subnets");
+        command.arg("--hotkey-file").arg(hotkey);
+        command.arg("--output=json").args(netuid.map(|netuid| format!("--netuid={netuid}")));
+        Ok(serde_json::from_str(&host::run(&mut command)?)?)
+    }
+
+    /// Shows the report.
+    pub(super) fn doctor(&self, hotkey: &Path, (kind, netuid): (&str, u16), python: Option<&Path>) -> Result<()> {
+        let mut command = self.sidecar("doctor");
+        command.arg("--hotkey-file").arg(hotkey);
+        command.arg(format!("--kind={kind}")).arg(format!("--netuid={netuid}"));
+        if self.is_local {
+            command.arg("--allow-private-addresses");
+        }
+        if let Some(python) = python {
+            command.arg("--python").arg(python);
+        }
+        ensure!(
+            command.stdin(Stdio::null()).status()?.success(),
+            "the `doctor` checks failed: fix the cause, or pass --skip-check=doctor"
+        );
+        Ok(())
+    }
+}
+
+impl Drop for Chain {
+    fn drop(&mut self) {
+        if let Some(forward) = &mut self.forward {
+            forward.kill().and_then(|()| forward.wait()).ok();
+        }
+    }
+}

@@ -1,0 +1,189 @@
+//! The containers of Compose on this machine, and what they run.
+
+mod document;
+mod examine;
+mod files;
+mod hook;
+mod stopped;
+
+use std::collections::BTreeMap;
+use std::io::{BufRead as _, BufReader, Read as _};
+use std::process::{ChildStdout, Command, Stdio};
+use std::rc::Rc;
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::Value;
+
+pub(super) use self::stopped::{Moved, Stopped, check_unchanged, recreate, start, state, stop};
+use super::Args;
+use crate::commands::import::Running;
+use crate::{host, output};
+
+/// The output of `docker inspect` for a container.
+struct Container(Value);
+
+pub(super) struct Service {
+    /// `PROJECT/SERVICE`, the service, and its container.
+    pub(super) names: Vec<String>,
+    index: usize,
+    /// All containers of the machine.
+    all: Rc<[Container]>,
+}
+
+fn docker(args: &[&str]) -> Result<String> {
+    host::run(Command::new("docker").args(args))
+}
+
+/// `kind` is `container` or `image`.
+fn inspect(kind: &str, name: &str) -> Result<Value> {
+    Ok(serde_json::from_str::<Value>(&docker(&[kind, "inspect", "--", name])?)?[0].take())
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+impl Container {
+    fn name(&self) -> &str {
+        text(&self.0["Name"]).trim_start_matches('/')
+    }
+
+    fn label(&self, name: &str) -> &str {
+        text(&self.0["Config"]["Labels"][format!("com.docker.compose.{name}")])
+    }
+
+    /// A Watchtower need not be a service, and each project can have one.
+    fn service(&self) -> &str {
+        if self.is_watchtower() { self.name() } else { self.label("service") }
+    }
+
+    fn is_watchtower(&self) -> bool {
+        text(&self.0["Config"]["Image"]).rsplit('/').next().is_some_and(|name| name.contains("watchtower"))
+    }
+
+    /// Images that Compose has built have its labels too, but no number.
+    fn is_service(&self) -> bool {
+        !self.label("container-number").is_empty() && self.label("oneoff") != "True"
+    }
+
+    fn runs(&self) -> bool {
+        self.0["State"]["Running"] == true
+    }
+
+    fn pid(&self) -> Option<u32> {
+        self.0["State"]["Pid"].as_u64()?.try_into().ok().filter(|pid| *pid > 0)
+    }
+
+    /// Each service with its condition.
+    fn dependencies(&self) -> impl Iterator<Item = (&str, &str)> {
+        let entries = self.label("depends_on").split(',').filter(|entry| !entry.is_empty());
+        entries.map(|entry| {
+            let mut parts = entry.split(':');
+            (parts.next().unwrap_or_default(), parts.next().unwrap_or("service_started"))
+        })
+    }
+}
+
+impl Service {
+    pub(super) fn all() -> Result<Vec<Self>> {
+        if host::find("docker").is_none() {
+            return Ok(Vec::new());
+        }
+        let ids = docker(&["ps", "--all", "--quiet"]).unwrap_or_else(|error| {
+            output::note(&output::line(&format!("note: cannot list Docker containers: {error:#}")));
+            String::new()
+        });
+        if ids.is_empty() {
+            return Ok(Vec::new());
+        }
+        // A container can be gone by now, and Docker then prints the others.
+        let listed = Command::new("docker").args(["container", "inspect"]).args(ids.lines()).output()?.stdout;
+        let all: Rc<[Container]> = serde_json::from_slice::<Vec<Value>>(&listed)?.into_iter().map(Container).collect();
+        let service = |(index, one): (usize, &Container)| {
+            let names =
+                vec![format!("{}/{}", one.label("project"), one.service()), one.service().into(), one.name().into()];
+            Self { names, index, all: all.clone() }
+        };
+        let is_program = |one: &Container| one.is_service() && one.runs() && !one.is_watchtower();
+        Ok(all.iter().enumerate().filter(|(_, one)| is_program(one)).map(service).collect())
+    }
+
+    fn own(&self) -> &Container {
+        &self.all[self.index]
+    }
+
+    /// The containers of the project that run, and the jobs on which these depend.
+    fn project(&self) -> Vec<&Container> {
+        let is_own = |one: &&Container| one.is_service() && one.label("project") == self.own().label("project");
+        let own: Vec<&Container> = self.all.iter().filter(is_own).collect();
+        let is_awaited = |job: &Container| {
+            own.iter().any(|one| {
+                one.runs() && one.dependencies().any(|found| found == (job.service(), "service_completed_successfully"))
+            })
+        };
+        own.iter().copied().filter(|one| one.runs() || is_awaited(one)).collect()
+    }
+
+    pub(super) fn describe(&self) -> String {
+        format!("{}: {}", text(&self.own().0["State"]["Status"]), text(&self.own().0["Config"]["Image"]))
+    }
+
+    pub(super) fn running(&self, args: &Args) -> Result<Running> {
+        let mut project = self.project();
+        project.retain(|one| !args.stop.iter().any(|name| name == one.name() || name == one.service()));
+        // A Watchtower decides which images the pod follows, also one of another project and one that stops.
+        project.retain(|one| !one.is_watchtower());
+        project.extend(self.all.iter().filter(|one| one.runs() && one.is_watchtower()));
+        // A container in the network of another one has no sockets of its own.
+        let with_network =
+            project.iter().filter(|one| !text(&one.0["HostConfig"]["NetworkMode"]).starts_with("container:"));
+        let pids: BTreeMap<_, _> =
+            with_network.filter_map(|one| Some((one.service().to_owned(), one.pid()?))).collect();
+        let directory = self.own().label("project.working_dir").into();
+        Ok(Running {
+            name: self.own().service().into(),
+            text: document::of(&project)?.to_string(),
+            project: Some((directory, pids)),
+        })
+    }
+}
+
+pub(super) fn container_of<'a>(containers: &'a [Stopped], service: &str) -> Result<&'a Stopped> {
+    let found = containers.iter().find(|one| one.moved.is_some() && one.service == service);
+    found.with_context(|| format!("the migration does not include a service named `{service}`"))
+}
+
+/// The container of the validator or miner. `name` is that of its migration, `PROJECT/SERVICE`.
+pub(super) fn program<'a>(containers: &'a [Stopped], name: &str) -> Result<&'a Stopped> {
+    container_of(containers, name.split_once('/').map_or(name, |(_, service)| service))
+}
+
+/// The id of a container's image.
+pub(super) fn image_of(container: &str) -> Result<String> {
+    Ok(text(&inspect("container", container)?["Image"]).into())
+}
+
+/// Gives a directory of a container to `read`, as a tar archive. `None` if it does not exist: `read` has then got nothing.
+pub(super) fn read_directory<T>(
+    container: &str,
+    path: &str,
+    read: impl FnOnce(ChildStdout) -> Result<T>,
+) -> Result<Option<T>> {
+    let mut command = Command::new("docker");
+    command.args(["cp", "--", &format!("{container}:{path}/."), "-"]).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().context("cannot run docker")?;
+    let result = read(child.stdout.take().context("docker has no output")?);
+    let mut message = String::new();
+    BufReader::new(child.stderr.take().context("docker has no output")?.take(4096)).read_line(&mut message)?;
+    let has_succeeded = child.wait()?.success();
+    let value = result?;
+    if !has_succeeded && (message.contains("Could not find the file") || message.contains("No such container:path")) {
+        return Ok(None);
+    }
+    ensure!(has_succeeded, "cannot read `{path}` of `{container}`: {}", message.trim());
+    Ok(Some(value))
+}

@@ -1,0 +1,112 @@
+//! Finds the Python of a container, so that the hook reaches it. Otherwise the moved program would run, and could not sign.
+
+use anyhow::Result;
+use crds::v1alpha1::PYTHON_PREFIXES;
+use k8s_openapi::api::core::v1::EnvVar;
+use serde::Deserialize;
+
+use super::{Container, docker};
+use crate::commands::adopt::Check;
+use crate::commands::adopt::plan::Sheet;
+use crate::commands::import::ImportedSpec;
+
+/// With `-S`, this runs no code of the image but the standard library.
+const PROBE: &str = "
+import importlib.machinery, json, os, sys
+path = os.environ.get('PYTHONPATH', '')
+has_own = path and importlib.machinery.PathFinder.find_spec('sitecustomize', path.split(':'))
+is_hidden = bool(has_own) or getattr(sys, 'platlibdir', 'lib') != 'lib'
+print(json.dumps({'prefix': sys.base_prefix, 'path': path, 'is_hidden': is_hidden}))";
+
+#[derive(Deserialize)]
+struct Python {
+    prefix: String,
+    /// `PYTHONPATH`.
+    path: String,
+    /// Whether it would not load a hook below its prefix.
+    is_hidden: bool,
+}
+
+pub(super) fn reach(program: &Container, spec: &mut ImportedSpec, sheet: &mut Sheet) -> Result<()> {
+    if !spec.has_hook() {
+        return Ok(());
+    }
+    let Some(python) = find(program.name())? else {
+        let question = format!(
+            "`{}` does not contain Python, and only Python code can sign without the hotkey file: pass --mount-hotkey",
+            program.service()
+        );
+        sheet.check(Check::Libraries, &question, "If it signs through the sidecar's API");
+        return Ok(());
+    };
+    if let Some(way) = add_way(&python, spec) {
+        sheet.row("hook", format!("is loaded by the Python in {} through {way}", python.prefix));
+    }
+    Ok(())
+}
+
+/// Prefers an interpreter that runs, because `uv run` or a script can start one that is not on `PATH`.
+fn find(container: &str) -> Result<Option<Python>> {
+    let processes = docker(&["top", "--", container, "-eo", "pid,args"])?;
+    let programs = processes.lines().filter_map(|line| line.split_whitespace().nth(1));
+    let running = programs.filter(|path| path.rsplit('/').next().is_some_and(|name| name.starts_with("python")));
+    Ok(running.chain(["python3", "python"]).find_map(|python| {
+        serde_json::from_str(&docker(&["exec", "--", container, python, "-S", "-c", PROBE]).ok()?).ok()
+    }))
+}
+
+/// Returns the setting that it has added. A prefix is the first choice, because a variable also replaces that of each later image.
+fn add_way(python: &Python, spec: &mut ImportedSpec) -> Option<&'static str> {
+    let program = spec.containers().next()?;
+    if program.env.iter().flatten().any(|variable| variable.name == "PYTHONPATH") {
+        return None;
+    }
+    // The prefixes of uv contain the version of Python, which a release can change.
+    if python.is_hidden || python.prefix.contains("/cpython-") {
+        let variable =
+            EnvVar { name: "PYTHONPATH".into(), value: Some(python.path.replace('$', "$$")), value_from: None };
+        program.env.get_or_insert_default().push(variable);
+        return Some("PYTHONPATH");
+    }
+    if PYTHON_PREFIXES.contains(&python.prefix.as_str()) {
+        return None;
+    }
+    spec.wallet.python_prefixes = vec![python.prefix.clone()];
+    Some("wallet.pythonPrefixes")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// The prefixes and the variables that a pod gets.
+    fn added(python: &Python) -> Value {
+        let spec = json!({ "wallet": {}, "template": { "spec": { "containers": [{}] } } });
+        let mut spec = serde_json::from_value(spec).unwrap();
+        add_way(python, &mut spec);
+        let spec = json!(spec);
+        json!([spec["wallet"]["pythonPrefixes"], spec["template"]["spec"]["containers"][0]["env"]])
+    }
+
+    #[test]
+    fn python_in_another_place_gets_the_hook() {
+        let at = |prefix: &str| added(&Python { prefix: prefix.into(), path: "/app".into(), is_hidden: false });
+        assert_eq!(at("/usr/local"), json!([null, null]));
+        assert_eq!(at("/opt/conda/envs/subnet"), json!([["/opt/conda/envs/subnet"], null]));
+        let variables = json!([{ "name": "PYTHONPATH", "value": "/app" }]);
+        assert_eq!(at("/opt/uv/python/cpython-3.12.9-linux-x86_64-gnu"), json!([null, variables]));
+    }
+
+    #[test]
+    fn sitecustomize_of_the_image_is_found_and_not_run() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("sitecustomize.py"), "print('has run')").unwrap();
+        let output = Command::new("python3").args(["-S", "-c", PROBE]).env("PYTHONPATH", directory.path()).output();
+        let python = serde_json::from_slice(&output.unwrap().stdout).unwrap();
+        assert_eq!(added(&python), json!([null, [{ "name": "PYTHONPATH", "value": directory.path() }]]));
+    }
+}

@@ -1,0 +1,266 @@
+//! Stops the containers of a migration, and starts them again, also after `docker system prune` has removed them.
+
+use std::process::Command;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::{Container, docker, inspect, items, text};
+use crate::commands::adopt::decide::OldState;
+use crate::commands::adopt::restart::{LOG_LINES, Run};
+use crate::commands::adopt::worker::say;
+use crate::output::shell;
+
+/// A container that a migration stops. Updaters come first, and a service comes before those that it depends on.
+#[derive(Clone, Serialize, Deserialize)]
+pub(in crate::commands::adopt) struct Stopped {
+    pub(in crate::commands::adopt) name: String,
+    id: String,
+    pub(in crate::commands::adopt) service: String,
+    restart: String,
+    /// A job has ended already.
+    runs: bool,
+    pub(in crate::commands::adopt) moved: Option<Moved>,
+    /// `None` in a record of version 1, and for a container that is no Compose service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    recipe: Option<Recipe>,
+}
+
+/// A service in the pod.
+#[derive(Clone, Serialize, Deserialize)]
+pub(in crate::commands::adopt) struct Moved {
+    pub(in crate::commands::adopt) container: String,
+    pub(in crate::commands::adopt) image: String,
+}
+
+/// How to create a container again.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Recipe {
+    /// The arguments of `docker`. They name the project's files, and start nothing.
+    args: Vec<String>,
+    tag: String,
+    image_id: String,
+    /// Compose's hash of the service's settings.
+    config_hash: String,
+}
+
+impl Recipe {
+    fn of(container: &Container) -> Self {
+        let mut args = vec!["compose"];
+        for (flag, label) in [("--project-name", "project"), ("--project-directory", "project.working_dir")] {
+            args.extend([flag, container.label(label)]);
+        }
+        for (flag, label) in [("--file", "project.config_files"), ("--env-file", "project.environment_file")] {
+            for file in container.label(label).split_terminator(',') {
+                args.extend([flag, file]);
+            }
+        }
+        args.extend(["up", "--no-start", "--no-deps", container.label("service")]);
+        Self {
+            args: args.into_iter().map(Into::into).collect(),
+            tag: text(&container.0["Config"]["Image"]).into(),
+            image_id: text(&container.0["Image"]).into(),
+            config_hash: container.label("config-hash").into(),
+        }
+    }
+
+    fn args(&self) -> Vec<&str> {
+        self.args.iter().map(String::as_str).collect()
+    }
+}
+
+impl Stopped {
+    pub(super) fn new(container: &Container, moved: Option<Moved>) -> Self {
+        let policy = &container.0["HostConfig"]["RestartPolicy"];
+        let restart = match (text(&policy["Name"]), policy["MaximumRetryCount"].as_u64()) {
+            ("", _) => "no".into(),
+            (name, Some(retries @ 1..)) => format!("{name}:{retries}"),
+            (name, _) => name.into(),
+        };
+        let (name, id, service) =
+            (container.name().into(), text(&container.0["Id"]).into(), container.service().into());
+        let recipe = container.is_service().then(|| Recipe::of(container));
+        Self { name, id, service, restart, runs: container.runs(), moved, recipe }
+    }
+
+    fn find(&self) -> Result<Option<Container>> {
+        match inspect("container", &self.name) {
+            Err(error) if error.to_string().to_lowercase().contains("no such") => Ok(None),
+            found => Ok(Some(Container(found?))),
+        }
+    }
+
+    pub(in crate::commands::adopt) fn exists(&self) -> Result<bool> {
+        Ok(self.find()?.is_some())
+    }
+
+    pub(in crate::commands::adopt) fn is_replaced(&self) -> Result<bool> {
+        Ok(self.find()?.is_none_or(|now| now.0["Id"] != self.id))
+    }
+
+    /// What has become of the container since its start at the time `started`.
+    pub(in crate::commands::adopt) fn run(&self, started: Timestamp) -> Result<Run> {
+        // A restart resets the exit code, so only the events show it.
+        let (since, until) = (format!("--since={started}"), format!("--until={}", Timestamp::now()));
+        let (container, format) = (
+            format!("--filter=container={}", self.name),
+            "--format={{.Action}} {{.Actor.Attributes.name}} {{.Actor.Attributes.exitCode}}",
+        );
+        let events =
+            docker(&["events", &since, &until, &container, "--filter=event=die", "--filter=event=kill", format])?;
+        if has_completed(&events, &self.name) {
+            return Ok(Run::Completed);
+        }
+        // An updater may be replacing the container.
+        let Some(now) = self.find()? else { return Ok(Run::Restarting) };
+        let state = &now.0["State"];
+        Ok(match text(&state["Status"]) {
+            "running" => Run::Since(text(&state["StartedAt"]).parse()?),
+            "exited" | "dead" if !events.contains("kill ") && state["ExitCode"] != 0 => Run::Failed,
+            _ => Run::Restarting,
+        })
+    }
+
+    pub(in crate::commands::adopt) fn log(&self) -> Result<String> {
+        let output =
+            Command::new("docker").args(["logs", &format!("--tail={LOG_LINES}"), "--", &self.name]).output()?;
+        Ok(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into())
+    }
+
+    /// The commands that give this container the pod's image. `None` if it has that image, or gets it when it is created.
+    pub(in crate::commands::adopt) fn commands_for(&self, image: &str) -> Result<Option<String>> {
+        let digest = |image: &str| image.rsplit('@').next().unwrap_or_default().to_owned();
+        let now = self.find()?.as_ref().map(Recipe::of);
+        let Some(recipe) = now.as_ref().or(self.recipe.as_ref()) else { return Ok(None) };
+        let present = inspect("image", if now.is_some() { &recipe.image_id } else { &recipe.tag }).unwrap_or_default();
+        let is_first = self.moved.as_ref().is_some_and(|moved| digest(&moved.image) == digest(image));
+        let is_unchanged =
+            !self.is_replaced()? || self.recipe.as_ref().is_some_and(|old| present["Id"] == old.image_id);
+        if (is_first && is_unchanged) || items(&present["RepoDigests"]).any(|one| digest(text(one)) == digest(image)) {
+            return Ok(None);
+        }
+        let commands = [vec!["pull", image], vec!["tag", image, &recipe.tag], recipe.args()];
+        Ok(Some(commands.map(|args| format!("docker {}", shell(args))).join(" && ")))
+    }
+
+    /// Compose's files may have changed, or may need the variables of a shell that has ended. So the result is checked.
+    fn create(&self) -> Result<()> {
+        let name = &self.name;
+        let Some(recipe) = &self.recipe else {
+            let command = shell(["docker", "compose", "up", "--no-start", "--no-deps", &self.service]);
+            bail!(
+                "the container `{name}` was removed: create it without starting it, such as with `{command}` in its project"
+            );
+        };
+        let fix = format!("run `docker {}` with the project's environment variables", shell(recipe.args()));
+        docker(&recipe.args()).with_context(|| format!("cannot create the removed container `{name}` ({fix})"))?;
+        if Container(inspect("container", name)?).label("config-hash") != recipe.config_hash {
+            docker(&["rm", "--", name])?;
+            bail!("the container `{name}` was removed, and Compose would recreate it with different settings: {fix}");
+        }
+        docker(&["update", "--restart=no", "--", name]).map(drop)
+    }
+}
+
+/// Whether the events show an exit with code 0 that no `docker stop` has caused. Docker's filter also matches longer names.
+fn has_completed(events: &str, name: &str) -> bool {
+    let (kill, exit) = (format!("kill {name} "), format!("die {name} "));
+    let mut is_killed = false;
+    for event in events.lines() {
+        if event.starts_with(&kill) {
+            is_killed = true;
+        } else if let Some(code) = event.strip_prefix(&exit) {
+            if code == "0" && !is_killed {
+                return true;
+            }
+            is_killed = false;
+        }
+    }
+    false
+}
+
+pub(in crate::commands::adopt) fn state(containers: &[Stopped]) -> Result<OldState> {
+    let mut state = OldState::Stopped;
+    for old in containers.iter().filter(|old| old.moved.is_some()) {
+        match old.find()? {
+            Some(now) if now.runs() => return Ok(OldState::Running),
+            Some(now) if now.0["Id"] == old.id => {}
+            _ => state = OldState::Removed,
+        }
+    }
+    Ok(state)
+}
+
+pub(in crate::commands::adopt) fn check_unchanged(containers: &[Stopped]) -> Result<()> {
+    for old in containers.iter().filter(|old| old.moved.is_some()) {
+        ensure!(!old.is_replaced()?, "`{}` was replaced after the plan was made: repeat the command", old.name);
+    }
+    Ok(())
+}
+
+pub(in crate::commands::adopt) fn stop(containers: &[Stopped]) -> Result<()> {
+    for old in containers {
+        if old.exists()? {
+            // With `restart: always`, a stopped container returns when the machine boots.
+            docker(&["update", "--restart=no", "--", &old.name])?;
+            docker(&["stop", "--", &old.name])?;
+        }
+    }
+    Ok(())
+}
+
+/// Creates the services that were removed.
+pub(in crate::commands::adopt) fn recreate(containers: &[Stopped]) -> Result<()> {
+    for old in containers.iter().rev().filter(|old| old.moved.is_some()) {
+        if !old.exists()? {
+            old.create()?;
+        }
+    }
+    Ok(())
+}
+
+pub(in crate::commands::adopt) fn start(containers: &[Stopped]) -> Result<()> {
+    recreate(containers)?;
+    for old in containers.iter().rev() {
+        // The validator runs without its updater.
+        if !old.exists()?
+            && let Err(error) = old.create()
+        {
+            say(&format!("warning: `{}` was not started: {error:#}", old.name));
+            continue;
+        }
+        docker(&["update", &format!("--restart={}", old.restart), "--", &old.name])?;
+        if old.runs {
+            docker(&["start", "--", &old.name])?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_exit_of_its_own_completes_a_container() {
+        let events =
+            ["die a 0", "die a 1", "die a-2 0", "kill a <no value>\ndie a 0", "kill a <no value>\ndie a 0\ndie a 0"];
+        assert_eq!(events.map(|events| has_completed(events, "a")), [true, false, false, false, true]);
+    }
+
+    #[test]
+    fn container_is_created_from_the_files_of_its_project() {
+        let labels = serde_json::json!({
+            "com.docker.compose.project": "sn7", "com.docker.compose.service": "validator",
+            "com.docker.compose.project.working_dir": "/my subnet",
+            "com.docker.compose.project.config_files": "/my subnet/a.yml,/b.yml",
+        });
+        assert_eq!(
+            shell(Recipe::of(&Container(serde_json::json!({ "Config": { "Labels": labels } }))).args()),
+            "compose --project-name sn7 --project-directory '/my subnet' --file '/my subnet/a.yml' --file /b.yml \
+             up --no-start --no-deps validator"
+        );
+    }
+}

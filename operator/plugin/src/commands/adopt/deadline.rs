@@ -1,0 +1,179 @@
+//! When a migration is reverted because its pod stays silent.
+//!
+//! The old validator may need as long for its first weights as the pod. So each gets half of the time until the activity cutoff.
+
+use std::time::{Duration, Instant};
+
+use crds::v1alpha1::NodeStatus;
+use crds::v1alpha1::problems::BLOCK_SECONDS;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::baseline::{Baseline, Standing, Subject};
+use super::record::Move;
+use super::worker::say;
+use crate::cluster::kubectl::Kubectl;
+use crate::cluster::node::Node;
+
+/// The least time that a validator gets by default, even if its weights are about to expire.
+const VALIDATOR_MIN: Duration = Duration::from_mins(20);
+/// A miner has no cutoff, but loses rank with each unanswered request.
+const MINER: Duration = Duration::from_hours(1);
+/// The pause between two reads of the chain after the deadline.
+const READ_INTERVAL: Duration = Duration::from_mins(1);
+/// After this many failed reads in a row, the endpoint counts as a fault that the old validator may not have.
+const FAILED_READS_MAX: u32 = 10;
+
+/// Both must have passed, so the time in which the chain has halted does not count.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Deadline {
+    pub(super) time: Timestamp,
+    block: u64,
+}
+
+impl Deadline {
+    /// `None` if the old validator does not work either, or if `revert_after` is zero.
+    pub(super) fn new(standing: &Standing, is_validator: bool, revert_after: Option<Duration>) -> Option<Self> {
+        let duration = match revert_after {
+            Some(duration) => duration,
+            None if is_validator => {
+                let expiry = standing.oldest_update()?.saturating_add(standing.lifetime());
+                let seconds = expiry.saturating_sub(standing.block).saturating_mul(BLOCK_SECONDS);
+                Duration::from_secs(seconds / 2).max(VALIDATOR_MIN)
+            }
+            None if standing.has_axon => MINER,
+            None => return None,
+        };
+        Self::after(Timestamp::now(), standing.block, duration)
+    }
+
+    pub(super) fn after(time: Timestamp, block: u64, duration: Duration) -> Option<Self> {
+        if duration.is_zero() {
+            return None;
+        }
+        Some(Self { time: time.checked_add(duration).ok()?, block: block + duration.as_secs() / BLOCK_SECONDS })
+    }
+
+    pub(super) fn has_passed(self) -> bool {
+        Timestamp::now() >= self.time
+    }
+}
+
+/// Why a pod is not reverted although its time is up.
+fn excuse(baseline: &Baseline, now: &Standing, status: &NodeStatus) -> Option<&'static str> {
+    if now.mechanisms.is_empty() {
+        return Some("the hotkey has no UID");
+    }
+    if now.block < baseline.deadline?.block {
+        return Some("the chain is lagging or has halted");
+    }
+    if !baseline.subject.is_validator {
+        return None;
+    }
+    if !now.has_permit {
+        return Some("the hotkey has no validator permit");
+    }
+    let watchdog = status.watchdog.clone().unwrap_or_default();
+    let started = watchdog.started_block.unwrap_or(baseline.block);
+    let is_recent = |block: u64| block > started && now.block.saturating_sub(block) < now.age_limit;
+    // Another program with the same hotkey may serve the other mechanisms.
+    let mut own = now.numbered().filter(|(number, _)| watchdog.serves(*number));
+    let has_committed = own.any(|(_, mechanism)| mechanism.last_update.is_some_and(is_recent));
+    // A commit that has only expired says nothing about the next one.
+    let mut lost = status.lost_commits.iter().filter(|lost| watchdog.serves(lost.mechanism));
+    let is_rejected = lost.any(|lost| lost.block > started && lost.reason.is_some());
+    (has_committed && !is_rejected).then_some("the pod has committed weights, which are not confirmed yet")
+}
+
+/// Reads the chain only after the deadline.
+#[derive(Default)]
+pub(super) struct Watch {
+    last_read: Option<Instant>,
+    failed_reads: u32,
+    excuse: Option<&'static str>,
+}
+
+impl Watch {
+    pub(super) fn is_overdue(&mut self, kubectl: &Kubectl, record: &mut Move, node: Option<&Node>) -> bool {
+        if self.last_read.is_some_and(|time| time.elapsed() < READ_INTERVAL) {
+            return false;
+        }
+        let Some(baseline) = &record.baseline else {
+            // An earlier release has begun this migration. Its pod has no weights yet, so the chain has the old ones.
+            self.last_read = Some(Instant::now());
+            record.baseline =
+                node.and_then(Subject::of).and_then(|subject| Baseline::read(kubectl, subject, None).ok());
+            return false;
+        };
+        if !baseline.deadline.is_some_and(Deadline::has_passed) {
+            return false;
+        }
+        self.last_read = Some(Instant::now());
+        let now = match baseline.subject.read(kubectl) {
+            Ok(now) => now,
+            Err(error) => {
+                say(&format!("warning: the deadline has passed, and the chain cannot be read: {error:#}"));
+                self.failed_reads += 1;
+                // Without the API server, a revert would only stop a pod that may have worked all along.
+                return self.failed_reads >= FAILED_READS_MAX && node.is_some();
+            }
+        };
+        self.failed_reads = 0;
+        let excuse = excuse(baseline, &now, &node.map(|node| node.status.clone()).unwrap_or_default());
+        if let Some(reason) = excuse
+            && self.excuse.replace(reason) != excuse
+        {
+            say(&format!("The deadline has passed, but the migration is not reverted yet, because {reason}."));
+        }
+        excuse.is_none()
+    }
+}
+
+#[cfg(test)]
+mod simulation;
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::commands::adopt::baseline::Mechanism;
+
+    fn standing(block: u64, last_update: Option<u64>) -> Standing {
+        let mechanisms = vec![Mechanism { last_update, ..Mechanism::default() }];
+        Standing { block, age_limit: 2500, has_permit: true, has_axon: false, mechanisms }
+    }
+
+    #[test]
+    fn pod_gets_half_of_the_time_until_the_cutoff() {
+        let block = |last_update, hours: Option<u64>| {
+            Deadline::new(&standing(10_000, last_update), true, hours.map(Duration::from_hours)).map(|one| one.block)
+        };
+        assert_eq!([Some(9800), Some(5001), None].map(|last| block(last, None)), [Some(12_400), Some(10_100), None]);
+        assert_eq!([0, 1].map(|hours| block(Some(9800), Some(hours))), [None, Some(10_300)]);
+    }
+
+    #[test]
+    fn revert_is_skipped_only_for_a_commit_or_if_the_old_validator_would_fail_too() {
+        let subject = Subject { network: String::new(), netuid: 7, hotkey: String::new(), is_validator: true };
+        let deadline = Deadline::new(&standing(10_000, Some(9800)), true, None);
+        let baseline = Baseline { subject, time: Timestamp::now(), block: 10_000, weights: Vec::new(), deadline };
+        let silent = standing(12_400, Some(9800));
+        let rejected =
+            json!([{ "mechanism": 0, "block": 11_000, "reason": "IncorrectWeightVersionKey", "message": "" }]);
+        for (now, lost, expected) in [
+            (silent.clone(), json!([]), "revert"),
+            (standing(12_400, Some(10_002)), json!([]), "revert"),
+            (standing(12_400, Some(12_300)), json!([]), "committed"),
+            (standing(12_400, Some(12_300)), rejected, "revert"),
+            (standing(14_900, Some(12_300)), json!([]), "revert"),
+            (standing(11_000, Some(9800)), json!([]), "halted"),
+            (Standing { has_permit: false, ..silent.clone() }, json!([]), "permit"),
+            (Standing { mechanisms: Vec::new(), ..silent }, json!([]), "UID"),
+        ] {
+            let status = json!({ "watchdog": { "startedBlock": 10_005 }, "lostCommits": lost });
+            let found = excuse(&baseline, &now, &serde_json::from_value(status).unwrap()).unwrap_or("revert");
+            assert!(found.contains(expected), "{found} at block {}, not {expected}", now.block);
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! Starts the worker unless it runs, and shows its log until it ends.
+
+use std::fs;
+use std::io::{Read as _, Seek as _, SeekFrom};
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, ExitCode, Stdio};
+use std::time::Duration;
+
+use anyhow::Result;
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::record::{self, INTERRUPTED, LOG, Move, PROGRESS, Stage, TAKEN_OVER};
+use crate::cluster::kubectl::Kubectl;
+use crate::output;
+use crate::progress::relay::Follower;
+
+const POLL: Duration = Duration::from_millis(200);
+
+/// Succeeds if the move has reached `goal`.
+pub(super) fn run(kubectl: &Kubectl, record: &Move, goal: Stage) -> Result<ExitCode> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let _context = runtime.enter();
+    let mut interrupts = signal(SignalKind::interrupt())?;
+    let name = record.name();
+    let mut log = record::open(name, LOG)?;
+    log.seek(SeekFrom::End(0))?;
+
+    let mut child = None;
+    if record::lock(name)?.is_some() {
+        fs::remove_file(record.path(INTERRUPTED)?).ok();
+        fs::remove_file(record.path(TAKEN_OVER)?).ok();
+        fs::remove_file(record.path(PROGRESS)?).ok();
+        // An upgrade may have replaced the plugin's file during the preparation.
+        let mut command = Command::new("/proc/self/exe");
+        command.arg0("kubectl-mycelium");
+        command.args(record.kubectl(kubectl).flags()).args(["adopt", "--worker", "--", name]);
+        let output = record::open(name, LOG)?;
+        child = Some(command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).spawn()?);
+    }
+    let (mut follower, mut unread) = (Follower::default(), Vec::new());
+    loop {
+        let has_ended = match &mut child {
+            Some(child) => child.try_wait()?.is_some(),
+            None => record::lock(name)?.is_some(),
+        };
+        log.read_to_end(&mut unread)?;
+        // The worker may be in the middle of a line.
+        let complete = unread.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline + 1);
+        Follower::print_log(&String::from_utf8_lossy(unread.drain(..complete).as_slice()));
+        follower.update(&record.path(PROGRESS)?);
+        if has_ended {
+            let now = record.reload()?;
+            let is_reached = if goal == Stage::Moved { now.has_succeeded() } else { now.stage == goal };
+            return Ok(if is_reached { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+        }
+        if runtime.block_on(tokio::time::timeout(POLL, interrupts.recv())).is_err() {
+            continue;
+        }
+        if !matches!(record.reload()?.stage, Stage::Switching | Stage::Starting) {
+            output::note("The migration continues in the background. Repeat the command to see its progress.");
+            return Ok(ExitCode::FAILURE);
+        }
+        record::open(name, INTERRUPTED)?;
+    }
+}

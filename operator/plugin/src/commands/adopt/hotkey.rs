@@ -1,0 +1,89 @@
+//! The hotkey of a move: its address, its subnet and role on the chain, and its Secret.
+
+use std::fs::{self, File};
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde_json::Value;
+use sidecar_util::{Neuron, Score};
+
+use super::chain::{Chain, Registration};
+use crate::cluster::kubectl::Kubectl;
+use crate::commands::import::Role;
+use crate::host::keys::{self, Kind};
+
+pub(super) struct Hotkey {
+    pub(super) file: PathBuf,
+    pub(super) address: String,
+    pub(super) subnets: Vec<Registration>,
+    /// The file as it was when its address was read. Only this goes to the cluster.
+    content: Vec<u8>,
+}
+
+impl Hotkey {
+    /// Fails unless it is registered as a hotkey, which a coldkey under another name is not.
+    pub(super) fn read(file: &Path, chain: &Chain, netuid: Option<u16>) -> Result<Self> {
+        let name = file.display();
+        let unreadable = || format!("cannot read the hotkey `{name}`: pass `--wallet WALLET/HOTKEY` or --hotkey-file");
+        let real = fs::canonicalize(file).with_context(unreadable)?;
+        let is_coldkey = keys::at_path(&real) == Some(Kind::Coldkey) && !real.ends_with("hotkeys/coldkey");
+        ensure!(!is_coldkey, "`{name}` is a coldkey, which must never enter the cluster: use a hotkey");
+        let mut content = Vec::new();
+        File::open(&real)
+            .and_then(|file| file.take(keys::SEARCHED_BYTES).read_to_end(&mut content))
+            .with_context(unreadable)?;
+        ensure!(
+            !content.starts_with(b"$"),
+            "the hotkey `{name}` is encrypted: use `import`, and add its password to the output"
+        );
+
+        let found = chain.registrations(&real, netuid);
+        let found = found.with_context(|| format!("cannot look up the hotkey `{name}` at {}", chain.description))?;
+        let address = found.hotkey;
+        if found.subnets.is_empty() {
+            let subnet = netuid.map_or("any subnet".into(), |netuid| format!("subnet {netuid}"));
+            bail!(
+                "{address} of `{name}` is not registered on {subnet} at {}: check --wallet, --netuid and --network",
+                chain.description
+            );
+        }
+        ensure!(
+            found.subnets.iter().all(|subnet| subnet.neuron.coldkey.to_string() != address),
+            "{address} of `{name}` is also its own coldkey, which must never enter the cluster: \
+             swap it for a new hotkey"
+        );
+        Ok(Self { file: real, address, subnets: found.subnets, content })
+    }
+
+    /// The Secret to create. `None` if the cluster has it.
+    pub(super) fn secret(&self, kubectl: &Kubectl, name: &str) -> Result<Option<Secret>> {
+        let Some(existing) = kubectl.find::<Secret>(&format!("secret/{name}"))? else {
+            let metadata = ObjectMeta { name: Some(name.into()), ..ObjectMeta::default() };
+            let data = [("hotkey".into(), ByteString(self.content.clone()))];
+            return Ok(Some(Secret { metadata, data: Some(data.into()), ..Secret::default() }));
+        };
+        let content = existing.data.unwrap_or_default().remove("hotkey").unwrap_or_default().0;
+        let address = serde_json::from_slice::<Value>(&content).unwrap_or_default()["ss58Address"].take();
+        ensure!(
+            content == self.content || address == self.address,
+            "the Secret `{name}` contains a key other than {}: choose another name with --hotkey-secret",
+            self.address
+        );
+        Ok(None)
+    }
+}
+
+/// On a small subnet, miners have permits too.
+pub(super) fn role(neuron: &Neuron) -> Option<Role> {
+    if neuron.vtrust > Score(0) {
+        Some(Role::Validator)
+    } else if neuron.validator_permit {
+        None
+    } else {
+        Some(Role::Miner)
+    }
+}

@@ -1,0 +1,354 @@
+//! The plan of a move, with all its questions. Making it changes nothing.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result, ensure};
+use clap::ValueEnum as _;
+use crds::v1alpha1::Network;
+use crds::v1alpha1::annotations::FIRST_START;
+use crds::v1alpha1::files::{data_claim, imported_claim};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Secret;
+use serde_json::{Value, json};
+use sidecar_data::Area;
+use sidecar_util::Endpoint;
+
+use super::app::App;
+use super::baseline::{Baseline, Subject};
+use super::chain::Chain;
+use super::hotkey::{self, Hotkey};
+use super::record::{self, Move, Stage};
+use super::{Args, Check, data};
+use crate::cluster::kubectl::{Kubectl, List};
+use crate::cluster::node::Node;
+use crate::commands::import::{Imported, Running, is_own_node, is_testnet, normalised};
+use crate::output;
+
+/// What the user reads.
+pub(super) struct Sheet<'a> {
+    pub(super) args: &'a Args,
+    pub(super) kubectl: Kubectl,
+    rows: Vec<(&'static str, String)>,
+    warnings: Vec<String>,
+    questions: Vec<String>,
+    /// What the preparation needs from the old program.
+    pub(super) python: Option<PathBuf>,
+    pub(super) untracked_modules: Vec<String>,
+    /// Each image that no registry has, with its name in the cluster.
+    pub(super) local_images: Vec<(String, String)>,
+    pub(super) serves: bool,
+}
+
+pub(super) struct Plan<'a> {
+    pub(super) sheet: Sheet<'a>,
+    pub(super) record: Move,
+    pub(super) objects: Vec<Value>,
+    /// With the netuid. `None` only if there is a question.
+    pub(super) hotkey: Option<(Hotkey, u16)>,
+    pub(super) secret: Option<Secret>,
+    pub(super) chain: Chain,
+    /// The objects of an earlier attempt that must go first.
+    pub(super) leftovers: Vec<String>,
+}
+
+impl<'a> Sheet<'a> {
+    pub(super) fn new(args: &'a Args, kubectl: Kubectl) -> Self {
+        Self {
+            args,
+            kubectl,
+            rows: Vec::new(),
+            warnings: Vec::new(),
+            questions: Vec::new(),
+            python: None,
+            untracked_modules: Vec::new(),
+            local_images: Vec::new(),
+            serves: false,
+        }
+    }
+
+    pub(super) fn row(&mut self, label: &'static str, text: impl Into<String>) {
+        self.rows.push((label, text.into()));
+    }
+
+    pub(super) fn ask(&mut self, question: impl Into<String>) {
+        self.questions.push(question.into());
+    }
+
+    /// `condition` says when the user may overrule the check.
+    pub(super) fn check(&mut self, check: Check, question: &str, condition: &str) {
+        if let Some(name) = check.to_possible_value().filter(|_| !self.args.skips(check)) {
+            self.ask(format!("{question}.\n{condition}, pass --skip-check={}", name.get_name()));
+        }
+    }
+
+    fn answer<T>(&mut self, result: Result<T>) -> Option<T> {
+        result.map_err(|error| self.ask(format!("{error:#}"))).ok()
+    }
+
+    /// Fails if there is a question.
+    pub(super) fn show(&self) -> Result<()> {
+        let mut lines = vec!["Plan:".to_owned()];
+        let mut previous = "";
+        for (label, text) in &self.rows {
+            lines.push(format!("  {:<10}{}", if *label == previous { "" } else { label }, output::line(text)));
+            previous = label;
+        }
+        lines.extend(self.warnings.iter().map(|warning| output::line(warning)));
+        if !self.questions.is_empty() {
+            lines.push("Failed preflight checks:".into());
+        }
+        for (number, question) in (1..).zip(&self.questions) {
+            lines.push(format!("  {number}. {}", output::lines(question).replace('\n', "\n     ")));
+        }
+        output::print(&(lines.join("\n") + "\n"))?;
+        ensure!(self.questions.is_empty(), "nothing was changed: resolve the failed checks, and repeat the command");
+        Ok(())
+    }
+}
+
+pub(super) fn make<'a>(kubectl: &Kubectl, args: &'a Args, app: &App) -> Result<Plan<'a>> {
+    let config: Value = serde_json::from_str(&kubectl.run(&["config", "view", "--minify", "--output=json"])?)?;
+    let context = config["current-context"].as_str().unwrap_or_default();
+    let of_context = config["contexts"][0]["context"]["namespace"].as_str();
+    let namespace = kubectl.namespace.as_deref().or(of_context).unwrap_or("default");
+    let kubectl = &kubectl.with_context(context).in_namespace(namespace);
+    let nodes = Node::list(kubectl, false)?;
+
+    data::check_copy_flags(app, args)?;
+    let mut sheet = Sheet::new(args, kubectl.clone());
+    let (mut imported, chain, hotkey) = identify(&app.running(args)?, &mut sheet)?;
+    sheet.warnings.append(&mut imported.warnings);
+    sheet.questions.append(&mut imported.questions);
+    describe_node(&imported, hotkey.as_ref(), &chain, &mut sheet);
+    let mut not_copied = data::apply_flags(&mut imported.transfers, app, args)?;
+    let (old, pm2_updaters) = app.examine(&mut imported, &mut sheet)?;
+    if old.checkout().is_some() {
+        not_copied = vec![Area::BesideCheckout.path().display().to_string()];
+    }
+    describe_pod(&mut imported, &mut sheet);
+
+    let mut objects = imported.objects;
+    if find_network(kubectl, &imported.decided.network)?.is_none() {
+        objects.splice(0..0, imported.network);
+    }
+    for (name, file) in &imported.files {
+        let create =
+            ["create", "secret", "generic", name, &format!("--from-file={file}"), "--dry-run=client", "--output=json"];
+        let secret = kubectl.run(&create).and_then(|text| Ok(serde_json::from_str(&text)?));
+        objects.splice(0..0, sheet.answer(secret));
+    }
+    let secret =
+        hotkey.as_ref().and_then(|hotkey| sheet.answer(hotkey.secret(kubectl, &imported.hotkey_secret))).flatten();
+    let mut record = Move {
+        version: record::VERSION,
+        names: app.names().to_vec(),
+        stage: Stage::Preparing,
+        context: context.into(),
+        namespace: namespace.into(),
+        node: imported.node,
+        old,
+        transfers: imported.transfers,
+        not_a_key: args.import.not_a_key.clone(),
+        serves: sheet.serves,
+        copied_at: None,
+        pod: Value::Null,
+        code: Vec::new(),
+        not_copied,
+        baseline: None,
+        verdict: None,
+        failure: None,
+        returned_generation: None,
+        pm2_updaters,
+        hotkey_file: imported.hotkey_file.filter(|file| file.exists()).map(|file| normalised(&file)),
+    };
+    data::plan(&record, &mut sheet)?;
+    sheet.row("stops", record.stopped_names());
+    let hotkey = hotkey.zip(imported.decided.netuid);
+    if let Some((Hotkey { address, .. }, netuid)) = &hotkey {
+        let (network, is_validator) = (imported.decided.network, record.is_validator());
+        let subject = Subject { network, netuid: *netuid, hotkey: address.clone(), is_validator };
+        record.baseline = Some(Baseline::read(kubectl, subject, args.revert_after)?);
+        describe_deadline(&record, &mut sheet);
+    }
+    let resource = json!(imported.resource);
+    let leftovers = leftovers(&record, &resource, &nodes, &mut sheet)?;
+    objects.push(resource);
+    sheet.row("record", record::directory(app.name())?.display().to_string());
+    Ok(Plan { sheet, record, objects, hotkey, secret, chain, leftovers })
+}
+
+fn find_network(kubectl: &Kubectl, name: &str) -> Result<Option<Network>> {
+    if name.is_empty() { Ok(None) } else { kubectl.find(&format!("network/{name}")) }
+}
+
+/// Imports, and then again with what the chain knows of the hotkey.
+fn identify(running: &Running, sheet: &mut Sheet) -> Result<(Imported, Chain, Option<Hotkey>)> {
+    let (kubectl, mut flags) = (sheet.kubectl.clone(), sheet.args.import.clone());
+    flags.copied = sheet.args.copy.iter().map(|path| normalised(path)).collect();
+    let first = running.import(&kubectl, &flags)?;
+    let name = &first.decided.network;
+    let network = find_network(&kubectl, name)?;
+    ensure!(
+        network.is_some() || flags.network.is_none(),
+        "--network: no Network resource named `{name}`: this flag selects a Network in the cluster, \
+         not a chain such as finney. Create the Network, or remove the flag"
+    );
+    let of_network = network.as_ref().map(|network| network.spec.netuid);
+    flags.netuid = first.decided.netuid.or(of_network);
+    if let Some(other) = of_network.filter(|other| Some(*other) != flags.netuid) {
+        sheet.ask(format!(
+            "the Network `{name}` is for subnet {other}, but this app or service is not: \
+             choose another Network with --network"
+        ));
+    }
+    let chain = Chain::of(&kubectl, network.as_ref())?;
+
+    let file = sheet.args.hotkey_file.as_ref().or(first.hotkey_file.as_ref());
+    let file = file.context("cannot determine the hotkey from the command line: pass `--wallet WALLET/HOTKEY`, and --hotkey-file if the wallet is in a volume");
+    let hotkey = sheet.answer(file.and_then(|file| Hotkey::read(file, &chain, flags.netuid)));
+    match hotkey.as_ref().map(|hotkey| &hotkey.subnets[..]) {
+        Some([only]) => {
+            flags.netuid = Some(only.netuid);
+            flags.role = first.decided.role.or(hotkey::role(&only.neuron));
+        }
+        Some(all) => {
+            let netuids: Vec<_> = all.iter().map(|subnet| subnet.netuid.to_string()).collect();
+            sheet.row("subnets", format!("the hotkey is registered on {}", netuids.join(", ")));
+        }
+        None => {}
+    }
+    Ok((running.import(&kubectl, &flags)?, chain, hotkey))
+}
+
+fn describe_node(imported: &Imported, hotkey: Option<&Hotkey>, chain: &Chain, sheet: &mut Sheet) {
+    let decided = &imported.decided;
+    if let Some(netuid) = decided.netuid.filter(|_| decided.role.is_some()) {
+        let namespace = sheet.kubectl.namespace.clone().unwrap_or_default();
+        sheet.row("resource", format!("{} on subnet {netuid}, in the namespace {namespace}", imported.node));
+    }
+    if let Some(hotkey) = hotkey {
+        let holder = if imported.resource.spec.has_hook() {
+            "only the sidecar can read it"
+        } else {
+            "the subnet's code can read it too"
+        };
+        sheet.row("hotkey", format!("{} ({}): {holder}", hotkey.address, decided.wallet));
+    }
+    let named: BTreeSet<_> = decided.endpoints.iter().map(|url| Endpoint::from(url.as_str()).to_string()).collect();
+    let before =
+        if named.is_empty() { "the subnet's default endpoint".into() } else { Vec::from_iter(named).join(" or ") };
+    sheet.row("chain", format!("{before} now, {} after the migration", chain.description));
+    let leaves = |is_of_kind: fn(&str) -> bool| {
+        decided.endpoints.iter().any(|url| is_of_kind(url)) && !chain.uses(is_of_kind, &sheet.kubectl)
+    };
+    if leaves(is_testnet) {
+        let question = "the old process uses testnet, but the pod would use another endpoint, and could overwrite \
+            your mainnet weights or axon: create a Network for testnet, and select it with --network (docs/testnet.md)";
+        sheet.check(Check::Endpoint, question, "If the pod's endpoint is on the right chain");
+    } else if leaves(is_own_node) {
+        let question = "the pod would use the public endpoint instead of your own subtensor node: \
+            add it to the gateway with the chart value gateway.endpointsSecret (docs/chain-node.md)";
+        sheet.check(Check::Endpoint, question, "To use the public endpoint, which is rate-limited");
+    }
+}
+
+fn describe_pod(imported: &mut Imported, sheet: &mut Sheet) {
+    for port in &imported.ports {
+        sheet.row("opens", port);
+    }
+    imported.resource.metadata.annotations.get_or_insert_default().insert(FIRST_START.into(), "true".into());
+    if let Some(updates) = &mut imported.resource.spec.updates {
+        updates.wait_for_first_pod = true;
+        sheet.row("updates", "enabled once the first pod is working");
+        return;
+    }
+    let fix = if imported.decided.clone.is_some() {
+        "`--ref BRANCH` in place of --revision".into()
+    } else if sheet.local_images.is_empty() {
+        format!("`{}`", output::flag("--follow", &imported.decided.services[0].0))
+    } else {
+        "--image and --follow for an image in a registry".into()
+    };
+    sheet.row(
+        "updates",
+        format!("none, EVEN IF a script or cron job has updated it so far. To enable them, pass {fix}"),
+    );
+}
+
+fn describe_deadline(record: &Move, sheet: &mut Sheet) {
+    let (work, lack) = if record.is_validator() { ("set weights", "current weights") } else { ("served", "axon") };
+    if let Some(deadline) = record.deadline() {
+        let time = output::duration(output::seconds_since(Timestamp::now(), deadline.time) + 1);
+        sheet.row(
+            "reverts",
+            format!(
+                "if the pod has not {work} about {time} after the old process stops. Change this with --revert-after"
+            ),
+        );
+        sheet.row("reverts", "A reboot cancels this deadline until you repeat the command");
+    } else if sheet.args.revert_after.is_some() {
+        sheet.row("reverts", "only if the pod crashes");
+    } else {
+        sheet.row(
+            "reverts",
+            format!("only if the pod crashes, because the hotkey has no {lack}. --revert-after sets a deadline"),
+        );
+    }
+}
+
+/// An earlier attempt continues only if its volumes have none of the program's files. Otherwise these would mix with the new copy.
+fn leftovers(record: &Move, resource: &Value, nodes: &[Node], sheet: &mut Sheet) -> Result<Vec<String>> {
+    let earlier = Move::find(record.name())?;
+    let earlier = earlier.filter(|one| (&one.context, &one.namespace) == (&record.context, &record.namespace));
+    let mut leftovers = Vec::new();
+    if let Some(earlier) = earlier {
+        if let Some(failure) = &earlier.failure {
+            sheet.warnings.push(format!("warning: the earlier attempt was reverted: {failure}"));
+        }
+        let saved = fs::read(earlier.path(record::RESOURCES)?).unwrap_or_default();
+        let is_same = serde_json::from_slice(&saved).is_ok_and(|saved: List<Value>| saved.items.contains(resource));
+        let node = nodes.iter().find(|node| node.reference() == earlier.node);
+        if let Some(node) = node
+            && !node.is_suspended()
+            && !crate::cluster::state_gate::is_closed(&sheet.kubectl, node)?
+        {
+            sheet.ask(format!(
+                "{} from an earlier migration is running alongside the old process: suspend or delete it",
+                earlier.node
+            ));
+        }
+        if earlier.stage == Stage::Preparing && is_same && node.is_some() {
+            return Ok(leftovers);
+        }
+        leftovers.extend(node.map(Node::reference));
+        let claims = claims(&sheet.kubectl, &earlier)?;
+        let has_returned = node.is_some_and(|node| node.metadata.generation == earlier.returned_generation);
+        if earlier.copied_at.is_some() && !has_returned && !claims.is_empty() && !sheet.args.delete_volumes {
+            sheet.ask(format!(
+                "the pod of the earlier attempt may have written data that is only on {}.\n\
+                 While {} exists, `kubectl mycelium backup all DIRECTORY` can save it. To delete it, pass --delete-volumes",
+ claims.join(" and "), earlier.node
+            ));
+        }
+        leftovers.extend(claims);
+    }
+    let taken =
+        nodes.iter().map(Node::reference).filter(|name| *name == record.node).chain(claims(&sheet.kubectl, record)?);
+    for name in taken.filter(|name| !leftovers.contains(name)) {
+        sheet.ask(format!("{name} already exists: delete it, or choose another name with --name"));
+    }
+    if !leftovers.is_empty() {
+        sheet.row("deletes", format!("{}, left over from the earlier attempt", leftovers.join(", ")));
+    }
+    Ok(leftovers)
+}
+
+/// The claims that exist with the data of a move's node.
+fn claims(kubectl: &Kubectl, record: &Move) -> Result<Vec<String>> {
+    let names = [data_claim(&record.pod_name()), imported_claim(&record.pod_name())];
+    let found =
+        kubectl.run(&["get", "persistentvolumeclaims", &names[0], &names[1], "--ignore-not-found", "--output=name"])?;
+    Ok(found.lines().map(String::from).collect())
+}

@@ -1,0 +1,159 @@
+//! The commit and the packages of a running app, which its first pod gets too.
+
+use std::collections::BTreeSet;
+use std::env;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, Result};
+use crds::v1alpha1::source::MAX_REQUIREMENTS;
+use serde::Deserialize;
+
+use super::origin::{Origin, Package};
+use crate::commands::adopt::Check;
+use crate::commands::adopt::plan::Sheet;
+use crate::commands::import::{Imported, ImportedSpec};
+use crate::host;
+use crate::host::processes;
+
+/// The output of `packages.py`.
+#[derive(Deserialize)]
+struct Environment {
+    minor: u32,
+    executable: PathBuf,
+    packages: Vec<Package>,
+}
+
+pub(in crate::commands::adopt) fn git(clone: &Path, args: &[&str]) -> Result<String> {
+    Ok(host::run(Command::new("git").args(args).current_dir(clone).env("GIT_TERMINAL_PROMPT", "0"))?.trim().into())
+}
+
+/// Returns the clone and its commit, unless the pod runs an image.
+pub(super) fn pin(pid: u32, imported: &mut Imported, sheet: &mut Sheet) -> Result<Option<(PathBuf, String)>> {
+    let spec = &mut imported.resource.spec;
+    let Some(clone) = imported.decided.clone.clone() else {
+        if let Some(image) = spec.containers().next().and_then(|program| program.image.as_ref()) {
+            sheet.row("code", format!("{image}, instead of the code that is currently running"));
+        }
+        return Ok(None);
+    };
+    let commit = git(&clone, &["rev-parse", "HEAD"])?;
+    if sheet.args.import.revision.as_ref().is_some_and(|revision| *revision != commit) {
+        sheet.ask(format!("the clone's git commit does not match --revision: pass `--revision {commit}`"));
+    }
+    let releases = spec.updates.as_ref().and_then(|updates| Some(format!("the tags {}", updates.versions.as_ref()?)));
+    let source = spec.source.get_or_insert_default();
+    source.initial_commit = Some(commit.clone());
+    let followed = releases.or(source.git_ref.clone()).unwrap_or_default();
+    sheet.row("code", format!("commit {commit:.7} of {}, which follows {followed}", source.repository));
+    sheet.untracked_modules = untracked_modules(&clone)?;
+
+    if let Some(environment) = environment(pid)? {
+        take_packages(&environment, &clone, spec, sheet);
+    } else {
+        let question = "the app has no running Python process, so its packages cannot be detected: \
+            repeat the command while one is running";
+        sheet.check(Check::Packages, question, "If the repository's own requirements are sufficient");
+    }
+    Ok(Some((clone, commit)))
+}
+
+fn untracked_modules(clone: &Path) -> Result<Vec<String>> {
+    let listed = git(clone, &["ls-files", "-z", "--others", "--directory"])?;
+    let paths = listed
+        .split('\0')
+        .filter(|path| path.ends_with('/') || Path::new(path).extension().is_some_and(|end| end == "py"));
+    let stems = paths.filter_map(|path| Path::new(path).file_stem()?.to_str());
+    let names: BTreeSet<&str> =
+        stems.filter(|name| name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')).collect();
+    // The list is one argument in the pod.
+    Ok(names.into_iter().take(200).map(String::from).collect())
+}
+
+/// Asks the first Python among the app's processes, which a script or `uv run` may have started.
+fn environment(root: u32) -> Result<Option<Environment>> {
+    let is_python = |path: &Path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("python"));
+    let found = processes::tree(root)
+        .into_iter()
+        .find_map(|pid| Some((pid, processes::link(pid, "exe").filter(|path| is_python(path))?)));
+    let Some((pid, binary)) = found else { return Ok(None) };
+    let (variables, directory) = (processes::environment(pid), processes::link(pid, "cwd").unwrap_or_default());
+    // Only the path by which it was started shows a virtual environment. A program can overwrite that with its title.
+    let started = processes::words(pid, "cmdline").into_iter().next().map(PathBuf::from).filter(|path| is_python(path));
+    let candidates: Vec<PathBuf> = match started {
+        Some(path) if path.components().count() > 1 => vec![directory.join(path)],
+        other => {
+            let name = other.unwrap_or("python3".into());
+            variables
+                .get("PATH")
+                .into_iter()
+                .flat_map(env::split_paths)
+                .map(|path| directory.join(path).join(&name))
+                .collect()
+        }
+    };
+    let python = candidates.into_iter().find(|path| path.is_file()).unwrap_or(binary);
+    let mut command = Command::new(&python);
+    command.args(["-c", include_str!("packages.py")]).env_clear().envs(variables).current_dir("/");
+    let text = host::run(&mut command).with_context(|| format!("`{}` cannot list its packages", python.display()))?;
+    Ok(Some(serde_json::from_str(text.lines().last().unwrap_or_default())?))
+}
+
+fn take_packages(environment: &Environment, clone: &Path, spec: &mut ImportedSpec, sheet: &mut Sheet) {
+    let (mut same, mut direct, mut differences) = (Vec::new(), Vec::new(), Vec::new());
+    for package @ Package { name, version, .. } in &environment.packages {
+        let (public, build) = version.split_once('+').unwrap_or((version, ""));
+        match package.origin(clone) {
+            Origin::Repository => {}
+            Origin::Direct(source) => {
+                direct.push(format!("{name} from {source}"));
+                same.push(format!("{name}@{source}"));
+            }
+            Origin::Unreachable => {
+                differences.push(format!("{name} {version} is from a path or a URL that the pod cannot use"));
+            }
+            Origin::Index => {
+                // The build for the processor does nothing that the usual one cannot do.
+                if !matches!(build, "" | "cpu") {
+                    differences.push(format!("{name} {version} becomes {public}"));
+                }
+                same.push(format!("{name}=={public}"));
+            }
+        }
+    }
+    if same.len() > MAX_REQUIREMENTS {
+        differences
+            .push(format!("{} packages are above the limit of {MAX_REQUIREMENTS}", same.len() - MAX_REQUIREMENTS));
+        same.truncate(MAX_REQUIREMENTS);
+    }
+    sheet.row(
+        "packages",
+        format!(
+            "Python 3.{} and {} packages, as in {}",
+            environment.minor,
+            same.len(),
+            environment.executable.display()
+        ),
+    );
+    for line in direct.iter().chain(&differences) {
+        sheet.row("packages", line);
+    }
+    if !differences.is_empty() {
+        let question = format!(
+            "the pod cannot install the same version of {} of the packages: specify their source with --install",
+            differences.len()
+        );
+        sheet.check(Check::Packages, &question, "If you have done that, or the app works without them");
+    }
+    spec.source.get_or_insert_default().initial_requirements = same;
+    for container in spec.containers() {
+        if container.image.as_ref().is_some_and(|image| image.starts_with("python:3."))
+            && sheet.args.import.image.is_empty()
+        {
+            container.image = Some(format!("python:3.{}", environment.minor));
+        }
+    }
+    if spec.has_hook() {
+        sheet.python = Some(environment.executable.clone());
+    }
+}

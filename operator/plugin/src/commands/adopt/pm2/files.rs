@@ -1,0 +1,205 @@
+//! Looks for a pm2 app's data that no copy takes, and that would therefore start empty in the pod.
+//!
+//! There are three signs of such data: a setting names it, the app's code refers to it ([`home`]), or the app has it open.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use sidecar_data::Class;
+
+use super::{App, home};
+use crate::commands::adopt::plan::Sheet;
+use crate::commands::adopt::{Check, record};
+use crate::commands::import::{Imported, Transfer, copy_obstacle, normalised};
+use crate::host;
+use crate::host::processes;
+use crate::output::flag;
+
+/// The most directories in the home that the plan lists as possible state.
+const SUGGESTED_MAX: usize = 5;
+/// Nothing in these directories survives a reboot, or is meant to.
+const TRANSIENT: [&str; 6] = ["/dev", "/proc", "/run", "/sys", "/var/log", "/var/run"];
+/// Programs keep scratch files open here. But a directory in them that a setting names may contain scores.
+const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
+/// The image has its own version of these, so only a file that has changed while the app ran is a sign of data.
+const SYSTEM: [&str; 5] = ["/bin", "/etc", "/lib", "/sbin", "/usr"];
+
+fn is_in(path: &Path, directories: &[impl AsRef<Path>]) -> bool {
+    directories.iter().any(|directory| path.starts_with(directory))
+}
+
+impl App {
+    pub(super) fn check_files(&self, imported: &Imported, sheet: &mut Sheet) -> Result<()> {
+        let home = &host::home()?;
+        let started = self.definition()["pm_uptime"].as_i64().unwrap_or_default() / 1000;
+        // The paths that need no question, with their symlinks resolved.
+        let mut known = vec![super::home()?, record::root()?];
+        known.extend(imported.transfers.iter().filter_map(Transfer::local).map(Path::to_owned));
+        known.extend(sheet.args.leave_out.iter().flat_map(fs::canonicalize));
+
+        // Each path with the sign that the app uses it.
+        let mut lost = BTreeMap::new();
+        let settled = settled_paths(imported, sheet, home, &known);
+        for (path, setting) in imported.decided.named_paths.iter().filter(|(path, _)| !is_in(path, &settled)) {
+            match content(path, home, started) {
+                Content::Data => drop(lost.insert(to_copy(path, home), format!("{setting} names"))),
+                Content::Other => {
+                    sheet.row("check", format!("{setting} names {}, which is not copied", path.display()));
+                }
+                Content::Irrelevant => {}
+            }
+        }
+
+        let uses = format!("`{}` uses", self.name);
+        let mut for_home = known.clone();
+        // A symlink in the home directory does not lead to such a volume in the pod.
+        let own_volumes = imported.transfers.iter().filter(|one| one.to.contains(':')).filter_map(Transfer::local);
+        for directory in own_volumes.filter(|directory| !directory.starts_with(home)) {
+            for_home.retain(|path| path != directory || is_linked(directory, &settled, home));
+        }
+        for_home.extend(lost.keys().filter(|path| path.starts_with(home)).flat_map(fs::canonicalize));
+        let found = self.search_home(home, for_home, started);
+        lost.extend(found.named.into_iter().map(|path| (path, uses.clone())));
+
+        known.extend(lost.keys().flat_map(fs::canonicalize));
+        for file in processes::written(self.pid()?) {
+            let is_data = file.is_file() && Class::of_path(&file, false) == Class::Data;
+            if is_data && !is_in(&file, &known) && !is_in(&file, &TRANSIENT) && !is_in(&file, &TEMPORARY) {
+                lost.insert(to_copy(&file, home), uses.clone());
+            }
+        }
+
+        for (path, sign) in &lost {
+            let question = describe(path, sign, imported.decided.clone.is_some());
+            sheet.check(Check::Files, &question, "If it does not need any files outside the copied directories");
+        }
+        let changed: Vec<_> = found.changed.iter().filter(|path| !lost.contains_key(*path)).collect();
+        for path in changed.iter().take(SUGGESTED_MAX) {
+            let text = "has changed since the app started. If the app stores data there, pass it to --copy";
+            sheet.row("check", format!("{} {text}", path.display()));
+        }
+        if changed.len() > SUGGESTED_MAX {
+            sheet.row("check", format!("{} more have older changes", changed.len() - SUGGESTED_MAX));
+        }
+        Ok(())
+    }
+
+    fn search_home(&self, home: &Path, mut known: Vec<PathBuf>, started: i64) -> home::Candidates {
+        let mut other_clones = BTreeSet::new();
+        for other in (0..self.all.len()).filter(|index| *index != self.index) {
+            let other = Self { name: String::new(), index: other, all: self.all.clone() };
+            other_clones.extend(other.clone_directory());
+            known.extend(other.pid().into_iter().flat_map(processes::written));
+            known.extend(other.definition()["pm_exec_path"].as_str().map(PathBuf::from));
+        }
+        let own_code = self.clone_directory().map(|clone| home::references(&clone)).unwrap_or_default();
+        let other_code = other_clones.iter().map(|clone| home::references(clone) + "\n").collect();
+        home::Search { home, known, own_code, other_code, started }.run()
+    }
+}
+
+/// The paths that the pod has under the same name, or that the user has dismissed.
+fn settled_paths(imported: &Imported, sheet: &Sheet, home: &Path, copied: &[PathBuf]) -> Vec<PathBuf> {
+    let usual = [".bittensor", ".cache"].map(|name| home.join(name));
+    let is_copied = |path: &PathBuf| fs::canonicalize(path).is_ok_and(|real| copied.contains(&real));
+    let of_flags = sheet.args.copy.iter().chain(&sheet.args.leave_out).map(|path| normalised(path));
+    usual.into_iter().filter(is_copied).chain(imported.decided.clone.clone()).chain(of_flags).collect()
+}
+
+/// Whether the user has also decided about a symlink in the home directory that leads to this directory.
+fn is_linked(directory: &Path, settled: &[PathBuf], home: &Path) -> bool {
+    let mut in_home = settled.iter().filter(|path| path.starts_with(home)).flat_map(fs::canonicalize);
+    in_home.any(|real| real == directory)
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Content {
+    Data,
+    /// The app may need it, but it has no data: a program, a cache or logs.
+    Other,
+    /// It belongs to the system, the shell or Python.
+    Irrelevant,
+}
+
+/// What is at a path that a setting names. `started` is the Unix time at which the app started.
+fn content(path: &Path, home: &Path, started: i64) -> Content {
+    let is_of_python =
+        path.ancestors().any(|above| above.join("pyvenv.cfg").exists() || above.join("conda-meta").exists());
+    let top = path.strip_prefix(home).ok().and_then(|below| below.iter().next());
+    let is_of_tool = top.is_some_and(|name| {
+        name != ".local" && name != ".config" && name != ".cache" && home::is_tool(&name.to_string_lossy())
+    });
+    let is_shared = home.starts_with(path) || TEMPORARY.iter().any(|shared| path == Path::new(shared));
+    if is_of_python || is_of_tool || is_shared || is_in(path, &TRANSIENT) {
+        return Content::Irrelevant;
+    }
+    let Ok(metadata) = fs::metadata(path) else { return Content::Irrelevant };
+    let last_change = home::last_change(path, &[]);
+    if is_in(path, &SYSTEM) {
+        return if last_change >= Some(started) { Content::Data } else { Content::Irrelevant };
+    }
+    let is_program = metadata.is_file() && metadata.permissions().mode() & 0o111 != 0 && path.extension().is_none();
+    // The app may not have written its first scores yet, and the pod would lose them at every restart.
+    let is_empty = !path.starts_with(home) && fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none());
+    let has_data = last_change.is_some() || is_empty || path.join(".git").exists();
+    if has_data && !is_program { Content::Data } else { Content::Other }
+}
+
+/// A file is copied with its directory, because a database has several. The home directory is too large for that.
+fn to_copy(path: &Path, home: &Path) -> PathBuf {
+    path.parent().filter(|directory| path.is_file() && !home.starts_with(directory)).unwrap_or(path).into()
+}
+
+/// The failed check, with only the flags that `adopt` accepts for this path.
+fn describe(path: &Path, sign: &str, runs_from_git: bool) -> String {
+    let name = path.to_string_lossy();
+    let (copy, leave_out) = (flag("--copy", &name), flag("--leave-out", &name));
+    match copy_obstacle(path, runs_from_git) {
+        None => format!("{sign} `{name}`, which is not copied: pass `{copy}` or `{leave_out}`"),
+        Some(obstacle) => {
+            format!(
+                "{sign} `{name}`, which cannot be copied, because {obstacle}. If it is not needed, pass `{leave_out}`"
+            )
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn only_a_named_path_with_data_fails_the_check() {
+        let root = tempfile::tempdir().unwrap();
+        let script = "mkdir -p disk/sn7 disk/new disk/logs venv/bin home/.cargo home/empty
+            touch disk/sn7/scores.db disk/logs/a.log venv/pyvenv.cfg venv/bin/activate home/scores.json home/.cargo/env
+            install /dev/null disk/tool";
+        assert!(Command::new("sh").args(["-ec", script]).current_dir(&root).status().unwrap().success());
+        let home = &root.path().join("home");
+        for (paths, expected) in [
+            ("disk/sn7 disk/sn7/scores.db disk/new home/scores.json", Content::Data),
+            ("disk/logs disk/tool home/empty", Content::Other),
+            ("venv/bin/activate home home/.cargo /dev/null /etc/passwd /tmp", Content::Irrelevant),
+        ] {
+            for path in paths.split(' ') {
+                assert_eq!(content(&root.path().join(path), home, i64::MAX), expected, "{path}");
+            }
+        }
+        let copied = ["disk/sn7/scores.db", "home/scores.json"].map(|path| to_copy(&root.path().join(path), home));
+        assert_eq!(copied, [root.path().join("disk/sn7"), home.join("scores.json")]);
+    }
+
+    #[test]
+    fn copy_is_only_suggested_if_it_is_accepted() {
+        let disk = tempfile::tempdir().unwrap();
+        assert!(describe(disk.path(), "A names", true).contains("`--copy /"));
+        for path in ["/var", "/etc/passwd", "/dev/shm"] {
+            assert!(!describe(Path::new(path), "A names", true).contains("--copy"), "{path}");
+        }
+    }
+}

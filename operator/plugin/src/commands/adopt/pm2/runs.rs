@@ -1,0 +1,85 @@
+//! What pm2 knows about an app that a revert has started.
+
+use std::fs::File;
+use std::io::{Read as _, Seek as _, SeekFrom};
+use std::path::Path;
+
+use anyhow::{Context as _, Result};
+use jiff::Timestamp;
+use serde_json::Value;
+
+use super::{home, list, name};
+use crate::commands::adopt::restart::{LOG_LINES, Run};
+
+/// How much is read from the end of a log, which can have gigabytes.
+const TAIL_BYTES: u64 = 64 << 10;
+
+fn find(app: &str) -> Result<Value> {
+    list()?.into_iter().find(|entry| name(entry) == app).with_context(|| format!("pm2 has no app `{app}`"))
+}
+
+pub(in crate::commands::adopt) fn run(app: &str) -> Result<Run> {
+    let entry = find(app)?;
+    let (definition, daemon_log) = (&entry["pm2_env"], tail(&home()?.join("pm2.log")).unwrap_or_default());
+    if definition["exit_code"] == 0 && !was_killed(&daemon_log, app, &entry["pm_id"].to_string()) {
+        return Ok(Run::Completed);
+    }
+    Ok(match definition["status"].as_str() {
+        Some("online") if entry["pid"].as_u64() > Some(0) => Run::Since(Timestamp::from_millisecond(
+            definition["pm_uptime"].as_i64().context("the app has no start time")?,
+        )?),
+        Some("errored") => Run::Failed,
+        _ => Run::Restarting,
+    })
+}
+
+/// pm2 also records exit code 0 after a signal, such as a segmentation fault or an updater's `pm2 restart`. Only the
+/// daemon's log tells those from a normal exit, for which it shows `SIGINT`.
+fn was_killed(daemon_log: &str, app: &str, id: &str) -> bool {
+    let (exit, stop) = (format!("App [{app}:{id}] exited with code"), format!("Stopping app:{app} id:{id}"));
+    let events = daemon_log.lines().rev().filter(|line| line.contains(&exit) || line.ends_with(&stop));
+    let mut events = events.skip_while(|line| line.ends_with(&stop));
+    let Some(last_exit) = events.next() else { return false };
+    !last_exit.ends_with("[0] via signal [SIGINT]") || events.next().is_some_and(|line| line.ends_with(&stop))
+}
+
+/// The end of the app's output, followed by that of its errors.
+pub(in crate::commands::adopt) fn log(app: &str) -> Result<String> {
+    let entry = find(app)?;
+    let mut files: Vec<_> =
+        ["pm_out_log_path", "pm_err_log_path"].iter().filter_map(|field| entry["pm2_env"][field].as_str()).collect();
+    files.dedup();
+    let mut result = Vec::new();
+    for text in files.into_iter().flat_map(|file| tail(Path::new(file))) {
+        let lines: Vec<_> = text.lines().map(String::from).collect();
+        result.extend_from_slice(&lines[lines.len().saturating_sub(LOG_LINES)..]);
+    }
+    Ok(result.join("\n"))
+}
+
+fn tail(path: &Path) -> Result<String> {
+    let (mut file, mut bytes) = (File::open(path)?, Vec::new());
+    file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(TAIL_BYTES)))?;
+    file.take(TAIL_BYTES).read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exit_code_0_after_a_signal_is_no_normal_exit() {
+        let exit = |signal: &str| format!("PM2 log: App [sn7:3] exited with code [0] via signal [{signal}]\n");
+        let stop = |id: &str| format!("PM2 log: Stopping app:sn7 id:{id}\n");
+        for (log, expected) in [
+            (exit("SIGINT"), false),
+            (exit("SIGSEGV"), true),
+            (stop("3") + &exit("SIGINT"), true),
+            (stop("31") + &exit("SIGINT"), false),
+            (stop("3") + &exit("SIGINT") + &exit("SIGINT"), false),
+        ] {
+            assert_eq!(was_killed(&log, "sn7", "3"), expected, "{log}");
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Finds what could start an app of pm2 again after its move.
+
+use std::path::Path;
+
+use serde_json::Value;
+
+use super::name;
+use crate::commands::adopt::Check;
+use crate::commands::adopt::plan::Sheet;
+use crate::commands::adopt::scripts::{self, Mentions, Script};
+use crate::commands::import::{Imported, clone_of};
+use crate::output::flag;
+
+/// The updaters that belong to this program alone, and those of `--stop`. Each other one is a question.
+pub(super) fn to_stop(all: &[Value], imported: &Imported, sheet: &mut Sheet) -> Vec<String> {
+    let (decided, args) = (&imported.decided, sheet.args);
+    let program = decided.services[0].0.as_str();
+    let is_moved = |app: &str| decided.services.iter().any(|(name, _)| name == app);
+    let is_updater = |app: &str| decided.updaters.iter().any(|(name, _)| name == app);
+    let old = Mentions { managers: &["pm2"], name: program, directory: decided.clone.as_deref() };
+
+    let mut neighbours = Vec::new();
+    for entry in all.iter().filter(|entry| entry["pm2_env"]["status"] != "stopped") {
+        let (app, definition) = (name(entry), &entry["pm2_env"]);
+        if is_moved(app) || is_updater(app) || args.stop.iter().any(|stopped| stopped == app) {
+            continue;
+        }
+        let directory = Path::new(definition["pm_cwd"].as_str().unwrap_or_default());
+        let script = Script::of_app(definition);
+        if decided.clone.is_some() && clone_of(directory) == decided.clone {
+            neighbours.push(app);
+        } else if !script.is_program()
+            && script.may_restart(&old)
+            && !args.import.skip.iter().any(|skipped| skipped == app)
+        {
+            let question = format!(
+                "`{app}` may restart `{program}`: remove `{program}` from its script, or pass `{}`",
+                flag("--stop", app)
+            );
+            sheet.check(Check::Updaters, &question, "If it does not");
+        }
+    }
+
+    let mut names = args.stop.clone();
+    for (app, is_certain) in decided.updaters.iter().filter(|(app, _)| !args.stop.contains(app)) {
+        let [stop, service, skip] = ["--stop", "--service", "--skip"].map(|name| flag(name, app));
+        if !is_certain {
+            sheet.ask(format!(
+                "`{app}` runs in the same directory. If it is an updater, pass `{stop}`.\n\
+                 If your validator or miner needs it, pass `{service}`. To leave it running, \
+                 pass `{skip}`"
+            ));
+        } else if neighbours.is_empty() {
+            names.push(app.clone());
+        } else {
+            let others = neighbours.join("`, `");
+            sheet.ask(format!(
+                "the updater `{app}` also updates `{others}`, which would stop receiving updates. To stop it anyway, \
+                 pass `{stop}`.\nIf it cannot restart `{program}`, pass `{skip}`"
+            ));
+        }
+    }
+
+    scripts::check_crontab(&old, sheet);
+    names
+}

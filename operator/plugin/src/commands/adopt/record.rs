@@ -1,0 +1,308 @@
+//! The record of a move, in a directory that only the user can read. It has the variables of the old program.
+
+use std::env;
+use std::fs::{self, DirBuilder, File, TryLockError};
+use std::io::Write as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, ensure};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use sha2::{Digest as _, Sha256};
+use sidecar_data::Inventory;
+
+use super::app::Old;
+use super::baseline::Baseline;
+use super::deadline::Deadline;
+use super::pm2;
+use super::verify::Verdict;
+use crate::cluster::kubectl::Kubectl;
+use crate::commands::import::{Transfer, slug};
+use crate::host;
+
+pub(super) const VERSION: u32 = 3;
+const RECORD: &str = "move.json";
+const LOCK: &str = "lock";
+pub(super) const RESOURCES: &str = "resources.json";
+pub(super) const LOG: &str = "log";
+/// The worker's current progress line.
+pub(super) const PROGRESS: &str = "progress";
+/// Together with [`INTERRUPTED`], this file asks the worker to leave the migration to another command.
+pub(super) const TAKEN_OVER: &str = "taken-over";
+/// While this file exists, the worker reverts the migration.
+pub(super) const INTERRUPTED: &str = "interrupted";
+
+/// [`super::decide`] has the transitions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Stage {
+    Preparing,
+    Switching,
+    Starting,
+    Started,
+    Moved,
+    /// The move has failed, and the old program continues with its own files.
+    Undoing,
+    Returning,
+    /// The files have returned.
+    Restarting,
+    Returned,
+    /// The revert has failed, so the pod starts again.
+    Resuming,
+}
+
+impl Stage {
+    /// Whether the old program has its place under pm2 or Compose.
+    pub(super) fn is_at_home(self) -> bool {
+        matches!(self, Self::Preparing | Self::Returned)
+    }
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Move {
+    pub(super) version: u32,
+    /// The names that the user can enter. The first one is unique.
+    pub(super) names: Vec<String>,
+    pub(super) stage: Stage,
+    pub(super) context: String,
+    pub(super) namespace: String,
+    /// `validator/NAME` or `miner/NAME`.
+    pub(super) node: String,
+    pub(super) old: Old,
+    pub(super) transfers: Vec<Transfer>,
+    pub(super) not_a_key: Vec<String>,
+    /// Whether the old program has listened on a port.
+    pub(super) serves: bool,
+    /// Unix time after the last copy. Newer files are those of the pod.
+    pub(super) copied_at: Option<i64>,
+    /// The last pod that was seen, which shows where the volumes are.
+    pub(super) pod: Value,
+    /// Tracked files of the clone, which do not return because it keeps an older commit.
+    pub(super) code: Vec<PathBuf>,
+    /// Permanent directories of the pod that no transfer covers as a whole. Version 2 adds this field and the ones below.
+    #[serde(default)]
+    pub(super) not_copied: Vec<String>,
+    pub(super) baseline: Option<Baseline>,
+    /// Set once the pod has set weights or served.
+    pub(super) verdict: Option<Verdict>,
+    /// Why the worker has reverted the migration.
+    pub(super) failure: Option<String>,
+    /// The generation of the suspended Validator or Miner whose data has returned completely. With another one, its pod may have run again.
+    pub(super) returned_generation: Option<i64>,
+    /// The pm2 apps that update a Compose service. Version 3 adds this field and the one below.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) pm2_updaters: Option<pm2::Stopped>,
+    /// The file on this machine from which the old program reads its hotkey.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) hotkey_file: Option<PathBuf>,
+}
+
+pub(super) fn root() -> Result<PathBuf> {
+    let state = env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+    Ok(state.map_or_else(|| host::home().map(|home| home.join(".local/state")), Ok)?.join("mycelium/adopt"))
+}
+
+pub(super) fn directory(name: &str) -> Result<PathBuf> {
+    Ok(root()?.join(format!("{}-{:.8x}", slug(name, 40), Sha256::digest(name))))
+}
+
+/// Opens a file of a move for reading and appending.
+pub(super) fn open(name: &str, file: &str) -> Result<File> {
+    let directory = directory(name)?;
+    let path = directory.join(file);
+    let opened = DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(&directory)
+        .and_then(|()| File::options().read(true).append(true).create(true).mode(0o600).open(&path));
+    opened.with_context(|| format!("cannot write `{}`", path.display()))
+}
+
+/// `None` while another process works on this move.
+pub(super) fn lock(name: &str) -> Result<Option<File>> {
+    let file = open(name, LOCK)?;
+    match file.try_lock() {
+        Ok(()) => Ok(Some(file)),
+        Err(TryLockError::WouldBlock) => Ok(None),
+        Err(TryLockError::Error(error)) => Err(error.into()),
+    }
+}
+
+pub(super) fn wait_for_lock(name: &str) -> Result<File> {
+    let file = open(name, LOCK)?;
+    file.lock()?;
+    Ok(file)
+}
+
+/// Ends a worker that waits for the pod, and returns the lock.
+pub(super) fn take_over(name: &str) -> Result<File> {
+    open(name, TAKEN_OVER)?;
+    open(name, INTERRUPTED)?;
+    wait_for_lock(name)
+}
+
+/// Replaces a file as a whole, with mode 0600.
+pub(super) fn write(path: &Path, value: &impl Serialize) -> Result<()> {
+    let write = || -> Result<()> {
+        let directory = path.parent().context("it has no directory")?;
+        let mut file = tempfile::NamedTempFile::new_in(directory)?;
+        file.write_all(&serde_json::to_vec_pretty(value)?)?;
+        file.as_file().sync_all()?;
+        file.persist(path)?;
+        // The new content is visible now, so a caller must not continue as if it were not.
+        File::open(directory).and_then(|directory| directory.sync_all()).ok();
+        Ok(())
+    };
+    write().with_context(|| format!("cannot write `{}`", path.display()))
+}
+
+impl Move {
+    pub(super) fn all() -> Result<Vec<Self>> {
+        let entries = fs::read_dir(root()?).into_iter().flatten().flatten();
+        let mut files: Vec<_> = entries.map(|entry| entry.path().join(RECORD)).filter(|file| file.exists()).collect();
+        files.sort();
+        files.iter().map(|file| Self::read(file)).collect()
+    }
+
+    pub(super) fn find(name: &str) -> Result<Option<Self>> {
+        let file = directory(name)?.join(RECORD);
+        file.exists().then(|| Self::read(&file)).transpose()
+    }
+
+    /// The record as another process has left it.
+    pub(super) fn reload(&self) -> Result<Self> {
+        Self::read(&self.path(RECORD)?)
+    }
+
+    fn read(file: &Path) -> Result<Self> {
+        let read = || Self::parse(serde_json::from_slice(&fs::read(file)?)?);
+        read().with_context(|| format!("cannot read `{}`", file.display()))
+    }
+
+    fn parse(value: Value) -> Result<Self> {
+        let version = &value["version"];
+        ensure!((1..=VERSION).any(|known| *version == known), "it uses format version {version}: upgrade the plugin");
+        let mut record: Self = serde_json::from_value(value)?;
+        if record.version == 1 && record.stage == Stage::Moved {
+            record.verdict = Some(Verdict::NoReference);
+        }
+        Ok(Self { version: VERSION, ..record })
+    }
+
+    pub(super) fn name(&self) -> &str {
+        self.names.first().map_or("", String::as_str)
+    }
+
+    pub(super) fn path(&self, file: &str) -> Result<PathBuf> {
+        Ok(directory(self.name())?.join(file))
+    }
+
+    pub(super) fn enter(&mut self, stage: Stage) -> Result<()> {
+        self.stage = stage;
+        write(&self.path(RECORD)?, self)
+    }
+
+    /// The files that the transfer with this index has copied. `None` if the migration began with a record of version 1.
+    pub(super) fn inventory(&self, index: usize) -> Result<Option<Inventory>> {
+        let file = self.inventory_file(index)?;
+        let read = || anyhow::Ok(serde_json::from_slice(&fs::read(&file)?)?);
+        file.exists().then(read).transpose().with_context(|| format!("cannot read `{}`", file.display()))
+    }
+
+    pub(super) fn save_inventory(&self, index: usize, inventory: &Inventory) -> Result<()> {
+        write(&self.inventory_file(index)?, inventory)
+    }
+
+    fn inventory_file(&self, index: usize) -> Result<PathBuf> {
+        self.path(&format!("copied-{}.json", index + 1))
+    }
+
+    /// The apps and containers that the migration stops, in that order.
+    pub(super) fn stopped_names(&self) -> String {
+        let updaters = self.pm2_updaters.iter().flat_map(pm2::Stopped::names);
+        updaters.chain(self.old.names()).collect::<Vec<_>>().join(", ")
+    }
+
+    pub(super) fn deadline(&self) -> Option<Deadline> {
+        self.baseline.as_ref()?.deadline
+    }
+
+    pub(super) fn is_validator(&self) -> bool {
+        self.node.starts_with("validator/")
+    }
+
+    pub(super) fn has_succeeded(&self) -> bool {
+        self.stage == Stage::Moved && self.verdict.is_some_and(Verdict::is_success)
+    }
+
+    /// The cluster of the move, also if the user has chosen another context since.
+    pub(super) fn kubectl(&self, kubectl: &Kubectl) -> Kubectl {
+        kubectl.with_context(&self.context).in_namespace(&self.namespace)
+    }
+
+    pub(super) fn pod_name(&self) -> String {
+        self.node.replace('/', "-")
+    }
+
+    pub(super) fn describe(&self) -> String {
+        let node = format!("{} in the namespace {}", self.node, self.namespace);
+        match self.stage {
+            Stage::Preparing | Stage::Returned => match &self.failure {
+                Some(failure) => format!("runs on this machine. Its last migration was reverted: {failure}"),
+                None => "runs on this machine".into(),
+            },
+            Stage::Switching => format!("is being stopped and copied to {node}"),
+            Stage::Starting | Stage::Resuming => format!("is starting as {node}"),
+            Stage::Started => format!("runs as {node}, but has not yet shown that it works"),
+            Stage::Moved if self.has_succeeded() => format!("was migrated to {node}"),
+            Stage::Moved => format!("runs as {node}, with weights that did not pass the comparison"),
+            Stage::Undoing | Stage::Returning | Stage::Restarting => format!("is being reverted from {node}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn record_and_inventory_of_version_2_open() {
+        let text = include_str!("../../../../../e2e/compatibility/70e15b6f/adopt.v2/move.json");
+        let mut sample: Value = serde_json::from_str(text).unwrap();
+        let record = Move::parse(sample.clone()).unwrap();
+        sample["version"] = VERSION.into();
+        assert_eq!(serde_json::to_value(record).unwrap(), sample);
+        let text = include_str!("../../../../../e2e/compatibility/70e15b6f/adopt.v2/copied-1.json");
+        assert!(serde_json::from_str::<Inventory>(text).unwrap()[Path::new("scores")].has_stamp(0, 1_800_000_000));
+    }
+
+    #[test]
+    fn record_of_version_3_opens() {
+        let text = include_str!("../../../../../e2e/compatibility/unreleased/move.v3.json");
+        let sample: Value = serde_json::from_str(text).unwrap();
+        let record = Move::parse(sample.clone()).unwrap();
+        assert_eq!(record.stopped_names(), "updater, subnet-validator-1, watchtower");
+        assert_eq!(serde_json::to_value(record).unwrap(), sample);
+    }
+
+    #[test]
+    fn records_of_version_1_keep_all_their_fields() {
+        let samples: Vec<Value> = serde_json::from_str(include_str!("../../../tests/adopt/moves-v1.json")).unwrap();
+        let released = [
+            include_str!("../../../../../e2e/compatibility/2f496c57/move-pm2.json"),
+            include_str!("../../../../../e2e/compatibility/2f496c57/move-compose.json"),
+        ];
+        for sample in samples.into_iter().chain(released.map(|text| serde_json::from_str(text).unwrap())) {
+            let record = Move::parse(sample.clone()).unwrap();
+            assert_eq!(record.has_succeeded(), record.stage == Stage::Moved);
+            let written = serde_json::to_value(record).unwrap();
+            // Without the time of the early copy, the final one takes the whole cache.
+            for (name, value) in
+                sample.as_object().unwrap().iter().filter(|(name, _)| *name != "version" && *name != "cachedAt")
+            {
+                assert_eq!(written[name], *value, "{name}");
+            }
+        }
+    }
+}

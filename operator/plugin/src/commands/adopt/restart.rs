@@ -1,0 +1,96 @@
+//! Checks that the old validator can start again, and that it keeps running afterwards.
+//!
+//! pm2 and Docker call a process "online" or "running" as soon as it exists, even if it crashes a second later.
+
+use std::thread;
+
+use anyhow::{Result, bail};
+use jiff::{SignedDuration, Timestamp};
+
+use super::record::Move;
+use crate::cluster::wait::Pacer;
+use crate::output;
+
+/// How long the old validator must run before a revert counts as successful.
+const STABLE_AFTER: SignedDuration = SignedDuration::from_mins(1);
+/// How long it may crash first, for example because its database is still starting.
+const CRASHES_MAX: SignedDuration = SignedDuration::from_mins(1);
+/// How many lines of each log are shown after a crash.
+pub(super) const LOG_LINES: usize = 15;
+
+/// What pm2 or Docker shows about the old validator.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Run {
+    /// Its process has been running since this time.
+    Since(Timestamp),
+    /// It has exited by itself with code 0, as some validators do after each round.
+    Completed,
+    Restarting,
+    /// It has crashed, and is not restarted.
+    Failed,
+}
+
+/// What the old validator needs for a start, and no longer has.
+pub(super) fn missing(record: &Move) -> Vec<String> {
+    let hotkey = record.hotkey_file.clone().map(|file| ("hotkey file", file));
+    let needed = hotkey.into_iter().chain(record.old.required_files(record.name()));
+    let absent = needed.filter(|(_, path)| matches!(path.try_exists(), Ok(false)));
+    absent.map(|(what, path)| format!("its {what} `{}` no longer exists", path.display())).collect()
+}
+
+/// Waits for the result of a start at the time `started`. Shows the end of the log if the old validator crashes.
+pub(super) fn confirm(record: &Move, started: Timestamp) -> Result<()> {
+    let (name, mut pacer) = (record.name(), Pacer::default());
+    loop {
+        // If pm2 or Docker fails for a moment, the time limit decides.
+        let run = record.old.run(name, started).unwrap_or(Run::Restarting);
+        match has_succeeded(run, started, Timestamp::now()) {
+            Some(true) => return Ok(()),
+            Some(false) => break,
+            None => thread::sleep(pacer.pause_for(format!("for {name} to run for a minute"))),
+        }
+    }
+    if let Ok(log) = record.old.log(name) {
+        output::note(&format!(
+            "Last lines of the log of {}:\n{}",
+            output::line(name),
+            output::without_colours(log.trim_end())
+        ));
+    }
+    bail!("{name} crashes after its start")
+}
+
+/// `None` while it is too early to say.
+fn has_succeeded(run: Run, started: Timestamp, now: Timestamp) -> Option<bool> {
+    let last_chance = started + CRASHES_MAX;
+    match run {
+        Run::Completed => Some(true),
+        Run::Since(start) if now.duration_since(start) >= STABLE_AFTER => Some(true),
+        Run::Since(start) if start < last_chance => None,
+        Run::Restarting if now < last_chance => None,
+        Run::Since(_) | Run::Restarting | Run::Failed => Some(false),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_minute_without_a_crash_or_a_clean_exit_is_a_success() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        for (run, now, expected) in [
+            (Run::Since(at(0)), 59, None),
+            (Run::Since(at(0)), 60, Some(true)),
+            (Run::Since(at(50)), 109, None),
+            (Run::Since(at(50)), 110, Some(true)),
+            (Run::Since(at(61)), 62, Some(false)),
+            (Run::Restarting, 30, None),
+            (Run::Restarting, 60, Some(false)),
+            (Run::Failed, 1, Some(false)),
+            (Run::Completed, 1, Some(true)),
+        ] {
+            assert_eq!(has_succeeded(run, at(0), at(now)), expected, "{run:?} at {now}");
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Scans and copies the directories of a migration, and records which files have arrived.
+
+use std::io::{self, BufRead, BufReader};
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Result, anyhow, bail, ensure};
+
+use super::app::Old;
+use super::record::Move;
+use super::worker::say;
+use super::{compose, data};
+use crate::cluster::first_start;
+use crate::cluster::kubectl::Kubectl;
+use crate::cluster::wait::Timeout;
+use crate::commands::copy::{self, CopyError, Pass, Report, Request};
+use crate::commands::import::{DataOrigin, Transfer};
+
+/// For the start of a temporary pod that mounts the volumes.
+pub(super) const MOUNT: Timeout = Timeout::new(Duration::from_mins(10));
+
+/// What a copy would take and leave out. `None` if an optional directory does not exist.
+pub(super) fn scan(record: &Move, transfer: &Transfer) -> Result<Option<Report>> {
+    let request = request(record, transfer, Pass::Everything);
+    let scanned = with_input(record, transfer, |input| {
+        if !request.from.as_deref().is_some_and(Path::exists) && input.fill_buf()?.is_empty() {
+            ensure!(transfer.is_optional, "there is nothing to copy to {}: create the directory", transfer.to);
+            return Ok(None);
+        }
+        copy::scan(&request, record.old.checkout().is_some(), input).map(Some)
+    });
+    Ok(scanned?.flatten())
+}
+
+/// Copies the models in `~/.cache` while the old validator still runs.
+pub(super) fn copy_downloads(kubectl: &Kubectl, record: &Move) -> Result<()> {
+    for (index, transfer) in record.transfers.iter().enumerate() {
+        let is_cache =
+            matches!(&transfer.from, DataOrigin::Machine(path) if path.exists() && transfer.to.contains("/.cache"));
+        let report = if is_cache { send(kubectl, record, transfer, Pass::Downloads)? } else { Report::default() };
+        record.save_inventory(index, &report.copied)?;
+    }
+    Ok(())
+}
+
+/// The final copy. It fails if it leaves out data, because the plan had nothing of that kind.
+pub(super) fn copy_all(kubectl: &Kubectl, record: &Move) -> Result<()> {
+    for (index, transfer) in record.transfers.iter().enumerate() {
+        let earlier = record.inventory(index)?;
+        let mut report = send(kubectl, record, transfer, Pass::Rest(earlier.clone().unwrap_or_default().into()))?;
+        if let Some(check) = data::failed_checks(transfer, &report).first() {
+            bail!("the copy skipped data that the plan did not list as skipped. {}", check.replace('\n', " "));
+        }
+        for omission in report.omitted.iter().filter(|omission| !omission.cause.is_harmless()) {
+            say(&format!("note: the log or cache `{}` is left out: {}", omission.path.display(), omission.cause));
+        }
+        if let Some(mut inventory) = earlier {
+            inventory.append(&mut report.copied);
+            record.save_inventory(index, &inventory)?;
+        }
+    }
+    Ok(())
+}
+
+fn send(kubectl: &Kubectl, record: &Move, transfer: &Transfer, pass: Pass) -> Result<Report> {
+    let (target, request) = (first_start::find_held(kubectl, &record.node)?, request(record, transfer, pass));
+    let copied = with_input(record, transfer, |input| copy::copy(&target, &request, input, &MOUNT).map_err(with_fix));
+    Ok(copied?.unwrap_or_default())
+}
+
+fn with_fix(error: CopyError) -> anyhow::Error {
+    match error {
+        CopyError::DiskFull(_) => anyhow!("{error}, or skip large files with --leave-out"),
+        CopyError::UsedVolume(_) => anyhow!("{error}: choose another name with --name"),
+        CopyError::Transfer(error) => error,
+    }
+}
+
+fn request(record: &Move, transfer: &Transfer, pass: Pass) -> Request {
+    Request {
+        from: transfer.local().map(Into::into),
+        to: transfer.to.clone(),
+        excluded: transfer.excluded.iter().map(Into::into).collect(),
+        not_a_key: record.not_a_key.iter().map(Into::into).collect(),
+        pass,
+        is_optional: transfer.is_optional,
+        // Other subnets keep writing into the home directory.
+        is_in_use: true,
+        is_prepared: true,
+        is_of_pm2: matches!(record.old, Old::Pm2(_)),
+        ..Request::default()
+    }
+}
+
+/// Calls `read` with the archive of a container's directory, or with an empty input for a directory of the machine.
+fn with_input<T>(
+    record: &Move,
+    transfer: &Transfer,
+    read: impl FnOnce(&mut dyn BufRead) -> Result<T>,
+) -> Result<Option<T>> {
+    let (DataOrigin::Container { service, path }, Old::Compose(containers)) = (&transfer.from, &record.old) else {
+        return read(&mut io::empty()).map(Some);
+    };
+    let container = &compose::container_of(containers, service)?.name;
+    let result = compose::read_directory(container, path, |archive| read(&mut BufReader::new(archive)))?;
+    ensure!(result.is_some() || transfer.is_optional, "`{container}` has no directory `{path}`");
+    Ok(result)
+}

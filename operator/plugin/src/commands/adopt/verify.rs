@@ -1,0 +1,230 @@
+//! Compares the pod's weights with the old validator's last ones, and with those of the other validators.
+//!
+//! This finds faults that no preflight check can see. Weights also change for good reasons, so a difference never reverts anything.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use crds::v1alpha1::WatchdogStatus;
+use serde::{Deserialize, Serialize};
+
+use super::baseline::{Baseline, Mechanism, Standing, Subject};
+use super::record::Move;
+use super::worker::say;
+use crate::cluster::kubectl::Kubectl;
+use crate::cluster::node::Node;
+use crate::cluster::wait::Timeout;
+use crate::output::{self, shell};
+use crate::view::plot::{Shares, share};
+
+/// Weights are far apart if less than this part of them goes to the same miners.
+const OVERLAP_MIN: f64 = 0.7;
+/// Many subnets burn most of their weight on one UID. The rest is compared separately if it is at least this large.
+const REST_MIN: f64 = 0.02;
+const DIFFERENCES_SHOWN: usize = 5;
+const READ: Timeout = Timeout::new(Duration::from_mins(10));
+/// How long to wait for the remaining mechanisms. Most validators set them one after the other.
+const OTHER_MECHANISMS: Timeout = Timeout::new(Duration::from_mins(2));
+const CAUSES: &str = "Likely causes:
+  - Its scores are in a directory that was not copied. Revert, and add that directory with --copy or --keep-path.
+  - The pod lacks a GPU, a tool or an environment variable, or cannot reach a server on localhost. Look for errors in its log.
+  - It keeps its scores in memory, or the best miners have just changed. Repeat this command after the next epoch to compare again.";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Verdict {
+    Works,
+    /// Neither the old validator nor any other one has weights.
+    NoReference,
+    Differs,
+    /// The chain could not be read, or a mechanism has no weights from the pod yet.
+    Unknown,
+}
+
+impl Verdict {
+    pub(super) fn is_success(self) -> bool {
+        matches!(self, Self::Works | Self::NoReference)
+    }
+}
+
+/// Prints the comparison.
+pub(super) fn run(kubectl: &Kubectl, record: &Move) -> Verdict {
+    if !record.is_validator() {
+        return Verdict::Works;
+    }
+    let read = || match &record.baseline {
+        Some(baseline) => baseline.subject.read(kubectl),
+        None => Subject::of(&Node::find(kubectl, &record.node)?).context("its status has no hotkey")?.read(kubectl),
+    };
+    let Ok(mut standing) = READ.retry(read) else { return Verdict::Unknown };
+    let baseline = record.baseline.as_ref();
+    if !unchanged(&standing, baseline).is_empty() {
+        // After the timeout, the comparison names the mechanisms that are left.
+        let _ = OTHER_MECHANISMS.retry(|| {
+            standing = read()?;
+            ensure!(unchanged(&standing, baseline).is_empty(), "for weights in the other mechanisms");
+            Ok(())
+        });
+    }
+    let Ok(node) = READ.retry(|| Node::find(kubectl, &record.node)) else { return Verdict::Unknown };
+    compare(&standing, baseline, &node.status.watchdog.unwrap_or_default())
+}
+
+/// The paid mechanisms that still show the old validator's weights.
+fn unchanged(standing: &Standing, baseline: Option<&Baseline>) -> Vec<u8> {
+    // The operator has seen the pod's weights in at least one mechanism.
+    let Some(baseline) = baseline.filter(|_| standing.mechanisms.len() > 1) else { return Vec::new() };
+    let is_old = |now: &Mechanism| now.last_update.is_some_and(|block| block <= baseline.block);
+    standing.numbered().filter(|(_, now)| !now.is_unpaid && is_old(now)).map(|(number, _)| number).collect()
+}
+
+fn compare(standing: &Standing, baseline: Option<&Baseline>, watchdog: &WatchdogStatus) -> Verdict {
+    let used = || standing.numbered().filter(|(_, now)| !now.weights.is_empty());
+    let serves_paid = used().any(|(number, now)| !now.is_unpaid && watchdog.serves(number));
+    let mut verdicts = Vec::new();
+    for (number, now) in used().filter(|(_, now)| !now.is_unpaid || !serves_paid) {
+        let place = if standing.mechanisms.len() > 1 { format!(" in mechanism {number}") } else { String::new() };
+        if unchanged(standing, baseline).contains(&number) {
+            say(&format!(
+                "The hotkey had weights{place}, and neither the pod nor another program has set new ones yet."
+            ));
+            verdicts.push(Verdict::Unknown);
+            continue;
+        }
+        if !watchdog.serves(number) {
+            say(&format!("The weights{place} are not the pod's, so they are not compared."));
+            continue;
+        }
+        let old = baseline.and_then(|baseline| baseline.weights.get(usize::from(number))).cloned().unwrap_or_default();
+        for (name, reference) in [("the old validator's last weights", &old), ("the other validators", &now.consensus)]
+        {
+            if let Some(overlap) = overlap(&now.weights, reference) {
+                say(&format!("Agreement{place} with {name}: {:.0}%", overlap * 100.0));
+            }
+        }
+        let verdict = judge(now, &old);
+        if verdict == Verdict::Differs {
+            output::note(&format!("The largest differences{place}:\n  {}", differences(now, &old).join("\n  ")));
+        }
+        verdicts.push(verdict);
+    }
+    let by_priority = [Verdict::Differs, Verdict::Unknown, Verdict::Works, Verdict::NoReference];
+    by_priority.into_iter().find(|verdict| verdicts.contains(verdict)).unwrap_or(Verdict::Unknown)
+}
+
+/// Prints the last line of a migration, or fails with it.
+pub(super) fn conclude(record: &Move) -> Result<()> {
+    let (name, node) = (record.name(), &record.node);
+    let arguments = if name.starts_with('-') { shell(["--back", "--", name]) } else { shell([name, "--back"]) };
+    let back = format!("To revert: kubectl mycelium adopt {arguments}");
+    match record.verdict.unwrap_or(Verdict::Unknown) {
+        Verdict::Works => say(&format!("{name} was migrated, and {node} is working. {back}")),
+        Verdict::NoReference => {
+            say(&format!(
+                "{name} was migrated, and {node} is setting weights. \
+                 There are no other weights to compare them with. {back}"
+            ));
+        }
+        Verdict::Differs => {
+            output::note(CAUSES);
+            bail!("{node} keeps running, but its weights match neither the old ones nor the consensus. {back}")
+        }
+        Verdict::Unknown => {
+            bail!("{node} has set weights, but not all could be compared: repeat the command later. {back}")
+        }
+    }
+    Ok(())
+}
+
+fn judge(now: &Mechanism, old: &Shares) -> Verdict {
+    let overlaps = [old, &now.consensus].into_iter().filter_map(|reference| overlap(&now.weights, reference));
+    match overlaps.reduce(f64::max) {
+        None => Verdict::NoReference,
+        Some(best) if best >= OVERLAP_MIN => Verdict::Works,
+        Some(_) => Verdict::Differs,
+    }
+}
+
+/// The part of the weight that goes to the same miners, from 0 to 1. `None` if the reference is empty.
+fn overlap(weights: &Shares, reference: &Shares) -> Option<f64> {
+    let without = |skipped: Option<u16>| -> f64 {
+        let (weights, reference) = (normalized(weights, skipped), normalized(reference, skipped));
+        reference.iter().map(|(uid, part)| part.min(share(&weights, *uid))).sum()
+    };
+    let (top, part) = normalized(reference, None).into_iter().max_by(|a, b| a.1.total_cmp(&b.1))?;
+    let may_burn = part > 0.5 && 1.0 - part >= REST_MIN;
+    Some(if may_burn { without(None).min(without(Some(top))) } else { without(None) })
+}
+
+fn normalized(shares: &Shares, skipped: Option<u16>) -> Shares {
+    let kept = shares.iter().filter(|(uid, part)| Some(**uid) != skipped && **part > 0.0);
+    let sum: f64 = kept.clone().map(|(_, part)| part).sum();
+    kept.map(|(uid, part)| (*uid, part / sum)).collect()
+}
+
+fn differences(now: &Mechanism, old: &Shares) -> Vec<String> {
+    let (columns, reference) = ([&now.weights, old, &now.consensus], if old.is_empty() { &now.consensus } else { old });
+    let mut uids = Vec::from_iter(columns.iter().flat_map(|shares| shares.keys().copied()).collect::<BTreeSet<_>>());
+    let gap = |uid: u16| (share(&now.weights, uid) - share(reference, uid)).abs();
+    uids.sort_by(|a, b| gap(*b).total_cmp(&gap(*a)));
+    let mut rows = vec![["UID", "POD", "BEFORE", "OTHERS"].map(String::from).to_vec()];
+    for uid in uids.into_iter().take(DIFFERENCES_SHOWN) {
+        let cell = |shares: &Shares| {
+            if shares.is_empty() { "-".into() } else { format!("{:.1}%", share(shares, uid) * 100.0) }
+        };
+        rows.push([uid.to_string()].into_iter().chain(columns.map(cell)).collect());
+    }
+    output::table(&rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pod_must_set_weights_in_every_mechanism_that_the_old_validator_served() {
+        let weights = Shares::from([(1, 1.0)]);
+        let subject = Subject { network: String::new(), netuid: 7, hotkey: String::new(), is_validator: true };
+        let baseline = Baseline {
+            subject,
+            time: jiff::Timestamp::now(),
+            block: 100,
+            weights: vec![weights.clone(); 2],
+            deadline: None,
+        };
+        let set_at = |block| Mechanism { last_update: Some(block), weights: weights.clone(), ..Mechanism::default() };
+        let different = Mechanism { weights: Shares::from([(2, 1.0)]), ..set_at(120) };
+        // The second mechanism, the mechanisms that the pod serves, and the result.
+        for (second, served, expected) in [
+            (set_at(120), vec![0, 1], Verdict::Works),
+            (set_at(90), vec![0], Verdict::Unknown),
+            (Mechanism::default(), vec![0], Verdict::Works),
+            (Mechanism { is_unpaid: true, ..set_at(90) }, vec![0], Verdict::Works),
+            (different.clone(), vec![0, 1], Verdict::Differs),
+            (different, vec![0], Verdict::Works),
+            (set_at(120), vec![], Verdict::Unknown),
+        ] {
+            let standing = Standing { mechanisms: vec![set_at(120), second], ..Standing::default() };
+            let watchdog = WatchdogStatus { mechanisms: Some(served), ..WatchdogStatus::default() };
+            assert_eq!(compare(&standing, Some(&baseline), &watchdog), expected, "{watchdog:?}");
+        }
+    }
+
+    #[test]
+    fn weights_differ_only_if_they_are_far_from_both_references() {
+        let cases: [(&str, [&[f64]; 3], Verdict); 8] = [
+            ("noise", [&[0.3, 0.3, 0.4], &[0.4, 0.3, 0.3], &[]], Verdict::Works),
+            ("a new winner for everybody", [&[0.0, 1.0], &[1.0], &[0.0, 1.0]], Verdict::Works),
+            ("an outsider before too", [&[1.0], &[1.0], &[0.0, 1.0]], Verdict::Works),
+            ("a new winner for the pod alone", [&[0.0, 1.0], &[1.0], &[1.0]], Verdict::Differs),
+            ("lost scores", [&[0.25; 4], &[0.5, 0.5], &[0.4, 0.4]], Verdict::Differs),
+            ("lost scores behind a burn", [&[1.0], &[0.9, 0.06, 0.04], &[0.9, 0.05, 0.05]], Verdict::Differs),
+            ("another burn rate", [&[0.8, 0.1, 0.1], &[0.9, 0.06, 0.04], &[]], Verdict::Works),
+            ("the first weights of a subnet", [&[1.0], &[], &[]], Verdict::NoReference),
+        ];
+        for (case, lists, expected) in cases {
+            let [weights, old, consensus] = lists.map(|list| (0..).zip(list.iter().copied()).collect());
+            assert_eq!(judge(&Mechanism { weights, consensus, ..Mechanism::default() }, &old), expected, "{case}");
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! The process that runs a migration from the stop of the old validator on. It has its own session, so it outlives the terminal.
+
+mod crashes;
+mod pod;
+mod server;
+#[cfg(test)]
+mod simulation;
+
+use std::process::ExitCode;
+
+use anyhow::{Context as _, Result};
+
+use self::server::Server;
+use super::decide::{self, Action, Last, Observation, RevertCause, Step};
+use super::record::{self, Move, Stage};
+use crate::cluster::kubectl::Kubectl;
+use crate::output;
+use crate::progress::relay;
+
+/// Everything that the worker reads and changes. Each method reports its own errors.
+trait Host {
+    fn observe(&mut self, stage: Stage) -> Observation;
+    /// Returns whether the action has succeeded.
+    fn perform(&mut self, action: Action) -> bool;
+    /// Returns whether the record is on the disk.
+    fn save(&mut self, stage: Stage) -> bool;
+    fn explain(&mut self, cause: RevertCause);
+    fn wait(&mut self);
+}
+
+/// The state that a crash loses.
+struct Worker {
+    stage: Stage,
+    last: Last,
+}
+
+impl Worker {
+    fn at(stage: Stage) -> Self {
+        Self { stage, last: Last::Nothing }
+    }
+
+    /// Takes one step, and returns whether there is more to do.
+    fn step(&mut self, host: &mut impl Host) -> bool {
+        let step = decide::next(self.stage, self.last, host.observe(self.stage));
+        match step {
+            Step::Do(action) => {
+                self.last = if host.perform(action) { Last::Done(action) } else { Last::Failed(action) };
+            }
+            Step::Commit(stage) => {
+                if host.save(stage) {
+                    *self = Self::at(stage);
+                } else {
+                    self.last = Last::NotSaved;
+                }
+            }
+            Step::Enter(stage) | Step::Finish(stage) | Step::Revert(stage, _) => {
+                if let Step::Revert(_, cause) = step {
+                    host.explain(cause);
+                }
+                host.save(stage);
+                *self = Self::at(stage);
+            }
+            Step::Wait => host.wait(),
+            Step::Repeat => {
+                host.wait();
+                self.last = Last::Nothing;
+            }
+            Step::End => {}
+        }
+        !matches!(step, Step::End | Step::Finish(_))
+    }
+}
+
+pub(super) fn run(kubectl: &Kubectl, name: &str) -> Result<ExitCode> {
+    rustix::process::setsid()?;
+    let _lock = record::wait_for_lock(name)?;
+    let record = Move::find(name)?.context("the migration has no record")?;
+    relay::publish(record.path(record::PROGRESS)?);
+    let mut worker = Worker::at(record.stage);
+    let mut server = Server::new(kubectl, record);
+    while worker.step(&mut server) {}
+    server.conclude(worker.stage)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(super) fn say(text: &str) {
+    output::note(&output::line(text));
+}

@@ -1,0 +1,270 @@
+//! The worker's actions on the real machine and cluster.
+
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Error, Result, anyhow, bail, ensure};
+use jiff::Timestamp;
+
+use super::pod::Pod;
+use super::{Host, say};
+use crate::cluster::first_start;
+use crate::cluster::kubectl::Kubectl;
+use crate::cluster::target::Target;
+use crate::cluster::wait::{Pacer, Timeout};
+use crate::commands::adopt::deadline::{Deadline, Watch};
+use crate::commands::adopt::decide::{Action, Observation, OldState, PodState, RevertCause, Signal};
+use crate::commands::adopt::record::{INTERRUPTED, Move, Stage, TAKEN_OVER};
+use crate::commands::adopt::{back, pm2, restart, transfer, verify};
+
+/// How long an answer of pm2 or Docker is reused. Each `pm2` command starts Node.js.
+const OLD_STATE_AGE: Duration = Duration::from_secs(30);
+/// How long to retry an action without which nothing would run.
+const RETRIES: Timeout = Timeout::new(Duration::from_mins(5));
+
+pub(super) struct Server {
+    kubectl: Kubectl,
+    record: Move,
+    pod: Pod,
+    deadline: Watch,
+    old: Option<(OldState, Instant)>,
+    pacer: Pacer,
+    has_resumed: bool,
+    has_worked: bool,
+    /// Whether the last attempt to start the old validator or the pod has ended with neither running.
+    is_down: bool,
+    /// Why the old validator could not start, if the pod has failed.
+    missing: Vec<String>,
+    /// The error of the last step that has failed.
+    error: Option<Error>,
+}
+
+impl Server {
+    pub(super) fn new(kubectl: &Kubectl, record: Move) -> Self {
+        let (pod, deadline) = (Pod::new(kubectl, &record), Watch::default());
+        Self {
+            kubectl: kubectl.clone(),
+            record,
+            pod,
+            deadline,
+            old: None,
+            pacer: Pacer::default(),
+            has_resumed: false,
+            has_worked: false,
+            is_down: false,
+            missing: Vec::new(),
+            error: None,
+        }
+    }
+
+    fn signal(&self) -> Option<Signal> {
+        let exists = |file| self.record.path(file).is_ok_and(|path| path.exists());
+        // A takeover creates both files, this one last.
+        if !exists(INTERRUPTED) {
+            return None;
+        }
+        Some(if exists(TAKEN_OVER) { Signal::TakeOver } else { Signal::CtrlC })
+    }
+
+    fn old_state(&mut self) -> OldState {
+        self.old.take_if(|(_, time)| time.elapsed() > OLD_STATE_AGE);
+        // A pm2 or Docker that is down runs nothing.
+        let read = || (self.record.old.state(self.record.name()).unwrap_or(OldState::Stopped), Instant::now());
+        self.old.get_or_insert_with(read).0
+    }
+
+    /// A copy can hang in kubectl, so it runs in a thread that can be left behind. It only writes to a pod that cannot start.
+    fn copy(&mut self) -> Result<()> {
+        let (kubectl, record, (sender, result)) = (self.kubectl.clone(), self.record.clone(), mpsc::channel());
+        thread::spawn(move || sender.send(transfer::copy_all(&kubectl, &record)));
+        loop {
+            match result.recv_timeout(Duration::from_millis(100)) {
+                Err(RecvTimeoutError::Timeout) => {
+                    ensure!(self.signal().is_none(), "you interrupted it");
+                    let is_late = self.record.deadline().is_some_and(Deadline::has_passed);
+                    ensure!(!is_late, "the copy did not finish by the deadline: pass a longer --revert-after");
+                }
+                copied => break copied??,
+            }
+        }
+        self.record.copied_at = Some(Timestamp::now().as_second());
+        Ok(())
+    }
+
+    fn stop_old(&mut self) -> Result<()> {
+        say(&format!("stopping {}", self.record.stopped_names()));
+        self.old = Some((OldState::Stopped, Instant::now()));
+        if let Some(updaters) = &self.record.pm2_updaters {
+            updaters.stop()?;
+        }
+        self.record.old.stop()?;
+        let name = self.record.name();
+        ensure!(self.record.old.state(name)? != OldState::Running, "something has started {name} again: stop it");
+        Ok(())
+    }
+
+    fn start_old(&mut self) -> Result<()> {
+        let mut started = Timestamp::now();
+        RETRIES.retry(|| {
+            started = Timestamp::now();
+            self.record.old.start()
+        })?;
+        // The validator runs without its updater.
+        if let Some(Err(error)) = self.record.pm2_updaters.as_ref().map(pm2::Stopped::start) {
+            say(&format!("warning: an updater was not started: {error:#}"));
+        }
+        let result = restart::confirm(&self.record, started);
+        self.is_down = result.is_err();
+        result
+    }
+
+    fn resume_pod(&mut self) -> Result<()> {
+        if let Some(error) = self.error.take() {
+            say(&format!("error: {error:#}"));
+        }
+        say(&format!("The revert failed, so {} is being restarted.", self.record.node));
+        self.record.failure = None;
+        self.is_down = true;
+        RETRIES.retry(|| self.pod.resume())?;
+        // Any other pod is judged as at its first start.
+        if self.record.verdict.is_some() {
+            self.pod.until_running().inspect_err(|_| self.pod.show_log())?;
+            say(&format!("{} runs again, and {} is stopped.", self.record.node, self.record.name()));
+        }
+        self.is_down = false;
+        self.has_resumed = true;
+        Ok(())
+    }
+
+    fn run(&mut self, action: Action) -> Result<()> {
+        match action {
+            Action::StopOld => self.stop_old()?,
+            Action::Copy => {
+                self.record.old.check_unchanged()?;
+                self.copy()?;
+            }
+            Action::StartPod => self.pod.start(!self.record.transfers.is_empty())?,
+            Action::Verify => {
+                self.has_resumed = false;
+                self.record.verdict = Some(verify::run(&self.kubectl, &self.record));
+                let target = Target::find(&self.kubectl, &self.record.node);
+                if let Err(error) = target.and_then(|target| first_start::finish(&target)) {
+                    say(&format!("warning: the spec still contains the first-start settings: {error:#}"));
+                }
+            }
+            Action::StopPod => self.pod.stop()?,
+            Action::ReturnFiles => {
+                self.record.returned_generation = back::return_files(&self.kubectl, &self.record).map_err(|error| {
+                    anyhow!(
+                        "cannot copy the files back: {error:#}. To revert without them, pass --back --skip-check=files"
+                    )
+                })?;
+            }
+            Action::ResumePod => self.resume_pod()?,
+            Action::StartOld => self.start_old()?,
+        }
+        Ok(())
+    }
+
+    /// Prints the last lines.
+    pub(super) fn conclude(self, stage: Stage) -> Result<()> {
+        let (name, node) = (self.record.name(), &self.record.node);
+        match (stage, self.error) {
+            (Stage::Returned, _) => {
+                say(&format!("{name} runs on this machine again. {node} is suspended, and keeps its volumes."));
+                if let Some(failure) = &self.record.failure {
+                    bail!("the migration was reverted: {failure}");
+                }
+                Ok(())
+            }
+            (Stage::Moved, _) if self.has_resumed => Ok(()),
+            (Stage::Moved, _) => verify::conclude(&self.record),
+            (Stage::Starting | Stage::Started, _) if !self.missing.is_empty() => bail!(
+                "{node} does not work, but the migration is not reverted, because {name} cannot start: {}. \
+                 Put it back, and repeat the command",
+                self.missing.join(", and ")
+            ),
+            (_, Some(error)) if self.is_down => {
+                bail!("NEITHER {name} NOR {node} IS RUNNING: {error:#}. Correct the cause, and repeat the command")
+            }
+            (_, Some(error)) => {
+                bail!("{name} MAY NOT BE RUNNING: {error:#}. Correct the cause, and repeat the command")
+            }
+            (_, None) => Ok(()),
+        }
+    }
+}
+
+impl Host for Server {
+    fn observe(&mut self, stage: Stage) -> Observation {
+        let pod = self.pod.observe(stage);
+        let mut is_overdue = false;
+        if matches!(stage, Stage::Starting | Stage::Started) && pod != PodState::Working {
+            is_overdue = self.deadline.is_overdue(&self.kubectl, &mut self.record, self.pod.node.as_ref());
+        }
+        self.missing.clear();
+        if is_overdue || pod == PodState::Failing {
+            self.old = None;
+            self.missing = restart::missing(&self.record);
+        }
+        let is_verified = self.record.verdict.is_some();
+        self.has_worked |= is_verified || self.pod.has_set_weights();
+        Observation {
+            pod,
+            old: self.old_state(),
+            signal: self.signal(),
+            is_overdue,
+            is_copied: self.record.copied_at.is_some(),
+            has_worked: self.has_worked,
+            is_verified,
+            is_old_broken: stage != Stage::Switching && !self.missing.is_empty(),
+        }
+    }
+
+    fn perform(&mut self, action: Action) -> bool {
+        // The last wait is over.
+        self.pacer = Pacer::default();
+        let Err(error) = self.run(action) else { return true };
+        self.error = Some(error);
+        false
+    }
+
+    fn save(&mut self, stage: Stage) -> bool {
+        if (self.record.stage, stage) == (Stage::Starting, Stage::Started) {
+            say("The pod is running. From now on, Ctrl-C only stops waiting, and does not revert the migration.");
+        }
+        let Err(error) = self.record.enter(stage) else { return true };
+        say(&format!("warning: {error:#}"));
+        if !matches!(stage, Stage::Started | Stage::Moved) {
+            self.error.get_or_insert(error);
+        }
+        false
+    }
+
+    fn explain(&mut self, cause: RevertCause) {
+        let error = self.error.take().map(|error| format!("{error:#}"));
+        let failure = match cause {
+            RevertCause::Interrupted => "you interrupted it".into(),
+            RevertCause::StepFailed => error.unwrap_or_default(),
+            RevertCause::PodFails => self.pod.state.clone(),
+            RevertCause::PodStopped => format!("{} was stopped or deleted", self.record.node),
+            RevertCause::OldRuns => {
+                format!("something restarted {}: if that was an updater, pass it to --stop", self.record.name())
+            }
+            RevertCause::Silence => format!(
+                "the deadline passed while waiting {}. If it only needs more time, pass --revert-after",
+                self.pod.awaited()
+            ),
+        };
+        say(&format!("reverting: {failure}"));
+        if self.record.copied_at.is_some() {
+            self.pod.show_log();
+        }
+        self.record.failure = Some(failure);
+    }
+
+    fn wait(&mut self) {
+        thread::sleep(self.pacer.pause_for(self.pod.state.clone()));
+    }
+}

@@ -1,0 +1,98 @@
+//! `approve`: lets the image that waits for approval run.
+
+use anyhow::{Context as _, Result, bail, ensure};
+use crds::v1alpha1::annotations::SOURCE;
+use crds::v1alpha1::conditions::{IMAGE_CURRENT, reason};
+use serde_json::json;
+
+use crate::cluster::kubectl::Kubectl;
+use crate::cluster::target::{Target, annotation};
+use crate::cluster::wait::{Progress, Wait};
+use crate::output;
+
+/// An update waits for its download, which can have gigabytes.
+pub(super) const TIMEOUT: &str = "2h";
+
+/// Approve a pending auto-update.
+///
+/// With spec.updates.requireApproval, each new release waits for your approval. This command approves the pending
+/// release by setting spec.updates.approvedDigest. The update is installed once its delay has passed, its download has
+/// finished and the update window is open.
+#[derive(clap::Args)]
+#[command(mut_arg("timeout", |arg| arg.default_value(TIMEOUT)), after_help = "Examples:
+  kubectl mycelium approve val-1 --dry-run
+  kubectl mycelium approve val-1 --digest sha256:3f1c… --wait=false")]
+pub(crate) struct Args {
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME.
+    name: String,
+    /// Digest of the release that you reviewed. The command fails if a different release is pending.
+    #[arg(long)]
+    digest: Option<String>,
+    /// Show the pending release without approving it.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    wait: Wait,
+}
+
+pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
+    let target = Target::find_managed(kubectl, &args.name)?;
+    let name = target.node.reference();
+    ensure!(
+        target.node.spec["updates"]["requireApproval"] == true,
+        "{name} does not need approval: spec.updates.requireApproval is not set"
+    );
+    let Release { images, digest } = target.until(&args.wait.timeout, |now| {
+        let Some(condition) = now.current(IMAGE_CURRENT) else { return Ok(now.explain(IMAGE_CURRENT)) };
+        waiting(&now)
+            .map(Progress::Done)
+            .with_context(|| format!("no image is waiting for approval: {}", condition.message))
+    })?;
+    let image = match &images[..] {
+        [one] if one.ends_with(&digest) => one.clone(),
+        all => format!("{} (together {digest})", all.join(", ")),
+    };
+    if let Some(checked) = &args.digest {
+        ensure!(
+            *checked == digest,
+            "--digest: the pending image is {image}, not {checked}: check that image, and pass its digest"
+        );
+    }
+    if args.dry_run {
+        return target.say(&format!("is waiting for approval of {image}"));
+    }
+
+    target.patch_node(&json!({ "spec": { "updates": { "approvedDigest": digest } } }))?;
+    if !args.wait.is_on {
+        return target.say(&format!("may update to {image}"));
+    }
+    output::note(&format!("approved {image}"));
+    target.until_ready(&args.wait.timeout, IMAGE_CURRENT, |now, pod| {
+        let spec = pod.spec.iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
+        let running = spec.filter_map(|container| container.image.as_deref()).chain(annotation(pod, SOURCE));
+        let running: Vec<_> = running.filter_map(|image| image.rsplit('@').next()).collect();
+        let has_image = images.iter().all(|image| running.iter().any(|digest| image.ends_with(digest)));
+        if let Some(newer) = waiting(now).filter(|newer| !has_image && newer.digest != digest) {
+            bail!("a newer image has appeared, and is waiting for approval: {}", newer.images.join(", "));
+        }
+        Ok(has_image)
+    })?;
+    target.say(&format!("runs {image}"))
+}
+
+/// New images, and the digest that approves them.
+struct Release {
+    images: Vec<String>,
+    digest: String,
+}
+
+fn waiting(target: &Target) -> Option<Release> {
+    if !target.has_reason(IMAGE_CURRENT, reason::AWAITING_APPROVAL) {
+        return None;
+    }
+    let updates = target.node.status.updates.clone()?;
+    let first = updates.available?;
+    // An operator of an earlier release follows one image, and names no digest.
+    let digest = updates.available_digest.or_else(|| Some(first.split_once('@')?.1.to_owned()))?;
+    Some(Release { images: [vec![first], updates.also_available].concat(), digest })
+}

@@ -1,0 +1,146 @@
+//! `backup`: streams the program's files or the store to a local file.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, ensure};
+use sidecar_data::Reason;
+
+use super::fleet;
+use crate::cluster::kubectl::Kubectl;
+use crate::cluster::sidecar::{SidecarTooOld, exec};
+use crate::cluster::space::Space;
+use crate::cluster::storage;
+use crate::cluster::target::Target;
+use crate::cluster::transfer::{Data, Download};
+use crate::cluster::volume_pod::VolumePod;
+use crate::cluster::wait::Timeout;
+use crate::host::local_file::LocalFile;
+use crate::output;
+
+/// Back up the whole fleet, one validator's or miner's data, or a store.
+///
+/// Validators and miners keep running during a backup, unless you pass --stop.
+///
+/// `backup all` saves data, resources, revisions, Secrets, stores and chart values, but not hotkeys. It covers all
+/// namespaces unless you select one with -n. To update a backup, run the command again with the same directory. If any
+/// part is incomplete, the command keeps the last complete copy and exits with code 1.
+///
+/// `backup state` and `backup store` write a single file with mode 0600. The file only appears under its final name
+/// once it is complete.
+#[derive(clap::Args)]
+#[command(override_usage = "kubectl mycelium backup all [OPTIONS] <DIRECTORY>
+       kubectl mycelium backup state|store [OPTIONS] <NAME> <FILE>")]
+#[command(after_help = "Examples:
+  # Back up everything except hotkeys, stopping validators where necessary
+  kubectl mycelium backup all ~/mycelium-backup --stop
+
+  # Back up one validator's files
+  kubectl mycelium backup state val-1 scores.tar.gz
+
+  # Save a store snapshot, overwriting the previous file
+  kubectl mycelium backup store val-1 store.db --force")]
+pub(crate) struct Args {
+    #[command(flatten)]
+    transfer: Transfer,
+    /// Local file to write, for `state` and `store`.
+    file: Option<PathBuf>,
+    /// Overwrite an existing file. With `all`, discard the archive that is kept for a volume whose data has
+    /// disappeared.
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    space: Space,
+    #[command(flatten)]
+    fleet: fleet::BackupFlags,
+}
+
+/// What `backup` and `restore` have in common.
+#[derive(clap::Args)]
+pub(super) struct Transfer {
+    /// What to back up or restore.
+    pub(super) data: Data,
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME. With `all`, the backup directory.
+    pub(super) name: String,
+    /// Size limit for `state` in MiB, up to 4096. The files in state.path must fit within the limit. A backup reports
+    /// any other data that does not fit. The git checkout does not count towards the limit.
+    #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..=4096))]
+    pub(super) max_mib: u32,
+    #[command(flatten)]
+    pub(super) timeout: Timeout,
+}
+
+impl Transfer {
+    pub(super) fn limit(&self) -> String {
+        format!("--max-mib={}", self.max_mib)
+    }
+}
+
+pub(super) fn run(kubectl: &Kubectl, Args { transfer, file, force, space, fleet }: &Args) -> Result<()> {
+    if transfer.data == Data::All {
+        ensure!(file.is_none(), "`backup all` takes only a directory: to select a namespace, pass -n");
+        return fleet::back_up(kubectl, Path::new(&transfer.name), fleet, *force, *space, &transfer.timeout);
+    }
+    ensure!(
+        *fleet == fleet::BackupFlags::default(),
+        "--stop, --prune and --skip-host-paths only work with `backup all`: remove them"
+    );
+    let file =
+        file.as_ref().context("the name of the local file is missing: add it after the name of the validator")?;
+    let target = Target::find(kubectl, &transfer.name)?;
+    // An interrupt during the wait for the pod should leave no partial file.
+    drop(LocalFile::create(file, *force)?);
+    let volume = (transfer.data == Data::State).then(|| VolumePod::start(&target, transfer.max_mib, &transfer.timeout));
+    let (volume, backup) = (volume.transpose()?, LocalFile::create(file, *force)?);
+    let reserve = space.reserve_at(kubectl, file, [&target.node])?;
+    let activity = &format!("{}: saving to {}", target.node.reference(), file.display());
+    let download = Download { file: backup.file(), reserve, activity };
+    let omissions = match volume {
+        Some(volume) => save_state(&target, &volume, &transfer.limit(), download)?,
+        None => save_store(&target, download).map(|()| Vec::new())?,
+    };
+    let bytes = backup.finish()?;
+    for omission in &omissions {
+        output::note(&output::line(&format!("warning: {omission}")));
+    }
+    target.say(&format!("saved to {} ({bytes} bytes)", file.display()))
+}
+
+/// Returns what the archive lacks.
+fn save_state(target: &Target, volume: &VolumePod, limit: &str, archive: Download<'_>) -> Result<Vec<String>> {
+    let mut omissions = Vec::new();
+    match volume.export(0, &[limit], archive) {
+        Err(error) if error.is::<SidecarTooOld>() => {
+            archive.receive(|output| volume.state(&["export", limit], None, output))?;
+            Data::State.check_download(archive.file)?;
+            if target.node.spec["source"].is_object() {
+                omissions.push(
+                    "the archive lacks /code/subnet and /code/home, because the sidecar is too old: upgrade it".into(),
+                );
+            }
+        }
+        Err(error) => return Err(error),
+        Ok(report) => {
+            omissions.extend(report.skipped.iter().map(|one| format!("the archive has no usable copy of {one}")));
+            if report.skipped.iter().any(|one| one.reason != Reason::Key) {
+                omissions.push("to save all data, use `backup all`".into());
+            } else if report.data_files.is_empty() {
+                omissions
+                    .push("the volume contains no data: check that state.path is where the validator writes".into());
+            }
+        }
+    }
+    let claims = storage::template_claims(&target.node).into_values();
+    omissions.extend(claims.map(|claim| format!("the archive lacks the PVC `{claim}`: use `backup all`")));
+    Ok(omissions)
+}
+
+pub(super) fn save_store(target: &Target, snapshot: Download<'_>) -> Result<()> {
+    let pod = store_pod(target)?;
+    snapshot.receive(|output| exec(&target.kubectl, &pod, &["snapshot", "save"], None, output))?;
+    Data::Store.check_download(snapshot.file)
+}
+
+pub(super) fn store_pod(target: &Target) -> Result<String> {
+    ensure!(target.node.is_validator(), "a miner has no copy of the store: name a validator of its Network");
+    target.pod().map(|_| target.object_name())
+}

@@ -1,0 +1,295 @@
+//! `copy`: streams a directory of the old program to the volumes of a pod that waits for its data.
+//!
+//! A temporary pod has the container's volumes at the same paths, below one directory. So a copy can span several volumes.
+
+mod archive;
+mod destination;
+mod report;
+mod rules;
+pub(super) mod written;
+
+use std::collections::BTreeSet;
+use std::io::{self, BufRead, Read};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::thread;
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use crds::v1alpha1::source::{HOME, WORK_TREE};
+use k8s_openapi::api::core::v1::{Container, PersistentVolumeClaim};
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+
+use self::archive::Packer;
+pub(super) use self::destination::destination;
+pub(crate) use self::destination::split_container;
+use self::destination::{path_in_pod, volume_roots};
+pub(crate) use self::report::{Cause, Omission, Report};
+use self::rules::Rules;
+pub(crate) use self::rules::{Pass, is_package_metadata};
+use super::prepare;
+use crate::cluster::first_start::{self, COPIED, COPYING};
+use crate::cluster::kubectl::Kubectl;
+use crate::cluster::space::{DiskFull, Space};
+use crate::cluster::storage;
+use crate::cluster::target::Target;
+use crate::cluster::volume_pod::{self, state_volume};
+use crate::cluster::wait::Timeout;
+use crate::output::{self, shell};
+use crate::progress;
+
+/// Copy data to an imported validator or miner before its first start.
+///
+/// `import --with-data` prints the `copy` commands that you need. The size of a copy is limited only by free disk
+/// space.
+///
+/// Wallets, files that contain keys, and virtual environments are skipped and listed in the output. From a git clone,
+/// only untracked and modified files are copied.
+#[derive(clap::Args)]
+#[command(after_help = "Examples:
+  kubectl mycelium copy val-1 ./data /app/data
+  docker cp subnet-db-1:/data/. - | kubectl mycelium copy val-1 - db:/data")]
+pub(crate) struct Args {
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME.
+    name: String,
+    /// Local directory or file to copy, or `-` to read a tar archive from standard input.
+    from: PathBuf,
+    /// Destination in the pod, starting with `/` or `~/`. CONTAINER defaults to the first container.
+    #[arg(value_name = "[CONTAINER:]PATH")]
+    to: String,
+    /// Exclude this path, relative to FROM.
+    #[arg(long, value_name = "PATH", value_delimiter = ',')]
+    exclude: Vec<PathBuf>,
+    /// Copy a file or directory that was wrongly detected as a wallet or a wallet key.
+    #[arg(long, value_name = "PATH", value_delimiter = ',')]
+    not_a_key: Vec<PathBuf>,
+    /// Do not fail if FROM does not exist.
+    #[arg(long)]
+    optional: bool,
+    /// Copy into volumes left by an earlier validator or miner of the same name. Old files remain unless they are
+    /// overwritten, which can corrupt a database.
+    #[arg(long)]
+    merge: bool,
+    /// Allow files to change during the copy. Use this if other processes also use FROM.
+    #[arg(long)]
+    in_use: bool,
+    /// Copy only files modified at or after this Unix time, to bring an earlier copy up to date.
+    #[arg(long, value_name = "SECONDS")]
+    since: Option<i64>,
+    #[command(flatten)]
+    space: Space,
+    #[command(flatten)]
+    timeout: Timeout,
+}
+
+/// One copy, for this command and for `adopt`.
+#[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent options")]
+pub(crate) struct Request {
+    /// `None` for a tar archive in the input.
+    pub(crate) from: Option<PathBuf>,
+    pub(crate) to: String,
+    pub(crate) excluded: Vec<PathBuf>,
+    pub(crate) not_a_key: Vec<PathBuf>,
+    pub(crate) pass: Pass,
+    pub(crate) is_optional: bool,
+    pub(crate) is_in_use: bool,
+    /// Whether `prepare` is known to have installed the commit.
+    pub(crate) is_prepared: bool,
+    /// Whether the files are known to be those of a pm2 app, even if its pod runs an image.
+    pub(crate) is_of_pm2: bool,
+    pub(crate) may_merge: bool,
+    pub(crate) space: Space,
+}
+
+/// Why a copy has failed. The messages name no flags, because those of `copy` and `adopt` differ.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CopyError {
+    #[error(transparent)]
+    DiskFull(DiskFull),
+    #[error("the PVC `{0}` belongs to an earlier validator or miner, and may contain newer data")]
+    UsedVolume(String),
+    /// The files or the cluster could not be read or written.
+    #[error(transparent)]
+    Transfer(anyhow::Error),
+}
+
+impl From<anyhow::Error> for CopyError {
+    fn from(error: anyhow::Error) -> Self {
+        error.downcast().map_or_else(Self::Transfer, Self::DiskFull)
+    }
+}
+
+pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
+    let request = Request {
+        from: (args.from != Path::new("-")).then(|| args.from.clone()),
+        to: args.to.clone(),
+        excluded: args.exclude.clone(),
+        not_a_key: args.not_a_key.clone(),
+        pass: args.since.map_or(Pass::Everything, Pass::Since),
+        is_optional: args.optional,
+        is_in_use: args.in_use,
+        is_prepared: false,
+        is_of_pm2: false,
+        may_merge: args.merge,
+        space: args.space,
+    };
+    let target = first_start::find_held(kubectl, &args.name)?;
+    let report = copy(&target, &request, io::stdin().lock(), &args.timeout).map_err(|error| match error {
+        CopyError::DiskFull(full) => full.with_flag(),
+        CopyError::UsedVolume(_) => anyhow!(
+            "{error}: to use that data, run `start --force`. Otherwise delete the resource and its PVCs, and apply it again, or pass --merge"
+        ),
+        CopyError::Transfer(error) => error,
+    })?;
+    for Omission { path, cause, .. } in report.omitted {
+        let level = if cause.is_harmless() { "note" } else { "warning" };
+        let fix = match cause {
+            Cause::Symlink(_) => ". If it is needed, copy it separately".into(),
+            _ if cause.is_guess() => {
+                format!(". If it does not, repeat the copy with `--not-a-key={}`", shell([&*path.to_string_lossy()]))
+            }
+            _ => String::new(),
+        };
+        output::note(&output::line(&format!("{level}: `{}` is left out: {cause}{fix}", path.display())));
+    }
+    Ok(())
+}
+
+/// Reports what [`copy`] would do. It needs no cluster.
+pub(crate) fn scan(request: &Request, runs_from_git: bool, input: impl Read) -> Result<Report> {
+    let to = &path_in_pod(&request.to, Path::new(HOME));
+    let mut rules = request.rules(runs_from_git);
+    if let Some(clone) = request.from.as_ref().filter(|from| is_clone(from, to)) {
+        rules.leave_commit(clone)?;
+    }
+    let packer = Packer::new(None::<io::Sink>, to, rules);
+    match &request.from {
+        Some(from) => packer.pack_local(from),
+        None => packer.pack_stream(input),
+    }
+}
+
+/// `target` comes from [`first_start::find_held`].
+pub(crate) fn copy(
+    target: &Target,
+    request: &Request,
+    mut input: impl BufRead,
+    timeout: &Timeout,
+) -> Result<Report, CopyError> {
+    let key = format!("{COPYING}{:.16x}", Sha256::digest(&request.to));
+    let annotate = |annotations: Value| target.patch_node(&json!({ "metadata": { "annotations": annotations } }));
+    // A script that ignores a failure must not pass `start`.
+    annotate(json!({ &key: request.to }))?;
+    let scheduled = first_start::until_scheduled(target, timeout)?;
+    let is_file = request.from.as_deref().is_some_and(Path::is_file);
+    let place = match destination(volume_pod::spec(scheduled.pod()?)?, &request.to, &request.excluded, is_file) {
+        Ok(found) => found,
+        // No later attempt with this path could remove the annotation.
+        Err(error) => {
+            annotate(json!({ &key: null }))?;
+            return Err(error.into());
+        }
+    };
+    let mut report = Report::default();
+    match source(request.from.as_deref(), &mut input) {
+        Err(_) if request.is_optional && request.from.is_none() => {
+            output::note(&output::line(&format!("note: nothing is copied to {}: the input is empty", request.to)));
+        }
+        Err(error) if request.is_optional => output::note(&format!("note: nothing is copied: {error:#}")),
+        from => report = send(&scheduled, from?.as_deref(), input, &place, request, timeout)?,
+    }
+    annotate(json!({ &key: null, COPIED: "true" }))?;
+    Ok(report)
+}
+
+impl Request {
+    fn rules(&self, runs_from_git: bool) -> Rules {
+        let mut rules = Rules::new(&self.excluded, &self.not_a_key, runs_from_git);
+        rules.is_in_use = self.is_in_use;
+        rules.has_local_links |= self.is_of_pm2;
+        rules.pass = self.pass.clone();
+        rules
+    }
+}
+
+fn send(
+    target: &Target,
+    from: Option<&Path>,
+    input: impl Read,
+    (to, container): &(PathBuf, Container),
+    request: &Request,
+    timeout: &Timeout,
+) -> Result<Report, CopyError> {
+    let pod = volume_pod::spec(target.pod()?)?;
+    let claim = state_volume(pod).and_then(|volume| Some(&*volume.persistent_volume_claim.as_ref()?.claim_name));
+    if let Some(claim) = claim.filter(|_| !request.may_merge) {
+        refuse_used_volume(target, claim)?;
+    }
+    let mut rules = request.rules(target.node.has_source());
+    rules.volume_roots = volume_roots(pod, container);
+    if let Some(clone) = from.filter(|from| is_clone(from, to)) {
+        for path in rules.leave_commit(clone)? {
+            output::note(&output::line(&format!(
+                "note: your version of `{}` replaces the one in the git commit",
+                path.display()
+            )));
+        }
+    }
+    rules.room = claim.and_then(|claim| request.space.of_claim(target, claim));
+    let total_bytes = from.map(|from| rules.size_of(from, to));
+    if let Some((room, bytes)) = rules.room.as_ref().zip(total_bytes) {
+        room.check(bytes)?;
+    }
+
+    let steps = if request.is_prepared { Vec::new() } else { prepare::installation(pod) };
+    let volumes =
+        prepare::run_pod(target, &prepare::manifest(pod, &BTreeSet::new(), container.clone(), steps), timeout)?;
+    rules.progress = progress::copy(&format!("{}: copying {}", target.node.reference(), request.to), total_bytes);
+    let (reader, writer) = io::pipe().context("cannot create a pipe")?;
+    let (packed, unpacked) = thread::scope(|scope| {
+        let unpacking = scope.spawn(|| volumes.state(&["unpack"], Some(reader.into()), Stdio::null()));
+        let archive = Packer::new(Some(writer), to, rules);
+        let packed = match from {
+            Some(path) => archive.pack_local(path),
+            None => archive.pack_stream(input),
+        };
+        (packed, unpacking.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    });
+    // Each side fails when the other one does.
+    let is_result = |error: &anyhow::Error| {
+        error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
+    };
+    if packed.as_ref().err().is_none_or(is_result) {
+        unpacked?;
+    }
+    let report = packed?;
+    let claims = storage::claims(pod.clone());
+    for claim in volume_pod::mounts(container).filter_map(|mount| claims.get(&mount.name)).collect::<BTreeSet<_>>() {
+        storage::mark_filled(target, claim);
+    }
+    target.say(&format!("received the data in {} (files: {}, bytes: {})", request.to, report.files, report.bytes))?;
+    Ok(report)
+}
+
+fn is_clone(from: &Path, to: &Path) -> bool {
+    to == Path::new(WORK_TREE) && from.join(".git").exists()
+}
+
+/// `None` for the input.
+fn source(from: Option<&Path>, input: &mut impl BufRead) -> Result<Option<PathBuf>> {
+    let Some(from) = from else {
+        ensure!(!input.fill_buf()?.is_empty(), "standard input is empty: check the command before the `|`");
+        return Ok(None);
+    };
+    from.canonicalize().map(Some).with_context(|| format!("cannot read `{}`", from.display()))
+}
+
+/// A node that was deleted and applied again waits again, although its volumes have newer data than the old machine.
+fn refuse_used_volume(target: &Target, name: &str) -> Result<(), CopyError> {
+    let claim: PersistentVolumeClaim = target.kubectl.get(&["persistentvolumeclaim", name])?;
+    if claim.metadata.creation_timestamp < target.node.metadata.creation_timestamp {
+        return Err(CopyError::UsedVolume(name.into()));
+    }
+    Ok(())
+}

@@ -1,0 +1,66 @@
+//! Fetches the files that a stopped node has written below a directory of `copy`.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{Seek as _, Write as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use k8s_openapi::api::core::v1::Pod;
+use sidecar_data::PackRequest;
+
+use crate::cluster::space::Reserve;
+use crate::cluster::target::Target;
+use crate::cluster::transfer::Download;
+use crate::cluster::volume_pod;
+use crate::cluster::wait::Timeout;
+use crate::commands::copy;
+use crate::commands::prepare;
+
+pub(crate) struct Request<'a> {
+    /// `[CONTAINER:]PATH`.
+    pub(crate) path: &'a str,
+    pub(crate) is_file: bool,
+    /// The Unix time of the copy.
+    pub(crate) since: i64,
+    /// `None` for a migration that has no list of its files. Its sidecar may be too old to compare them.
+    pub(crate) compare: Option<&'a PackRequest>,
+}
+
+/// The paths among `others` that are below `path`, relative to it. All have the form `[CONTAINER:]PATH`.
+pub(crate) fn nested<'a>(pod: &Pod, path: &str, others: impl Iterator<Item = &'a str>) -> Result<Vec<PathBuf>> {
+    let pod = volume_pod::spec(pod)?;
+    let (top, mut found) = (copy::destination(pod, path, &[], false)?.0, Vec::new());
+    let container = |text: &str| copy::split_container(text).map(|(name, _)| name.to_owned());
+    for other in others.filter(|other| *other != path && container(other) == container(path)) {
+        found.extend(copy::destination(pod, other, &[], false)?.0.strip_prefix(&top).map(Path::to_owned));
+    }
+    Ok(found)
+}
+
+/// Writes a `.tar.gz`, and returns the start of its names. `pod` is one that the node has had.
+pub(crate) fn fetch(
+    target: &Target,
+    pod: &Pod,
+    request: &Request,
+    archive: &File,
+    timeout: &Timeout,
+) -> Result<PathBuf> {
+    let pod = volume_pod::spec(pod)?;
+    let (path, sidecar) = copy::destination(pod, request.path, &[], request.is_file)?;
+    let path = path.strip_prefix("/").unwrap_or(&path);
+    let volumes = prepare::run_pod(target, &prepare::manifest(pod, &BTreeSet::new(), sidecar, Vec::new()), timeout)?;
+    let flags = [format!("--path={}", path.display()), format!("--newer-than={}", request.since)];
+    let (mut args, mut input) = (vec!["pack", &flags[0], &flags[1]], None);
+    if let Some(compare) = request.compare {
+        let mut file = tempfile::tempfile()?;
+        file.write_all(&serde_json::to_vec(compare)?)?;
+        file.rewind()?;
+        args.push("--compare");
+        input = Some(file.into());
+    }
+    let activity = &format!("{}: copying {} back", target.node.reference(), request.path);
+    // A revert must not fail while there is any space left.
+    Download { file: archive, reserve: Reserve(0), activity }.receive(|output| volumes.state(&args, input, output))?;
+    Ok(path.into())
+}

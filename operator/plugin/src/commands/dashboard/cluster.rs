@@ -1,0 +1,166 @@
+//! Reads what the page shows. Only the node that is open costs more than the list of nodes and the operator's Lease.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use jiff::Timestamp;
+use serde_json::{Value, json};
+use tokio::sync::Mutex;
+
+use super::cache::{Cache, Reading};
+use crate::cluster::kubectl::{Kubectl, List};
+use crate::cluster::node::Node;
+use crate::cluster::operator;
+use crate::commands::logs;
+use crate::output::shell;
+use crate::view::plot::Plot;
+use crate::view::requests::Requests;
+use crate::view::summary::Summary;
+
+/// Less than the five seconds between two requests of a page, so that each of them gets a new list.
+const LIST_INTERVAL: Duration = Duration::from_secs(4);
+/// About one block. These reads do not reach the chain.
+const DETAIL_INTERVAL: Duration = Duration::from_secs(12);
+/// Weights come from the chain endpoint, which has a rate limit. The consensus changes once in an epoch.
+const PLOT_INTERVAL: Duration = Duration::from_mins(1);
+const LOG_LINES: u32 = 20;
+
+pub(super) struct Cluster {
+    kubectl: Kubectl,
+    all_namespaces: bool,
+    context: String,
+    /// Absent with all namespaces.
+    namespace: Option<String>,
+    nodes: Arc<Cache<Arc<Vec<Node>>>>,
+    outage: Arc<Cache<Option<String>>>,
+    /// By the uid of the resource.
+    details: Mutex<BTreeMap<Option<String>, Details>>,
+}
+
+/// The parts of a node's page. Each of them can fail alone.
+#[derive(Clone)]
+struct Details {
+    events: Arc<Cache<Vec<Value>>>,
+    submissions: Arc<Cache<Value>>,
+    group: Arc<Cache<Value>>,
+    plots: Arc<Cache<Vec<Plot>>>,
+    log: Arc<Cache<Vec<String>>>,
+}
+
+impl Cluster {
+    pub(super) fn new(kubectl: Kubectl, all_namespaces: bool) -> Self {
+        // These names are only labels, and a pod has no kubeconfig.
+        let path = "--output=jsonpath={.current-context}{'\\n'}{.contexts[0].context.namespace}";
+        let names = kubectl.run(&["config", "view", "--minify", path]).unwrap_or_default();
+        let mut names = names.lines().map(String::from);
+        let context = names.next().unwrap_or_default();
+        let namespace = kubectl.namespace.clone().or(names.next()).unwrap_or_else(|| "default".into());
+        Self {
+            kubectl,
+            all_namespaces,
+            context,
+            namespace: (!all_namespaces).then_some(namespace),
+            nodes: Cache::new(LIST_INTERVAL),
+            outage: Cache::new(DETAIL_INTERVAL),
+            details: Mutex::default(),
+        }
+    }
+
+    /// All nodes, and the details of the one that is `open`: `NAMESPACE/KIND/NAME`.
+    pub(super) async fn view(&self, open: Option<&str>) -> Value {
+        let (kubectl, all_namespaces) = (self.kubectl.clone(), self.all_namespaces);
+        let list = self.nodes.get(move || Node::list(&kubectl, all_namespaces).map(Arc::new));
+        let kubectl = self.kubectl.clone();
+        let (list, outage) = tokio::join!(list, self.outage.get(move || Ok(operator::outage(&kubectl))));
+        let nodes = list.data.as_deref().map_or(&[][..], Vec::as_slice);
+        self.details.lock().await.retain(|uid, _| nodes.iter().any(|node| node.metadata.uid == *uid));
+
+        // The text of the request only selects a node. It never becomes an argument of kubectl.
+        let node = match nodes.iter().find(|node| open == Some(&path(node))) {
+            Some(node) => self.node(node, nodes).await,
+            None => Value::Null,
+        };
+        let now = Timestamp::now();
+        json!({
+            "now": now,
+            "context": self.context,
+            "namespace": self.namespace,
+            "operatorOutage": outage.data,
+            "fleet": list.map(|nodes| Summary::of_all(nodes, now)),
+            "node": node,
+        })
+    }
+
+    async fn node(&self, node: &Node, nodes: &[Node]) -> Value {
+        let new = || Details {
+            events: Cache::new(DETAIL_INTERVAL),
+            submissions: Cache::new(DETAIL_INTERVAL),
+            group: Cache::new(DETAIL_INTERVAL),
+            plots: Cache::new(PLOT_INTERVAL),
+            log: Cache::new(DETAIL_INTERVAL),
+        };
+        let details = self.details.lock().await.entry(node.metadata.uid.clone()).or_insert_with(new).clone();
+        let source = Arc::new(Source { kubectl: self.kubectl.in_namespace(node.namespace()), node: node.clone() });
+        let is_validator = node.is_validator();
+        let (events, submissions, group, plots, log) = tokio::join!(
+            source.read(true, &details.events, Source::events),
+            source.read(true, &details.submissions, |source| source.sidecar("submissions")),
+            source.read(is_validator, &details.group, |source| source.sidecar("consensus")),
+            source.read(is_validator, &details.plots, |source| Plot::read(&source.kubectl, &source.node)),
+            source.read(true, &details.log, |source| logs::last(&source.kubectl, &source.node, LOG_LINES)),
+        );
+
+        // One hotkey runs on many subnets, so it names a validator only within a Network.
+        let is_peer = |other: &&Node| other.is_validator() && other.spec["networkRef"] == node.spec["networkRef"];
+        let peers = nodes.iter().filter(is_peer).filter_map(|peer| Some((peer.status.hotkey.as_ref()?, path(peer))));
+        let why = [vec!["why".into(), node.reference()], source.kubectl.flags()].concat();
+        let why = shell(why.iter().map(String::as_str));
+        // The spec stays here: its variables can hold secrets.
+        json!({
+            "status": node.status,
+            "why": format!("kubectl mycelium {why}"),
+            "peers": peers.collect::<BTreeMap<_, _>>(),
+            "events": events,
+            "submissions": submissions,
+            "group": group,
+            "plots": plots,
+            "log": log,
+            "epochs": node.status.epochs(),
+            "requests": Requests::of(node, Timestamp::now()),
+        })
+    }
+}
+
+fn path(node: &Node) -> String {
+    format!("{}/{}", node.namespace(), node.reference())
+}
+
+/// The blocking reads for one node.
+struct Source {
+    kubectl: Kubectl,
+    node: Node,
+}
+
+impl Source {
+    async fn read<T: Clone + Send + Sync + 'static>(
+        self: &Arc<Self>,
+        applies: bool,
+        cache: &Arc<Cache<T>>,
+        read: fn(&Self) -> Result<T>,
+    ) -> Option<Reading<T>> {
+        let source = Arc::clone(self);
+        if applies { Some(cache.get(move || read(&source)).await) } else { None }
+    }
+
+    fn events(&self) -> Result<Vec<Value>> {
+        let uid = self.node.metadata.uid.as_deref().unwrap_or_default();
+        let selector = format!("--field-selector=involvedObject.uid={uid}");
+        Ok(self.kubectl.get::<List<Value>>(&["events", &selector])?.items)
+    }
+
+    fn sidecar(&self, command: &str) -> Result<Value> {
+        self.node.ask_sidecar(&self.kubectl, &[command])
+    }
+}

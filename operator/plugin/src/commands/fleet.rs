@@ -1,0 +1,163 @@
+//! `backup all` and `restore all`.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`index`], [`directory`] | The format of a backup, and how it is replaced without damaging the previous one |
+//! | [`objects`], [`hotkeys`], [`chart`] | Which Kubernetes objects are saved, and which Secret entries are not |
+//! | [`mod@backup`], [`save`], [`pause`], [`host_paths`] | The backup of the fleet and of one node, `--stop`, and the data that stays on the server |
+//! | [`patterns`], [`loss`] | Which files a volume's archive leaves out, and when the earlier archive is kept instead |
+//! | [`plan`], [`rebuild`], [`start`] | The restore: what it will do, the suspended nodes with their data, and their start |
+//! | [`obstacles`], [`placement`] | What a restored node still needs before it can start |
+//!
+//! A restore keeps its progress in annotations, so it can be repeated from any machine. A Validator is created only after its
+//! volumes are filled.
+
+mod backup;
+mod chart;
+mod directory;
+mod host_paths;
+mod hotkeys;
+mod index;
+mod loss;
+mod objects;
+mod obstacles;
+mod patterns;
+mod pause;
+mod placement;
+mod plan;
+mod rebuild;
+mod save;
+mod start;
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, ensure};
+
+pub(super) use self::backup::back_up;
+use self::directory::Directory;
+use self::plan::{Plan, Step};
+use crate::cluster::kubectl::Kubectl;
+use crate::cluster::wait::Timeout;
+use crate::{host, output};
+
+/// Of a node, a PVC or a Network: identifies the backup from which its data or its store was restored.
+const RESTORED_FROM: &str = "mycelium.network/restored-from";
+/// The value of that annotation from the moment at which the restore may overwrite the data.
+const IN_PROGRESS: &str = "in-progress";
+/// Of a restored node: it is only suspended until the user confirms that the old server is off.
+const AWAITS_START: &str = "mycelium.network/awaits-start";
+
+#[derive(clap::Args, Default, PartialEq)]
+#[command(next_help_heading = "Options for `all`")]
+pub(super) struct BackupFlags {
+    /// Stop a validator during its backup if its data cannot be copied while in use, as with Postgres. The validator is
+    /// restarted afterwards, even after an error or Ctrl-C.
+    #[arg(long)]
+    stop: bool,
+    /// Delete the backups of validators and miners that are no longer in the cluster.
+    #[arg(long)]
+    prune: bool,
+    /// Do not fail if a validator has a writable hostPath volume. These volumes are never backed up, so copy them
+    /// yourself.
+    #[arg(long)]
+    skip_host_paths: bool,
+}
+
+#[derive(clap::Args, Default, PartialEq)]
+#[command(next_help_heading = "Options for `all`")]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
+pub(super) struct RestoreFlags {
+    /// Confirm that the old server is off, and start the restored validators and miners. Make sure that the old ones
+    /// cannot run: a validator stops setting weights if a second copy is running.
+    #[arg(long)]
+    old_server_is_off: bool,
+    /// Directory to search for hotkeys. Default: ~/.bittensor/wallets.
+    #[arg(long, value_name = "DIRECTORY")]
+    wallets: Option<PathBuf>,
+    /// Start with the newest git commit or image, instead of the version that wrote the data.
+    #[arg(long)]
+    newest: bool,
+    /// Restore each validator's latest backup even if it is incomplete, instead of the last complete backup.
+    #[arg(long)]
+    incomplete: bool,
+    /// Verify the backup and show the plan without changing anything.
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    yes: bool,
+}
+
+/// The arguments of `restore all`.
+pub(super) struct Request<'a> {
+    pub(super) names: Vec<String>,
+    pub(super) replace: bool,
+    pub(super) flags: &'a RestoreFlags,
+    pub(super) timeout: &'a Timeout,
+}
+
+/// What went wrong so far. A failure is printed at once, and does not stop the work on other nodes.
+#[derive(Default)]
+struct Failures(Vec<String>);
+
+impl Failures {
+    fn check<T>(&mut self, subject: &str, result: Result<T>) -> Option<T> {
+        if let Err(error) = &result {
+            output::note(&format!("error: {subject}: {error:#}"));
+            if !self.0.iter().any(|known| known == subject) {
+                self.0.push(subject.into());
+            }
+        }
+        result.ok()
+    }
+
+    fn finish(self, what: &str) -> Result<()> {
+        ensure!(
+            self.0.is_empty(),
+            "the {what} is incomplete for {}: see the errors above, and repeat the command",
+            self.0.join(", ")
+        );
+        Ok(())
+    }
+}
+
+/// Prints a line of the summary. A closed terminal or pipe must not end the work.
+fn say(text: &str) {
+    output::print(&(output::line(text) + "\n")).ok();
+}
+
+pub(super) fn restore(kubectl: &Kubectl, path: &Path, request: &Request<'_>) -> Result<()> {
+    let directory = Directory::open(path)?;
+    let plan = Plan::make(kubectl, &directory, request)?;
+    plan.show(request);
+    plan.check()?;
+    if request.flags.dry_run {
+        return Ok(());
+    }
+    host::confirm(request.flags.yes)?;
+
+    let (mut failures, mut restored) = (Failures::default(), Vec::new());
+    failures.check(chart::SUBJECT, chart::restore(kubectl, &directory, request.flags.old_server_is_off));
+    let mut filled = Vec::new();
+    for node in &plan.nodes {
+        if failures.check(&node.name, rebuild::run(&directory, node, request, &mut filled)).is_none() {
+            continue;
+        }
+        if node.step != Step::Keep {
+            say(&format!("{}: restored, and suspended", node.name));
+        }
+        failures.check(&node.name, hotkeys::check_present(&node.keys));
+        if node.step != Step::Keep || node.awaits_start() {
+            failures.check(&node.name, obstacles::check(&directory, node, request));
+        }
+        if !failures.0.contains(&node.name) {
+            restored.push(node);
+        }
+    }
+    if request.flags.old_server_is_off {
+        start::run(&directory, &restored, request, &mut failures);
+    } else if restored.iter().any(|node| node.awaits_start()) {
+        say("Nothing was started. Once no other server runs them, repeat this command with --old-server-is-off.");
+    }
+    failures.finish("restore")
+}

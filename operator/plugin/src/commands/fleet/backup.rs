@@ -1,0 +1,192 @@
+//! `backup all`: saves the chart values, the stores, and then the nodes one after another.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::path::Path;
+
+use anyhow::{Result, anyhow, ensure};
+use crds::v1alpha1::Network;
+use serde_json::json;
+
+use super::chart::{self, Release};
+use super::directory::Directory;
+use super::hotkeys::KnownKeys;
+use super::index::{Backups, Saved};
+use super::save::Saver;
+use super::{BackupFlags, Failures, host_paths, objects, pause, say};
+use crate::cluster::kubectl::Kubectl;
+use crate::cluster::node::Node;
+use crate::cluster::space::{Reserve, Space};
+use crate::cluster::storage;
+use crate::cluster::target::Target;
+use crate::cluster::transfer::Download;
+use crate::cluster::wait::Timeout;
+use crate::commands::backup::save_store;
+use crate::output;
+
+pub(in crate::commands) fn back_up(
+    kubectl: &Kubectl,
+    path: &Path,
+    flags: &BackupFlags,
+    force: bool,
+    space: Space,
+    timeout: &Timeout,
+) -> Result<()> {
+    let nodes = Node::list(kubectl, kubectl.namespace.is_none())?;
+    ensure!(!nodes.is_empty(), "there are no validators or miners, so nothing was saved: check --context and -n");
+    let nodes: BTreeMap<_, _> =
+        nodes.into_iter().map(|node| (format!("{}/{}", node.namespace(), node.reference()), node)).collect();
+    let (mut directory, mut failures) = (Directory::create(path)?, Failures::default());
+    if flags.stop {
+        pause::handle_signals()?;
+    }
+
+    let reserve = space.reserve_at(kubectl, path, nodes.values())?;
+    let mut node_saver = Saver {
+        keys: KnownKeys::default(),
+        pull_secrets: BTreeSet::new(),
+        may_stop: flags.stop,
+        accepts_losses: force,
+        reserve,
+        timeout,
+    };
+    for (name, node) in &nodes {
+        if node.annotation(pause::PAUSED).is_some() {
+            failures.check(name, pause::resume(&Target::of(kubectl, node.clone())));
+        }
+        failures.check(name, node_saver.keys.add(kubectl, node));
+    }
+    if let Some(release) = failures.check(chart::SUBJECT, Release::find(kubectl)) {
+        failures.check(chart::SUBJECT, release.save(&mut directory, &node_saver.keys));
+        match &release.values {
+            Some(values) => {
+                node_saver.pull_secrets = objects::references(&json!({ "secret": values["imagePullSecrets"] }));
+            }
+            None => say("note: Helm has no release of Mycelium, so the backup lacks the chart values"),
+        }
+    }
+
+    // A store is not available for a moment after --stop.
+    for network in nodes.values().map(Node::network).collect::<BTreeSet<_>>() {
+        let validators: Vec<_> =
+            nodes.values().filter(|node| node.is_validator() && node.network() == network).collect();
+        let saved = back_up_store(kubectl, &mut directory, network, &validators, reserve);
+        failures.check(&format!("the store of {network}"), saved);
+    }
+    let mut omitted_keys = BTreeMap::<_, BTreeSet<_>>::new();
+    for (name, node) in &nodes {
+        if failures.0.contains(name) {
+            continue;
+        }
+        let saved = node_saver.save(&directory, name, &Target::of(kubectl, node.clone()), &mut failures);
+        for key in saved.iter().flat_map(|saved| &saved.omitted_keys) {
+            let place = format!("entry `{}` of the Secret `{}/{}`", key.key, node.namespace(), key.secret);
+            omitted_keys.entry(key.describe()).or_default().insert(place);
+        }
+        let recorded = saved.and_then(|saved| record(&mut directory, name, saved, &mut failures));
+        if failures.check(name, recorded).is_none() {
+            directory.remove_unlisted();
+            match directory.index.nodes.get(name).and_then(|backups| backups.complete.as_ref()) {
+                Some(last) => {
+                    say(&format!("{name}: INCOMPLETE. Its last complete backup is from {}", output::time(last.time)));
+                }
+                None => say(&format!("{name}: INCOMPLETE. It has no complete backup")),
+            }
+        }
+        // The index does not record this as a problem, because a restore would then prefer older scores.
+        if !flags.skip_host_paths {
+            failures.check(name, host_paths::check(&storage::template(node)));
+        }
+    }
+    mark_deleted(kubectl, &mut directory, &nodes, flags.prune)?;
+
+    if !omitted_keys.is_empty() {
+        say("The backup does not contain these keys. Keep your own copy of them:");
+        for (key, places) in omitted_keys {
+            say(&format!("  {key} ({})", Vec::from_iter(places).join(", ")));
+        }
+    }
+    failures.finish("backup")?;
+    let mut saved = nodes.keys().filter_map(|name| directory.index.nodes.get(name)?.complete.as_ref());
+    let limit = if saved.any(|one| !one.notes.is_empty()) { ", apart from the notes above" } else { "" };
+    say(&format!("The backup in {} is complete{limit}. It contains API tokens, and is not encrypted.", path.display()));
+    Ok(())
+}
+
+/// Adds a node's backup to the index. Fails if it is incomplete. A lost volume is a failure too, but the rest is usable.
+fn record(directory: &mut Directory, name: &str, saved: Saved, failures: &mut Failures) -> Result<()> {
+    let mut limit = "";
+    for (volume, loss) in saved.losses() {
+        failures.check::<()>(name, Err(anyhow!("{}: {}", loss.describe(volume), loss.fix())));
+        limit = ", apart from the lost data";
+    }
+    let (data, problems, notes) = (saved.describe_data(), saved.problems.join("\n"), saved.notes.clone());
+    directory.update(|index| index.nodes.entry(name.into()).or_default().add(saved))?;
+    ensure!(problems.is_empty(), problems);
+    say(&format!("{name}: saved{limit} ({data})"));
+    for note in notes {
+        say(&format!("  note: {note}"));
+    }
+    Ok(())
+}
+
+fn back_up_store(
+    kubectl: &Kubectl,
+    directory: &mut Directory,
+    name: &str,
+    validators: &[&Node],
+    reserve: Reserve,
+) -> Result<()> {
+    let network: Option<Network> = kubectl.find(&storage::network_resource(name))?;
+    let has_keys = network.and_then(|network| network.status?.group).is_some_and(|group| group.has_keys);
+    if directory.index.stores.contains_key(name) && !has_keys {
+        say(&format!("the store of {name}: empty, so its previous snapshot is kept"));
+        return Ok(());
+    }
+    if !has_keys || validators.is_empty() {
+        return Ok(());
+    }
+    let (mut result, activity) = (Ok(()), &format!("saving the store of {name}"));
+    for node in validators {
+        let target = Target::of(kubectl, (*node).clone());
+        let save = |file: &File| save_store(&target.now()?, Download { file, reserve, activity });
+        match directory.add(&format!("store.{name}"), "db", save) {
+            Ok((snapshot, ())) => {
+                directory.update(|index| drop(index.stores.insert(name.into(), snapshot)))?;
+                say(&format!("the store of {name}: saved"));
+                return Ok(());
+            }
+            Err(error) if node.pod().is_some() => result = Err(error),
+            Err(error) => result = result.and(Err(error.context("only a running validator can save the store"))),
+        }
+    }
+    result
+}
+
+/// A node that is gone keeps its backup, because it may have been deleted by mistake.
+fn mark_deleted(
+    kubectl: &Kubectl,
+    directory: &mut Directory,
+    nodes: &BTreeMap<String, Node>,
+    prune: bool,
+) -> Result<()> {
+    let prefix = kubectl.namespace.as_ref().map(|namespace| format!("{namespace}/")).unwrap_or_default();
+    directory.update(|index| {
+        index.nodes.retain(|name, backups| {
+            if !name.starts_with(&prefix) {
+                return true;
+            }
+            backups.is_deleted = !nodes.contains_key(name);
+            if backups.is_deleted {
+                let fate = if prune { "is deleted" } else { "is kept until you pass --prune" };
+                say(&format!("{name}: no longer in the cluster. Its backup {fate}"));
+            }
+            !(backups.is_deleted && prune)
+        });
+        if prune {
+            let saved = index.nodes.values().flat_map(Backups::all).map(|saved| &*saved.network);
+            let networks: BTreeSet<_> = saved.chain(nodes.values().map(Node::network)).collect();
+            index.stores.retain(|name, _| networks.contains(&**name));
+        }
+    })
+}

@@ -1,0 +1,77 @@
+//! Finds out whether a restored validator or miner could start: it needs its images, and a Kubernetes node.
+//!
+//! This runs after the restore of the data and the resource, so that the user has something to correct.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Result, ensure};
+use crds::v1alpha1::files::DATA_VOLUME;
+use k8s_openapi::api::core::v1::Node as Machine;
+
+use super::directory::Directory;
+use super::plan::NodePlan;
+use super::rebuild::{self, MissingImage};
+use super::{Request, placement, save};
+use crate::cluster::target::{Target, machine};
+use crate::cluster::{storage, volume_pod};
+use crate::commands::prepare;
+use crate::output::shell;
+
+/// Reads the spec from the cluster, because the user may have corrected it since an earlier run.
+pub(super) fn check(directory: &Directory, plan: &NodePlan, request: &Request<'_>) -> Result<()> {
+    let target = Target { pod: None, ..plan.target.now()? };
+    if !target.node.is_suspended() {
+        return Ok(());
+    }
+    let (mut model, revisions) = (storage::model_pod(&target)?, save::read_revisions(&target)?);
+    let is_unmatched = placement::remove_unmatched(&target.kubectl, &mut model);
+
+    // With the volumes, the pod pulls the images on the machine that has the data.
+    let claims = rebuild::restored_claims(&target, plan)?;
+    let mut manifest = save::manifest(&target, &model, &claims.keys().map(String::as_str).collect::<Vec<_>>())?;
+    let templates: BTreeSet<_> = volume_pod::containers(&model).filter_map(|one| one.image.as_deref()).collect();
+    let images = templates.iter().map(|image| revisions.image_for(image).unwrap_or(image)).collect();
+    let like = volume_pod::reader_of(&model, DATA_VOLUME, volume_pod::MEMORY_MIB)?;
+    manifest.containers.extend(prepare::downloads(&model, &images, &like));
+    let (pod, missing) = rebuild::start_pod(&target, &manifest, request)?;
+
+    let mut newest = target.node.clone();
+    rebuild::unpin_followed_images(&mut newest.spec);
+    let unpinned = storage::template_images(&newest);
+    let mut obstacles = Vec::new();
+    for MissingImage { image, cause } in missing {
+        // `--newest` never changes the sidecar's image.
+        let is_pinned = !unpinned.values().chain(&like.image).any(|own| *own == image);
+        let fix = image_fix(directory, plan, &image, is_pinned);
+        obstacles.push(format!("The image `{image}` is not available ({cause}). {fix}"));
+    }
+    if is_unmatched {
+        let machine: Machine = target.kubectl.get(&["node", machine(&pod.get()?)])?;
+        let commands = placement::fix(&target, &storage::template(&target.node), &machine).join("\n  ");
+        obstacles
+            .push(format!("No Kubernetes node matches its placement. To run it where its data is now:\n  {commands}"));
+    }
+    ensure!(
+        obstacles.is_empty(),
+        "its data is restored, but it cannot start, and stays suspended.\n{}",
+        obstacles.join("\n")
+    );
+    Ok(())
+}
+
+fn image_fix(directory: &Directory, plan: &NodePlan, image: &str, is_pinned: bool) -> String {
+    if image.starts_with("localhost/") {
+        let (build, save) = (shell(["docker", "build", "--tag", image, "."]), shell(["docker", "save", image]));
+        return format!(
+            "Build it again in the subnet's directory, and import it:\n  {build} && {save} | sudo k3s ctr images import -"
+        );
+    }
+    if is_pinned {
+        let path = directory.path.to_string_lossy();
+        let command = shell(["kubectl", "mycelium", "restore", "all", &path, &plan.name, "--newest"]);
+        return format!("To start with the newest image instead:\n  {command}");
+    }
+    let node = &plan.target.node;
+    let command = shell(["kubectl", "edit", &node.reference(), "-n", node.namespace()]);
+    format!("Provide it, or correct the image or its imagePullSecrets:\n  {command}")
+}

@@ -1,0 +1,124 @@
+//! `--stop`: suspends a node for the duration of its copy, and resumes it however the copy ends.
+//!
+//! A signal handler resumes it after Ctrl-C. After SIGKILL, a guard process does. After a power failure, an annotation
+//! tells the next backup to do so.
+
+use std::os::unix::process::CommandExt as _;
+use std::process::{Child, Command, Stdio};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use std::{process, thread};
+
+use anyhow::{Context as _, Result, ensure};
+use crds::v1alpha1::conditions::READY;
+use jiff::Timestamp;
+use serde_json::json;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::cluster::target::Target;
+use crate::cluster::wait::{Progress, Timeout};
+use crate::commands::prepare;
+use crate::output;
+use crate::output::own_errors;
+
+/// Of a node: the time at which a backup has suspended it.
+pub(super) const PAUSED: &str = "mycelium.network/stopped-for-backup";
+/// How long to keep trying while the API server is down.
+const RESUME_TIMEOUT: Timeout = Timeout::new(Duration::from_mins(30));
+const EXIT_INTERRUPTED: i32 = 130;
+
+/// The node that is suspended now. The signal handler keeps the lock until the process ends, so no other one is suspended after it.
+fn paused() -> MutexGuard<'static, Option<Target>> {
+    static NODE: Mutex<Option<Target>> = Mutex::new(None);
+    NODE.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Must run before the first [`while_stopped`].
+pub(super) fn handle_signals() -> Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let listen = |kind| runtime.block_on(async { signal(kind) });
+    let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+    // The backup continues if its terminal is closed.
+    drop(listen(SignalKind::hangup())?);
+    thread::spawn(move || {
+        runtime.block_on(async {
+            tokio::select! {
+                _ = interrupt.recv() => {}
+                _ = terminate.recv() => {}
+            }
+        });
+        let paused = paused();
+        if let Some(target) = &*paused {
+            match resume(target) {
+                Ok(()) => drop(prepare::remove_pod(target)),
+                Err(error) => output::note(&format!("error: {error:#}")),
+            }
+        }
+        process::exit(EXIT_INTERRUPTED);
+    });
+    Ok(())
+}
+
+/// Returns the result of `copy`, and whether the node runs again.
+pub(super) fn while_stopped<T>(
+    target: &Target,
+    timeout: &Timeout,
+    copy: impl FnOnce() -> Result<T>,
+) -> (Result<T>, Result<()>) {
+    let mut guard = None;
+    let stop_and_copy = || {
+        guard = Some(start_guard(target)?);
+        let mut paused = paused();
+        *paused = Some(target.clone());
+        output::note(&format!("stopping {} for its copy", target.node.reference()));
+        target.patch_node(
+            &json!({ "metadata": { "annotations": { PAUSED: Timestamp::now() } }, "spec": { "suspend": true } }),
+        )?;
+        drop(paused);
+        target.until_stopped(timeout)?;
+        let generation = target.now()?.node.metadata.generation;
+        let copied = copy()?;
+        ensure!(
+            target.now()?.node.metadata.generation == generation,
+            "its spec was changed during the copy, so it may have run: pause your GitOps tool, and try again"
+        );
+        Ok(copied)
+    };
+    let copied = stop_and_copy();
+    let mut paused = paused();
+    let resumed = resume(target);
+    if let Some(mut guard) = guard {
+        guard.kill().and_then(|()| guard.wait()).ok();
+    }
+    *paused = None;
+    drop(paused);
+    (copied, resumed.and_then(|()| target.until_ready(timeout, READY, |_, _| Ok(true)).map(drop)))
+}
+
+/// Starts a shell that resumes the node when its input closes, which happens however this process ends.
+fn start_guard(target: &Target) -> Result<Child> {
+    let (resume, mut shell) = (resume_command(target), Command::new("/bin/sh"));
+    // The request that suspends the node may still be under way.
+    shell.args(["-c", r#"read -r line; sleep 2; exec "$@""#, "-"]).arg(resume.get_program()).args(resume.get_args());
+    shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+    shell.process_group(0).spawn().context("cannot run /bin/sh")
+}
+
+fn resume_command(target: &Target) -> Command {
+    let patch = json!({ "metadata": { "annotations": { PAUSED: null } }, "spec": { "suspend": null } });
+    let patch = format!("--patch={patch}");
+    target.kubectl.command(&["patch", &target.resource(), "--type=merge", "--field-manager=mycelium-plugin", &patch])
+}
+
+pub(super) fn resume(target: &Target) -> Result<()> {
+    let name = target.node.reference();
+    output::note(&format!("starting {name} again"));
+    let resumed = RESUME_TIMEOUT.until(|| {
+        // In its own process group, kubectl survives a second Ctrl-C.
+        let output = resume_command(target).process_group(0).output()?;
+        let error = own_errors(&output.stderr);
+        ensure!(!error.contains("(NotFound)") && !error.contains("(Forbidden)"), error);
+        Ok(if output.status.success() { Progress::Done(()) } else { Progress::Pending(error) })
+    });
+    resumed.with_context(|| format!("{name} may still be suspended: set spec.suspend to false"))
+}

@@ -1,0 +1,107 @@
+//! Whether any Kubernetes node matches a pod's placement, and how to change the placement if none does.
+//!
+//! Only labels and names count. A node that is cordoned or full is worth waiting for.
+
+use k8s_openapi::api::core::v1::{Node as Machine, NodeSelector, PodSpec};
+use serde_json::{Map, Value, json};
+
+use crate::cluster::kubectl::{Kubectl, List};
+use crate::cluster::target::Target;
+use crate::commands::r#move;
+use crate::output::shell;
+
+/// `import` sets this label to pin code that uses Docker to its server.
+const HOSTNAME: &str = "kubernetes.io/hostname";
+
+/// Removes a placement that no Kubernetes node matches, and returns whether it did.
+pub(super) fn remove_unmatched(kubectl: &Kubectl, pod: &mut PodSpec) -> bool {
+    // A user who may not list the nodes leaves the decision to the scheduler.
+    let Ok(machines) = kubectl.get::<List<Machine>>(&["nodes"]) else { return false };
+    if machines.items.iter().any(|machine| Changes::for_machine(pod, machine).is_empty()) {
+        return false;
+    }
+    (pod.node_name, pod.node_selector, pod.affinity) = (None, None, None);
+    true
+}
+
+/// The commands after which a template matches this machine.
+pub(super) fn fix(target: &Target, template: &PodSpec, machine: &Machine) -> Vec<String> {
+    let Changes { spec, labels } = Changes::for_machine(template, machine);
+    let (name, mut commands) = (machine.metadata.name.as_deref().unwrap_or_default(), Vec::new());
+    if !spec.is_empty() {
+        let patch = json!({ "spec": { "template": { "spec": spec } } }).to_string();
+        let (resource, namespace) = (target.node.reference(), target.node.namespace());
+        commands.push(shell(["kubectl", "patch", &resource, "-n", namespace, "--type=merge", "-p", &patch]));
+    }
+    if !labels.is_empty() {
+        let words = ["kubectl", "label", "--overwrite", "node", name];
+        commands.push(shell(words.into_iter().chain(labels.iter().map(String::as_str))));
+    }
+    commands
+}
+
+/// What keeps a pod from a machine.
+#[derive(Debug, Default, PartialEq)]
+struct Changes {
+    /// A merge patch for the pod's spec.
+    spec: Map<String, Value>,
+    /// The labels that the machine lacks, as `NAME=VALUE`.
+    labels: Vec<String>,
+}
+
+impl Changes {
+    fn for_machine(pod: &PodSpec, machine: &Machine) -> Self {
+        let (labels, mut changes) = (machine.metadata.labels.clone().unwrap_or_default(), Self::default());
+        if pod.node_name.is_some() && pod.node_name != machine.metadata.name {
+            changes.spec.insert("nodeName".into(), json!(machine.metadata.name));
+        }
+        for (label, wanted) in
+            pod.node_selector.iter().flatten().filter(|(label, wanted)| labels.get(*label) != Some(wanted))
+        {
+            if label == HOSTNAME {
+                changes.spec.insert("nodeSelector".into(), json!({ HOSTNAME: labels.get(HOSTNAME) }));
+            } else {
+                changes.labels.push(format!("{label}={wanted}"));
+            }
+        }
+        if required_affinity(pod).is_some_and(|selector| !r#move::matches(machine, selector)) {
+            let node_affinity = json!({ "requiredDuringSchedulingIgnoredDuringExecution": null });
+            changes.spec.insert("affinity".into(), json!({ "nodeAffinity": node_affinity }));
+        }
+        changes
+    }
+
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+fn required_affinity(pod: &PodSpec) -> Option<&NodeSelector> {
+    pod.affinity.as_ref()?.node_affinity.as_ref()?.required_during_scheduling_ignored_during_execution.as_ref()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn host_name_and_affinity_change_in_the_spec_and_other_labels_on_the_machine() {
+        let machine = json!({ "metadata": { "name": "new", "labels": { HOSTNAME: "new", "zone": "a" } } });
+        let changes = |host: &str, zone: &str, gpu: Option<&str>| {
+            let term = json!({ "matchExpressions": [{ "key": "zone", "operator": "In", "values": [zone] }] });
+            let required = json!({ "requiredDuringSchedulingIgnoredDuringExecution": { "nodeSelectorTerms": [term] } });
+            let mut pod = json!({ "containers": [], "nodeSelector": { HOSTNAME: host }, "affinity": { "nodeAffinity": required } });
+            if let Some(gpu) = gpu {
+                pod["nodeSelector"]["gpu"] = json!(gpu);
+            }
+            Changes::for_machine(
+                &serde_json::from_value(pod).unwrap(),
+                &serde_json::from_value(machine.clone()).unwrap(),
+            )
+        };
+        assert!(changes("new", "a", None).is_empty());
+        let all = changes("old", "b", Some("h100"));
+        assert_eq!(all.spec.len(), 2);
+        assert_eq!((&all.spec["nodeSelector"][HOSTNAME], all.labels), (&json!("new"), vec!["gpu=h100".into()]));
+    }
+}

@@ -1,0 +1,120 @@
+//! `--old-server-is-off`: starts the restored nodes, and restores the stores.
+//!
+//! Only running sidecars can receive a store. So the programs of such a Network wait behind the gate of
+//! [`crate::cluster::state_gate`] while their sidecars run, and never see an empty store.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, Result};
+use crds::v1alpha1::Network;
+use crds::v1alpha1::annotations::FIRST_START;
+use crds::v1alpha1::conditions::READY;
+use serde_json::{Value, json};
+
+use super::directory::Directory;
+use super::index::StoredFile;
+use super::plan::NodePlan;
+use super::{AWAITS_START, Failures, IN_PROGRESS, RESTORED_FROM, Request, say};
+use crate::cluster::target::Target;
+use crate::cluster::wait::Progress;
+use crate::cluster::{first_start, state_gate, storage};
+use crate::commands::restore;
+use crate::output;
+
+pub(super) fn run(directory: &Directory, nodes: &[&NodePlan], request: &Request<'_>, failures: &mut Failures) {
+    let mut networks = BTreeMap::<_, Vec<_>>::new();
+    for node in nodes.iter().filter(|node| node.awaits_start()) {
+        networks.entry(&node.saved.network).or_default().push(*node);
+    }
+    let mut started = Vec::new();
+    for (network, nodes) in networks {
+        let snapshot = directory.index.stores.get(network);
+        let stored = snapshot.map_or(Ok(()), |snapshot| restore_store(directory, snapshot, &nodes, request));
+        if failures.check(&format!("the store of {network}"), stored).is_some() {
+            started
+                .extend(nodes.into_iter().filter(|node| failures.check(&node.name, release(&node.target)).is_some()));
+        }
+    }
+    for NodePlan { name, target, .. } in started {
+        let ready = target.until_ready(request.timeout, READY, |_, _| Ok(true));
+        // Updates wait for this step, and an update may be what repairs the node.
+        failures.check(name, target.now().and_then(|now| first_start::finish(&now)));
+        let done = json!({ "metadata": { "annotations": { AWAITS_START: null } } });
+        if failures.check(name, ready.and_then(|_| target.patch_node(&done))).is_some() {
+            say(&format!("{name}: running"));
+        }
+    }
+}
+
+fn restore_store(
+    directory: &Directory,
+    snapshot: &StoredFile,
+    nodes: &[&NodePlan],
+    request: &Request<'_>,
+) -> Result<()> {
+    let Some(NodePlan { target, saved, .. }) = nodes.iter().find(|node| node.target.node.is_validator()) else {
+        return Ok(());
+    };
+    let (name, resource) = (&saved.network, storage::network_resource(&saved.network));
+    let network: Network = target.kubectl.get(&[&resource])?;
+    let progress = network.metadata.annotations.as_ref().and_then(|all| all.get(RESTORED_FROM));
+    if progress == Some(&snapshot.sha256) {
+        return Ok(());
+    }
+    let has_keys = network.status.as_ref().and_then(|status| status.group.as_ref()).is_some_and(|group| group.has_keys);
+    let has_other_owners = network.shares_group() || network.spec.group.join.is_some();
+    if has_other_owners || (has_keys && progress.is_none_or(|progress| progress != IN_PROGRESS)) {
+        say(&format!(
+            "the store of {name}: not restored, because it already contains keys or has other owners. To overwrite it: \
+             kubectl mycelium restore store {} {} --replace -n {}",
+            target.node.reference(),
+            output::shell([&*directory.path_of(snapshot).to_string_lossy()]),
+            target.node.namespace()
+        ));
+        return Ok(());
+    }
+
+    let record =
+        |value: &str| target.patch(&resource, &json!({ "metadata": { "annotations": { RESTORED_FROM: value } } }));
+    record(IN_PROGRESS)?;
+    nodes.iter().try_for_each(|node| start_sidecar(&node.target.now()?))?;
+    let mut last_error = String::new();
+    // The only keys that it can replace are the checkpoints of these pods.
+    let restored = target.until(request.timeout, |now| match restore::store(&now, directory.read(snapshot)?, true) {
+        Ok(()) => Ok(Progress::Done(())),
+        Err(error) => {
+            last_error = format!("{error:#}");
+            Ok(Progress::Pending(format!("the store of {name} is starting")))
+        }
+    });
+    restored.with_context(|| format!("its validators wait until it is restored ({last_error})"))?;
+    record(&snapshot.sha256)?;
+    say(&format!("the store of {name}: restored"));
+    Ok(())
+}
+
+/// Starts the pod, and holds back its containers.
+fn start_sidecar(target: &Target) -> Result<()> {
+    let gate = state_gate::name(&target.object_name());
+    target.kubectl.run(&["delete", "configmap", &gate, "--ignore-not-found"])?;
+    let reference = json!({ "configMapRef": { "name": gate } });
+    target.rewrite(|spec, annotations| {
+        spec["suspend"] = json!(false);
+        annotations.insert(FIRST_START.into(), "true".into());
+        for container in spec["template"]["spec"]["containers"].as_array_mut().into_iter().flatten() {
+            match &mut container["envFrom"] {
+                Value::Array(sources) if sources.contains(&reference) => {}
+                Value::Array(sources) => sources.push(reference.clone()),
+                none => *none = json!([reference]),
+            }
+        }
+    })
+}
+
+fn release(target: &Target) -> Result<()> {
+    let target = target.now()?;
+    if state_gate::is_closed(&target.kubectl, &target.node)? {
+        first_start::allow(&target)?;
+    }
+    target.patch_node(&json!({ "spec": { "suspend": null } }))
+}

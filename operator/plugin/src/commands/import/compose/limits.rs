@@ -1,0 +1,130 @@
+//! Resources and privileges of a service.
+
+use anyhow::Result;
+use serde_json::json;
+
+use super::{Reader, UNKNOWN};
+use crate::commands::import::service::{GPU, Mount, Source, quantity};
+use crate::commands::import::tree::Node;
+
+/// Capabilities that the operator accepts only with `allowHostAccess`.
+const HOST_CAPABILITIES: [&str; 8] =
+    ["ALL", "BPF", "DAC_READ_SEARCH", "PERFMON", "SYS_ADMIN", "SYS_MODULE", "SYS_PTRACE", "SYS_RAWIO"];
+
+impl Reader<'_, '_> {
+    /// Returns whether the key is one of this module.
+    pub(super) fn limits(&mut self, key: &str, node: &Node) -> Result<bool> {
+        match key {
+            "mem_limit" => self.resource("limits", "memory", node)?,
+            "mem_reservation" => self.resource("requests", "memory", node)?,
+            "cpus" => self.resource("limits", "cpus", node)?,
+            "deploy" => self.deploy(node)?,
+            "gpus" => node.items().iter().try_for_each(|request| self.gpus(request))?,
+            "runtime" if self.string(node)? == "nvidia" => {
+                if self.service.container.pointer("/resources/limits").is_none_or(|limits| limits[GPU].is_null()) {
+                    self.service.container["resources"]["limits"][GPU] = json!("1");
+                }
+            }
+            "user" => self.user(node)?,
+            "read_only" => {
+                self.service.container["securityContext"]["readOnlyRootFilesystem"] = json!(self.flag(node)?);
+            }
+            "privileged" => {
+                let is_kept = self.flag(node)? && self.keeps(node, key);
+                self.service.container["securityContext"]["privileged"] = json!(is_kept);
+            }
+            "cap_add" | "cap_drop" => node.items().iter().try_for_each(|item| self.capability(&key[4..], item))?,
+            "ipc" if !self.context.args.allow_host_access && self.string(node)? == "host" => {
+                // PyTorch needs more than the 64 MiB of a container.
+                if self.service.mounts.iter().all(|mount| mount.target != "/dev/shm") {
+                    self.service.mounts.push(Mount::new(&node.place, Source::Memory(None), "/dev/shm", false));
+                }
+                self.needless(node, key, "the container has shared memory of its own");
+            }
+            "pid" | "ipc" if self.string(node)? == "host" => {
+                if self.keeps(node, key) {
+                    self.service.host_namespaces.push(if key == "pid" { "hostPID" } else { "hostIPC" });
+                }
+            }
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    fn keeps(&mut self, node: &Node, what: &str) -> bool {
+        self.service.keeps_host_access(self.context.args.allow_host_access, &node.place, what)
+    }
+
+    fn capability(&mut self, list: &str, node: &Node) -> Result<()> {
+        let name = self.string(node)?.to_uppercase();
+        let name = name.trim_start_matches("CAP_");
+        if list == "drop" || !HOST_CAPABILITIES.contains(&name) || self.keeps(node, &format!("cap_add: {name}")) {
+            let names = &mut self.service.container["securityContext"]["capabilities"][list];
+            *names = names.as_array().into_iter().flatten().cloned().chain([json!(name)]).collect();
+        }
+        Ok(())
+    }
+
+    fn user(&mut self, node: &Node) -> Result<()> {
+        for (field, id) in ["runAsUser", "runAsGroup"].into_iter().zip(self.string(node)?.split(':')) {
+            match if id == "root" { Ok(0) } else { id.parse::<i32>() } {
+                Ok(id) if id >= 0 => self.service.container["securityContext"][field] = json!(id),
+                _ => self.left_out(node, "user", "Kubernetes needs numbers, such as `1000:1000`"),
+            }
+        }
+        Ok(())
+    }
+
+    fn resource(&mut self, bound: &str, kind: &str, node: &Node) -> Result<()> {
+        let (name, amount) = if kind == "memory" {
+            ("memory", Some(self.bytes(node)?).filter(|bytes| *bytes > 0).map(quantity))
+        } else {
+            let cores = |text: &str| text.parse().ok().filter(|cores| (0.0..1e6).contains(cores));
+            let cores: f64 = self.parse(node, "a number of cores such as `0.5`", cores)?;
+            ("cpu", (cores > 0.0).then(|| cores.to_string()))
+        };
+        // In Compose, 0 means no limit.
+        if let Some(amount) = amount {
+            let resources = &mut self.service.container["resources"];
+            resources[bound][name] = json!(amount);
+            // Kubernetes would reserve the whole limit, and Docker reserves nothing.
+            if resources["requests"][name].is_null() {
+                resources["requests"][name] = json!("0");
+            }
+        }
+        Ok(())
+    }
+
+    fn deploy(&mut self, node: &Node) -> Result<()> {
+        self.only(node, "deploy", &["resources"]);
+        let Some(resources) = node.get("resources") else { return Ok(()) };
+        self.only(resources, "deploy.resources", &["limits", "reservations"]);
+        for (key, bound) in [("limits", "limits"), ("reservations", "requests")] {
+            for (kind, node) in resources.get(key).map_or(Ok(&[][..]), Node::entries)? {
+                match kind.as_str() {
+                    "memory" | "cpus" => self.resource(bound, kind, node)?,
+                    "devices" => node.items().iter().try_for_each(|request| self.gpus(request))?,
+                    _ => self.left_out(node, &format!("deploy.resources.{key}.{kind}"), UNKNOWN),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn gpus(&mut self, node: &Node) -> Result<()> {
+        self.only(node, "devices", &["count", "driver", "capabilities", "device_ids"]);
+        let count = if node.is_map() { node.get("count") } else { Some(node) };
+        let count = count.map(|count| self.string(count)).transpose()?.and_then(|count| count.parse().ok());
+        let ids = node.get("device_ids").map(|ids| self.strings(ids)).transpose()?;
+        let count = count.or(ids.map(|ids| ids.join(",").split(',').count())).unwrap_or_else(|| {
+            if self.context.args.gpus.is_none() {
+                let message =
+                    "Kubernetes cannot give a container all GPUs, so it gets one: set `count`, or pass --gpus";
+                self.service.report.warn(&node.place, message);
+            }
+            1
+        });
+        self.service.container["resources"]["limits"][GPU] = json!(count.to_string());
+        Ok(())
+    }
+}

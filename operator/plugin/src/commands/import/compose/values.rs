@@ -1,0 +1,100 @@
+//! Values of Compose. Variables are expanded when a value is read, so that a key that is left out needs none.
+
+use std::path::PathBuf;
+use std::str::FromStr;
+
+use anyhow::Result;
+
+use super::{Reader, UNKNOWN};
+use crate::commands::import::service;
+use crate::commands::import::source::Place;
+use crate::commands::import::text::Text;
+use crate::commands::import::tree::Node;
+use crate::commands::import::variables::Scope;
+
+impl Reader<'_, '_> {
+    pub(super) fn left_out(&mut self, node: &Node, key: &str, reason: &str) {
+        self.service.report.left_out(&node.place, key, reason);
+    }
+
+    pub(super) fn needless(&mut self, node: &Node, key: &str, reason: &str) {
+        self.service.report.needless(&node.place, key, reason);
+    }
+
+    /// Reports the keys of a mapping that are not `known`.
+    pub(super) fn only(&mut self, node: &Node, parent: &str, known: &[&str]) {
+        for (key, node) in node.entries().unwrap_or_default().iter().filter(|(key, _)| !known.contains(&key.as_str())) {
+            self.left_out(node, &format!("{parent}.{key}"), UNKNOWN);
+        }
+    }
+
+    pub(super) fn expand(&mut self, node: &Node, scope: Scope) -> Result<Text> {
+        self.context.variables.expand(node.scalar()?, scope, &node.place)
+    }
+
+    pub(super) fn text(&mut self, node: &Node) -> Result<Text> {
+        self.expand(node, Scope::Value)
+    }
+
+    /// A value for a field that cannot refer to a Secret.
+    pub(super) fn string(&mut self, node: &Node) -> Result<String> {
+        Ok(self.text(node)?.reveal())
+    }
+
+    pub(super) fn strings(&mut self, node: &Node) -> Result<Vec<String>> {
+        node.items().iter().map(|item| self.string(item)).collect()
+    }
+
+    pub(super) fn path(&mut self, node: &Node) -> Result<PathBuf> {
+        Ok(node.place.resolve(&self.expand(node, Scope::HostPath)?.reveal()))
+    }
+
+    pub(super) fn parse<T>(&mut self, node: &Node, expected: &str, parse: impl Fn(&str) -> Option<T>) -> Result<T> {
+        let written = node.scalar()?;
+        parse(&self.string(node)?).ok_or_else(|| node.place.error(format!("`{written}` is invalid: enter {expected}")))
+    }
+
+    pub(super) fn flag(&mut self, node: &Node) -> Result<bool> {
+        self.parse(node, "true or false", |text| match text.to_lowercase().as_str() {
+            "true" | "yes" | "y" | "on" => Some(true),
+            "false" | "no" | "n" | "off" => Some(false),
+            _ => None,
+        })
+    }
+
+    pub(super) fn number<T: FromStr>(&mut self, node: &Node) -> Result<T> {
+        self.parse(node, "a whole number up to 65535", |text| text.parse().ok())
+    }
+
+    pub(super) fn seconds(&mut self, node: &Node) -> Result<u32> {
+        self.parse(node, "a duration such as `1m30s`", service::seconds)
+    }
+
+    pub(super) fn bytes(&mut self, node: &Node) -> Result<u64> {
+        self.parse(node, "a size such as `512m`", service::bytes)
+    }
+
+    /// The entries of a mapping, or of a list of `NAME=VALUE`.
+    pub(super) fn pairs(&mut self, node: &Node) -> Vec<(String, Option<Text>, Place)> {
+        let mut pairs = Vec::new();
+        for (name, node) in node.entries().unwrap_or_default() {
+            let text = (!node.is_null()).then(|| self.text(node)).transpose();
+            pairs.extend(self.service.report.defer(text).map(|text| (name.clone(), text, node.place.clone())));
+        }
+        for item in node.items().iter().filter(|_| !node.is_map()) {
+            let text = self.text(item);
+            let Some(text) = self.service.report.defer(text) else { continue };
+            let (name, value) = text.assignment().map_or((text.to_string(), None), |(name, value)| (name, Some(value)));
+            pairs.push((name, value, item.place.clone()));
+        }
+        pairs
+    }
+
+    /// The entries of a mapping, or the names in a list.
+    pub(super) fn named<'n>(&mut self, node: &'n Node) -> Result<Vec<(String, &'n Node)>> {
+        if node.is_map() {
+            return Ok(node.entries()?.iter().map(|(name, node)| (name.clone(), node)).collect());
+        }
+        node.items().iter().map(|item| Ok((self.string(item)?, item))).collect()
+    }
+}

@@ -1,0 +1,260 @@
+//! Builds the pod template, and the Secrets with its variables.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+
+use super::service::{Condition, GPU, Health, Service, quantity};
+use super::text::{Text, slug};
+use super::variables::is_name;
+use super::volumes::Volumes;
+use super::{Args, order, ports};
+use crate::cluster::state_gate;
+
+/// Annotation of the pod with the content of `/etc/hosts`.
+const HOSTS: &str = "etc-hosts";
+
+/// The variables of one container that are secret.
+type Hidden = BTreeMap<String, String>;
+
+pub(super) struct Pod {
+    pub(super) template: Value,
+    /// The containers' names, in the order of the services.
+    pub(super) names: Vec<String>,
+    pub(super) secrets: Vec<(String, Hidden)>,
+}
+
+/// The first `programs` services get the wallet.
+pub(super) fn build(
+    services: &mut [Service],
+    volumes: &mut Volumes,
+    prefix: &str,
+    programs: usize,
+    args: &Args,
+) -> Result<Pod> {
+    set_limits(&mut services[0], args);
+    for (name, address) in &args.add_host {
+        for service in &mut *services {
+            service.extra_hosts.insert(name.clone(), address.to_string());
+        }
+    }
+    let init = order::init_containers(services, args)?;
+    let (mut names, mut secrets, mut containers) = (Vec::new(), Vec::new(), BTreeMap::new());
+    for (index, service) in services.iter_mut().enumerate() {
+        let name = container_name(service, &names)?;
+        let awaited = init.iter().find(|(other, _)| *other == index).map(|(_, condition)| *condition);
+        let (mut container, hidden) = container(service, awaited)?;
+        container["name"] = json!(name);
+        container["volumeMounts"] = volumes.mounts(service, &name).into();
+        let mut sources = Vec::new();
+        if !hidden.is_empty() {
+            // Other values get another Secret. So they replace the pod, and a rollback finds the old ones.
+            let hash = Sha256::digest(json!(hidden).to_string());
+            let secret = format!("{prefix}-{name}-{:08x}", u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]));
+            sources.push(json!({ "secretRef": { "name": secret } }));
+            secrets.push((secret, hidden));
+        }
+        if args.wait_for_state && index < programs {
+            sources.push(json!({ "configMapRef": { "name": state_gate::name(prefix) } }));
+        }
+        container["envFrom"] = sources.into();
+        containers.insert(index, container);
+        names.push(name);
+    }
+    warn_of_same_ports(services);
+
+    let mut template = json!({});
+    template["spec"]["volumes"] = volumes.of_pod.values().cloned().collect();
+    if let Some(program) = containers.get_mut(&0) {
+        // The kubelet opens no ports of init containers, and all containers share one network.
+        for port in init.iter().flat_map(|(index, _)| &services[*index].ports) {
+            push(&mut program["ports"], ports::entry(port));
+        }
+        if args.with_data {
+            let (volume, mount) = state_gate::volume(prefix);
+            push(&mut template["spec"]["volumes"], volume);
+            push(&mut program["volumeMounts"], mount);
+        }
+    }
+    add_hosts(services, prefix, &mut template, containers.values_mut());
+    let spec = &mut template["spec"];
+    spec["initContainers"] = init.iter().filter_map(|(index, _)| containers.remove(index)).collect();
+    spec["containers"] = containers.into_values().collect();
+    spec["terminationGracePeriodSeconds"] = json!(services.iter().filter_map(|service| service.grace_seconds).max());
+    for field in services.iter().flat_map(|service| &service.host_namespaces) {
+        spec[*field] = json!(true);
+    }
+    let has_gpu = |service: &&mut Service| !service.container["resources"]["limits"][GPU].is_null();
+    spec["securityContext"] = json!(args.group.map(|id| json!({ "fsGroup": id })));
+    spec["runtimeClassName"] = json!(args.runtime_class);
+    if let (None, Some(service)) = (&args.runtime_class, services.iter_mut().find(has_gpu)) {
+        service.report.warn(
+            &service.place,
+            "on k3s, a pod with a GPU needs `--runtime-class nvidia`, unless that is the default",
+        );
+    }
+    Ok(Pod { template, names, secrets })
+}
+
+fn set_limits(program: &mut Service, args: &Args) {
+    if let Some(count) = args.gpus {
+        program.container["resources"]["limits"][GPU] = json!(count.to_string());
+    }
+    if let Some(bytes) = args.memory_limit {
+        let resources = &mut program.container["resources"];
+        resources["limits"]["memory"] = json!((bytes > 0).then(|| quantity(bytes)));
+        // Kubernetes would reserve the whole limit.
+        if resources["requests"]["memory"].is_null() {
+            resources["requests"]["memory"] = json!("0");
+        }
+    }
+}
+
+fn container_name(service: &Service, taken: &[String]) -> Result<String> {
+    let name = service.container_name();
+    ensure!(
+        !taken.contains(&name),
+        "{}: two containers would have the name `{name}`: rename one service",
+        service.place
+    );
+    Ok(name)
+}
+
+/// `awaited` is set for an init container.
+fn container(service: &mut Service, awaited: Option<Condition>) -> Result<(Value, Hidden)> {
+    let (mut container, mut hidden) = (service.container.clone(), Hidden::new());
+    container["image"] = json!(service.image);
+    container["env"] = environment(service, &mut hidden).into();
+    for (field, words) in [("command", &service.entrypoint), ("args", &service.args)] {
+        container[field] = words.iter().map(|word| word.for_kubernetes(|value| hide(&mut hidden, value))).collect();
+    }
+    if awaited.is_none() {
+        container["ports"] = service.ports.iter().map(ports::entry).collect();
+    }
+
+    if awaited == Some(Condition::Completed) {
+        return Ok((container, hidden));
+    }
+    container["restartPolicy"] = json!(awaited.map(|_| "Always"));
+    if !service.health.test.is_empty() {
+        container["readinessProbe"] = probe(&service.health, &mut hidden)?;
+    }
+    if awaited == Some(Condition::Healthy) && service.health.test.is_empty() {
+        service.report.warn(
+            &service.place,
+            "nothing waits for this service, because only its image can have a health check: add `healthcheck`",
+        );
+    } else if awaited == Some(Condition::Healthy) {
+        // The next container starts when this probe succeeds. It never gives up, because Compose ends no container either.
+        container["startupProbe"] = container["readinessProbe"].clone();
+        container["startupProbe"]["periodSeconds"] = json!(service.health.start_interval_seconds.unwrap_or(2).max(1));
+        container["startupProbe"]["failureThreshold"] = json!(i32::MAX);
+    }
+    Ok((container, hidden))
+}
+
+fn environment(service: &mut Service, hidden: &mut Hidden) -> Vec<Value> {
+    let mut plain = Vec::new();
+    for (name, variable) in &service.environment {
+        if !is_name(name) {
+            service
+                .report
+                .warn(&variable.place, "an environment variable is left out: use letters, digits and `_` in its name");
+        } else if variable.text.has_secret() {
+            hidden.insert(name.clone(), variable.text.reveal());
+        } else {
+            plain.push(json!({ "name": name, "value": variable.text.for_kubernetes(|value| value) }));
+        }
+    }
+    plain
+}
+
+/// Stores a part of a command in a variable, and returns the name of that variable.
+fn hide(hidden: &mut Hidden, value: String) -> String {
+    let mut names = (1..=hidden.len() + 1).map(|number| format!("IMPORTED_{number}"));
+    let name = names.find(|name| hidden.get(name).is_none_or(|other| *other == value)).unwrap_or_default();
+    hidden.insert(name.clone(), value);
+    name
+}
+
+/// The defaults are those of Docker.
+fn probe(health: &Health, hidden: &mut Hidden) -> Result<Value> {
+    let command: Vec<String> = if health.test.iter().any(Text::has_secret) {
+        // In a probe, Kubernetes expands no variables of a Secret.
+        let words: Vec<_> = health.test.iter().map(Text::reveal).collect();
+        let name = hide(hidden, shlex::try_join(words.iter().map(String::as_str))?);
+        vec!["/bin/sh".into(), "-c".into(), format!("eval \"${name}\"")]
+    } else {
+        health.test.iter().map(|word| word.for_kubernetes(|value| value)).collect()
+    };
+    let or = |value: Option<u32>, default: u32| value.filter(|value| *value > 0).unwrap_or(default);
+    Ok(json!({
+        "exec": { "command": command },
+        "periodSeconds": or(health.interval_seconds, 30),
+        "timeoutSeconds": or(health.timeout_seconds, 30),
+        "failureThreshold": or(health.retries, 3),
+    }))
+}
+
+/// Containers of one pod share their ports. Two with the same image and command will take the same ones.
+fn warn_of_same_ports(services: &mut [Service]) {
+    for index in 1..services.len() {
+        let (earlier, [service, ..]) = services.split_at_mut(index) else { continue };
+        let collides = |other: &&Service| {
+            let has_port = other
+                .ports
+                .iter()
+                .any(|port| service.ports.iter().any(|own| (own.target, own.is_udp) == (port.target, port.is_udp)));
+            let has_shared = other.is_on_host_network && service.is_on_host_network;
+            !has_shared && (has_port || (other.image == service.image && other.words().eq(service.words())))
+        };
+        if let Some(other) = earlier.iter().find(collides) {
+            let message = format!(
+                "this service shares its ports with `{}`: if both listen on the same one, change it",
+                other.name
+            );
+            service.report.warn(&service.place, message);
+        }
+    }
+}
+
+/// Lets the names of all services lead to the pod itself.
+fn add_hosts<'a>(
+    services: &[Service],
+    pod: &str,
+    template: &mut Value,
+    containers: impl Iterator<Item = &'a mut Value>,
+) {
+    let mut hosts = BTreeMap::<&str, BTreeSet<String>>::new();
+    for service in services {
+        let own = service.host_names.iter().filter(|_| services.len() > 1).map(|name| (name, "127.0.0.1"));
+        for (name, address) in own.chain(service.extra_hosts.iter().map(|(name, address)| (name, address.as_str()))) {
+            hosts.entry(address).or_default().extend(name.split_whitespace().map(str::to_lowercase));
+        }
+    }
+    if hosts.values().flatten().all(|name| name.split('.').all(|label| !label.is_empty() && slug(label, 63) == label)) {
+        let aliases = hosts.iter().map(|(address, names)| json!({ "ip": address, "hostnames": names }));
+        template["spec"]["hostAliases"] = aliases.collect();
+        return;
+    }
+    // `hostAliases` refuses names such as `redis_db`, so the containers get a file of their own.
+    let mut file = format!("127.0.0.1 localhost {pod}\n::1 localhost\n");
+    for (address, names) in hosts {
+        writeln!(file, "{address} {}", names.into_iter().collect::<Vec<_>>().join(" ")).ok();
+    }
+    template["metadata"]["annotations"][HOSTS] = json!(file);
+    let item = json!({ "path": "hosts", "fieldRef": { "fieldPath": format!("metadata.annotations['{HOSTS}']") } });
+    push(&mut template["spec"]["volumes"], json!({ "name": HOSTS, "downwardAPI": { "items": [item] } }));
+    for container in containers {
+        push(&mut container["volumeMounts"], json!({ "name": HOSTS, "mountPath": "/etc/hosts", "subPath": "hosts" }));
+    }
+}
+
+fn push(list: &mut Value, item: Value) {
+    if let Value::Array(items) = list {
+        items.push(item);
+    }
+}

@@ -1,0 +1,256 @@
+//! Builds the objects: Network, Secrets, claim, and the Validator or Miner.
+
+use anyhow::{Result, bail, ensure};
+use serde_json::{Value, json};
+
+use super::args::Role;
+use super::decided::Decided;
+use super::selection::Selection;
+use super::service::{Life, Service};
+use super::settings::NETUID;
+use super::steps::{self, OldProgram, Steps};
+use super::text::slug;
+use super::volumes::{self, State, Volumes};
+use super::wallet::{self, Wallet};
+use super::{Args, Context, chain, copied, docker, machine, pod, ports};
+use crate::cluster::kubectl::Kubectl;
+
+const API_VERSION: &str = "mycelium.network/v1alpha1";
+
+pub(super) struct Output {
+    pub(super) network: Option<Value>,
+    /// The Secrets and the PVC.
+    pub(super) objects: Vec<Value>,
+    /// The Validator or Miner.
+    pub(super) resource: Value,
+    pub(super) steps: Steps,
+    pub(super) decided: Decided,
+}
+
+pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut Context) -> Result<Output> {
+    let state = volumes::choose_state(&selection.services);
+    let machine = docker::connect(selection, context);
+    let machine = context.report.defer(machine).flatten();
+    let old = OldProgram::of(selection, context);
+    let (args, services) = (context.args, &mut selection.services);
+    let netuid = netuid(&services[0], args)?;
+    let network = args.network.clone().or(netuid.map(|netuid| format!("netuid-{netuid}")));
+    if network.is_none() {
+        let message = format!("{} does not name the subnet: pass --netuid", context.input());
+        context.report.errors.push(services[0].place.error(message));
+    }
+    let network = network.unwrap_or_default();
+    let endpoints = endpoints(&services[0], context);
+    let wallet = wallet::find(&mut services[0], args)?;
+    let axon = ports::open(services, selection.role, args)?;
+    adapt(services, (selection.programs, selection.role), state.as_ref(), context)?;
+
+    let name = args.name.clone().unwrap_or_else(|| default_name(netuid, &network, &wallet));
+    let kind = if selection.role == Role::Validator { "Validator" } else { "Miner" };
+    let prefix = format!("{}-{name}", kind.to_lowercase());
+    let hotkey_secret =
+        args.hotkey_secret.clone().unwrap_or_else(|| slug(&format!("hotkey-{}-{}", wallet.name, wallet.hotkey), 253));
+    let mut volumes = Volumes::new(services, state, &prefix, args);
+    if args.wait_for_state && volumes.state.is_none() {
+        bail!(
+            "{}: --wait-for-state needs a directory that only the main service writes to: remove `.bittensor/miners` from the other services",
+            services[0].place
+        );
+    }
+    let mut pod = pod::build(services, &mut volumes, &prefix, selection.programs, args)?;
+    pod.template["spec"]["nodeSelector"] = json!(machine.map(|name| json!({ "kubernetes.io/hostname": name })));
+
+    let mode = args.mount_hotkey.is_some().then_some("Mounted");
+    if mode.is_some() {
+        let message = "the subnet's code receives the hotkey in a read-only wallet: \
+            turn off any script that writes the key there, or pass --wallet with other names. \
+            Any release can steal that key, so give this subnet its own hotkey (docs/child-hotkey.md)";
+        context.report.warn(&services[0].place, message);
+    }
+    let (source, login) = source(&prefix, context)?;
+    let follows_repository = context.repository.as_ref().is_some_and(|repository| repository.source.commit().is_none());
+    let versions = context.repository.as_ref().and_then(|repository| repository.versions.clone());
+    check_pinned_commit(&services[0], context);
+    let calls: Vec<_> =
+        args.contract.iter().map(|address| json!({ "name": "Contracts.call", "contract": address })).collect();
+    let volume_size = args.volume_size.as_deref().unwrap_or(if follows_repository { "30Gi" } else { "10Gi" });
+    let mut spec = json!({
+        "networkRef": { "name": network },
+        "hotkeySecretRef": { "name": hotkey_secret },
+        "wallet": { "name": wallet.name, "hotkey": wallet.hotkey, "path": wallet.path, "mode": mode },
+        "state": volumes.state.as_ref().map(|(path, _)| json!({ "path": path, "size": volume_size })),
+        "source": source,
+        "watchdog": watchdog(selection.role, volumes.has_database(&pod.names[..selection.programs])),
+        "updates": if follows_repository { Some(json!({ "versions": versions })) } else { selection.followed.spec(&pod.names) },
+        "signer": (!calls.is_empty()).then(|| json!({ "policy": { "otherCalls": calls } })),
+        "axon": axon,
+        "allowHostAccess": services.iter().any(|service| service.needs_host_access).then_some(true),
+        "sidecar": (selection.programs > 1).then(|| json!({ "containers": pod.names[..selection.programs] })),
+        "template": pod.template,
+    });
+    prune(&mut spec);
+
+    let object = |version: &str, kind: &str, name: &str, field: &str, content: Value| {
+        let mut metadata =
+            json!({ "name": name, "namespace": kubectl.namespace.as_ref().filter(|_| kind != "Network") });
+        prune(&mut metadata);
+        json!({ "apiVersion": version, "kind": kind, "metadata": metadata, field: content })
+    };
+    let (mut objects, mut new_network) = (Vec::new(), None);
+    if args.network.is_none() {
+        new_network = Some(object(API_VERSION, "Network", &network, "spec", json!({ "netuid": netuid })));
+    }
+    objects.extend(pod.secrets.iter().map(|(name, values)| object("v1", "Secret", name, "stringData", json!(values))));
+    objects.extend(login.map(|(name, values)| object("v1", "Secret", &name, "stringData", values)));
+    let claim = json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": volume_size } } });
+    objects.extend(volumes.claim().map(|name| object("v1", "PersistentVolumeClaim", &name, "spec", claim)));
+    let resource = object(API_VERSION, kind, &name, "spec", spec);
+
+    let steps = Steps {
+        node: format!("{}/{name}", kind.to_lowercase()),
+        hotkey: (hotkey_secret, wallet.file.clone()),
+        ports: ports::opened(services),
+        data: steps::data(&volumes, &services[0], context),
+        state: volumes.old_state(&services[0], context.is_compose),
+        files: volumes.files,
+        old,
+    };
+    let decided = Decided {
+        role: selection.is_role_known.then_some(selection.role),
+        netuid,
+        network,
+        wallet: format!("{}/{}", wallet.name, wallet.hotkey),
+        endpoints,
+        clone: context.repository.as_ref().and_then(|repository| repository.clone.clone()),
+        named_paths: services.iter().flat_map(|service| service.named_paths.clone()).collect(),
+        services: services.iter().map(|service| service.name.clone()).zip(pod.names).collect(),
+        updaters: selection.updaters.iter().map(|app| (app.name.clone(), app.life == Life::Supervises)).collect(),
+    };
+    Ok(Output { network: new_network, objects, resource, steps, decided })
+}
+
+/// The subnet's updater stops working in the pod, so only the user may decide that the commit stays as it is.
+fn check_pinned_commit(program: &Service, context: &mut Context) {
+    let Some(commit) = context.repository.as_ref().and_then(|repository| repository.source.commit()) else { return };
+    if context.args.revision.is_none() && context.args.git_ref.is_none() {
+        let message = format!(
+            "the clone follows no branch and is at no release tag, so the pod would never be updated: \
+             pass `--ref BRANCH` to follow a branch, or `--revision {commit}` to stay at this commit"
+        );
+        context.report.obstacle(&program.place, message);
+    }
+}
+
+/// The chain endpoints that the Network replaces. `adopt` can read that Network, so it makes its own check.
+fn endpoints(program: &Service, context: &mut Context) -> Vec<String> {
+    let mut endpoints = chain::endpoints(program);
+    endpoints.extend(machine::local_chain(program));
+    if !context.is_running && endpoints.iter().any(|endpoint| chain::is_own_node(endpoint)) {
+        let message = "your own subtensor node is replaced by the Network's endpoint, \
+            which is the public one by default: to keep using yours, \
+            add it to the gateway with the chart value gateway.endpointsSecret (docs/chain-node.md)";
+        context.report.warn(&program.place, message);
+    }
+    endpoints
+}
+
+/// Gives the services the chain of the Network, and volumes for the files that they had outside of mounts.
+fn adapt(
+    services: &mut [Service],
+    (programs, role): (usize, Role),
+    state: Option<&State>,
+    context: &Context,
+) -> Result<()> {
+    let args = context.args;
+    let of_program: Vec<_> = services[0].environment.values().map(|variable| variable.place.clone()).collect();
+    for (index, service) in services.iter_mut().enumerate() {
+        let is_program = index < programs;
+        chain::redirect(service, is_program, is_program && args.mount_hotkey.is_none(), &of_program);
+        if is_program {
+            wallet::set_home(service);
+            wallet::set_python_path(service, args, context.is_compose);
+        }
+        if !context.is_compose && context.repository.is_none() {
+            volumes::keep_home(service, role);
+        }
+    }
+    ensure!(
+        context.is_compose || args.keep_path.is_empty(),
+        "--keep-path only applies to Compose: to keep all files of a pm2 app, run it from git"
+    );
+    volumes::keep_paths(&mut services[0], state, &args.keep_path);
+    if !context.is_compose {
+        let clone = context.repository.as_ref().and_then(|repository| repository.clone.as_deref());
+        for program in &mut services[..programs] {
+            copied::add_volumes(program, &args.copied, clone)?;
+        }
+    }
+    if context.is_compose && args.with_data {
+        volumes::keep_scores(&mut services[0], state);
+    }
+    if context.is_compose && role == Role::Miner {
+        volumes::mention_cache(&mut services[0]);
+    }
+    Ok(())
+}
+
+fn default_name(netuid: Option<u16>, network: &str, wallet: &Wallet) -> String {
+    let mut parts = vec![netuid.map_or(network.into(), |netuid| format!("sn{netuid}"))];
+    parts.extend([&wallet.name, &wallet.hotkey].into_iter().filter(|name| *name != "default").cloned());
+    slug(&parts.join("-"), 47)
+}
+
+/// `spec.source`, and the name and the content of its Secret.
+fn source(prefix: &str, context: &Context) -> Result<(Value, Option<(String, Value)>)> {
+    let Some(repository) = &context.repository else {
+        let is_unused = context.args.install.is_none() && context.args.package.is_empty();
+        ensure!(
+            is_unused,
+            "--install and --package only apply to a git repository: pass `--git URL`, or change the image"
+        );
+        return Ok((Value::Null, None));
+    };
+    let login = repository.login.clone().map(|values| (format!("{prefix}-git"), values));
+    let mut source = json!(repository.source);
+    if let Some((name, _)) = &login {
+        source["secretRef"] = json!({ "name": name });
+    }
+    Ok((source, login))
+}
+
+fn netuid(program: &Service, args: &Args) -> Result<Option<u16>> {
+    let of_file = NETUID.parse(program, "a number up to 65535", |text| text.parse().ok())?;
+    match (of_file.zip(args.netuid), NETUID.find(program)) {
+        (Some((of_file, of_flag)), Some((_, place))) if of_file != of_flag => {
+            bail!(
+                "{place}: the subnet's code is configured for netuid {of_file}, but --netuid is {of_flag}: \
+                 change one of them"
+            )
+        }
+        _ => Ok(args.netuid.or(of_file)),
+    }
+}
+
+/// Removes the fields that are null or empty lists.
+fn prune(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|_, field| !field.is_null() && !field.as_array().is_some_and(Vec::is_empty));
+            fields.values_mut().for_each(prune);
+        }
+        Value::Array(items) => items.iter_mut().for_each(prune),
+        _ => {}
+    }
+}
+
+/// A database would no longer match restored files.
+fn watchdog(role: Role, has_database: bool) -> Value {
+    let mut watchdog = Value::Null;
+    if role == Role::Validator {
+        watchdog["restartBeforeCutoff"] = json!(true);
+    }
+    if has_database {
+        watchdog["restoreFiles"] = json!(false);
+    }
+    watchdog
+}

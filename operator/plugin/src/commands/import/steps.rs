@@ -1,0 +1,273 @@
+//! What the user does with the output, in an order that keeps the scores and stops the old program as late as possible.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use crds::v1alpha1::source::WORK_TREE;
+
+use super::selection::Selection;
+use super::service::Service;
+use super::volumes::{CACHE, Origin, SCORES, Volumes};
+use super::{Args, Context};
+use crate::cluster::kubectl::Kubectl;
+use crate::output::shell;
+
+const ARCHIVE: &str = "scores.tar.gz";
+const GO_BACK: &str = "To revert the migration:";
+
+/// The commands for Compose or pm2.
+pub(super) struct OldProgram {
+    /// `docker compose` with the user's files and profiles.
+    compose: String,
+    /// Lists the files that the program has written outside its volumes.
+    diff: Option<String>,
+    stop: Vec<String>,
+    start: Vec<String>,
+}
+
+impl OldProgram {
+    pub(super) fn of(selection: &Selection, context: &Context) -> Self {
+        let args = context.args;
+        let services: Vec<&str> = selection.services.iter().map(|service| &*service.name).collect();
+        let all = || selection.updaters.iter().chain(&selection.services);
+        let names = shell(all().map(|service| &*service.name));
+        if !context.is_compose {
+            let (mut stop, mut start) = (Vec::new(), Vec::new());
+            for (name, cron) in all().filter_map(|app| Some((&app.name, app.cron.as_ref()?))) {
+                stop.push(shell(["pm2", "restart", name, "--cron-restart", "0"]));
+                start.push(shell(["pm2", "restart", name, "--cron-restart", cron]));
+            }
+            stop.push(format!("pm2 stop {names} && pm2 save"));
+            start.push(format!("pm2 restart {names} && pm2 save"));
+            return Self { compose: String::new(), diff: None, stop, start };
+        }
+        let mut words = vec!["docker compose".to_owned()];
+        if let Some(file) = args.input.as_deref().filter(|file| *file != Path::new("-")) {
+            words.push(format!("--file {}", local(file)));
+        }
+        words.extend(args.project_name.iter().map(|name| shell(["--project-name", name])));
+        words.extend(args.env_file.iter().map(|file| format!("--env-file {}", local(file))));
+        words.extend(args.profile.iter().map(|name| shell(["--profile", name])));
+        let compose = words.join(" ");
+        let diff = Some(format!("docker diff \"$({compose} ps --all --quiet {})\"", shell([services[0]])));
+        // With `restart: always`, a stopped container returns when the machine boots.
+        let running = format!("{compose} ps --quiet {}", shell(services));
+        let stop =
+            vec![format!("docker update --restart=unless-stopped $({running})"), format!("{compose} stop {names}")];
+        Self { start: vec![format!("{compose} start {names}")], compose, diff, stop }
+    }
+
+    /// A command that prints the directory of a stopped container as a tar archive.
+    fn archive(&self, service: &str, path: &str) -> String {
+        format!("docker cp \"$({} ps --all --quiet {})\":{}/. -", self.compose, shell([service]), shell([path]))
+    }
+}
+
+/// All directories to copy, each with its place in the pod.
+pub(super) fn data(volumes: &Volumes, program: &Service, context: &Context) -> Vec<(Origin, String)> {
+    let mut data = volumes.data.clone();
+    if let Some(repository) = &context.repository {
+        data.push((Origin::Machine(repository.clone.clone().unwrap_or("CLONE".into())), WORK_TREE.into()));
+        data.extend(["~/.bittensor", CACHE].map(|path| (Origin::Machine(path.into()), path.into())));
+    } else if matches!(volumes.state, Some((_, None))) && !data.iter().any(|(_, to)| to.ends_with("/.bittensor")) {
+        data.extend(volumes.old_state(program, context.is_compose).map(|origin| (origin, SCORES.into())));
+    }
+    data
+}
+
+pub(super) struct Steps {
+    /// `validator/NAME` or `miner/NAME`.
+    pub(super) node: String,
+    /// The Secret, and the file if import knows it.
+    pub(super) hotkey: (String, Option<PathBuf>),
+    /// Each other Secret with its argument for `--from-file`: the key, and the path.
+    pub(super) files: BTreeMap<String, (&'static str, PathBuf)>,
+    pub(super) ports: Vec<String>,
+    pub(super) data: Vec<(Origin, String)>,
+    pub(super) state: Option<Origin>,
+    pub(super) old: OldProgram,
+}
+
+/// The arguments of one `copy`.
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
+pub(crate) struct Transfer {
+    pub(crate) from: Origin,
+    pub(crate) to: String,
+    pub(crate) excluded: Vec<String>,
+    /// Not every program has the directory.
+    pub(crate) is_optional: bool,
+}
+
+impl Transfer {
+    /// Its directory, unless that is in a container.
+    pub(crate) fn local(&self) -> Option<&Path> {
+        match &self.from {
+            Origin::Machine(path) => Some(path),
+            Origin::Container { .. } => None,
+        }
+    }
+}
+
+/// A title with its commands.
+type Step = (&'static str, Vec<String>);
+
+/// The steps of all nodes together. Commands are indented.
+pub(super) fn lines(nodes: &[Steps], kubectl: &Kubectl, args: &Args) -> Vec<String> {
+    let mut lines: Vec<_> = nodes.iter().flat_map(|node| &node.ports).map(|port| format!("opens: {port}")).collect();
+    if !args.with_data && !args.wait_for_state {
+        lines.push(
+            "The pod will start without the old files. If they include scores or other data, \
+             import again with --with-data."
+                .into(),
+        );
+    } else if nodes.len() > 1 {
+        lines.push("To keep the other miners serving, stop, copy and start one miner at a time.".into());
+    }
+    let mut steps: Vec<Step> = Vec::new();
+    for (title, commands) in nodes.iter().flat_map(|node| node.steps(kubectl, args)) {
+        match steps.iter_mut().find(|(known, _)| *known == title) {
+            Some((_, all)) => {
+                all.extend(commands.into_iter().filter(|command| !all.contains(command)).collect::<Vec<_>>());
+            }
+            None => steps.push((title, commands)),
+        }
+    }
+    for (number, (title, commands)) in (1..).zip(steps) {
+        lines.push(if title == GO_BACK { title.into() } else { format!("{number}. {title}") });
+        lines.extend(commands.iter().map(|command| format!("  {command}")));
+    }
+    lines
+}
+
+impl Steps {
+    fn steps(&self, kubectl: &Kubectl, args: &Args) -> Vec<Step> {
+        let node = &self.node;
+        // kubectl finds a plugin only if its name precedes the flags.
+        let flags = shell(kubectl.flags().iter().map(String::as_str));
+        let run = |words: &str| format!("kubectl {words} {flags}").trim_end().to_owned();
+        let stop = ("Stop the old process and its updater. Keep its files and the wallet:", self.old.stop.clone());
+
+        let apply = run(&format!("apply --filename={}", output_file()));
+
+        let mut steps = vec![(
+            "While the old process is still running, review the output. Create these Secrets, \
+             unless they already exist:",
+            self.secrets(kubectl),
+        )];
+        if let Some(diff) = self.old.diff.as_ref().filter(|_| args.with_data) {
+            steps.push((
+                "Files outside of volumes are lost on every restart. If this lists scores or models, import again with --keep-path DIRECTORY:",
+                vec![diff.clone(), "# If Docker finds no container, import again with the --project-name that `docker compose ls` shows.".into()],
+            ));
+        }
+        match &self.state {
+            _ if args.with_data => steps.extend([
+                (
+                    "Apply the output, which starts nothing yet. Download and install:",
+                    vec![apply, run(&format!("mycelium prepare {node} --timeout=2h"))],
+                ),
+                stop,
+                ("Copy its data:", self.copies(&run)),
+                (
+                    "Start:",
+                    vec![run(&format!("mycelium start {node}{}", if self.data.is_empty() { " --force" } else { "" }))],
+                ),
+            ]),
+            Some(state) if args.wait_for_state => steps.extend([
+                stop,
+                (
+                    "Pack its scores. Other volumes start empty, unless you import with --with-data:",
+                    vec![self.pack(state)],
+                ),
+                (
+                    "Apply the output. Copy the scores, and start:",
+                    vec![apply, run(&format!("mycelium restore state {node} {ARCHIVE}"))],
+                ),
+            ]),
+            _ => steps.extend([stop, ("Apply the output:", vec![apply])]),
+        }
+        if node.starts_with("validator/") {
+            let wait = run(&format!("wait {node} --for='jsonpath={{.status.watchdog.appliedBlock}}' --timeout=6h"));
+            steps.push(("Wait for its own weights:", vec![wait]));
+        }
+        steps.push(("Check that it works:", vec![run(&format!("mycelium why {node}"))]));
+
+        let suspend = run(&format!(r#"patch {node} --type=merge --patch='{{"spec":{{"suspend":true}}}}'"#));
+        let wait = run(&format!("wait pod/{} --for=delete --timeout=10m", node.replace('/', "-")));
+        let old_scores = "# This resumes with the scores from before the migration. \
+            `kubectl cp` fetches newer ones from the running pod."
+            .into();
+        steps.push((GO_BACK, [old_scores, suspend, wait].into_iter().chain(self.old.start.clone()).collect()));
+        steps
+    }
+
+    fn secrets(&self, kubectl: &Kubectl) -> Vec<String> {
+        let kubectl = shell(["kubectl"].into_iter().chain(kubectl.flags().iter().map(String::as_str)));
+        let create = |secret: &str, key: &str, path: &Path| {
+            format!("{kubectl} create secret generic {secret} --from-file={key}{}", local(path))
+        };
+        let mut commands = vec![match &self.hotkey {
+            (secret, Some(file)) => create(secret, "hotkey=", file),
+            (secret, None) => format!(
+                "# `{secret}` must contain the hotkey. Import does not know its file: pass `--wallet WALLET/HOTKEY`, or take it from its volume."
+            ),
+        }];
+        commands.extend(self.files.iter().map(|(secret, (key, path))| create(secret, key, path)));
+        commands
+    }
+
+    pub(super) fn transfers(&self) -> Vec<Transfer> {
+        let transfer = |(from, to): &(Origin, String)| {
+            // The old container did not see the files below another mount.
+            let nested = self.data.iter().filter_map(|(_, other)| other.strip_prefix(to)?.strip_prefix('/'));
+            let is_cache = matches!(from, Origin::Machine(path) if path == Path::new(CACHE));
+            let excluded = if is_cache { vec!["pip", "uv", "pypoetry"] } else { nested.collect() };
+            let is_optional = is_cache || to.starts_with('~') || to.ends_with(&SCORES[1..]);
+            Transfer {
+                from: from.clone(),
+                to: to.clone(),
+                excluded: excluded.into_iter().map(Into::into).collect(),
+                is_optional,
+            }
+        };
+        self.data.iter().map(transfer).collect()
+    }
+
+    fn copies(&self, run: &dyn Fn(&str) -> String) -> Vec<String> {
+        let mut commands = Vec::new();
+        for Transfer { from: origin, to, excluded, is_optional } in &self.transfers() {
+            let rest = shell([to.as_str()].into_iter().chain(excluded.iter().flat_map(|path| ["--exclude", path])));
+            let optional = if *is_optional { " --optional" } else { "" };
+            let copy = |from: &str| run(&format!("mycelium copy {} {from} {rest}{optional}", self.node));
+            commands.push(match origin {
+                Origin::Machine(path) => copy(&local(path)),
+                Origin::Container { service, path } => format!("{} | {}", self.old.archive(service, path), copy("-")),
+            });
+        }
+        if self.data.iter().any(|(_, to)| to == WORK_TREE) {
+            commands.push("# Copy other files from your home directory in the same way, if the app uses them.".into());
+        }
+        commands
+    }
+
+    fn pack(&self, state: &Origin) -> String {
+        match state {
+            Origin::Machine(directory) => format!("tar -czf {ARCHIVE} -C {} .", local(directory)),
+            Origin::Container { service, path } => format!("{} | gzip > {ARCHIVE}", self.old.archive(service, path)),
+        }
+    }
+}
+
+/// The file to which the shell sends the output, for a shell.
+fn output_file() -> String {
+    let file = std::fs::read_link("/proc/self/fd/1").ok().filter(|file| file.is_file());
+    file.map_or("OUTPUT".into(), |file| local(&file))
+}
+
+/// A path on the user's machine, for a shell.
+fn local(path: &Path) -> String {
+    let (home, path) = path.strip_prefix("~").map_or(("", path), |rest| ("\"$HOME\"/", rest));
+    let text = path.to_string_lossy();
+    let start = if text.is_empty() || text.starts_with('-') { "./" } else { "" };
+    format!("{home}{}", shell([&*format!("{start}{text}")]))
+}

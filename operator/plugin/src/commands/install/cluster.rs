@@ -1,0 +1,222 @@
+//! The cluster that gets the installation, and its checks.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, ensure};
+use crds::v1alpha1::GROUP;
+use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::core::v1::{Node as Machine, NodeSystemInfo};
+use serde_json::Value;
+
+use super::check::Check;
+use super::helm::Release;
+use super::k3s;
+use crate::cluster::disk::{Disk, GIB};
+use crate::cluster::kubectl::{Kubectl, List};
+use crate::cluster::wait::{Progress, Timeout};
+use crate::host;
+
+/// Native sidecars are stable from this minor version of Kubernetes.
+const MINOR_MIN: u32 = 33;
+/// Each disk takes two requests.
+const DISKS_MAX: usize = 10;
+
+pub(super) struct Cluster {
+    /// With a fixed context, because the current one can change during the installation.
+    pub(super) kubectl: Kubectl,
+    pub(super) context: String,
+    /// A file with only that context, for Helm. Unlike the kubectl of k3s, Helm does not find the file of k3s.
+    pub(super) kubeconfig: PathBuf,
+    /// Whether it is the k3s of this machine, which the user's kubectl does not know.
+    pub(super) is_without_context: bool,
+    /// Such as `v1.34.3+k3s1`.
+    pub(super) version: String,
+    server: String,
+    machines: Vec<Machine>,
+}
+
+impl Cluster {
+    /// `None` if the user has no cluster. One that does not respond is an error, and never a reason for a second one.
+    pub(super) fn find(kubectl: &Kubectl, scratch: &Path) -> Result<Option<Self>> {
+        match kubectl.run(&["config", "view", "--minify", "--flatten", "--output=json"]) {
+            Ok(config) => return Self::open(kubectl, &config, scratch).map(Some),
+            Err(error) if kubectl.names_cluster() => return Err(error),
+            Err(_) => {}
+        }
+        let contexts = kubectl.run(&["config", "get-contexts", "--output=name"]).unwrap_or_default();
+        ensure!(contexts.trim().is_empty(), "kubectl has no usable current context: choose one with --context");
+        Self::of_k3s(kubectl, scratch)
+    }
+
+    fn of_k3s(kubectl: &Kubectl, scratch: &Path) -> Result<Option<Self>> {
+        let Some(text) = k3s::kubeconfig()? else { return Ok(None) };
+        let file = scratch.join("k3s.yaml");
+        fs::write(&file, text)?;
+        let kubectl = kubectl.with_kubeconfig(&file);
+        let config = kubectl.run(&["config", "view", "--minify", "--flatten", "--output=json"])?;
+        Ok(Some(Self { is_without_context: true, ..Self::open(&kubectl, &config, scratch)? }))
+    }
+
+    fn open(kubectl: &Kubectl, config: &str, scratch: &Path) -> Result<Self> {
+        let kubeconfig = scratch.join("kubeconfig");
+        fs::write(&kubeconfig, config)?;
+        let config: Value = serde_json::from_str(config).context("cannot read the output of `kubectl config view`")?;
+        let context = config["contexts"][0]["name"].as_str().unwrap_or_default().to_owned();
+        let server = config["clusters"][0]["cluster"]["server"].as_str().unwrap_or_default().to_owned();
+        let kubectl = kubectl.with_context(&context);
+        let version = kubectl.run(&["get", "--raw=/version", "--request-timeout=30s"]).with_context(|| {
+            format!(
+                "the cluster `{context}` at {server} does not respond: start it, or choose another one with --context"
+            )
+        })?;
+        let version = serde_json::from_str::<Value>(&version)?["gitVersion"].as_str().unwrap_or_default().to_owned();
+        // A user without this right fails the check of the rights.
+        let machines = kubectl.get::<List<Machine>>(&["nodes"]).map(|list| list.items).unwrap_or_default();
+        Ok(Self { kubectl, context, kubeconfig, is_without_context: false, version, server, machines })
+    }
+
+    pub(super) fn until_new_k3s(kubectl: &Kubectl, scratch: &Path, timeout: &Timeout) -> Result<Self> {
+        timeout.until(|| {
+            Ok(match Self::of_k3s(kubectl, scratch) {
+                Ok(Some(cluster)) if cluster.machines.iter().any(is_ready) => Progress::Done(cluster),
+                Ok(_) => Progress::Pending("k3s is starting".into()),
+                Err(error) => Progress::Pending(format!("{error:#}")),
+            })
+        })
+    }
+
+    pub(super) fn lacks_kubeconfig(&self) -> bool {
+        self.is_without_context && k3s::copy_of_kubeconfig().is_ok_and(|path| !path.exists())
+    }
+
+    pub(super) fn is_k3s(&self) -> bool {
+        self.version.contains("+k3s") || self.is_this_machine_alone()
+    }
+
+    /// Without a registry, only this machine gets the images.
+    pub(super) fn is_this_machine_alone(&self) -> bool {
+        self.machines.len() == 1 && self.includes_local_k3s()
+    }
+
+    pub(super) fn includes_local_k3s(&self) -> bool {
+        let has = |path: &str, value: &str| fs::read_to_string(path).unwrap_or_default().trim() == value;
+        let is_here = |info: &NodeSystemInfo| {
+            has("/proc/sys/kernel/random/boot_id", &info.boot_id) && has("/etc/machine-id", &info.machine_id)
+        };
+        self.machines.iter().filter_map(info).any(is_here) && k3s::program().is_some()
+    }
+
+    pub(super) fn name_in_kind(&self) -> Option<&str> {
+        self.context.strip_prefix("kind-").filter(|_| host::find("kind").is_some())
+    }
+
+    pub(super) fn architecture(&self) -> Option<&str> {
+        Some(&info(self.machines.first()?)?.architecture)
+    }
+
+    pub(super) fn checks(&self) -> Vec<Check> {
+        let mut checks = vec![self.version_check()];
+        let can_create = ["auth", "can-i", "--quiet", "--all-namespaces", "create", "customresourcedefinitions"];
+        checks.push(match self.kubectl.run(&can_create) {
+            Ok(_) => Check::ok("access", "you can create custom resource definitions"),
+            Err(_) => Check::failed(
+                "access",
+                "you cannot create custom resource definitions: use the credentials of an administrator",
+            ),
+        });
+        let working = self.machines.iter().filter(|machine| is_ready(machine)).take(DISKS_MAX);
+        let disks =
+            working.filter_map(|machine| Some((name(machine), Disk::of_machine(&self.kubectl, name(machine))?)));
+        let fullest = disks.min_by_key(|(_, disk)| disk.room());
+        checks.push(match fullest {
+            Some((name, disk)) => disk_check(name, disk, self.machines.len() == 1),
+            None => Check::warning(
+                "disk",
+                "no kubelet reports its disk usage: check the free space on the Kubernetes nodes yourself",
+            ),
+        });
+        if self.is_this_machine_alone() {
+            checks.extend(k3s::advice(&self.machines[0], fullest.map(|(_, disk)| disk)));
+        }
+        checks
+    }
+
+    fn version_check(&self) -> Check {
+        let text = format!("{} at {}, Kubernetes {}", self.context, self.server, self.version);
+        let minor = self.version.split('.').nth(1).and_then(|minor| minor.parse::<u32>().ok());
+        if minor < Some(MINOR_MIN) {
+            return Check::failed("cluster", format!("{text}, which is too old: upgrade it to 1.{MINOR_MIN} or newer"));
+        }
+        Check::ok("cluster", text)
+    }
+
+    /// Name and namespace of the Helm release that has created an object.
+    pub(super) fn owner(&self, object: &str) -> Result<Option<(String, String)>> {
+        let text =
+            self.kubectl.run(&["get", object, "--ignore-not-found", "--output=jsonpath={.metadata.annotations}"])?;
+        let annotations: Value = serde_json::from_str(&text).unwrap_or_default();
+        let part = |name: &str| Some(annotations[format!("meta.helm.sh/release-{name}")].as_str()?.to_owned());
+        Ok(part("name").zip(part("namespace")))
+    }
+
+    pub(super) fn until_crds(&self) -> Result<()> {
+        let crd = format!("crd/networks.{GROUP}");
+        self.kubectl.run(&["wait", "--for=condition=Established", "--timeout=1m", &crd]).map(drop)
+    }
+
+    pub(super) fn deployments(&self, release: &Release) -> Result<Vec<Deployment>> {
+        let selector = format!("--selector=app.kubernetes.io/instance={}", release.name);
+        Ok(self.kubectl.in_namespace(&release.namespace).get::<List<Deployment>>(&["deployments", &selector])?.items)
+    }
+
+    /// Helm's own wait would leave the release locked if the command is killed.
+    pub(super) fn until_ready(&self, release: &Release, timeout: &Timeout) -> Result<()> {
+        let waited = timeout.until(|| {
+            let deployments = match self.deployments(release) {
+                Ok(deployments) => deployments,
+                Err(error) => return Ok(Progress::Pending(format!("{error:#}"))),
+            };
+            let late = deployments.into_iter().filter(|deployment| !is_rolled_out(deployment));
+            let names: Vec<String> = late.filter_map(|deployment| deployment.metadata.name).collect();
+            Ok(if names.is_empty() { Progress::Done(()) } else { Progress::Pending(names.join(", ")) })
+        });
+        waited.with_context(|| {
+            let pods = self.kubectl.in_namespace(&release.namespace).run(&["get", "pods"]).unwrap_or_default();
+            format!(
+                "the release {} is not ready:\n{pods}Check that your firewall allows pod traffic, and that the gateway can reach its --endpoint. Cause",
+                release.name
+            )
+        })
+    }
+}
+
+/// One full disk of several is no reason to refuse an upgrade.
+fn disk_check(machine: &str, disk: Disk, is_only: bool) -> Check {
+    let text = format!("{machine}: {}", disk.describe());
+    match disk.room() / GIB {
+        0 if is_only => Check::failed("disk", format!("{text}: free some space")),
+        0..10 => Check::warning("disk", format!("{text}: free some space")),
+        _ => Check::ok("disk", text),
+    }
+}
+
+fn name(machine: &Machine) -> &str {
+    machine.metadata.name.as_deref().unwrap_or_default()
+}
+
+fn info(machine: &Machine) -> Option<&NodeSystemInfo> {
+    machine.status.as_ref()?.node_info.as_ref()
+}
+
+fn is_ready(machine: &Machine) -> bool {
+    let mut conditions = machine.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
+}
+
+fn is_rolled_out(deployment: &Deployment) -> bool {
+    let (Some(spec), Some(status)) = (&deployment.spec, &deployment.status) else { return false };
+    let counts = [status.replicas, status.updated_replicas, status.available_replicas];
+    status.observed_generation >= deployment.metadata.generation
+        && counts.iter().all(|count| count.unwrap_or(0) == spec.replicas.unwrap_or(1))
+}

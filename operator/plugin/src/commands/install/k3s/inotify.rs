@@ -1,0 +1,89 @@
+//! The kernel's limit on inotify instances for each user.
+//!
+//! With cgroup v2, containerd takes one of root's instances for every container, and Kubernetes itself takes dozens.
+//! The usual limit of 128 therefore runs out at 15 to 30 validators. `kubectl logs --follow` then fails, and so does
+//! every other program of root that watches files.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Result, ensure};
+
+use super::write_file;
+use crate::commands::install::check::Check;
+use crate::{host, output};
+
+const SETTING: &str = "fs.inotify.max_user_instances";
+/// The value of the setting in the running kernel.
+const KERNEL_FILE: &str = "/proc/sys/fs/inotify/max_user_instances";
+/// Applies the setting again after a reboot.
+const FILE: &str = "/etc/sysctl.d/90-mycelium.conf";
+/// The limit that the installer sets. Unused instances cost nothing.
+const WANTED: u32 = 8192;
+/// A limit that needs no change. It is enough for more pods than a kubelet runs by default.
+const ENOUGH: u32 = 1024;
+
+/// A limit that is too low for a server with many validators.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct LowInotifyLimit(u32);
+
+impl LowInotifyLimit {
+    /// The limit of this machine. `None` if it is high enough, or if the kernel does not report it.
+    pub(crate) fn read() -> Option<Self> {
+        Self::parse(&fs::read_to_string(KERNEL_FILE).ok()?)
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let limit = text.trim().parse().ok()?;
+        if limit < ENOUGH { Some(Self(limit)) } else { None }
+    }
+
+    /// The step in the plan for a new k3s.
+    pub(super) fn describe(self) -> String {
+        format!("Raise {SETTING} from {} to {WANTED}, and save it in {FILE}", self.0)
+    }
+
+    /// The warning for a k3s that is already installed.
+    pub(crate) fn check(self) -> Check {
+        Check::warning("inotify", self.advice())
+    }
+
+    fn advice(self) -> String {
+        format!(
+            "{SETTING} is {}, which a server with many validators exceeds: \
+             echo {SETTING}={WANTED} | sudo tee {FILE} && sudo sysctl -p {FILE}",
+            self.0
+        )
+    }
+
+    /// Raises the limit. A failure is only a warning, because a few validators work with any limit, and a container
+    /// such as LXC cannot change it.
+    pub(super) fn raise(self) {
+        if let Err(error) = save_and_apply() {
+            output::note(&format!("warning: cannot raise the inotify limit: {error:#}\n{}", self.advice()));
+        }
+    }
+}
+
+fn save_and_apply() -> Result<()> {
+    let text =
+        format!("# Written by `kubectl mycelium install`. Each container needs an instance.\n{SETTING} = {WANTED}\n");
+    write_file(&text, Path::new(FILE))?;
+    host::run(host::as_root("sysctl").args(["-p", FILE]))?;
+    // sysctl reports success for a setting that it may not write.
+    ensure!(LowInotifyLimit::read().is_none(), "the kernel has not accepted the new value");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_low_limit_is_changed() {
+        assert_eq!(LowInotifyLimit::parse("128\n"), Some(LowInotifyLimit(128)));
+        for text in ["1024\n", "1048576\n", ""] {
+            assert_eq!(LowInotifyLimit::parse(text), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Whether this machine can run k3s beside its other programs. The checks are pure functions of what [`Server::read`] has found.
+
+use std::fs;
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+
+use super::check::Check;
+use super::k3s::{self, PodNetwork};
+use crate::cluster::disk::{self, Disk, GIB, size};
+use crate::host;
+
+/// Red Hat 8 has the oldest kernel that k3s supports.
+const KERNEL_MIN: (u32, u32) = (4, 18);
+/// The API server, its load balancer, containerd, kubelet, proxy, controllers and scheduler.
+const PORTS: [u16; 10] = [6443, 6444, 10010, 10248, 10249, 10250, 10256, 10257, 10258, 10259];
+/// k3s with its images, and those of Mycelium.
+const DISK_MIN: u64 = 3 * GIB;
+/// A subnet with `torch` takes about half of this.
+const DISK_COMFORTABLE: u64 = 20 * GIB;
+
+/// Files and outputs of the machine, as text.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Server {
+    pub(super) host_name: String,
+    kernel: String,
+    has_service_manager: bool,
+    /// Of cgroup v2. `None` with v1.
+    controllers: Option<String>,
+    /// `/proc/cgroups`
+    cgroups: String,
+    /// `/proc/meminfo`
+    memory: String,
+    /// `/proc/net/tcp` and `tcp6`
+    sockets: String,
+    /// `/proc/net/route`
+    routes: String,
+    /// `iptables --version`
+    iptables: String,
+    pub(super) has_ufw: bool,
+    free_bytes: u64,
+}
+
+struct Route<'a> {
+    interface: &'a str,
+    address: Ipv4Addr,
+    prefix: u32,
+}
+
+impl Server {
+    pub(super) fn read() -> Result<Self> {
+        ensure!(
+            cfg!(target_os = "linux"),
+            "kubectl is not configured for a cluster, and k3s needs Linux: run the command on your server, \
+             or set KUBECONFIG"
+        );
+        let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
+        let iptables = host::find("iptables").unwrap_or_else(|| "/usr/sbin/iptables".into());
+        Ok(Self {
+            host_name: read("/proc/sys/kernel/hostname").trim().into(),
+            kernel: read("/proc/sys/kernel/osrelease").trim().into(),
+            has_service_manager: host::find("systemctl").is_some() || Path::new("/sbin/openrc-run").exists(),
+            controllers: cgroup_controllers(),
+            cgroups: read("/proc/cgroups"),
+            memory: read("/proc/meminfo"),
+            sockets: read("/proc/net/tcp") + &read("/proc/net/tcp6"),
+            routes: read("/proc/net/route"),
+            iptables: host::run(Command::new(iptables).arg("--version")).unwrap_or_default(),
+            has_ufw: read("/etc/ufw/ufw.conf").lines().any(|line| line == "ENABLED=yes"),
+            free_bytes: disk::free_at(&k3s::data_directory())?,
+        })
+    }
+
+    pub(super) fn checks(&self, network: PodNetwork) -> Vec<Check> {
+        vec![self.kernel(), self.cgroups(), self.memory(), self.disk(), self.ports(), self.addresses(network)]
+    }
+
+    fn kernel(&self) -> Check {
+        let mut numbers = self.kernel.split(['.', '-']).map(|part| part.parse().unwrap_or(0));
+        if (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0)) < KERNEL_MIN {
+            return Check::failed("kernel", format!("Linux {} is too old: upgrade to 4.18 or newer", self.kernel));
+        }
+        if !self.has_service_manager {
+            return Check::failed(
+                "kernel",
+                "k3s needs systemd or OpenRC: use a physical or virtual machine, not a container",
+            );
+        }
+        Check::ok("kernel", format!("Linux {}", self.kernel))
+    }
+
+    fn cgroups(&self) -> Check {
+        let has_memory = match &self.controllers {
+            Some(names) => names.split_whitespace().any(|name| name == "memory"),
+            None => self.cgroups.lines().any(|line| line.starts_with("memory") && line.ends_with('1')),
+        };
+        if !has_memory {
+            let fix = "add `cgroup_enable=memory cgroup_memory=1` to the kernel's command line, and reboot";
+            return Check::failed("cgroups", format!("the memory controller is disabled: {fix}"));
+        }
+        if self.has_cgroup_v1() {
+            let fix = "add `systemd.unified_cgroup_hierarchy=1` to the kernel's command line before you upgrade k3s";
+            return Check::warning("cgroups", format!("v1 is deprecated, and needs an extra kubelet setting: {fix}"));
+        }
+        Check::ok("cgroups", "v2")
+    }
+
+    fn memory(&self) -> Check {
+        let line = self.memory.lines().find_map(|line| line.strip_prefix("MemAvailable:"));
+        let free = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok()).unwrap_or(0) * 1024;
+        let text = format!("{} are available", size(free));
+        let low = format!("{text}, but k3s needs 2 GiB in addition to your workloads: stop one of them, or add memory");
+        match free / GIB {
+            0 => Check::failed("memory", low),
+            1 => Check::warning("memory", low),
+            _ => Check::ok("memory", text),
+        }
+    }
+
+    fn disk(&self) -> Check {
+        let disk = Disk { free: self.free_bytes, limit: k3s::DISK_LIMIT_GIB * GIB, ..Disk::default() };
+        let fix = format!("free some space, or mount a larger disk at {}", k3s::data_directory().display());
+        match disk.room() {
+            ..DISK_MIN => Check::failed("disk", format!("{}: {fix}", disk.describe())),
+            DISK_MIN..DISK_COMFORTABLE => Check::warning("disk", format!("{}: {fix}", disk.describe())),
+            _ => Check::ok("disk", disk.describe()),
+        }
+    }
+
+    fn ports(&self) -> Check {
+        const LISTEN: &str = "0A";
+        let listens = |port: &&u16| {
+            let suffix = format!(":{port:04X}");
+            let mut rows = self.sockets.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+            rows.any(|row| matches!(row[..], [_, local, _, LISTEN, ..] if local.ends_with(&suffix)))
+        };
+        let taken: Vec<String> = PORTS.iter().filter(listens).map(u16::to_string).collect();
+        if taken.is_empty() {
+            return Check::ok("ports", "the ports that k3s needs are free");
+        }
+        let fix =
+            "stop the process that `sudo ss -ltnp` shows. If it is Kubernetes, set KUBECONFIG to use that cluster";
+        Check::failed("ports", format!("k3s needs {}: {fix}", taken.join(", ")))
+    }
+
+    fn routes(&self) -> impl Iterator<Item = Route<'_>> {
+        self.routes.lines().filter_map(|line| {
+            let row: Vec<&str> = line.split_whitespace().collect();
+            let number = |column: usize| u32::from_str_radix(row.get(column)?, 16).ok();
+            Some(Route {
+                interface: row.first()?,
+                address: number(1)?.to_ne_bytes().into(),
+                prefix: number(7)?.count_ones(),
+            })
+        })
+    }
+
+    fn addresses(&self, network: PodNetwork) -> Check {
+        // A VPN replaces the default route with two halves.
+        let collisions =
+            self.routes().filter(|route| route.prefix >= 8 && network.overlaps(route.address, route.prefix));
+        let Some(Route { interface, address, prefix }) = collisions.max_by_key(|route| route.prefix) else {
+            return Check::ok("addresses", format!("{network} is free for pods and Services"));
+        };
+        let text = format!("{network} overlaps {address}/{prefix} of {interface}");
+        let fix = "choose another /15 with --pod-network";
+        if prefix < PodNetwork::PREFIX {
+            Check::warning("addresses", format!("{text}: if you have machines in the smaller range, {fix}"))
+        } else {
+            Check::failed("addresses", format!("{text}: {fix}"))
+        }
+    }
+
+    /// The interface of the default route.
+    pub(super) fn public_interface(&self) -> &str {
+        self.routes().find(|route| route.prefix == 0).map_or("eth0", |route| route.interface)
+    }
+
+    pub(super) fn has_cgroup_v1(&self) -> bool {
+        self.controllers.is_none()
+    }
+
+    /// These versions add the same rules again and again, until the machine is slow.
+    pub(super) fn has_faulty_iptables(&self) -> bool {
+        (0..=4).any(|patch| self.iptables.split_whitespace().any(|word| word == format!("v1.8.{patch}")))
+    }
+}
+
+/// The controllers of cgroup v2. `None` with v1.
+pub(super) fn cgroup_controllers() -> Option<String> {
+    fs::read_to_string("/sys/fs/cgroup/cgroup.controllers").ok()
+}
+
+pub(super) fn root_check() -> Check {
+    if host::is_root() {
+        Check::ok("root", "you are root")
+    } else if host::find("sudo").is_some() {
+        Check::ok("root", "the k3s steps will run with sudo")
+    } else {
+        Check::failed("root", "k3s needs root: run the command as root, or install sudo")
+    }
+}
+
+#[cfg(test)]
+mod tests;

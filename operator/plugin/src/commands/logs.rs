@@ -1,0 +1,238 @@
+//! `logs`: the output of one program or of all. It follows a node across restarts and new pods, where kubectl ends with the container.
+
+use std::io::{self, BufRead as _, BufReader, Read};
+use std::process::{ExitCode, Stdio};
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use crds::v1alpha1::GROUP;
+use jiff::Timestamp;
+
+use crate::cluster::kubectl::Kubectl;
+use crate::cluster::last_lines;
+use crate::cluster::node::Node;
+use crate::output;
+use crate::output::own_errors;
+
+/// Lines of one node, and of each of several, without `--tail`.
+const TAIL_ONE: u32 = 100;
+const TAIL_EACH: u32 = 10;
+/// Each followed node needs a process of kubectl.
+const FOLLOWED_MAX: usize = 50;
+/// Longer lines are split. A progress bar never ends its line.
+const LINE_BYTES_MAX: u64 = 64 << 10;
+/// Time between two looks for the next run of a program.
+const PAUSE: Duration = Duration::from_secs(3);
+
+/// Print validator and miner logs.
+///
+/// Without NAME, prints the logs of every validator and miner in the namespace.
+#[derive(clap::Args)]
+#[command(after_help = "Examples:
+  # Follow all validators and miners, across restarts and updates
+  kubectl mycelium logs -A -f
+
+  # See why the last update was rolled back
+  kubectl mycelium logs val-1 --failed")]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
+pub(crate) struct Args {
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME.
+    name: Option<String>,
+    /// Print the logs of validators and miners in all namespaces.
+    #[arg(short = 'A', long, conflicts_with = "name")]
+    all_namespaces: bool,
+    /// Stream new lines until you press Ctrl-C. Follows up to 50 validators and miners.
+    #[arg(short, long)]
+    follow: bool,
+    /// Number of recent lines to show. Default: 100 for a single validator or miner, otherwise 10 each.
+    #[arg(long, value_name = "LINES")]
+    tail: Option<u32>,
+    /// Print the logs of a different container, such as `sidecar`.
+    #[arg(short, long)]
+    container: Option<String>,
+    /// Print the logs from before the container's last restart.
+    #[arg(short, long, conflicts_with = "follow")]
+    previous: bool,
+    /// Print the final log lines of the most recent failed pod that the operator removed.
+    #[arg(long, conflicts_with_all = ["follow", "previous", "container"])]
+    failed: bool,
+}
+
+pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
+    let nodes = match &args.name {
+        Some(name) => vec![Node::find(kubectl, name)?],
+        None => Node::list(kubectl, args.all_namespaces)?,
+    };
+    ensure!(!nodes.is_empty(), "no validators or miners found: -n selects a namespace, and -A all of them");
+    let log = |node: Node| {
+        let prefix = match (&args.name, args.all_namespaces) {
+            (Some(_), _) => String::new(),
+            (None, true) => format!("{}/{} | ", node.namespace(), node.reference()),
+            (None, false) => format!("{} | ", node.reference()),
+        };
+        let tail = args.tail.unwrap_or(if args.name.is_some() { TAIL_ONE } else { TAIL_EACH });
+        Log { kubectl: kubectl.in_namespace(node.namespace()), node, prefix, tail, container: args.container.clone() }
+    };
+    let logs: Vec<Log> = nodes.into_iter().map(log).collect();
+    if args.follow {
+        return follow_all(logs);
+    }
+
+    let mut has_printed = false;
+    for log in &logs {
+        let result = if args.failed { log.print_failed() } else { log.print_last(args.previous) };
+        match result {
+            Ok(()) => has_printed = true,
+            Err(error) if args.name.is_some() || error.is::<io::Error>() => return Err(error),
+            Err(error) => output::note(&format!("{}{error:#}", log.prefix)),
+        }
+    }
+    Ok(if has_printed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Ends when all nodes are deleted, or the output is closed.
+fn follow_all(logs: Vec<Log>) -> Result<ExitCode> {
+    ensure!(
+        logs.len() <= FOLLOWED_MAX,
+        "-f follows at most {FOLLOWED_MAX} validators and miners, but there are {}: enter a name, \
+         or select a namespace with -n",
+        logs.len()
+    );
+    let (sender, results) = mpsc::channel();
+    for log in logs {
+        let sender = sender.clone();
+        thread::spawn(move || sender.send(log.follow()));
+    }
+    drop(sender);
+    results.iter().collect::<Result<()>>().map(|()| ExitCode::SUCCESS)
+}
+
+/// The last lines of a program, for the dashboard.
+pub(crate) fn last(kubectl: &Kubectl, node: &Node, tail: u32) -> Result<Vec<String>> {
+    let mut lines = Vec::new();
+    stream(kubectl, node, None, &[format!("--tail={tail}")], |line| {
+        if lines.len() < tail as usize {
+            lines.push(plain(line));
+        }
+        Ok(())
+    })?;
+    Ok(lines)
+}
+
+struct Log {
+    kubectl: Kubectl,
+    node: Node,
+    prefix: String,
+    tail: u32,
+    container: Option<String>,
+}
+
+impl Log {
+    fn print(&self, line: &str) -> Result<()> {
+        output::print(&format!("{}{}\n", self.prefix, plain(line)))
+    }
+
+    fn print_last(&self, previous: bool) -> Result<()> {
+        let flags = [format!("--tail={}", self.tail), format!("--previous={previous}")];
+        stream(&self.kubectl, &self.node, self.container.as_deref(), &flags, |line| self.print(line))
+    }
+
+    fn print_failed(&self) -> Result<()> {
+        let last = last_lines::read(&self.kubectl, &self.node)?.pop_last();
+        let (revision, lines) = last.context(
+            "the operator has not removed any failed pod: --previous prints the log from before the last restart",
+        )?;
+        output::note(&format!("{}Last lines of a removed pod of revision {revision}:", self.prefix));
+        lines[lines.len().saturating_sub(self.tail as usize)..].iter().try_for_each(|line| self.print(line))
+    }
+
+    fn follow(mut self) -> Result<()> {
+        let (mut newest, mut last_error) = (None::<Timestamp>, String::new());
+        loop {
+            // The API server counts in whole seconds, so it repeats some lines.
+            let printed = newest;
+            let start =
+                printed.map_or_else(|| format!("--tail={}", self.tail), |time| format!("--since-time={time:.0}"));
+            let flags = [start, "--follow".into(), "--timestamps".into()];
+            let result = stream(&self.kubectl, &self.node, self.container.as_deref(), &flags, |line| {
+                let stamped = line.split_once(' ').and_then(|(time, text)| Some((time.parse().ok()?, text)));
+                let Some((time, text)) = stamped else { return self.print(line) };
+                newest = newest.max(Some(time));
+                if Some(time) > printed { self.print(text) } else { Ok(()) }
+            });
+            match result {
+                Err(error) if error.is::<io::Error>() => return Err(error),
+                Err(error) if error.to_string() != last_error => {
+                    last_error = error.to_string();
+                    output::note(&format!("{}Waiting for the log: {last_error}", self.prefix));
+                }
+                Ok(()) | Err(_) => {}
+            }
+
+            thread::sleep(PAUSE);
+            // A standby that takes over has another pod.
+            match self.kubectl.get::<Node>(&[&format!("{}.{GROUP}/{}", self.node.kind, self.node.name())]) {
+                Ok(node) => self.node = node,
+                Err(error) if error.to_string().contains("(NotFound)") => {
+                    output::note(&format!("{} was deleted.", self.node.reference()));
+                    return Ok(());
+                }
+                Err(_) => {}
+            }
+        }
+    }
+}
+
+/// A line that cannot control the terminal.
+fn plain(line: &str) -> String {
+    // A progress bar returns to the start of its line, and a terminal would show only the last state.
+    let last_state = line.rsplit('\r').next().unwrap_or(line);
+    output::line(&output::without_colours(last_state).replace('\t', "    "))
+}
+
+/// Passes each line of `kubectl logs` to `each`. Only an error of `each` is an [`io::Error`].
+fn stream(
+    kubectl: &Kubectl,
+    node: &Node,
+    container: Option<&str>,
+    flags: &[String],
+    mut each: impl FnMut(&str) -> Result<()>,
+) -> Result<()> {
+    let pod = node.pod().context(
+        "the validator or miner has no pod: `kubectl mycelium why` shows the cause, \
+         and --failed prints the log of the last failed pod",
+    )?;
+    let program = node.spec["sidecar"]["containers"][0]
+        .as_str()
+        .or(node.spec["template"]["spec"]["containers"][0]["name"].as_str());
+    let mut command = kubectl.command(&["logs", &format!("pod/{pod}")]);
+    command.args(flags).args(container.or(program).map(|name| format!("--container={name}")));
+    let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+    let mut child =
+        child.map_err(|error| anyhow!("cannot run kubectl: install it, and add its directory to PATH: {error}"))?;
+
+    let mut reader = BufReader::new(child.stdout.take().expect("the output is piped"));
+    let mut line = Vec::new();
+    while reader.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line).is_ok_and(|bytes| bytes > 0) {
+        if let Err(error) = each(String::from_utf8_lossy(&line).trim_end_matches(['\n', '\r'])) {
+            child.kill().and_then(|()| child.wait()).ok();
+            return Err(error);
+        }
+        line.clear();
+    }
+    let end = child.wait_with_output().map_err(|error| anyhow!("cannot wait for kubectl: {error}"))?;
+    ensure!(end.status.success(), "{}", own_errors(&end.stderr));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn line_keeps_its_text_and_loses_its_control_over_the_terminal() {
+        assert_eq!(plain("10%\r\x1b[32m90%\x1b[0m\tdone \x1b]0;title\x07"), r"90%    done \u{1b}]0;title\u{7}");
+    }
+}

@@ -1,0 +1,49 @@
+//! `restart`: a new pod, at a moment that the operator chooses.
+
+use anyhow::Result;
+use crds::v1alpha1::annotations::{CLEAN, RESTART};
+use crds::v1alpha1::conditions::UP_TO_DATE;
+
+use crate::cluster::kubectl::Kubectl;
+use crate::cluster::target::Target;
+use crate::cluster::wait::Wait;
+use crate::view::files;
+
+/// Restart a validator or miner as soon as it is safe.
+///
+/// The operator replaces the pod. Validators in the same group restart one at a time, so that the group keeps its
+/// quorum.
+#[derive(clap::Args)]
+#[command(after_help = "Examples:
+  kubectl mycelium restart val-1
+  kubectl mycelium restart miner/gpu-3 --now")]
+pub(crate) struct Args {
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME.
+    name: String,
+    /// Delete the pod immediately, without waiting for other validators or miners.
+    #[arg(long)]
+    now: bool,
+    /// Reinstall the current git commit from scratch. Only state.path stays in place. All other files are moved aside,
+    /// not deleted.
+    #[arg(long, conflicts_with = "now")]
+    clean: bool,
+    #[command(flatten)]
+    wait: Wait,
+}
+
+pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
+    let target = Target::find_managed(kubectl, &args.name)?;
+    files::check_clean(&target, args.clean)?;
+    if args.now {
+        target.pod()?;
+        target.kubectl.run(&["delete", "pod", &target.object_name(), "--wait=false"])?;
+    } else {
+        target.request(if args.clean { CLEAN } else { RESTART })?;
+    }
+    if !args.wait.is_on {
+        return target.say("restart requested");
+    }
+    let pod = target.until_ready(&args.wait.timeout, UP_TO_DATE, |_, pod| Ok(target.is_other(pod)))?;
+    target.say("restarted")?;
+    if args.clean { files::report(&target, &pod, true) } else { Ok(()) }
+}

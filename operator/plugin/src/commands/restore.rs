@@ -1,0 +1,188 @@
+//! `restore`: streams a local file into the program's directory, or into the store.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use crds::v1alpha1::conditions::UP_TO_DATE;
+use crds::v1alpha1::files::DATA_VOLUME;
+use serde_json::json;
+
+use super::backup::{Transfer, store_pod};
+use super::fleet;
+use crate::cluster::kubectl::Kubectl;
+use crate::cluster::sidecar::exec;
+use crate::cluster::target::Target;
+use crate::cluster::transfer::{Data, upload};
+use crate::cluster::volume_pod::{VolumePod, spec, state_volume};
+use crate::cluster::{first_start, state_gate, storage};
+use crate::output;
+
+/// Restore the whole fleet, one validator's or miner's data, or a store.
+///
+/// If the backup is corrupt, the command fails without changing anything.
+///
+/// `restore all` verifies the backup, shows a plan, and recreates all validators and miners, or only those that you
+/// name. They remain suspended until you run the command again with --old-server-is-off. Each then starts with the git
+/// commit or image that wrote its data.
+///
+/// `restore state` stops the validator or miner, replaces the directories contained in the archive, and starts it
+/// again. FILE can be any .tar.gz archive of a directory. After `import --wait-for-state`, the restore triggers the
+/// first start, and the archive must not contain a wallet key.
+///
+/// `restore store` restores a snapshot while all validators keep running.
+#[derive(clap::Args)]
+#[command(override_usage = "kubectl mycelium restore all [OPTIONS] <DIRECTORY> [NAME]...
+       kubectl mycelium restore state|store [OPTIONS] <NAME> <FILE>
+       kubectl mycelium restore state [OPTIONS] <NAME> --from <SET>")]
+#[command(after_help = "Examples:
+  # Recreate all validators and miners without starting them
+  kubectl mycelium restore all ~/mycelium-backup
+
+  # Start them once the old server is off
+  kubectl mycelium restore all ~/mycelium-backup --old-server-is-off
+
+  # Replace one validator's files from an archive
+  kubectl mycelium restore state val-1 scores.tar.gz --replace
+
+  # Restore the files that a rollback moved aside
+  kubectl mycelium restore state val-1 --from aside
+
+  # Restore a snapshot into an empty store
+  kubectl mycelium restore store val-1 store.db")]
+pub(crate) struct Args {
+    #[command(flatten)]
+    transfer: Transfer,
+    /// Local file to restore from. With `all`, the validators and miners to restore (default: all of them).
+    #[arg(value_name = "FILE")]
+    operands: Vec<PathBuf>,
+    /// With `state`, restore this saved file set instead of an archive. The current files are saved first.
+    /// `history --files` lists the sets.
+    #[arg(long, value_name = "SET")]
+    from: Option<String>,
+    /// Overwrite existing files or store keys. Without this flag, the destination must be empty.
+    #[arg(long)]
+    replace: bool,
+    /// Restore a file or directory that was wrongly detected as a wallet key.
+    #[arg(long, value_name = "PATH", value_delimiter = ',')]
+    not_a_key: Vec<String>,
+    #[command(flatten)]
+    fleet: fleet::RestoreFlags,
+}
+
+/// Where the files for `state` come from.
+#[derive(Clone, Copy)]
+enum Origin<'a> {
+    Archive(&'a Path),
+    Set(&'a str),
+}
+
+pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
+    let transfer = &args.transfer;
+    ensure!(args.from.is_none() || transfer.data == Data::State, "--from only works with `restore state`: remove it");
+    if transfer.data == Data::All {
+        let names: Vec<_> = args.operands.iter().map(|name| name.to_string_lossy().into_owned()).collect();
+        let request = fleet::Request { names, replace: args.replace, flags: &args.fleet, timeout: &transfer.timeout };
+        return fleet::restore(kubectl, Path::new(&transfer.name), &request);
+    }
+    ensure!(args.fleet == fleet::RestoreFlags::default(), "one of the flags only works with `restore all`: see --help");
+    let file = match (&args.operands[..], &args.from) {
+        ([file], None) => file,
+        ([], Some(set)) => {
+            let target = Target::find(kubectl, &transfer.name)?;
+            state(&target, Origin::Set(set), args)?;
+            return target.say(&format!(
+                "restored from the set `{set}`, and its previous files are saved in the set `before-restore`"
+            ));
+        }
+        _ => bail!("name one local file to restore, or pass --from with a saved set"),
+    };
+    let name = file.display();
+    ensure!(file.is_file(), "`{name}` is not a file: enter the name of a backup, or pass --from for a saved set");
+    ensure!(
+        transfer.data.is_whole(&open(file)?)?,
+        "`{name}` is damaged, incomplete, or not a backup of this kind: `state` takes a .tar.gz, \
+         and `store` a snapshot"
+    );
+    let target = Target::find(kubectl, &transfer.name)?;
+    if transfer.data == Data::State {
+        state(&target, Origin::Archive(file), args)?;
+    } else {
+        store(&target, open(file)?, args.replace)?;
+    }
+    target.say(&format!("restored from {name}"))
+}
+
+pub(super) fn store(target: &Target, snapshot: File, replace: bool) -> Result<()> {
+    let command = with_replace(&["snapshot", "restore", "-"], replace);
+    let (pod, activity) = (store_pod(target)?, format!("restoring the store of {}", target.node.network()));
+    upload(snapshot, &activity, |input| exec(&target.kubectl, &pod, &command, Some(input), Stdio::null()))
+}
+
+fn state(target: &Target, origin: Origin<'_>, args: &Args) -> Result<()> {
+    let timeout = &args.transfer.timeout;
+    let is_first = state_gate::is_closed(&target.kubectl, &target.node)?;
+    let mut target = target.clone();
+    // A suspended node gets no pod.
+    if let (Origin::Archive(file), true, false) = (origin, is_first, target.node.is_suspended()) {
+        first_start::refuse_keys(open(file)?, &args.not_a_key)?;
+        target = first_start::until_scheduled(&target, timeout)?;
+    }
+    if is_first || !target.node.is_suspended() {
+        target.check_managed()?;
+    }
+    let volume = VolumePod::start(&target, args.transfer.max_mib, timeout)?;
+    let limit = args.transfer.limit();
+    let import = |flags: &[&str]| match origin {
+        Origin::Archive(file) => {
+            let command = with_replace(&[&["import", &limit], flags].concat(), args.replace);
+            let verb = if flags.is_empty() { "restoring" } else { "checking" };
+            let activity = format!("{}: {verb} {}", target.node.reference(), file.display());
+            upload(open(file)?, &activity, |input| volume.state(&command, Some(input), Stdio::null()))
+        }
+        Origin::Set(set) => volume.state(&[&["restore-set", "--set", set], flags].concat(), None, Stdio::null()),
+    };
+    import(&["--dry-run"])?;
+    let claim = storage::data_claims(&target)?.remove(DATA_VOLUME);
+    let replace = || -> Result<()> {
+        target.until_stopped(timeout)?;
+        import(&[])?;
+        // A saved set comes from the same volume, so it brings back nothing that an earlier PVC had.
+        if let (Origin::Archive(_), Some(claim)) = (origin, &claim) {
+            storage::mark_filled(&target, claim);
+        }
+        Ok(())
+    };
+
+    let name = target.node.reference();
+    if target.node.is_suspended() {
+        output::note(&format!("{name} stays suspended until you set spec.suspend to false"));
+        return replace();
+    }
+    output::note(&format!("suspending {name}. If you interrupt this command, set spec.suspend to false again"));
+    target.patch_node(&json!({ "spec": { "suspend": true } }))?;
+    let mut imported = replace();
+    if is_first && imported.is_ok() {
+        imported = first_start::allow(&target);
+    }
+    let resumed = target.patch_node(&json!({ "spec": { "suspend": null } }));
+    drop(volume);
+    resumed.with_context(|| format!("{name} is still suspended: set spec.suspend to false"))?;
+    imported?;
+    output::note("the files are restored");
+    let pod = target.until_ready(timeout, UP_TO_DATE, |_, pod| Ok(target.is_other(pod)))?;
+    ensure!(
+        target.pod.is_none() || state_volume(spec(&pod)?) == state_volume(spec(target.pod()?)?),
+        "a failover switched the pod to another volume during the restore: run the command again"
+    );
+    Ok(())
+}
+
+fn open(file: &Path) -> Result<File> {
+    File::open(file).with_context(|| format!("cannot read `{}`", file.display()))
+}
+
+fn with_replace<'a>(words: &[&'a str], replace: bool) -> Vec<&'a str> {
+    words.iter().copied().chain(replace.then_some("--replace")).collect()
+}

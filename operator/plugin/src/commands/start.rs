@@ -1,0 +1,97 @@
+//! `start`: opens the gate of a node that waits for its data.
+
+use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::time::Duration;
+
+use anyhow::{Result, anyhow};
+use crds::v1alpha1::conditions::READY;
+use k8s_openapi::api::core::v1::ContainerPort;
+
+use super::prepare;
+use crate::cluster::first_start::{self, COPIED, COPYING};
+use crate::cluster::kubectl::Kubectl;
+use crate::cluster::state_gate;
+use crate::cluster::target::{Target, machine};
+use crate::cluster::volume_pod::containers;
+use crate::cluster::wait::Wait;
+
+/// Start an imported validator or miner for the first time.
+///
+/// Before you run this command, stop the old process and transfer its data with `copy`.
+#[derive(clap::Args)]
+#[command(after_help = "Examples:
+  kubectl mycelium start val-1")]
+pub(crate) struct Args {
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME.
+    name: String,
+    /// Start even if no data was copied, a copy is incomplete, or another process is listening on one of the pod's
+    /// ports.
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    wait: Wait,
+}
+
+pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
+    let target = Target::find_managed(kubectl, &args.name)?;
+    if !state_gate::is_closed(kubectl, &target.node)? {
+        return target.say("is not waiting for this command");
+    }
+    if !args.force {
+        check(&target, true).map_err(|refusal| anyhow!("{refusal}, or pass --force"))?;
+    }
+    open_gate(&target)?;
+    if args.wait.is_on {
+        target.until_ready(&args.wait.timeout, READY, |_, pod| Ok(target.is_other(pod)))?;
+    }
+    target.say("started")
+}
+
+/// Why a pod should not start yet.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Refusal {
+    #[error("the copy to `{0}` is incomplete: repeat it")]
+    IncompleteCopy(String),
+    #[error("no data was copied: run `kubectl mycelium copy`")]
+    NoData,
+    #[error("another process is listening on port {port} of {machine}, and would lose its connections: stop it")]
+    PortTaken { port: u16, machine: String },
+}
+
+pub(crate) fn check(target: &Target, needs_data: bool) -> Result<(), Refusal> {
+    let annotations = target.node.metadata.annotations.clone().unwrap_or_default();
+    if let Some((_, path)) = annotations.iter().find(|(name, _)| name.starts_with(COPYING)) {
+        return Err(Refusal::IncompleteCopy(path.clone()));
+    }
+    if needs_data && !annotations.contains_key(COPIED) {
+        return Err(Refusal::NoData);
+    }
+    refuse_taken_ports(target)
+}
+
+pub(crate) fn open_gate(target: &Target) -> Result<()> {
+    prepare::remove_pod(target)?;
+    first_start::allow(target)?;
+    // The kubelet would try the mount again only after up to two minutes.
+    target.kubectl.run(&["delete", "pod", &target.object_name(), "--ignore-not-found", "--wait=false"]).map(drop)
+}
+
+/// A host port would take the connections of the old program, without an error.
+fn refuse_taken_ports(target: &Target) -> Result<(), Refusal> {
+    let Some(pod) = target.pod.as_ref().filter(|_| state_gate::is_mounted(&target.node)) else { return Ok(()) };
+    let ip = pod.status.as_ref().and_then(|status| status.host_ip.as_ref()?.parse::<IpAddr>().ok());
+    let Some(ip) = ip else { return Ok(()) };
+    let ports = pod.spec.iter().flat_map(containers).flat_map(|container| container.ports.iter().flatten());
+    for port in ports.filter(|port| port.protocol.as_deref() == Some("TCP") && is_on(port, ip)) {
+        let Some(number) = port.host_port.and_then(|number| number.try_into().ok()) else { continue };
+        if TcpStream::connect_timeout(&SocketAddr::new(ip, number), Duration::from_secs(1)).is_ok() {
+            return Err(Refusal::PortTaken { port: number, machine: machine(pod).into() });
+        }
+    }
+    Ok(())
+}
+
+fn is_on(port: &ContainerPort, ip: IpAddr) -> bool {
+    let own = port.host_ip.as_ref().and_then(|own| own.parse::<IpAddr>().ok());
+    own.is_none_or(|own| own.is_unspecified() || own == ip)
+}

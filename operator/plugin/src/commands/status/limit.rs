@@ -1,0 +1,130 @@
+//! Says when the rate limit of the chain endpoint is short, and which nodes use it.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use crds::v1alpha1::GROUP;
+use crds::v1alpha1::conditions::ENDPOINT_SUFFICIENT;
+use serde_json::Value;
+
+use crate::cluster::kubectl::{Kubectl, List};
+use crate::cluster::node::Node;
+use crate::output;
+
+/// Time for each request. A gateway on a frozen machine does not answer.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Share of the gateway's rate from which the limit is used up. That rate is an estimate, which rises above the limit until a refusal.
+const USED_UP: f64 = 0.7;
+
+/// Number of the largest users that are shown.
+const ROWS_MAX: usize = 10;
+
+/// `None` if the limit is sufficient for these nodes, or the user may not read Networks.
+pub(super) fn report(kubectl: &Kubectl, nodes: &[Node]) -> Option<String> {
+    let in_time = || kubectl.until(Instant::now() + TIMEOUT);
+    let networks = in_time().get::<List<Value>>(&[&format!("networks.{GROUP}")]).ok()?.items;
+    let is_used = |network: &&Value| {
+        nodes
+            .iter()
+            .any(|node| network["metadata"]["name"] == node.spec["networkRef"]["name"].as_str().unwrap_or("default"))
+    };
+    let networks: Vec<_> = networks.iter().filter(is_used).collect();
+    let mut conditions = networks.iter().filter_map(|network| network["status"]["conditions"].as_array()).flatten();
+    let short = conditions.find(|condition| condition["type"] == ENDPOINT_SUFFICIENT && condition["status"] == "False");
+    if short.is_none() && networks.iter().all(|network| network["spec"]["chain"]["endpoints"][0].is_string()) {
+        return None;
+    }
+
+    let pods = |labels: &str| {
+        let selector = format!("--selector=app.kubernetes.io/name=mycelium{labels}");
+        in_time()
+            .get::<List<Value>>(&["pods", "--all-namespaces", &selector])
+            .map(|list| list.items)
+            .unwrap_or_default()
+    };
+    let mut metrics = Vec::new();
+    for pod in pods(",app.kubernetes.io/component=gateway") {
+        let (namespace, name) = (text(&pod["metadata"]["namespace"]), text(&pod["metadata"]["name"]));
+        let path = format!("--raw=/api/v1/namespaces/{namespace}/pods/{name}:9944/proxy/metrics");
+        metrics.extend(in_time().run(&["get", &path]).ok());
+    }
+    let cause = match short {
+        Some(condition) => text(&condition["message"]),
+        // The condition is about the operator's reads, which get their turn while a few busy programs wait.
+        None if metrics.iter().any(|one| is_used_up(one)) => {
+            "calls are queued at the gateway: make fewer calls, or use your own subtensor node"
+        }
+        None => return None,
+    };
+    Some(format!("\nYou are hitting the rate limit: {cause}\n{}", users(&metrics.join("\n"), &pods(""))))
+}
+
+/// Whether the clients of one gateway wait long, or take about all calls that it allows.
+fn is_used_up(metrics: &str) -> bool {
+    let value = |name| metrics.lines().find_map(|line| line.strip_prefix(name)?.parse::<f64>().ok()).unwrap_or(0.0);
+    let limit = value("mycelium_gateway_upstream_rate ");
+    let used: f64 = metrics.lines().filter_map(client_rate).map(|(_, rate)| rate).sum();
+    value("mycelium_gateway_budget_short ") > 0.0 || (limit > 0.0 && used >= USED_UP * limit)
+}
+
+fn users(metrics: &str, pods: &[Value]) -> String {
+    let mut by_address = BTreeMap::<&str, f64>::new();
+    for (address, rate) in metrics.lines().filter_map(client_rate) {
+        *by_address.entry(address).or_default() += rate;
+    }
+    let mut rates = Vec::from_iter(by_address);
+    if rates.is_empty() {
+        return "Cannot list the gateway's clients. This requires permission to list pods and to get pods/proxy."
+            .into();
+    }
+    rates.sort_by(|a, b| b.1.total_cmp(&a.1));
+    let total: f64 = rates.iter().map(|(_, rate)| rate).sum();
+    let mut rows = vec![["POD", "CALLS/S", "SHARE"].map(String::from).to_vec()];
+    for (address, rate) in rates.into_iter().take(ROWS_MAX) {
+        let name = match pods.iter().find(|pod| pod["status"]["podIP"] == address) {
+            Some(pod) => format!("{}/{}", text(&pod["metadata"]["namespace"]), text(&pod["metadata"]["name"])),
+            None => address.to_owned(),
+        };
+        rows.push(vec![name, format!("{rate:.2}"), format!("{:.0}%", 100.0 * rate / total)]);
+    }
+    output::table(&rows).join("\n")
+}
+
+fn client_rate(line: &str) -> Option<(&str, f64)> {
+    let (address, rate) = line.strip_prefix("mycelium_gateway_client_rate{address=\"")?.split_once("\"} ")?;
+    Some((address, rate.parse().ok()?))
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_program_can_use_up_the_limit_without_a_long_wait() {
+        for (is_short, limit, used, expected) in
+            [(0, 1.1, 0.9, true), (1, 1.0, 0.1, true), (0, 1.0, 0.3, false), (0, 0.0, 50.0, false)]
+        {
+            let metrics = format!(
+                "mycelium_gateway_budget_short {is_short}\nmycelium_gateway_upstream_rate {limit}\n\
+                 mycelium_gateway_client_rate{{address=\"10.0.0.1\"}} {used}\n"
+            );
+            assert_eq!(is_used_up(&metrics), expected, "{metrics}");
+        }
+    }
+
+    #[test]
+    fn largest_user_comes_first_and_an_unknown_one_keeps_its_address() {
+        let metrics = "mycelium_gateway_client_rate{address=\"10.0.0.1\"} 0.2\nmycelium_gateway_upstream_rate 1.0\n\
+                       mycelium_gateway_client_rate{address=\"10.0.0.2\"} 0.6\n";
+        let pod =
+            serde_json::json!({"metadata": {"namespace": "a", "name": "validator-b"}, "status": {"podIP": "10.0.0.2"}});
+        let table = users(metrics, &[pod]);
+        let cells: Vec<_> = table.split_whitespace().skip(3).collect();
+        assert_eq!(cells, ["a/validator-b", "0.60", "75%", "10.0.0.1", "0.20", "25%"]);
+    }
+}

@@ -1,0 +1,59 @@
+//! `update`: the newest release, without the usual waits.
+
+use anyhow::{Result, bail, ensure};
+use crds::v1alpha1::annotations::UPDATE_NOW;
+use crds::v1alpha1::conditions::{IMAGE_CURRENT, reason};
+
+use super::approve;
+use crate::cluster::kubectl::Kubectl;
+use crate::cluster::target::{Target, annotation, fingerprint, images};
+use crate::cluster::wait::{Progress, Wait};
+
+/// Install the latest release immediately.
+///
+/// The operator checks for the latest release that spec.updates follows, downloads it, and replaces the pod. It ignores
+/// the delay and the update window, and installs the release even if it was rolled back before.
+///
+/// spec.updates.requireApproval still applies. The new pod goes on trial, and is rolled back if it fails.
+#[derive(clap::Args)]
+#[command(mut_arg("timeout", |arg| arg.default_value(approve::TIMEOUT)), after_help = "Examples:
+  kubectl mycelium update val-1")]
+pub(crate) struct Args {
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME.
+    name: String,
+    #[command(flatten)]
+    wait: Wait,
+}
+
+pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
+    let target = Target::find_managed(kubectl, &args.name)?;
+    let name = target.node.reference();
+    ensure!(
+        target.node.spec["updates"].is_object(),
+        "{name} does not have auto-updates enabled: add `updates: {{}}` to its spec"
+    );
+    let target = target.until_settled(&args.wait.timeout)?;
+    target.request(UPDATE_NOW)?;
+    if !args.wait.is_on {
+        return target.say("update requested");
+    }
+
+    let mut was_answered = false;
+    let is_replaced = target.until(&args.wait.timeout, |now| {
+        let Some(pod) = now.pod.as_ref().filter(|pod| !target.is_other(pod)) else { return Ok(Progress::Done(true)) };
+        let Some(condition) = now.current(IMAGE_CURRENT) else { return Ok(now.explain(IMAGE_CURRENT)) };
+        // The operator ends the request first, and then writes the status.
+        let is_answered = std::mem::replace(&mut was_answered, annotation(pod, UPDATE_NOW).is_none());
+        match condition.reason.as_str() {
+            _ if !is_answered => Ok(now.explain(IMAGE_CURRENT)),
+            reason::AS_EXPECTED | reason::UPDATING => Ok(Progress::Done(false)),
+            _ => bail!("nothing has changed: {}", condition.message),
+        }
+    })?;
+    if !is_replaced {
+        return target.say(&format!("already runs the newest release: {}", images(target.pod()?)));
+    }
+    let before = fingerprint(target.pod()?);
+    let pod = target.until_ready(&args.wait.timeout, IMAGE_CURRENT, |_, pod| Ok(fingerprint(pod) != before))?;
+    target.say(&format!("runs {}", images(&pod)))
+}

@@ -1,0 +1,284 @@
+//! `why`: the first reason why a node earns nothing, its evidence, and the command that fixes it.
+
+mod evidence;
+mod fix;
+mod trust;
+
+use std::fmt::Write as _;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use crds::v1alpha1::Phase;
+use crds::v1alpha1::conditions::{IMAGE_CURRENT, SERVING, reason};
+use jiff::Timestamp;
+use serde::Serialize;
+use sidecar_util::http::{SubmissionBody, SubmissionState};
+
+use self::evidence::Evidence;
+use crate::cluster::kubectl::Kubectl;
+use crate::cluster::node::Node;
+use crate::cluster::operator;
+use crate::output::{self, Format};
+use crate::view::plot::{Difference, Plot};
+use crate::view::problems::{self, Health, Problem};
+use crate::view::requests::Requests;
+use crate::view::summary::Summary;
+
+/// Number of submissions in the answer.
+const SUBMISSIONS: usize = 5;
+/// Number of miners whose weight it compares with the consensus.
+const DIFFERENCES: usize = 5;
+/// Time for all requests to the pod. Its machine may be frozen, and the status alone has an answer.
+const EVIDENCE_MAX: Duration = Duration::from_secs(7);
+
+/// Explain why a validator or miner is not earning, and how to fix it.
+///
+/// Exits with code 2 if the validator or miner is failing.
+#[derive(clap::Args)]
+#[command(after_help = "Examples:
+  # Diagnose a validator
+  kubectl mycelium why my-validator
+
+  # Diagnose a miner, and print the result as JSON
+  kubectl mycelium why miner/my-miner -o json")]
+pub(crate) struct Args {
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME.
+    name: String,
+    /// Machine-readable output format.
+    #[arg(short, long)]
+    output: Option<Format>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Answer {
+    /// Set if no operator is running, which makes the rest out of date.
+    operator_outage: Option<String>,
+    #[serde(flatten)]
+    summary: Summary,
+    /// Command that fixes the first problem, or shows more about it.
+    fix: Option<String>,
+    other_problems: Vec<Problem>,
+    /// When the operator replaces the pod unless it works, and the rule behind that.
+    deadline: Option<String>,
+    /// The last ones, oldest first.
+    submissions: Vec<SubmissionBody>,
+    /// End of the program's log, if the cause is in the program.
+    log: Vec<String>,
+    /// What has become of a miner's requests.
+    requests: Option<Requests>,
+    /// What could explain a low vtrust, and the weights that differ most from the consensus.
+    possible_causes: Vec<String>,
+    differences: Vec<Difference>,
+    /// Features that most users want, but that the spec does not enable.
+    not_enabled: Vec<String>,
+    /// What could not be read, and why.
+    missing: Vec<String>,
+}
+
+pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
+    let node = Node::find(kubectl, &args.name)?;
+    let kubectl = kubectl.in_namespace(node.namespace());
+    let limited = kubectl.until(Instant::now() + EVIDENCE_MAX);
+    let mut evidence = Evidence::collect(&limited, &node);
+    let now = Timestamp::now();
+    let mut problems = evidence.explain(&node, problems::of(&node, now), now);
+    let health = problems::health(&problems);
+    let (mut possible_causes, mut differences) = (Vec::new(), Vec::new());
+    if problems.iter().any(|problem| problem.reason == problems::VTRUST_LOW) {
+        possible_causes = trust::causes(&node, now);
+        differences = Plot::differences(&evidence.keep("weights", Plot::read(&limited, &node)).unwrap_or_default());
+        differences.truncate(DIFFERENCES);
+    }
+    let problem = (!problems.is_empty()).then(|| problems.remove(0));
+    let answer = Answer {
+        operator_outage: operator::outage(&kubectl),
+        fix: problem.as_ref().map(|problem| fix::command(&kubectl, &node, &evidence, problem)),
+        log: problem.as_ref().map(|problem| evidence.log(&limited, &node, problem, now)).unwrap_or_default(),
+        summary: Summary { health, problem, ..Summary::of(&node, now) },
+        other_problems: problems,
+        deadline: deadline(&node),
+        submissions: evidence.submissions.split_off(evidence.submissions.len().saturating_sub(SUBMISSIONS)),
+        requests: Requests::of(&node, now),
+        possible_causes,
+        differences,
+        not_enabled: not_enabled(&node),
+        missing: evidence.missing,
+    };
+    match args.output {
+        Some(format) => format.print(&answer)?,
+        None => output::print(&text(&node, &answer, now)?)?,
+    }
+    Ok(ExitCode::from(if health == Health::Failing { 2 } else { 0 }))
+}
+
+fn text(node: &Node, answer: &Answer, now: Timestamp) -> Result<String> {
+    let sentence = output::line(&format!("{} {}", node.reference(), verdict(&answer.summary)));
+    let colour = match answer.summary.health {
+        Health::Failing => 31,
+        Health::Warning | Health::Suspended => 33,
+        Health::Ok => 32,
+    };
+    let has_worked = |one: &&SubmissionBody| one.state == SubmissionState::Finalized && one.reveal_problem.is_none();
+    let mut since_success = answer.submissions.iter().rev().take_while(|one| !has_worked(one));
+    let newest_error = since_success.find_map(|one| one.detail.clone().or(one.reveal_problem.clone()));
+    let others = answer.other_problems.iter().map(|problem| format!("{}: {}", problem.reason, problem.message));
+    let change =
+        node.condition(IMAGE_CURRENT).filter(|it| [reason::UPDATE_PENDING, reason::UPDATING].contains(&&*it.reason));
+    let has_mechanisms = node.status.neuron.as_ref().is_some_and(|neuron| !neuron.mechanisms.is_empty());
+    let sections = [
+        ("Run", answer.fix.iter().cloned().collect()),
+        ("Possible causes of the low vtrust", answer.possible_causes.clone()),
+        ("Largest differences from the consensus", trust::table(&answer.differences, has_mechanisms)),
+        (
+            if node.is_validator() {
+                "Dividends, before they are shared with delegators and parents"
+            } else {
+                "Earnings"
+            },
+            figures(node, &answer.summary),
+        ),
+        ("Requests", answer.requests.as_ref().map(Requests::lines).unwrap_or_default()),
+        ("Last submissions", submissions(&answer.submissions, now)),
+        ("Last chain error", newest_error.into_iter().collect()),
+        ("End of the log", answer.log.clone()),
+        ("Update", change.map(|change| change.message.clone()).into_iter().collect()),
+        ("Files", node.status.pod.iter().filter_map(|pod| pod.files.clone()).collect()),
+        ("Deadline", answer.deadline.iter().cloned().collect()),
+        ("Other problems", others.collect()),
+        ("Not enabled", answer.not_enabled.clone()),
+        ("Not available", answer.missing.clone()),
+    ];
+    let mut text = output::paint(&sentence, colour) + "\n";
+    if let Some(outage) = &answer.operator_outage {
+        text = format!("{}\n\nLast known state: {text}", output::paint(outage, 33));
+    }
+    for (title, lines) in sections.iter().filter(|(_, lines)| !lines.is_empty()) {
+        writeln!(text, "\n{title}:")?;
+        for line in lines {
+            writeln!(text, "  {}", output::line(line))?;
+        }
+    }
+    Ok(text)
+}
+
+fn verdict(summary: &Summary) -> String {
+    let Some(problem) = &summary.problem else {
+        return match (summary.weights_age_seconds, &summary.vtrust, summary.alpha_per_day) {
+            _ if summary.phase == Some(Phase::OnTrial) => {
+                "is on trial: the new pod has not yet shown that it works".into()
+            }
+            (Some(age), Some(vtrust), _) => {
+                format!("works: it set weights {} ago, and its vtrust is {vtrust}", output::duration(age))
+            }
+            (_, _, Some(alpha)) => format!("works: it earns {alpha:.2} alpha a day"),
+            _ => "works".into(),
+        };
+    };
+    problem.sentence(summary.health)
+}
+
+/// The API server drops `state:` and `updates:` without a word if their `{}` is missing.
+fn not_enabled(node: &Node) -> Vec<String> {
+    let mut notes = Vec::new();
+    let mut volumes = node.spec["template"]["spec"]["volumes"].as_array().into_iter().flatten();
+    let has_own_volume =
+        volumes.any(|volume| volume["persistentVolumeClaim"].is_object() || volume["hostPath"].is_object());
+    if node.is_validator() && !node.has_state() && !has_own_volume {
+        notes.push("Score files are lost when the pod is replaced. To keep them, add `state: {}` to the spec, with the braces.".into());
+    }
+    if node.spec["updates"].is_null() {
+        notes.push(
+            "New releases are not installed. For auto-updates, add `updates: {}` to the spec, with the braces.".into(),
+        );
+    }
+    notes
+}
+
+fn deadline(node: &Node) -> Option<String> {
+    let watchdog = node.status.watchdog.as_ref()?;
+    let when = match &watchdog.deadline_time {
+        Some(time) => time.0.to_string(),
+        None => format!("block {}", watchdog.deadline_block?),
+    };
+    Some(format!("{when}: {}", watchdog.deadline_rule?.explanation()))
+}
+
+/// What the owner of a node asks first.
+fn figures(node: &Node, summary: &Summary) -> Vec<String> {
+    let mut lines = Vec::new();
+    if let Some(alpha) = summary.alpha_per_day {
+        let tao = summary.tao_per_day.map(|tao| format!(", or {tao:.4} TAO")).unwrap_or_default();
+        lines.push(format!("per day, at the rate of the last epoch: {alpha:.2} alpha{tao}"));
+    }
+    if let Some(alpha) = summary.alpha_per_day_yesterday {
+        let change = summary.change.map(|change| format!(" ({} since)", output::change(change))).unwrap_or_default();
+        lines.push(format!("yesterday: {alpha:.2} alpha{change}"));
+    }
+    if let Some(restarts) = summary.restarts.filter(|restarts| *restarts > 0) {
+        lines.push(format!("restarts since yesterday: {restarts}"));
+    }
+    if !summary.is_miner() {
+        let others = node.status.epochs().0.last().and_then(|epoch| epoch.others_vtrust);
+        lines.extend(others.map(|vtrust| format!("median vtrust of the other validators: {vtrust:.4}")));
+        return lines;
+    }
+    match (summary.rank, summary.paid_miners) {
+        (Some(rank), Some(paid)) => lines.push(format!("rank: {rank} of {paid} paid miners")),
+        (None, Some(paid)) => lines.push(format!("rank: not among the {paid} paid miners")),
+        (_, None) => {}
+    }
+    if let Some(burn) = node.status.epochs().0.last().and_then(|epoch| epoch.burn).filter(|burn| *burn > 0.0) {
+        lines.push(format!("burned by the subnet: {:.0}% of the miners' emission", burn * 100.0));
+    }
+    lines.extend(summary.immunity_seconds.map(|seconds| format!("immunity left: {}", output::duration(seconds))));
+    lines.extend(
+        summary.replaced_after_registrations.map(|count| format!("registrations before it is deregistered: {count}")),
+    );
+    lines.extend(
+        summary.answer_age_seconds.map(|age| format!("last answer to a validator: {} ago", output::duration(age))),
+    );
+    lines.extend(node.condition(SERVING).map(|serving| format!("axon: {}", serving.message)));
+    lines
+}
+
+fn submissions(submissions: &[SubmissionBody], now: Timestamp) -> Vec<String> {
+    if submissions.is_empty() {
+        return Vec::new();
+    }
+    let row = |one: &SubmissionBody| {
+        let age = one.requested_at.parse::<Timestamp>().ok().map(|time| now.duration_since(time).as_secs().max(0));
+        [
+            age.map(|age| output::duration(age.unsigned_abs())),
+            Some(one.call.clone()),
+            Some(format!("{:?}", one.state).to_lowercase()),
+            one.block.map(|block| block.to_string()),
+            one.reveal_state.map(|state| format!("{state:?}").to_lowercase()),
+            one.reason.clone(),
+        ]
+        .map(|cell| cell.unwrap_or_else(|| "-".into()))
+    };
+    let header = ["AGE", "CALL", "STATE", "BLOCK", "REVEAL", "ERROR"].map(String::from);
+    output::table(&std::iter::once(header).chain(submissions.iter().map(row)).map(Vec::from).collect::<Vec<_>>())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn missing_state_and_updates_are_named() {
+        let own_volume = json!({ "template": { "spec": { "volumes": [{ "persistentVolumeClaim": {} }] } } });
+        for (spec, expected) in [
+            (json!({}), [true, true]),
+            (json!({ "state": {}, "updates": {} }), [false, false]),
+            (own_volume, [false, true]),
+        ] {
+            let notes = not_enabled(&Node { spec, ..problems::tests::validator(1, &[]) }).concat();
+            assert_eq!(["`state: {}`", "`updates: {}`"].map(|fix| notes.contains(fix)), expected);
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! What pod and sidecar add to the status of a node. Each part can be missing, because the pod is down or the user lacks a right.
+
+use anyhow::Result;
+use crds::v1alpha1::conditions::{self as c, reason};
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
+use sidecar_util::Hotkey;
+use sidecar_util::chain::is_weights_call;
+use sidecar_util::http::{StatusBody, SubmissionBody, SubmissionState, SubmissionsBody};
+
+use crate::cluster::kubectl::Kubectl;
+use crate::cluster::last_lines;
+use crate::cluster::node::Node;
+use crate::output::without_colours;
+use crate::view::problems::{self, Health, Problem};
+
+/// The status is older than the chain.
+pub(super) const STATUS_OUTDATED: &str = "StatusOutdated";
+/// The kubelet also forgets the crashes of a container after this time.
+const CRASH_RECENT: SignedDuration = SignedDuration::from_mins(10);
+/// A shorter run with exit code 0 is more likely a failed start than a round of work.
+const ROUND_MIN: SignedDuration = SignedDuration::from_mins(1);
+/// Problems that keep even a perfect pod from earning. Problems of the pod and of its submissions follow them.
+const OF_NEURON: [&str; 6] =
+    [c::SUSPENDED, c::HOTKEY_RESERVED, c::CHAIN_SYNCED, c::REGISTERED, c::STAKE_SUFFICIENT, c::VALIDATOR_PERMIT];
+
+#[derive(Default)]
+pub(super) struct Evidence {
+    pod: Option<Pod>,
+    sidecar: Option<StatusBody>,
+    /// Oldest first.
+    pub(super) submissions: Vec<SubmissionBody>,
+    pub(super) missing: Vec<String>,
+}
+
+impl Evidence {
+    pub(super) fn collect(kubectl: &Kubectl, node: &Node) -> Self {
+        let mut evidence = Self::default();
+        let Some(pod) = node.pod() else { return evidence };
+        evidence.pod = evidence.keep("pod", kubectl.get(&[&format!("pod/{pod}")]));
+        evidence.sidecar = evidence.keep("sidecar", node.ask_sidecar(kubectl, &["status"]));
+        if evidence.sidecar.is_some() {
+            let list: Option<SubmissionsBody> =
+                evidence.keep("submissions", node.ask_sidecar(kubectl, &["submissions"]));
+            evidence.submissions = list.map(|list| list.submissions).unwrap_or_default();
+        }
+        evidence
+    }
+
+    pub(super) fn keep<T>(&mut self, what: &str, result: Result<T>) -> Option<T> {
+        let first_line = |error: anyhow::Error| format!("{error:#}").lines().next().unwrap_or_default().to_owned();
+        result.map_err(|error| self.missing.push(format!("{what}: {}", first_line(error)))).ok()
+    }
+
+    /// Adds the causes that the resource does not show to its problems.
+    pub(super) fn explain(&self, node: &Node, mut problems: Vec<Problem>, now: Timestamp) -> Vec<Problem> {
+        for problem in &mut problems {
+            let detail = match problem.reason.as_str() {
+                problems::FEE_UNPAID => self.payer().map(|payer| {
+                    format!("the last submission failed, because the fee could not be paid: transfer TAO to {payer}")
+                }),
+                problems::SIDECAR_NOT_SYNCED => self.sidecar.as_ref().and_then(|sidecar| sidecar.chain.error.clone()),
+                _ => None,
+            };
+            problem.message = detail.unwrap_or_else(|| problem.message.clone());
+        }
+        let rollback = problems::rollback(&node.status);
+        let is_rollback = |problem: &Problem| rollback.as_ref() == Some(problem);
+        let crash = self.crash(now).filter(|(container, _)| !is_beside_validator(node, &container.name));
+        if let Some(crash) = crash.map(|(container, end)| crash_problem(container, end)) {
+            problems.retain(|problem| ![reason::POD_FAILING, reason::POD_STARTING].contains(&problem.reason.as_str()));
+            let is_of_neuron = |problem: &&Problem| {
+                let mut conditions = OF_NEURON.iter().filter_map(|type_| node.condition(type_));
+                conditions.any(|condition| condition.reason == problem.reason) || is_rollback(problem)
+            };
+            problems.insert(problems.iter().take_while(is_of_neuron).count(), crash);
+        }
+        if let Some(cause) = self.refused_weights().or_else(|| self.outdated(node, &problems)) {
+            let is_cause = |problem: &&Problem| {
+                (problem.health != Health::Warning && !problem.is_symptom()) || is_rollback(problem)
+            };
+            problems.insert(problems.iter().take_while(is_cause).count(), cause);
+        }
+        problems
+    }
+
+    /// The account that could not pay a fee. The sidecar names it in the text of the failure.
+    pub(super) fn payer(&self) -> Option<&str> {
+        let failed = self.submissions.iter().rev().find(|one| one.reason.as_deref() == Some("Payment"))?;
+        failed.detail.as_ref()?.split(' ').find(|word| word.parse::<Hotkey>().is_ok())
+    }
+
+    /// The chain's error for the last weights. Many programs try too early, and succeed later.
+    fn refused_weights(&self) -> Option<Problem> {
+        let is_too_early = |reason: &str| reason.ends_with("TooFast") || reason == "RateLimitExceeded";
+        let last = self.submissions.iter().rev().find(|one| {
+            is_weights_call(&one.call)
+                && !matches!(one.state, SubmissionState::Queued | SubmissionState::Sent)
+                && !one.reason.as_deref().is_some_and(is_too_early)
+        })?;
+        let reason =
+            last.reason.as_deref().filter(|reason| last.state == SubmissionState::Failed && *reason != "Payment")?;
+        // The detail ends with the fix. The answer shows the whole of it further down.
+        let fix = last.detail.as_deref().and_then(|detail| detail.rsplit("; ").next()).unwrap_or_default();
+        Some(Problem::new(Health::Failing, reason, format!("the last weights were refused: {fix}")))
+    }
+
+    /// Weights look late in every status while the operator is down.
+    fn outdated(&self, node: &Node, problems: &[Problem]) -> Option<Problem> {
+        let sidecar = self.sidecar.as_ref()?;
+        let oldest = sidecar.mechanisms.iter().filter_map(|mechanism| mechanism.weights_age_blocks).max()?;
+        let block = sidecar.chain.block?.checked_sub(oldest)?;
+        let message = format!(
+            "the status is out of date, because the sidecar sees newer weights from block {block}: check the operator"
+        );
+        (problems.iter().any(Problem::is_symptom) && block > node.status.neuron.as_ref()?.last_weights_block)
+            .then(|| Problem::new(Health::Warning, STATUS_OUTDATED, message))
+    }
+
+    /// A container that keeps ending. The status misses it at the moments in which it runs.
+    fn crash(&self, now: Timestamp) -> Option<(&ContainerStatus, &ContainerStateTerminated)> {
+        let status = self.pod.as_ref()?.status.as_ref()?;
+        let containers = status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
+        containers.filter(|container| container.restart_count >= 2).find_map(|container| {
+            let mut runs = container.state.iter().chain(&container.last_state);
+            let end = runs.find_map(|state| state.terminated.as_ref())?;
+            let (started, finished) = (end.started_at.as_ref()?.0, end.finished_at.as_ref()?.0);
+            let is_loop =
+                finished.duration_since(started) < CRASH_RECENT && now.duration_since(finished) < CRASH_RECENT;
+            // An init container that has succeeded at last is done.
+            let is_done = end.exit_code == 0 && container.ready;
+            // Some validators exit after each round.
+            let is_round = end.exit_code == 0 && finished.duration_since(started) >= ROUND_MIN;
+            (is_loop && !is_done && !is_round).then_some((container, end))
+        })
+    }
+
+    /// The arguments of kubectl for the log that explains a crash, or else for that of the program.
+    pub(super) fn log_args(&self, pod: &str, now: Timestamp) -> Vec<String> {
+        let mut args = vec!["logs".to_owned(), format!("pod/{pod}")];
+        if let Some((container, _)) = self.crash(now) {
+            args.push(format!("--container={}", container.name));
+            let runs = container.state.as_ref().is_some_and(|state| state.running.is_some());
+            args.extend(runs.then(|| "--previous".into()));
+        }
+        args
+    }
+
+    /// The end of the log, if the cause of the problem is in the program. After a rollback, it is that of the failed pod.
+    pub(super) fn log(&mut self, kubectl: &Kubectl, node: &Node, problem: &Problem, now: Timestamp) -> Vec<String> {
+        if [reason::ROLLED_BACK, reason::UPDATE_FAILED].contains(&&*problem.reason) {
+            let all = self.keep("last lines of the failed pod", last_lines::read(kubectl, node)).unwrap_or_default();
+            let failed = node.status.history.iter().rfind(|entry| entry.result.is_barred());
+            return failed
+                .and_then(|entry| all.get(&entry.revision))
+                .map_or(Vec::new(), |lines| last_lines::end_of(lines).into());
+        }
+        let is_in_program = problem.is_symptom()
+            || [reason::POD_FAILING, reason::HOOK_NOT_LOADED, reason::ROLLBACK_FAILED].contains(&&*problem.reason)
+            || [reason::NOT_LISTENING, reason::REQUESTS_FAILING, problems::REQUESTS_LOST].contains(&&*problem.reason);
+        let Some(pod) = node.pod().filter(|_| is_in_program) else { return Vec::new() };
+        let args = self.log_args(pod, now);
+        let args: Vec<&str> = args.iter().map(String::as_str).chain(["--tail=10", "--limit-bytes=8192"]).collect();
+        self.keep("log", kubectl.run(&args)).iter().flat_map(|log| log.lines()).map(without_colours).collect()
+    }
+}
+
+/// The status tells whether such a container keeps the program from working.
+fn is_beside_validator(node: &Node, container: &str) -> bool {
+    let mut others = node.spec["template"]["spec"]["containers"].as_array().into_iter().flatten().skip(1);
+    let mut programs = node.spec["sidecar"]["containers"].as_array().into_iter().flatten();
+    node.kind == "Validator" && others.any(|one| one["name"] == container) && programs.all(|name| name != container)
+}
+
+fn crash_problem(container: &ContainerStatus, end: &ContainerStateTerminated) -> Problem {
+    let ContainerStatus { name, restart_count, .. } = container;
+    let last_line = end.message.as_deref().and_then(|message| message.trim_end().lines().next_back());
+    let cause = match end.reason.as_deref() {
+        Some("OOMKilled") => "because it ran out of memory: raise its memory limit".to_owned(),
+        _ => format!("after exit code {}: {}", end.exit_code, last_line.unwrap_or("see its log for the cause")),
+    };
+    let message = format!("container `{name}` has restarted {restart_count} times, the last time {cause}");
+    Problem::new(Health::Failing, reason::POD_FAILING, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::view::problems::tests::{NOW, validator};
+
+    fn reasons(evidence: &Evidence, node: &Node) -> Vec<String> {
+        evidence.explain(node, problems::of(node, NOW), NOW).into_iter().map(|problem| problem.reason).collect()
+    }
+
+    fn with_weights(results: &[(&str, Option<&str>)]) -> Result<Evidence> {
+        let one = |(state, reason): &(&str, Option<&str>)| json!({ "idempotency_key": "", "call": "set_weights", "requested_at": "", "state": state, "reason": reason });
+        Ok(Evidence { submissions: serde_json::from_value(results.iter().map(one).collect())?, ..Evidence::default() })
+    }
+
+    #[test]
+    fn log_loses_only_its_colours() {
+        assert_eq!(without_colours("a \x1b[1;34mINFO\x1b[0m \x1b[2Jb"), "a INFO \x1b[2Jb");
+    }
+
+    #[test]
+    fn only_the_last_result_that_was_not_too_early_counts() -> Result<()> {
+        let (good, early) = (("finalized", None), ("failed", Some("SettingWeightsTooFast")));
+        let bad = ("failed", Some("WeightVecLengthIsLow"));
+        let late = validator(800, &[]);
+        assert_eq!(
+            reasons(&with_weights(&[good, bad, early, ("sent", None)])?, &late),
+            ["WeightVecLengthIsLow", "WeightsLate"]
+        );
+        assert_eq!(reasons(&with_weights(&[bad, good, early])?, &late), ["WeightsLate"]);
+        Ok(())
+    }
+
+    #[test]
+    fn crash_loop_is_found_while_the_container_runs() -> Result<()> {
+        let with_run = |started: i64, finished: i64| -> Result<Evidence> {
+            let ago = |minutes| NOW - SignedDuration::from_mins(minutes);
+            let end: Value = json!({ "exitCode": 137, "startedAt": ago(started), "finishedAt": ago(finished) });
+            let container =
+                json!({ "name": "main", "restartCount": 3, "ready": true, "lastState": { "terminated": end } });
+            let pod = serde_json::from_value(json!({ "status": { "containerStatuses": [container] } }))?;
+            Ok(Evidence { pod: Some(pod), ..Evidence::default() })
+        };
+        let unregistered = [c::READY, c::REGISTERED].map(|type_| (type_, "False", reason::NOT_REGISTERED));
+        assert_eq!(reasons(&with_run(2, 1)?, &validator(800, &[])), ["PodFailing", "WeightsLate"]);
+        assert_eq!(reasons(&with_run(2, 1)?, &validator(1, &unregistered)), ["NotRegistered", "PodFailing"]);
+        assert!(reasons(&with_run(600, 1)?, &validator(1, &[])).is_empty(), "one crash after hours");
+        assert!(reasons(&with_run(61, 60)?, &validator(1, &[])).is_empty(), "it has run for an hour since");
+        Ok(())
+    }
+}

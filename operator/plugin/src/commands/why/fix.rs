@@ -1,0 +1,257 @@
+//! The command that fixes a problem. If no command can, the one that shows most about it.
+
+use crds::v1alpha1::conditions::{self as c, reason};
+use crds::v1alpha1::source::INSTALL;
+use crds::v1alpha1::week::FallCause;
+use crds::v1alpha1::{GROUP, Phase};
+use jiff::Timestamp;
+use serde_json::Value;
+
+use super::evidence::{Evidence, STATUS_OUTDATED};
+use crate::cluster::kubectl::Kubectl;
+use crate::cluster::node::Node;
+use crate::cluster::state_gate;
+use crate::commands::install::k3s;
+use crate::output::shell;
+use crate::view::problems::{self, Problem};
+
+/// The chain accepts the weights only from another release of the program.
+const PROGRAM_OUTDATED: &str = "ProgramOutdated";
+/// Dividends have fallen because stake has left the hotkey.
+const STAKE_LEFT: &str = "StakeLeft";
+
+/// The reason that selects the command. For a lost commit, it depends on the check that the commit has failed.
+fn cause<'a>(node: &'a Node, problem: &'a Problem) -> &'a str {
+    let check = node.status.lost_commits.first().and_then(|lost| lost.reason.as_deref());
+    match (problem.reason.as_str(), check) {
+        ("IncorrectWeightVersionKey" | "CommitRevealEnabled", _) => PROGRAM_OUTDATED,
+        (reason::COMMIT_LOST, Some(check)) => match check {
+            "NotEnoughStakeToSetWeights" | "NeuronNoValidatorPermit" => check,
+            "HotKeyNotRegisteredInSubNet" => reason::NOT_REGISTERED,
+            // The subnet has changed since the commit, so new weights of the same program can pass.
+            "UidsLengthExceedUidsInSubNet" | "UidVecContainInvalidOne" | "SettingWeightsTooFast" => reason::COMMIT_LOST,
+            _ => PROGRAM_OUTDATED,
+        },
+        (problems::EARNINGS_FELL, _) if problem.has_cause(FallCause::Stake) => STAKE_LEFT,
+        (other, _) => other,
+    }
+}
+
+/// A line for a shell. Words in capitals are for the user to fill in.
+pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, problem: &Problem) -> String {
+    let flags = kubectl.flags();
+    let with_flags =
+        |words: &[&str]| shell(["kubectl"].iter().chain(words).copied().chain(flags.iter().map(String::as_str)));
+    let name = node.reference();
+    let netuid = node.status.netuid.map_or_else(|| "NETUID".into(), |netuid| netuid.to_string());
+    let has = |type_: &str, reason: &str| node.condition(type_).is_some_and(|condition| condition.reason == reason);
+    let log = |pod: &str| {
+        with_flags(&evidence.log_args(pod, Timestamp::now()).iter().map(String::as_str).collect::<Vec<_>>())
+    };
+
+    if let Some(command) = for_data(kubectl, node, problem, with_flags).or_else(|| on_machine(node, problem)) {
+        return command;
+    }
+    match (cause(node, problem), node.pod()) {
+        _ if problem.is_shared_loss() => format!("btcli query metagraph --netuid {netuid} # you have nothing to fix"),
+        (reason::NOT_REGISTERED, _) => {
+            format!("btcli subnet register --netuid {netuid} --wallet-name WALLET --hotkey HOTKEY")
+        }
+        (
+            reason::BELOW_MINIMUM_STAKE
+            | STAKE_LEFT
+            | reason::NO_VALIDATOR_PERMIT
+            | "NotEnoughStakeToSetWeights"
+            | "NeuronNoValidatorPermit",
+            _,
+        ) => {
+            let hotkey = node.status.hotkey.as_deref().unwrap_or("HOTKEY");
+            shell(["btcli", "stake", "add", "--netuid", &netuid, "--wallet-name", "WALLET", "--hotkey", hotkey])
+        }
+        (problems::FEE_UNPAID, _) => {
+            format!("btcli wallet transfer --wallet-name WALLET --dest {}", evidence.payer().unwrap_or("ACCOUNT"))
+        }
+        (problems::FOREIGN_SIGNER | reason::PREVIOUS_POD_ACTIVE, _) => with_flags(&["mycelium", "acknowledge", &name]),
+        (reason::SUSPENDED, _) => {
+            with_flags(&["patch", &name, "--type=merge", "--patch", r#"{"spec":{"suspend":false}}"#])
+        }
+        // A new release is the usual cure.
+        (reason::AWAITING_APPROVAL | PROGRAM_OUTDATED | reason::COMMIT_LOST, _)
+            if has(c::IMAGE_CURRENT, reason::AWAITING_APPROVAL) =>
+        {
+            with_flags(&["mycelium", "approve", &name])
+        }
+        (PROGRAM_OUTDATED | reason::COMMIT_LOST, _)
+            if has(c::IMAGE_CURRENT, reason::UPDATE_PENDING) || has(c::IMAGE_CURRENT, reason::UPDATE_FAILED) =>
+        {
+            with_flags(&["mycelium", "update", &name])
+        }
+        (reason::ROLLED_BACK | reason::UPDATE_FAILED, _) => with_flags(&["mycelium", "retry", &name]),
+        (reason::COMMIT_LOST, _) => with_flags(&["mycelium", "restart", &name]),
+        (
+            PROGRAM_OUTDATED
+            | reason::HOOK_NOT_LOADED
+            | reason::INVALID_FIELD
+            | reason::SOURCE_UNRESOLVED
+            | reason::COLDKEY_MISMATCH
+            | reason::HOTKEY_SWAPPED
+            | reason::HOTKEY_IN_USE
+            | reason::SIGNATURE_REFUSED
+            | reason::NETWORK_NOT_FOUND
+            | problems::AXON_UNREACHABLE
+            | problems::REQUESTS_TOO_LARGE,
+            _,
+        ) => with_flags(&["edit", &name]),
+        (problems::NO_STATUS | STATUS_OUTDATED, _) => {
+            with_flags(&["get", "pods", "--all-namespaces", "--selector=app.kubernetes.io/component=operator"])
+        }
+        (reason::METAGRAPH_UNREADABLE, _) => "kubectl mycelium install # after upgrading the plugin".into(),
+        (cause, _) if has(c::CHAIN_SYNCED, cause) => {
+            let network = node.spec["networkRef"]["name"].as_str().unwrap_or("default");
+            other_endpoint(kubectl, network)
+                .unwrap_or_else(|| with_flags(&["edit", &format!("network.{GROUP}"), network]))
+        }
+        (problems::VTRUST_LOW | problems::EARNINGS_FELL, _) if has(c::IMAGE_CURRENT, reason::UPDATE_PENDING) => {
+            with_flags(&["mycelium", "update", &name])
+        }
+        (problems::VTRUST_LOW | problems::REQUESTS_LOST | problems::EARNINGS_FELL, _) => {
+            with_flags(&["mycelium", "logs", &name])
+        }
+        (reason::NOT_LISTENING, _) => with_flags(&["mycelium", "restart", &name]),
+        (cause, Some(pod)) if has(c::SERVING, cause) => log(pod),
+        (
+            reason::POD_UNSCHEDULABLE | reason::POD_STARTING | reason::WAITING_FOR_MACHINE | problems::PROBE_FAILING,
+            Some(pod),
+        ) => with_flags(&["describe", "pod", pod]),
+        (reason::INSTALLING, Some(pod)) => with_flags(&["logs", pod, &format!("--container={INSTALL}"), "--follow"]),
+        (problems::SIDECAR_NOT_SYNCED, Some(pod)) => with_flags(&["logs", pod, "--container=sidecar"]),
+        (
+            reason::POD_FAILING
+            | reason::SIDE_CONTAINER_FAILING
+            | reason::ROLLBACK_FAILED
+            | reason::AXON_NOT_PUBLISHED
+            | problems::NO_INCENTIVE,
+            Some(pod),
+        ) => log(pod),
+        (problems::WEIGHTS_LATE, _) if node.status.phase == Some(Phase::OnTrial) => {
+            format!("{} # unless the log shows that it is still warming up", with_flags(&["mycelium", "undo", &name]))
+        }
+        (_, Some(pod)) if problem.is_symptom() => log(pod),
+        _ => with_flags(&["describe", &name]),
+    }
+}
+
+/// The command for a problem that only the machine itself shows or repairs.
+fn on_machine(node: &Node, problem: &Problem) -> Option<String> {
+    match problem.reason.as_str() {
+        reason::MACHINE_RENAMED => {
+            let old = node.status.pod.as_ref().and_then(|pod| pod.node.as_deref());
+            Some(format!("{} # on that server, for k3s", k3s::command_for_name(old.unwrap_or("OLD_NAME"))))
+        }
+        reason::PORT_IN_USE => Some("sudo ss --listening --tcp --numeric --processes # on that machine".into()),
+        problems::DISK_FILLING => Some("df -h # on the pod's Kubernetes node".into()),
+        _ => None,
+    }
+}
+
+/// The command for a pod that waits for its data.
+fn for_data(
+    kubectl: &Kubectl,
+    node: &Node,
+    problem: &Problem,
+    with_flags: impl Fn(&[&str]) -> String,
+) -> Option<String> {
+    let name = node.reference();
+    let is_starting = problem.reason == reason::POD_STARTING && state_gate::is_mounted(node);
+    if is_starting && state_gate::is_closed(kubectl, node).unwrap_or(false) {
+        let prepare = with_flags(&["mycelium", "prepare", &name]);
+        return Some(format!(
+            "{prepare} # the pod is waiting for its data: next, stop the old process, and run `copy` and `start`"
+        ));
+    }
+    // The kubelet names the ConfigMap that is missing.
+    let lacks_state = state_gate::of(node).is_some_and(|gate| problem.message.contains(&gate));
+    lacks_state.then(|| with_flags(&["mycelium", "restore", "state", &name, "ARCHIVE"]))
+}
+
+/// The upgrade of the chart that sets other endpoints, unless they are a field of the user's own Network.
+fn other_endpoint(kubectl: &Kubectl, network: &str) -> Option<String> {
+    let get = |name: &str| kubectl.get::<Value>(&[&format!("networks.{GROUP}/{name}")]).ok();
+    let network = get(network)?;
+    let has_own = network["spec"]["chain"]["endpoints"].as_array().is_some_and(|endpoints| !endpoints.is_empty());
+    let of_chart = if has_own { network } else { get("default").unwrap_or_default() };
+    let annotation = |name: &str| of_chart["metadata"]["annotations"][format!("meta.helm.sh/release-{name}")].as_str();
+    let release = annotation("name").or((!has_own).then_some("mycelium"))?;
+    let namespace = annotation("namespace").unwrap_or("mycelium-system");
+    let value = format!("{}.endpoints={{wss://ENDPOINT}}", if has_own { "network" } else { "gateway" });
+    let cluster: Vec<String> = kubectl
+        .flags()
+        .iter()
+        .filter_map(|flag| match flag.split_once('=')? {
+            ("--context", context) => Some(format!("--kube-context={context}")),
+            ("--kubeconfig", _) => Some(flag.clone()),
+            _ => None,
+        })
+        .collect();
+    let words =
+        ["helm", "upgrade", release, "charts/mycelium", "--namespace", namespace, "--reuse-values", "--set", &value];
+    Some(shell(words.into_iter().chain(cluster.iter().map(String::as_str))))
+}
+
+#[cfg(test)]
+mod tests {
+    use crds::v1alpha1::LostCommitStatus;
+
+    use super::*;
+    use crate::view::problems::Health;
+    use crate::view::problems::tests::{NOW, validator};
+
+    #[test]
+    fn late_weights_in_a_trial_name_undo() {
+        for (phase, names_undo) in [(Phase::OnTrial, true), (Phase::Working, false)] {
+            let mut node = validator(800, &[]);
+            node.status.phase = Some(phase);
+            let late = crds::v1alpha1::problems::rank(&node.status, true, NOW).remove(0);
+            let fix = command(&Kubectl::default(), &node, &Evidence::default(), &late);
+            assert_eq!([late.message.contains("undo"), fix.contains("undo")], [names_undo; 2], "{late:?}");
+        }
+    }
+
+    #[test]
+    fn command_for_lower_earnings_follows_their_cause() {
+        let release = [(c::IMAGE_CURRENT, "False", reason::UPDATE_PENDING)];
+        for (cause, conditions, start) in [
+            (FallCause::Burn, &release[..], "btcli query metagraph --netuid 7"),
+            (FallCause::SubnetEmission, &[], "btcli query metagraph"),
+            (FallCause::Stake, &release, "btcli stake add"),
+            (FallCause::Vtrust, &release, "kubectl mycelium update"),
+            (FallCause::Rank, &[], "kubectl mycelium logs"),
+        ] {
+            let problem = Problem {
+                cause: Some(cause.name().into()),
+                ..Problem::new(Health::Warning, problems::EARNINGS_FELL, "")
+            };
+            let fix = command(&Kubectl::default(), &validator(1, conditions), &Evidence::default(), &problem);
+            assert!(fix.starts_with(start), "{cause:?}: {fix}");
+        }
+    }
+
+    #[test]
+    fn command_for_a_lost_commit_follows_its_cause() {
+        let release = [(c::IMAGE_CURRENT, "False", reason::AWAITING_APPROVAL)];
+        for (check, conditions, start) in [
+            (Some("IncorrectWeightVersionKey"), &[][..], "kubectl edit"),
+            (Some("IncorrectWeightVersionKey"), &release, "kubectl mycelium approve"),
+            (Some("UndecryptableCommit"), &[], "kubectl edit"),
+            (Some("NotEnoughStakeToSetWeights"), &release, "btcli stake add"),
+            (Some("UidVecContainInvalidOne"), &[], "kubectl mycelium restart"),
+            (None, &[], "kubectl mycelium restart"),
+        ] {
+            let mut node = validator(1, conditions);
+            node.status.lost_commits = vec![LostCommitStatus { reason: check.map(String::from), ..<_>::default() }];
+            let problem = Problem::new(Health::Failing, reason::COMMIT_LOST, "");
+            let fix = command(&Kubectl::default(), &node, &Evidence::default(), &problem);
+            assert!(fix.starts_with(start), "{check:?}: {fix}");
+        }
+    }
+}

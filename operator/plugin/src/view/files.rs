@@ -1,0 +1,49 @@
+//! What `undo`, `restart` and `history` say about the program's files.
+
+use std::time::Duration;
+
+use anyhow::{Result, bail, ensure};
+use crds::v1alpha1::files::CONTAINER;
+use k8s_openapi::api::core::v1::Pod;
+use sidecar_data::SetSummary;
+
+use crate::cluster::target::Target;
+use crate::cluster::volume_pod::VolumePod;
+use crate::cluster::wait::Timeout;
+
+/// `history` must also answer when the machine with the volume is down.
+const LIST_TIMEOUT: Timeout = Timeout::new(Duration::from_secs(30));
+
+/// The sets of files on the state volume, the oldest first.
+pub(crate) fn saved_sets(target: &Target) -> Result<Vec<SetSummary>> {
+    VolumePod::start(target, 0, &LIST_TIMEOUT)?.sets()
+}
+
+/// What a pod has done with the files before its program started.
+pub(crate) fn result(pod: &Pod) -> Option<&String> {
+    let mut containers = pod.status.iter().flat_map(|status| status.init_container_statuses.iter().flatten());
+    containers.find(|one| one.name == CONTAINER)?.state.as_ref()?.terminated.as_ref()?.message.as_ref()
+}
+
+pub(crate) fn check_clean(target: &Target, is_asked: bool) -> Result<()> {
+    ensure!(
+        !is_asked || target.node.has_source(),
+        "--clean only applies to code from git, and {} has no source: remove the flag, \
+         because every pod starts from a clean image",
+        target.node.reference()
+    );
+    Ok(())
+}
+
+/// Prints what the new pod has done with the files. `is_asked` tells that it must have done something.
+pub(crate) fn report(target: &Target, pod: &Pod, is_asked: bool) -> Result<()> {
+    match result(pod) {
+        Some(result) => crate::output::print(&format!("Files: {}\n", crate::output::line(result))),
+        None if is_asked => bail!(
+            "the files of {} are unchanged: the code did not change, watchdog.copyFiles is false, \
+             or the operator or the sidecar is too old for that",
+            target.node.reference()
+        ),
+        None => Ok(()),
+    }
+}
