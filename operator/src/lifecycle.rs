@@ -24,6 +24,7 @@
 
 mod action;
 mod assess;
+mod cannot_start;
 mod changes;
 mod commit;
 pub(crate) mod deadline;
@@ -31,7 +32,6 @@ mod download;
 mod facts;
 mod files;
 pub(crate) mod history;
-mod obstacle;
 mod plan;
 mod release;
 mod report;

@@ -1,12 +1,12 @@
 //! Tells people of problems, updates, rollbacks and the last day, and sends a heartbeat.
 //!
-//! The task reads the statuses that the reconciles have written, so a slow receiver delays none of them. It has no queue: [`news`]
+//! The task reads the statuses that the reconciles have written, so a slow receiver delays none of them. It has no queue: [`pending`]
 //! compares the statuses with what was sent, which a ConfigMap keeps across restarts. The URLs are secrets, and appear in no message.
 
 mod daily;
 #[cfg(test)]
 mod month;
-mod news;
+mod pending;
 mod receiver;
 mod sent;
 
@@ -26,7 +26,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use self::daily::Daily;
-use self::news::{Message, News};
+use self::pending::{Message, PendingNotifications};
 use self::receiver::Failure;
 use self::sent::Sent;
 use crate::args::Args;
@@ -38,7 +38,7 @@ use crate::error::chain;
 use crate::model::labels;
 
 /// Time between two looks at the statuses. It keeps the messages below the rate limits of all receivers.
-const NEWS_INTERVAL: Duration = Duration::from_secs(15);
+const PENDING_INTERVAL: Duration = Duration::from_secs(15);
 /// Time between two heartbeats, and two reads of the Secret.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_mins(1);
 /// The pause after a failure doubles up to this time.
@@ -132,20 +132,20 @@ impl Notifier {
     }
 
     async fn tell(&self, ctx: &Context, stop: &CancellationToken) {
-        let (mut state, mut pause) = (None, NEWS_INTERVAL);
+        let (mut state, mut pause) = (None, PENDING_INTERVAL);
         while stop.run_until_cancelled(sleep(pause)).await.is_some() {
-            pause = NEWS_INTERVAL;
+            pause = PENDING_INTERVAL;
             let Some(url) = self.urls.lock().messages.clone() else { continue };
             if state.is_none() {
-                state = self.load(&ctx.client).await.map(|sent| (News::new(sent.clone()), sent));
+                state = self.load(&ctx.client).await.map(|sent| (PendingNotifications::new(sent.clone()), sent));
             }
-            let Some((news, stored)) = &mut state else { continue };
+            let Some((pending, stored)) = &mut state else { continue };
 
-            if let Some(message) = self.next_message(ctx, news) {
+            if let Some(message) = self.next_message(ctx, pending) {
                 match receiver::send(&url, &message.text).await {
                     Ok(()) => {
                         *self.failures.lock() = 0;
-                        news.confirm(message);
+                        pending.confirm(message);
                     }
                     Err(failure) => {
                         pause = self.count_failure().max(failure.retry_after.unwrap_or_default());
@@ -153,17 +153,17 @@ impl Notifier {
                     }
                 }
             }
-            if news.sent() != stored && self.store(&ctx.client, news.sent()).await {
-                stored.clone_from(news.sent());
+            if pending.sent() != stored && self.store(&ctx.client, pending.sent()).await {
+                stored.clone_from(pending.sent());
             }
         }
     }
 
-    fn next_message(&self, ctx: &Context, news: &mut News) -> Option<Message> {
+    fn next_message(&self, ctx: &Context, pending: &mut PendingNotifications) -> Option<Message> {
         let (now, mut topics) = (clock::now(), Vec::new());
-        ctx.stores.visit_nodes(|key, _, status| topics.push(news::topics(key, status, now)));
-        let message = news.next(&topics, now, |key| ctx.stores.node_json(key));
-        if message.is_some() || !daily::is_due(self.daily?, news.sent(), now) {
+        ctx.stores.visit_nodes(|key, _, status| topics.push(pending::topics(key, status, now)));
+        let message = pending.next(&topics, now, |key| ctx.stores.node_json(key));
+        if message.is_some() || !daily::is_due(self.daily?, pending.sent(), now) {
             return message;
         }
         let mut daily = Daily::default();
@@ -175,7 +175,7 @@ impl Notifier {
     fn count_failure(&self) -> Duration {
         let mut failures = self.failures.lock();
         *failures = failures.saturating_add(1);
-        NEWS_INTERVAL.saturating_mul(2_u32.saturating_pow(*failures)).min(BACKOFF_MAX)
+        PENDING_INTERVAL.saturating_mul(2_u32.saturating_pow(*failures)).min(BACKOFF_MAX)
     }
 
     /// `None` if the API server fails.

@@ -29,7 +29,7 @@ use anyhow::{Context, bail};
 use async_trait::async_trait;
 use bytes::Bytes;
 use sidecar_consensus::{
-    Consensus, ConsensusConfig, ConsensusError, PeerReply, PeerRequest, PeerTransport, TransportError, Writer,
+    ConsensusConfig, ConsensusError, ConsensusManager, PeerReply, PeerRequest, PeerTransport, TransportError, Writer,
 };
 use sidecar_etcd::{Clients, Member as StoreMember, Settings as StoreSettings};
 use sidecar_util::config::{GroupConfig, Member, NetworkConfig, NodeSettings};
@@ -79,13 +79,13 @@ pub(crate) enum GroupMember {
     #[default]
     Absent,
     /// All writes of a member need the same writer, because the group knows one key for each member.
-    Running(Consensus, Writer),
+    Running(ConsensusManager, Writer),
     /// The member cannot run. The status contains the reason.
     Failed(Arc<GroupStatus>),
 }
 
 impl GroupMember {
-    pub(crate) fn running(&self) -> Option<&Consensus> {
+    pub(crate) fn running(&self) -> Option<&ConsensusManager> {
         match self {
             Self::Running(consensus, _) => Some(consensus),
             Self::Absent | Self::Failed(_) => None,
@@ -225,7 +225,7 @@ impl Run<'_> {
             netuid: networks.borrow().netuid,
             reserve_bytes: RESERVE_BYTES,
         };
-        let consensus = Consensus::start(config, peers.clone(), followed.clone()).await?;
+        let consensus = ConsensusManager::start(config, peers.clone(), followed.clone()).await?;
         let writer = consensus.writer(self.key.clone());
         self.state.send_replace(GroupMember::Running(consensus.clone(), writer.clone()));
         let (restart, is_wanted) = watch::channel(false);
@@ -270,7 +270,7 @@ impl Run<'_> {
     async fn offer_store(
         &self,
         store: &mut Option<Store>,
-        consensus: &Consensus,
+        consensus: &ConsensusManager,
         writer: &Writer,
         mut networks: watch::Receiver<Arc<NetworkConfig>>,
     ) -> anyhow::Error {
@@ -330,7 +330,7 @@ impl Store {
     async fn open(
         socket: &StoreSocket,
         key: &Arc<dyn Sign>,
-        consensus: &Consensus,
+        consensus: &ConsensusManager,
         writer: &Writer,
     ) -> anyhow::Result<Self> {
         let (socket, incoming) = socket.bind().await?;
@@ -472,7 +472,7 @@ impl PeerTransport for Peers {
 /// Handles calls of other members.
 struct Service {
     peers: Arc<Peers>,
-    consensus: Consensus,
+    consensus: ConsensusManager,
 }
 
 #[async_trait]

@@ -238,8 +238,11 @@ impl Judge<'_> {
         let (metagraph, spec) = (self.facts.metagraph()?, &self.facts.node.spec.watchdog);
         let since = watchdog::silent_since(self.status)?;
         let after = |blocks: u64, rule| Deadline { at: since + blocks * u64::from(self.slowness()), rule };
-        let chosen = spec.trial_epochs.map(|epochs| deadline::epochs(metagraph, epochs));
-        let least = Deadline { at: since + deadline::need(metagraph, self.status), rule: DeadlineRule::WarmUp };
+        let chosen = spec.trial_epochs.map(|epochs| deadline::epochs_to_blocks(metagraph, epochs));
+        let least = Deadline {
+            at: since + deadline::blocks_needed_for_weights(metagraph, self.status),
+            rule: DeadlineRule::WarmUp,
+        };
         Some(match (self.facts.node.key.kind, self.awaits_work(), chosen) {
             (Kind::Validator, true, None) => {
                 self.expiry(metagraph).or_later(least).or_later(self.retry(metagraph, since))
@@ -249,9 +252,10 @@ impl Judge<'_> {
             }
             (Kind::Validator, true, Some(blocks)) => after(blocks, DeadlineRule::TrialEpochs),
             (Kind::Validator, false, _) => {
-                let warm_up = deadline::warm_up(metagraph, self.status).unwrap_or(0) + deadline::epochs(metagraph, 0);
+                let warm_up =
+                    deadline::warm_up(metagraph, self.status).unwrap_or(0) + deadline::epochs_to_blocks(metagraph, 0);
                 let by_epochs = spec.restart_after_epochs.map(|epochs| {
-                    after(deadline::epochs(metagraph, epochs), DeadlineRule::RestartAfterEpochs)
+                    after(deadline::epochs_to_blocks(metagraph, epochs), DeadlineRule::RestartAfterEpochs)
                         .or_later(after(warm_up, DeadlineRule::WarmUp))
                 });
                 by_epochs.into_iter().chain(self.before_cutoff(metagraph, since)).min_by_key(|deadline| deadline.at)?
@@ -269,7 +273,7 @@ impl Judge<'_> {
             return None;
         }
         Some(Deadline {
-            at: deadline::restart(metagraph, self.status, since)?,
+            at: deadline::restart_block(metagraph, self.status, since)?,
             rule: DeadlineRule::RestartBeforeCutoff,
         })
     }
@@ -277,7 +281,7 @@ impl Judge<'_> {
     /// The block at which the last weights are about to expire. If a rollback cannot save them, there is no hurry.
     fn expiry(&self, metagraph: &Metagraph) -> Deadline<u64> {
         let (last, started) = (self.status.newest_weights_block.unwrap_or(0), self.status.started_block.unwrap_or(0));
-        let blocks = deadline::expiry(metagraph, self.status);
+        let blocks = deadline::expiring_age(metagraph, self.status);
         let had_stopped = self.history.working.as_ref().is_some_and(|working| working.has_stopped)
             || last + metagraph.limits.activity_cutoff <= started;
         if self.phase == Phase::OnTrial && had_stopped && last < started {
@@ -288,7 +292,8 @@ impl Judge<'_> {
 
     /// The end of a retry whose first trial was short. It has passed for all other pods.
     fn retry(&self, metagraph: &Metagraph, since: u64) -> Deadline<u64> {
-        let first = deadline::expiry(metagraph, self.status).max(deadline::need(metagraph, self.status));
+        let first = deadline::expiring_age(metagraph, self.status)
+            .max(deadline::blocks_needed_for_weights(metagraph, self.status));
         let mut blocks = 0;
         if self.failures() > 0 && first < self.facts.epochs(SHORT_TRIAL_EPOCHS) {
             blocks = (first * u64::from(self.factor())).min(self.facts.epochs(RETRY_EPOCHS_MAX));

@@ -67,7 +67,7 @@ impl<'a> Facts<'a> {
 
     /// The blocks of some epochs. 0 until the chain was read.
     pub(super) fn epochs(&self, epochs: u64) -> u64 {
-        epochs.saturating_mul(self.metagraph().map_or(0, deadline::period))
+        epochs.saturating_mul(self.metagraph().map_or(0, deadline::min_interval))
     }
 
     /// `watchdog.retries`, with its default.

@@ -11,7 +11,7 @@ use super::facts::Facts;
 use super::history::{Entry, FilesCopy, History, Working};
 use super::release::Following;
 use super::target::Target;
-use super::{deadline, obstacle, requests, timing, watchdog};
+use super::{cannot_start, deadline, requests, timing, watchdog};
 use crate::cluster::events::EventMessage;
 use crate::model::{images, labels, machine, pod_health};
 use crate::resources::{files, source};
@@ -47,7 +47,7 @@ pub(super) fn transition(
     release: &Following,
 ) -> Transition {
     let event = if target.superseded.is_empty() {
-        requests::event(facts, history, target).or_else(|| obstacle::event(facts, history, target, assessment))
+        requests::event(facts, history, target).or_else(|| cannot_start::event(facts, history, target, assessment))
     } else {
         Some(Event::Superseded(target.superseded.clone()))
     };
@@ -167,7 +167,7 @@ impl Next<'_> {
         let text = format!("rolling back to the last working pod until the git commit can be installed: {cause}");
         self.event = Some(EventMessage::warning(reason::ROLLED_BACK, text));
         let (facts, status) = (self.facts, &self.assessment.watchdog);
-        let pause = facts.metagraph().map_or(0, |metagraph| deadline::need(metagraph, status));
+        let pause = facts.metagraph().map_or(0, |metagraph| deadline::blocks_needed_for_weights(metagraph, status));
         let entry = self.record(pod, self.target.change_of(&self.history, pod), Outcome::RolledBack);
         entry.retry_block = Some(facts.block() + pause);
         entry.cause = Some(cause.to_owned());

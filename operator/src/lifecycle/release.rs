@@ -319,12 +319,13 @@ fn awaits_weights(facts: &Facts<'_>, history: &History, assessment: &Assessment)
     let status = &assessment.watchdog;
     let (Some(metagraph), Some(since)) = (facts.metagraph(), status.counting_since_block) else { return false };
     let are_expiring =
-        metagraph.block >= status.newest_weights_block.unwrap_or(0) + deadline::expiry(metagraph, status);
+        metagraph.block >= status.newest_weights_block.unwrap_or(0) + deadline::expiring_age(metagraph, status);
     let is_protected = match assessment.phase {
         Phase::OnTrial => facts.node.spec.source.is_some() && history.has_cut_a_trial_short(),
         Phase::RollbackOnTrial => assessment.required == Proof::Weights && are_expiring,
         _ => false,
     };
-    let end = since + deadline::warm_up(metagraph, status).unwrap_or(0) + deadline::usual(metagraph, status) * 3 / 2;
+    let end =
+        since + deadline::warm_up(metagraph, status).unwrap_or(0) + deadline::usual_interval(metagraph, status) * 3 / 2;
     is_protected && metagraph.block < end && status.hindrance.is_none() && !watchdog::is_version_key_raised(status)
 }

@@ -17,7 +17,7 @@ use crate::model::feed::Followed;
 use crate::model::revision::Revision;
 use crate::model::{images, labels, pod_health};
 use crate::resources::pod::program_containers;
-use crate::rollout::canary::{Health, Standing};
+use crate::rollout::canary::{CanaryState, Health};
 
 /// Revisions in the status, and failed images.
 const REVISIONS_MAX: usize = 10;
@@ -34,7 +34,7 @@ pub(crate) struct Report {
     pub(crate) behind: Option<(&'static str, String)>,
     /// `status.updates` and the condition `ImageCurrent`. `None` until the registry has answered.
     pub(crate) updates: Option<(UpdatesStatus, Verdict)>,
-    pub(crate) standing: Standing,
+    pub(crate) canary_state: CanaryState,
 }
 
 pub(super) fn report(
@@ -58,7 +58,7 @@ pub(super) fn report(
         watchdog: Some(assessment.watchdog.clone()).filter(|status| *status != WatchdogStatus::default()),
         behind: behind(facts, history, target, action),
         updates: updates(facts, history, target, release),
-        standing: standing(facts, history, target, assessment),
+        canary_state: canary_state(facts, history, target, assessment),
     }
 }
 
@@ -219,10 +219,10 @@ fn main_image(facts: &Facts<'_>, target: &Target) -> Option<String> {
 }
 
 /// The node as a canary of shared changes.
-fn standing(facts: &Facts<'_>, history: &History, target: &Target, assessment: &Assessment) -> Standing {
+fn canary_state(facts: &Facts<'_>, history: &History, target: &Target, assessment: &Assessment) -> CanaryState {
     let (status, reads_chain) = (&assessment.watchdog, facts.chain.problem.is_none());
     let sets_weights = match (facts.metagraph(), status.newest_weights_block, &status.hindrance) {
-        (Some(metagraph), Some(newest), None) => metagraph.block <= newest + deadline::silence(metagraph, status),
+        (Some(metagraph), Some(newest), None) => metagraph.block <= newest + deadline::max_interval(metagraph, status),
         _ => false,
     };
     let does_its_job = match assessment.required {
@@ -237,7 +237,7 @@ fn standing(facts: &Facts<'_>, history: &History, target: &Target, assessment: &
     } else {
         Health::Idle
     };
-    Standing {
+    CanaryState {
         running: facts.pod.map(|pod| Revision::of(pod).shared).unwrap_or_default(),
         proven: history.working.as_ref().map(|working| (working.revision().shared, working.proof)),
         failed: history.shared_failure(),

@@ -14,7 +14,7 @@ use serde_json::json;
 use sidecar_util::http::{CommitStatus, MechanismStatus, SignerState};
 use sidecar_util::{Metagraph, Neuron};
 
-use super::deadline::{is_own, latest_start, need, period};
+use super::deadline::{blocks_needed_for_weights, is_from_this_pod, latest_start, min_interval};
 use super::facts::Facts;
 use super::history::History;
 use crate::model::conditions::whole_seconds;
@@ -116,7 +116,7 @@ fn count(status: &mut WatchdogStatus, metagraph: &Metagraph, block: u64) {
     let lasted = status.hindered_since_block.take().map(|since| block.saturating_sub(since));
     if status.counting_since_block.is_none() {
         status.counting_since_block = status.run.as_ref().map(|_| block);
-    } else if lasted.is_some_and(|blocks| blocks > period(metagraph) / 8 || !is_recounted(status)) {
+    } else if lasted.is_some_and(|blocks| blocks > min_interval(metagraph) / 8 || !is_recounted(status)) {
         status.counting_since_block = Some(block);
     }
 }
@@ -136,7 +136,7 @@ pub(super) fn silent_since(status: &WatchdogStatus) -> Option<u64> {
 /// Whether the running program has been without weights for longer than its habits explain.
 pub(super) fn is_silent(facts: &Facts<'_>, status: &WatchdogStatus) -> bool {
     let (Some(metagraph), Some(since)) = (facts.metagraph(), silent_since(status)) else { return false };
-    status.newest_weights_block.is_some() && metagraph.block > since + need(metagraph, status)
+    status.newest_weights_block.is_some() && metagraph.block > since + blocks_needed_for_weights(metagraph, status)
 }
 
 /// Block of weights that the running program has requested from its sidecar. Some programs do that at once, and then wait for a day.
@@ -165,7 +165,7 @@ fn newest_weights(metagraph: &Metagraph, neuron: &Neuron, status: &WatchdogStatu
         return own;
     }
     // The validator has requested nothing yet. Its predecessor may have set any weights that are older than the pod.
-    let earlier = used.iter().map(|values| values.last_update).filter(|block| !is_own(status, Some(*block)));
+    let earlier = used.iter().map(|values| values.last_update).filter(|block| !is_from_this_pod(status, Some(*block)));
     status.newest_weights_block.or(earlier.max())
 }
 
@@ -180,7 +180,7 @@ fn lost_commits<'a>(facts: &Facts<'a>, status: &WatchdogStatus) -> Vec<&'a Commi
     let is_paid = |mechanism| facts.metagraph().is_none_or(|metagraph| metagraph.pays_mechanism(mechanism));
     let lost =
         own_mechanisms(facts, status).filter(|one| is_paid(one.mechanism)).filter_map(|one| one.lost_commit.as_ref());
-    lost.filter(|commit| is_own(status, Some(commit.block))).collect()
+    lost.filter(|commit| is_from_this_pod(status, Some(commit.block))).collect()
 }
 
 /// Block of the newest weights of this node. The chain does not tell them from those of a pod that is cut off, but a sidecar that signs does.
@@ -198,8 +198,8 @@ fn note_weights(status: &mut WatchdogStatus, facts: &Facts<'_>, metagraph: &Meta
     let before = status.sent_block.replace(sent).or(status.newest_weights_block).unwrap_or(0);
     let (Some(started), true) = (status.started_block, sent > before) else { return };
     // After a hindrance, a time is too long. It is still better than none.
-    let was_hindered =
-        status.hindrance.is_some() || status.counting_since_block > Some(before.max(started + period(metagraph) / 8));
+    let was_hindered = status.hindrance.is_some()
+        || status.counting_since_block > Some(before.max(started + min_interval(metagraph) / 8));
     if started <= before {
         let gap = sent - before;
         status.interval_blocks = Some(match status.interval_blocks {
@@ -210,8 +210,9 @@ fn note_weights(status: &mut WatchdogStatus, facts: &Facts<'_>, metagraph: &Meta
         });
     }
     // The program does not restart with its sidecar.
-    let are_first =
-        is_own(status, Some(sent)) && !is_own(status, Some(before)) && facts.live().and_then(sidecar_changed).is_none();
+    let are_first = is_from_this_pod(status, Some(sent))
+        && !is_from_this_pod(status, Some(before))
+        && facts.live().and_then(sidecar_changed).is_none();
     if are_first && !(was_hindered && status.warm_up_blocks.is_some()) {
         let measured = (sent - started).min(metagraph.limits.activity_cutoff);
         // One quick start, such as with a warm cache, must not hide the slow ones.
@@ -260,7 +261,7 @@ fn sidecar_signs(pod: &Pod) -> bool {
 
 /// Whether the sidecar of the running pod has sent weights itself.
 pub(super) fn has_sent_weights(facts: &Facts<'_>, status: &WatchdogStatus) -> bool {
-    is_own(status, facts.sidecar.body().and_then(|sidecar| sidecar.submissions.as_ref()?.weights_block))
+    is_from_this_pod(status, facts.sidecar.body().and_then(|sidecar| sidecar.submissions.as_ref()?.weights_block))
 }
 
 /// Block of the newest weights of the running pod that the chain has applied. The metagraph tells them neither from a commit nor from
@@ -268,13 +269,18 @@ pub(super) fn has_sent_weights(facts: &Facts<'_>, status: &WatchdogStatus) -> bo
 pub(super) fn applied_weights(facts: &Facts<'_>, status: &WatchdogStatus) -> Option<u64> {
     let (sidecar, pod) = facts.sidecar.body().zip(facts.pod)?;
     let sent = sidecar.submissions.as_ref().and_then(|submissions| submissions.weights_block);
-    if !is_own(status, status.newest_weights_block) || (sidecar_signs(pod) && sent.is_some() && !is_own(status, sent)) {
+    if !is_from_this_pod(status, status.newest_weights_block)
+        || (sidecar_signs(pod) && sent.is_some() && !is_from_this_pod(status, sent))
+    {
         return None;
     }
     if sidecar.mechanisms.is_empty() {
         return status.newest_weights_block;
     }
-    own_mechanisms(facts, status).filter_map(|one| one.applied_block).max().filter(|block| is_own(status, Some(*block)))
+    own_mechanisms(facts, status)
+        .filter_map(|one| one.applied_block)
+        .max()
+        .filter(|block| is_from_this_pod(status, Some(*block)))
 }
 
 /// The commits of the running pod that the chain has rejected. An earlier outage is no excuse, because it does not change a commit.

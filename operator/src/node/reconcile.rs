@@ -63,7 +63,7 @@ async fn reconcile_node<N: StoredNode>(node: &NodeObject, ctx: &Context) -> Resu
     }
 
     let plan = plan(node, &observed, &ctx.default_image, now);
-    ctx.disruptions.stand(&node.key, plan.lifecycle.standing.clone());
+    ctx.disruptions.set_canary_state(&node.key, plan.lifecycle.canary_state.clone());
 
     let outcome = apply::apply(ctx, node, &observed, plan).await?;
     if !outcome.waits {

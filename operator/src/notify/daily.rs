@@ -11,7 +11,7 @@ use jiff::civil::Time;
 use jiff::tz::Offset;
 use jiff::{SignedDuration, Timestamp};
 
-use super::news::{self, Message};
+use super::pending::{self, Message};
 use super::sent::{DAILY, Record, Sent};
 use crate::model::earnings;
 use crate::model::node::{Kind, NodeKey};
@@ -146,7 +146,7 @@ impl Daily {
             count => parts.push(format!("restarted {count} times")),
         }
         if !parts.is_empty() {
-            self.lines.push((health, format!("{} {}", news::name(key), parts.join(", "))));
+            self.lines.push((health, format!("{} {}", pending::name(key), parts.join(", "))));
         }
     }
 

@@ -8,7 +8,7 @@ use rand::{Rng as _, SeedableRng as _};
 use sidecar_util::{Alpha, MechanismColumns, Metagraph, Score, http};
 
 use super::daily::{self, Daily};
-use super::news::{self, News};
+use super::pending::{self, PendingNotifications};
 use super::sent::Sent;
 use crate::fixtures::{condition, key, metagraph};
 use crate::model::conditions::whole_seconds;
@@ -35,7 +35,7 @@ struct Fleet {
     rng: StdRng,
     chain: Metagraph,
     nodes: Vec<Node>,
-    news: News,
+    pending: PendingNotifications,
     now: Timestamp,
     /// Epochs for which the vtrust of all validators stays down.
     shared_dip: u32,
@@ -77,12 +77,13 @@ impl Fleet {
             dip: 0,
             gap: 0,
         };
-        let (rng, nodes, news) = (StdRng::seed_from_u64(seed), (0..20).map(node).collect(), News::new(Sent::new()));
+        let (rng, nodes, pending) =
+            (StdRng::seed_from_u64(seed), (0..20).map(node).collect(), PendingNotifications::new(Sent::new()));
         Self {
             rng,
             chain,
             nodes,
-            news,
+            pending,
             now: Timestamp::UNIX_EPOCH,
             shared_dip: 0,
             burn_percent: 0,
@@ -173,20 +174,20 @@ impl Fleet {
         let (now, mut topics) = (self.now, Vec::new());
         for node in &mut self.nodes {
             node.status.problems = problems::rank(&node.status, node.key.kind == Kind::Validator, now);
-            topics.push(news::topics(&node.key, &node.status, now));
+            topics.push(pending::topics(&node.key, &node.status, now));
         }
-        if let Some(message) = self.news.next(&topics, now, |_| None) {
+        if let Some(message) = self.pending.next(&topics, now, |_| None) {
             self.messages.push(message.text.clone());
-            self.news.confirm(message);
+            self.pending.confirm(message);
         }
-        if daily::is_due(time(6, 0, 0, 0), self.news.sent(), now) {
+        if daily::is_due(time(6, 0, 0, 0), self.pending.sent(), now) {
             let mut daily = Daily::default();
             for node in &self.nodes {
                 daily.add(&node.key, &node.status, now);
             }
             if let Some(message) = daily.message(now) {
                 self.mornings.push(message.text.clone());
-                self.news.confirm(message);
+                self.pending.confirm(message);
             }
         }
     }

@@ -16,7 +16,7 @@ use jiff::Timestamp;
 
 use crate::model::node::{Kind, NodeKey};
 use crate::model::revision::SharedRevision;
-use crate::rollout::decide::{DisruptionReason, DisruptionRequest, Objection, PodState, Policy};
+use crate::rollout::decide::{DisruptionReason, DisruptionRequest, PodState, Policy, WaitReason};
 use crate::rollout::disruptions::{EFFECT_MAX, Report};
 
 /// A node that does not work now would blame the change. It leaves the first try to the others for this long.
@@ -38,7 +38,7 @@ pub(crate) enum Health {
 
 /// A node and its shared revisions.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Standing {
+pub(crate) struct CanaryState {
     /// That of the pod.
     pub(crate) running: SharedRevision,
     /// That of the last working pod, and how it has shown that it works.
@@ -79,7 +79,7 @@ pub(crate) struct Wanted {
 pub(crate) struct Participant<'a> {
     pub(crate) key: &'a NodeKey,
     pub(crate) report: &'a Report,
-    pub(crate) standing: &'a Standing,
+    pub(crate) canary_state: &'a CanaryState,
     pub(crate) request: Option<&'a DisruptionRequest>,
     /// Its last request that was granted, with the time of the decision.
     pub(crate) granted: Option<&'a DisruptionRequest>,
@@ -155,14 +155,14 @@ impl<'a> Canaries<'a> {
         results.best_proof = results.best_proof.max(Some(proof));
     }
 
-    fn add_shared(&mut self, &Participant { key, standing, granted, .. }: &Participant<'a>) {
+    fn add_shared(&mut self, &Participant { key, canary_state, granted, .. }: &Participant<'a>) {
         let (mut proven, mut tried) = (None, Vec::new());
-        if let Some((shared, proof)) = &standing.proven {
+        if let Some((shared, proof)) = &canary_state.proven {
             shared.parts().for_each(|part| self.add_proof(Change::Part(part), *proof));
             proven = Some(shared);
-            tried.push(&standing.running);
+            tried.push(&canary_state.running);
         }
-        if let Some(failed) = &standing.failed {
+        if let Some(failed) = &canary_state.failed {
             for change in failed.changes_since(proven).map(Change::Part).chain([Change::Whole(failed)]) {
                 self.of(change).failed_on.insert(key);
             }
@@ -170,19 +170,19 @@ impl<'a> Canaries<'a> {
         if let Some(granted) = granted
             && granted.reason == DisruptionReason::Upgrade
             && self.now < granted.since + PERMISSION_MAX
-            && standing.failed.as_ref() != Some(&granted.revision)
+            && canary_state.failed.as_ref() != Some(&granted.revision)
         {
             tried.push(&granted.revision);
         }
-        if standing.is_judged {
+        if canary_state.is_judged {
             for part in tried.into_iter().flat_map(|shared| shared.changes_since(proven)) {
-                self.of(Change::Part(part)).canaries.push((key, standing.required));
+                self.of(Change::Part(part)).canaries.push((key, canary_state.required));
             }
         }
     }
 
     fn add_own(&mut self, node: &Participant<'a>) {
-        let (changes, network) = (&node.standing.changes, &*node.report.network);
+        let (changes, network) = (&node.canary_state.changes, &*node.report.network);
         if let Some(id) = &changes.proven {
             self.add_proof(Change::OfMiners { network, id }, Proof::Ready);
         }
@@ -209,28 +209,28 @@ impl<'a> Canaries<'a> {
     }
 
     /// What speaks against the request of a node.
-    pub(crate) fn objection(&self, node: &Participant<'a>, known: Known) -> Option<Objection> {
-        let (request, standing) = (node.request?, node.standing);
+    pub(crate) fn wait_reason(&self, node: &Participant<'a>, known: Known) -> Option<WaitReason> {
+        let (request, canary_state) = (node.request?, node.canary_state);
         let mut changes = Vec::new();
         if node.is_waiting_miner() {
             if !known.network && self.now < request.since + Policy::DEFAULT.max_delay {
                 return Some((reason::ONE_AT_A_TIME, "the operator has not checked every miner yet".into()));
             }
-            if !standing.changes.is_urgent {
+            if !canary_state.changes.is_urgent {
                 changes.push(Change::OfMiners {
                     network: &node.report.network,
-                    id: &standing.changes.wanted.as_ref()?.id,
+                    id: &canary_state.changes.wanted.as_ref()?.id,
                 });
             }
         // A pod that has never worked has nothing to lose.
         } else if request.reason == DisruptionReason::Upgrade
-            && (standing.proven.is_some() || standing.health != Health::Down)
+            && (canary_state.proven.is_some() || canary_state.health != Health::Down)
         {
             changes.push(Change::Whole(&request.revision));
-            changes.extend(request.revision.changes_since(Some(&standing.running)).map(Change::Part));
+            changes.extend(request.revision.changes_since(Some(&canary_state.running)).map(Change::Part));
         }
 
-        let (unknown, needed, mut open) = (Results::default(), needed(standing.required), Vec::new());
+        let (unknown, needed, mut open) = (Results::default(), needed(canary_state.required), Vec::new());
         for change in changes {
             let results = self.results.get(&change).unwrap_or(&unknown);
             let is_proven = results.best_proof >= Some(needed);
@@ -255,11 +255,11 @@ impl<'a> Canaries<'a> {
         }
 
         let may_go_first =
-            (known.cluster && standing.health == Health::Works) || self.now >= request.since + UNFIT_WAIT;
+            (known.cluster && canary_state.health == Health::Works) || self.now >= request.since + UNFIT_WAIT;
         let message = match open.iter().find_map(|results| results.first(node.key, needed)) {
             Some(first) if first == node.key => return None,
             Some(first) => format!("{first} tries the change first, and this pod is updated once it works there"),
-            None if !standing.is_judged => {
+            None if !canary_state.is_judged => {
                 "the change cannot be verified on this pod without the chain: another validator or miner goes first"
                     .into()
             }

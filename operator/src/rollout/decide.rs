@@ -169,7 +169,7 @@ pub(crate) struct NodeView {
     pub(crate) has_turn: Option<bool>,
     pub(crate) stake: Tao,
     /// Why the request must wait for a node of any Network.
-    pub(crate) canary: Option<Objection>,
+    pub(crate) canary: Option<WaitReason>,
 }
 
 impl NodeView {
@@ -207,7 +207,7 @@ pub(crate) fn decide(policy: &Policy, group: Group, nodes: &[NodeView], now: Tim
     let mut round = Round { policy, group, nodes, now, going: Vec::new() };
     let mut decisions = BTreeMap::new();
     for (node, request) in waiting {
-        let decision = if let Some((reason, message)) = round.objection(node, request) {
+        let decision = if let Some((reason, message)) = round.wait_reason(node, request) {
             Decision::Wait { reason, message }
         } else {
             round.going.push(node);
@@ -228,11 +228,11 @@ struct Round<'a> {
 }
 
 /// Reason and message.
-pub(crate) type Objection = (&'static str, String);
+pub(crate) type WaitReason = (&'static str, String);
 
 impl Round<'_> {
     /// What speaks against disrupting a node now.
-    fn objection(&self, node: &NodeView, request: &DisruptionRequest) -> Option<Objection> {
+    fn wait_reason(&self, node: &NodeView, request: &DisruptionRequest) -> Option<WaitReason> {
         if self.policy.paused && request.reason == DisruptionReason::Upgrade {
             let message = "the Network has spec.rollout.paused: set it to false to continue the rollout";
             return Some((reason::ROLLOUT_PAUSED, message.into()));
@@ -270,7 +270,7 @@ impl Round<'_> {
         self.going.iter().any(|going| going.key == node.key)
     }
 
-    fn too_many_miners(&self, node: &NodeView, request: &DisruptionRequest) -> Option<Objection> {
+    fn too_many_miners(&self, node: &NodeView, request: &DisruptionRequest) -> Option<WaitReason> {
         if node.is_idle || request.reason.stops_node() {
             return None;
         }
@@ -286,7 +286,7 @@ impl Round<'_> {
         (down >= allowed).then(|| (reason::ONE_AT_A_TIME, message()))
     }
 
-    fn other_disrupted(&self, node: &NodeView) -> Option<Objection> {
+    fn other_disrupted(&self, node: &NodeView) -> Option<WaitReason> {
         let interrupted = |other: &&NodeView| {
             self.is_going(other) || (other.pod == PodState::Down && self.age(other.since) < self.policy.stuck)
         };
@@ -298,7 +298,7 @@ impl Round<'_> {
     }
 
     /// Each hand-over costs the group a moment, so the leader goes when no other one is left to go.
-    fn leader_too_early(&self, node: &NodeView, request: &DisruptionRequest) -> Option<Objection> {
+    fn leader_too_early(&self, node: &NodeView, request: &DisruptionRequest) -> Option<WaitReason> {
         if node.vote != Vote::Leader || request.reason != DisruptionReason::Upgrade {
             return None;
         }
@@ -309,7 +309,7 @@ impl Round<'_> {
         Some((reason::ONE_AT_A_TIME, format!("{} restarts first, because this validator leads the group", other.key)))
     }
 
-    fn quorum_at_risk(&self, node: &NodeView, request: &DisruptionRequest) -> Option<Objection> {
+    fn quorum_at_risk(&self, node: &NodeView, request: &DisruptionRequest) -> Option<WaitReason> {
         let needs_group = |other: &NodeView| {
             other.pod != PodState::Unwanted
                 && !other.request.as_ref().is_some_and(|request| request.reason.stops_node())
@@ -347,13 +347,13 @@ impl Round<'_> {
     }
 
     /// This objection comes last, so that a validator does not keep the turn while it waits for something else.
-    fn not_its_turn(&self, node: &NodeView, request: &DisruptionRequest) -> Option<Objection> {
+    fn not_its_turn(&self, node: &NodeView, request: &DisruptionRequest) -> Option<WaitReason> {
         let waits = node.has_turn == Some(false) && self.is_needed(node) && !request.reason.leaves_group();
         let message = "the voters of all owners restart one after the other, and this validator waits for its turn";
         waits.then(|| (reason::AWAITING_TURN, message.to_owned()))
     }
 
-    fn settling(&self, node: &NodeView) -> Option<Objection> {
+    fn settling(&self, node: &NodeView) -> Option<WaitReason> {
         let settling = |other: &&NodeView| {
             let ready_for = self.age(other.since);
             let behind = other.votes() && !other.caught_up && ready_for < self.policy.stuck;

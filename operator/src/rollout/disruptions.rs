@@ -20,7 +20,7 @@ use crate::model::node::{Kind, NodeKey};
 use crate::model::revision::SharedRevision;
 use crate::probes::chains::Chains;
 use crate::probes::sidecars::{PollResult, Sidecars};
-use crate::rollout::canary::{Canaries, Known, Participant, Standing};
+use crate::rollout::canary::{Canaries, CanaryState, Known, Participant};
 use crate::rollout::decide::{
     Decision, DisruptionReason, DisruptionRequest, Evictable, Group, NodeView, PodState, Policy, Vote, budgets, decide,
 };
@@ -58,7 +58,7 @@ struct NodeState {
     allowed_at: Option<Timestamp>,
     /// Whether only the turn in its group is missing.
     awaits_turn: bool,
-    standing: Standing,
+    canary_state: CanaryState,
     /// The last request that was granted, with the time of the decision.
     granted: Option<DisruptionRequest>,
     /// See [`NodeView::is_changing`].
@@ -73,7 +73,8 @@ impl NodeState {
         if self.granted.as_ref().is_some_and(|granted| granted.reason.is_own_change()) {
             // A pod that still loads the last change is no sign of a broken miner.
             let is_broken = self.report.is_idle && !self.is_changing;
-            self.excused = self.standing.changes.wanted.as_ref().filter(|_| is_broken).map(|wanted| wanted.id.clone());
+            self.excused =
+                self.canary_state.changes.wanted.as_ref().filter(|_| is_broken).map(|wanted| wanted.id.clone());
         }
         // A miner that has been down for long must not delay the others again.
         if !self.report.is_idle {
@@ -86,7 +87,7 @@ impl NodeState {
         Participant {
             key,
             report: &self.report,
-            standing: &self.standing,
+            canary_state: &self.canary_state,
             request: self.request.as_ref(),
             granted: self.granted.as_ref(),
             excused: self.excused.as_deref(),
@@ -118,19 +119,19 @@ impl Disruptions {
         };
         let changed = before.as_ref().is_none_or(|before| seen(&before.report) != seen(&report));
         let is_changing = report.pod == PodState::Down && before.as_ref().is_some_and(|before| before.is_changing);
-        let kept =
-            before.map(|before| (before.request, before.awaits_turn, before.standing, before.granted, before.excused));
-        let (request, awaits_turn, standing, granted, excused) = kept.unwrap_or_default();
+        let kept = before
+            .map(|before| (before.request, before.awaits_turn, before.canary_state, before.granted, before.excused));
+        let (request, awaits_turn, canary_state, granted, excused) = kept.unwrap_or_default();
         let state =
-            NodeState { report, since, request, allowed_at, awaits_turn, standing, granted, is_changing, excused };
+            NodeState { report, since, request, allowed_at, awaits_turn, canary_state, granted, is_changing, excused };
         nodes.insert(key.clone(), state);
         changed
     }
 
     /// Stores the shared revisions of a node that has reported.
-    pub(crate) fn stand(&self, key: &NodeKey, standing: Standing) {
+    pub(crate) fn set_canary_state(&self, key: &NodeKey, canary_state: CanaryState) {
         if let Some(node) = self.0.lock().get_mut(key) {
-            node.standing = standing;
+            node.canary_state = canary_state;
         }
     }
 
@@ -205,7 +206,7 @@ impl Rollout<'_> {
             network: have_reported(self.stores.keys_of(&network)),
         };
         for view in &mut views {
-            view.canary = canaries.objection(&nodes[&view.key].participant(&view.key), known);
+            view.canary = canaries.wait_reason(&nodes[&view.key].participant(&view.key), known);
         }
         let mut decisions = decide(&Policy::of(self.stores.network(&network).as_deref()), group, &views, now);
         let decision = decisions.remove(key).unwrap_or(Decision::Go);

@@ -15,7 +15,7 @@ use sidecar_store::keyspace::{Command, Operation, Put};
 use sidecar_util::config::Member;
 use sidecar_util::{Hotkey, Sign, SignError};
 
-use crate::node::Consensus;
+use crate::node::ConsensusManager;
 use crate::rpc::transport::{PeerTransport, TransportError};
 use crate::rpc::wire::{PeerReply, PeerRequest};
 
@@ -26,7 +26,7 @@ pub fn put(key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Command {
 }
 
 /// Lets each flush of a member take this time on the clock of [`FakeNetwork::with_paused_clock`].
-pub fn set_flush_time(member: &Consensus, time: Duration) {
+pub fn set_flush_time(member: &ConsensusManager, time: Duration) {
     if let Some(disk) = member.simulated_disk() {
         disk.set_flush_time(time);
     }
@@ -62,7 +62,7 @@ pub struct FakeNetwork {
 #[derive(Default)]
 struct NetworkState {
     /// Members by address.
-    members: BTreeMap<String, (Hotkey, Consensus)>,
+    members: BTreeMap<String, (Hotkey, ConsensusManager)>,
     /// Cut connections, as pairs of sender and receiver.
     cut: BTreeSet<(Hotkey, Hotkey)>,
     /// Delay of each message.
@@ -86,12 +86,13 @@ impl FakeNetwork {
         let state = Arc::downgrade(&network.state);
         tokio::spawn(async move {
             while let Some(state) = state.upgrade() {
-                let members: Vec<Consensus> = state.lock().members.values().map(|(_, member)| member.clone()).collect();
-                while members.iter().any(Consensus::is_flushing) {
+                let members: Vec<ConsensusManager> =
+                    state.lock().members.values().map(|(_, member)| member.clone()).collect();
+                while members.iter().any(ConsensusManager::is_flushing) {
                     std::thread::sleep(Duration::from_micros(100));
                 }
                 tokio::time::sleep(Duration::from_millis(1)).await;
-                members.iter().filter_map(Consensus::simulated_disk).for_each(|disk| disk.tick());
+                members.iter().filter_map(ConsensusManager::simulated_disk).for_each(|disk| disk.tick());
             }
         });
         network
@@ -103,7 +104,7 @@ impl FakeNetwork {
     }
 
     /// Makes a member reachable at its address.
-    pub fn open(&self, member: &Member, consensus: Consensus) {
+    pub fn open(&self, member: &Member, consensus: ConsensusManager) {
         self.state.lock().members.insert(member.address.clone(), (member.hotkey, consensus));
     }
 

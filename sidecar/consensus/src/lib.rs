@@ -8,7 +8,7 @@
 //! Liveness does not depend on election weights either. A voter without a weight campaigns last, and an independent
 //! watchdog turns on openraft's own elections if no voter campaigns in time.
 //!
-//! [`Consensus`] in `node` is the handle to a member. Each module imports only those after it in this list:
+//! [`ConsensusManager`] in `node` is the handle to a member. Each module imports only those after it in this list:
 //! - `membership` forms the group, and `client` serves the clients of the store.
 //! - `election` decides who campaigns first.
 //! - `rpc` carries messages, through a [`PeerTransport`].
@@ -31,7 +31,7 @@ pub mod fake;
 
 pub use client::writer::{Group, Writer};
 pub use membership::leader::StakeObservation;
-pub use node::{Consensus, GroupMember};
+pub use node::{ConsensusManager, GroupMember};
 pub use rpc::external::{ExternalReply, ExternalRequest};
 pub use rpc::transport::{PeerTransport, TransportError};
 pub use rpc::wire::{FRAME_BYTES_MAX, Lane, PeerReply, PeerRequest, WireError};

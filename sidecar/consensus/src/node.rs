@@ -1,4 +1,4 @@
-//! [`Consensus`]: the handle to a running member of the group.
+//! [`ConsensusManager`]: the handle to a running member of the group.
 //!
 //! `inner` owns the tasks. `peers` and `clients` handle requests, and `status` reports the state.
 
@@ -51,7 +51,7 @@ use crate::types::type_config::{NodeId, PeerNode};
 
 /// A running member of the group. Clones refer to the same member.
 #[derive(Clone)]
-pub struct Consensus {
+pub struct ConsensusManager {
     inner: Arc<Inner>,
 }
 
@@ -66,7 +66,7 @@ pub struct GroupMember {
     pub is_voter: bool,
 }
 
-impl Consensus {
+impl ConsensusManager {
     /// Starts a member. The member bootstraps the group, waits until the leader adds it, or continues from its disk.
     ///
     /// Changes of the members, the bootstrap member and the number of voters take effect immediately. After a change of the

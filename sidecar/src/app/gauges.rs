@@ -9,7 +9,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeGaugeValue, EncodeMet
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Unit;
-use sidecar_consensus::Consensus;
+use sidecar_consensus::ConsensusManager;
 use sidecar_metagraph::{EndpointHealth, EndpointState, QuerierHandle};
 use sidecar_peer::Registry;
 use sidecar_util::access::StoreRole;
@@ -187,9 +187,9 @@ impl Gauges {
     fn store(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let group = self.group.borrow().running().cloned();
         let group = group.as_ref();
-        let proposals = group.map(Consensus::proposals);
+        let proposals = group.map(ConsensusManager::proposals);
         counter(encoder, "store_proposals", "Commands that this member has proposed to the group", None, proposals)?;
-        let flushes = group.and_then(Consensus::flushes);
+        let flushes = group.and_then(ConsensusManager::flushes);
         let help = "Flushes of the log to disk";
         counter(encoder, "store_flushes", help, None, flushes.map(|(count, _)| count))?;
         let help = "Time for all flushes of the log to disk";
@@ -256,7 +256,7 @@ impl Gauges {
         let help = "Elections that this member has won, by reason of the change";
         let kind = ConstCounter::new(0_u64).metric_type();
         let mut elections = encoder.encode_descriptor("group_elections", help, None, kind)?;
-        if let Some(won) = self.group.borrow().running().map(Consensus::elections_won) {
+        if let Some(won) = self.group.borrow().running().map(ConsensusManager::elections_won) {
             for reason in ElectionReason::ALL {
                 let count = ConstCounter::new(won.get(&reason).copied().unwrap_or_default());
                 count.encode(elections.encode_family(&[("reason", reason.name())])?)?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use sidecar_consensus::{Consensus, StakeObservation};
+use sidecar_consensus::{ConsensusManager, StakeObservation};
 use sidecar_peer::Rules;
 use sidecar_store::access::{Observation, ObservedNeuron, built_in_limits};
 use sidecar_util::access::{Grantee, LimitRule, StoreAccess, StoreRole};
@@ -52,7 +52,7 @@ pub(crate) async fn run(subnet: Arc<Subnet>, mut groups: watch::Receiver<GroupMe
 }
 
 /// Applies a metagraph. Repeated calls with the same arguments change nothing.
-fn take_in(subnet: &Subnet, metagraph: &Arc<Metagraph>, network: &NetworkConfig, group: Option<&Consensus>) {
+fn take_in(subnet: &Subnet, metagraph: &Arc<Metagraph>, network: &NetworkConfig, group: Option<&ConsensusManager>) {
     let members = network.group.iter().flat_map(|group| &group.members);
     let members: BTreeSet<_> = members.map(|member| member.hotkey).collect();
     let own = (subnet.kind == NodeKind::Validator).then_some(subnet.hotkey);

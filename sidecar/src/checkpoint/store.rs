@@ -13,7 +13,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use sidecar_consensus::{Consensus, RequestError, Writer};
+use sidecar_consensus::{ConsensusManager, RequestError, Writer};
 use sidecar_store::access::{Access, CHECKPOINTS};
 use sidecar_store::keyspace::{
     Command, Compare, CompareResult, CompareTarget, Delete, KeyRange, KeyValue, Keyspace, KeyspaceError,
@@ -78,7 +78,7 @@ impl CheckpointError {
 
 /// The checkpoint of this sidecar's hotkey.
 pub(crate) struct CheckpointStore<'a> {
-    pub(crate) member: Consensus,
+    pub(crate) member: ConsensusManager,
     pub(crate) writer: Writer,
     pub(crate) signer: &'a Signer,
     pub(crate) netuid: NetUid,

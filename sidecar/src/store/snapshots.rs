@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, ensure};
 use jiff::Timestamp;
-use sidecar_consensus::{Consensus, free_space};
+use sidecar_consensus::{ConsensusManager, free_space};
 use sidecar_store::backup;
 use sidecar_store::keyspace::KeyspaceError;
 use sidecar_util::config::{NetworkConfig, SnapshotSchedule};
@@ -67,7 +67,7 @@ pub(crate) async fn run(
 async fn follow(
     folder: &Path,
     SnapshotSchedule { interval_s, keep }: SnapshotSchedule,
-    consensus: Option<&Consensus>,
+    consensus: Option<&ConsensusManager>,
 ) -> (SnapshotsStatus, Duration) {
     let interval = Duration::from_secs(interval_s.max(1));
     let due_in = |last: &Option<(PathBuf, SystemTime)>| {
@@ -95,7 +95,7 @@ async fn follow(
 }
 
 /// Writes a snapshot, unless the store is empty. Otherwise the snapshots of a lost store would be deleted one after the other.
-async fn write(folder: &Path, keep: u32, consensus: &Consensus) -> anyhow::Result<()> {
+async fn write(folder: &Path, keep: u32, consensus: &ConsensusManager) -> anyhow::Result<()> {
     consensus.confirm_read().await.context("cannot read the store")?;
     if consensus.replica().read(|keys| keys.count() == 0) {
         return Ok(());
@@ -199,7 +199,7 @@ mod tests {
         let config = ConsensusConfig::new(disk.path().join("group"), hotkey);
         let group = watch::Sender::new(group);
         let consensus =
-            Consensus::start(config, FakeNetwork::new().transport(hotkey), group.subscribe()).await.unwrap();
+            ConsensusManager::start(config, FakeNetwork::new().transport(hotkey), group.subscribe()).await.unwrap();
 
         let hourly = SnapshotSchedule { interval_s: 3600, keep: 2 };
         assert_eq!(follow(&folder, hourly, Some(&consensus)).await, (SnapshotsStatus::default(), RETRY), "no keys yet");

@@ -6,9 +6,9 @@ use sidecar_util::MemberId;
 use sidecar_util::consensus::{Election, ElectionReason};
 
 use crate::budget::Budget;
+use crate::election_weights::BANDS;
 use crate::keyspace::{self, Author, Keyspace, KeyspaceError, Output, Restore};
 use crate::state::ELECTIONS_MAX;
-use crate::weights::BANDS;
 use crate::{ApplyError, Command, MemberRecord, ReplicatedState, Reply, WEIGHTS_MAX, WeightTable};
 
 impl ReplicatedState {

@@ -22,7 +22,7 @@ use crate::{ApplyError, Maintenance, RestorePart, WeightTable};
 /// A change of the replicated state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Replaces the election weights. The leader computes them with [`crate::weights::next`], once per epoch.
+    /// Replaces the election weights. The leader computes them with [`crate::election_weights::next`], once per epoch.
     ///
     /// The log contains the result instead of the inputs, because replicas must agree even if their versions compute
     /// bands differently.

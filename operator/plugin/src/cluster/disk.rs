@@ -51,10 +51,10 @@ impl Disk {
         };
         let node = &summary["node"];
         let disks = [disk(&node["fs"], "nodefs.available"), disk(&node["runtime"]["imageFs"], "imagefs.available")];
-        disks.into_iter().flatten().min_by_key(Self::room)
+        disks.into_iter().flatten().min_by_key(Self::free_space)
     }
 
-    pub(crate) fn room(&self) -> u64 {
+    pub(crate) fn free_space(&self) -> u64 {
         self.free.saturating_sub(self.limit)
     }
 
@@ -88,16 +88,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn room_ends_at_the_nearest_limit_of_the_kubelet() {
-        let room = |limits: Value| {
+    fn free_space_ends_at_the_nearest_limit_of_the_kubelet() {
+        let free_space = |limits: Value| {
             let stats = json!({ "capacityBytes": 2000 * GIB, "availableBytes": 110 * GIB });
             let summary = json!({ "node": { "fs": stats, "runtime": { "imageFs": stats } } });
             let disk = Disk::parse(&summary, &json!({ "kubeletconfig": { "evictionHard": limits } })).unwrap();
-            (size(disk.room()), disk.is_share)
+            (size(disk.free_space()), disk.is_share)
         };
-        assert_eq!(room(json!({ "nodefs.available": "5%", "imagefs.available": "5%" })), ("10.0 GiB".into(), true));
-        assert_eq!(room(json!({ "nodefs.available": "3Gi", "imagefs.available": "15%" })), ("0 KiB".into(), true));
-        assert_eq!(room(json!({ "nodefs.available": "3Gi", "imagefs.available": "3Gi" })), ("107.0 GiB".into(), false));
-        assert_eq!(room(json!({ "nodefs.available": "0%", "imagefs.available": "100%" })), ("110.0 GiB".into(), false));
+        assert_eq!(
+            free_space(json!({ "nodefs.available": "5%", "imagefs.available": "5%" })),
+            ("10.0 GiB".into(), true)
+        );
+        assert_eq!(
+            free_space(json!({ "nodefs.available": "3Gi", "imagefs.available": "15%" })),
+            ("0 KiB".into(), true)
+        );
+        assert_eq!(
+            free_space(json!({ "nodefs.available": "3Gi", "imagefs.available": "3Gi" })),
+            ("107.0 GiB".into(), false)
+        );
+        assert_eq!(
+            free_space(json!({ "nodefs.available": "0%", "imagefs.available": "100%" })),
+            ("110.0 GiB".into(), false)
+        );
     }
 }

@@ -28,7 +28,7 @@ pub(crate) struct Space {
 
 /// The bytes that may be written to the disk of a machine.
 #[derive(Clone)]
-pub(crate) struct Room {
+pub(crate) struct FreeSpace {
     machine: String,
     disk: Disk,
 }
@@ -50,12 +50,12 @@ impl DiskFull {
 
 impl Space {
     /// `None` if it is not known, or the user does not care.
-    fn room(self, target: &Target) -> Option<Room> {
+    fn free_space(self, target: &Target) -> Option<FreeSpace> {
         if self.skip_disk_check {
             return None;
         }
         let machine = machine(target.pod.as_ref()?);
-        Some(Room { machine: machine.into(), disk: Disk::of_machine(&target.kubectl, machine)? })
+        Some(FreeSpace { machine: machine.into(), disk: Disk::of_machine(&target.kubectl, machine)? })
     }
 
     /// The reserve for a backup of these validators and miners to a local path.
@@ -75,19 +75,19 @@ impl Space {
     }
 
     pub(crate) fn check_download(self, target: &Target) -> Result<()> {
-        self.room(target).map_or(Ok(()), |room| room.check(DOWNLOAD))
+        self.free_space(target).map_or(Ok(()), |free_space| free_space.check(DOWNLOAD))
     }
 
     /// `None` also for a volume with a disk of its own.
-    pub(crate) fn of_claim(self, target: &Target, claim: &str) -> Option<Room> {
+    pub(crate) fn of_claim(self, target: &Target, claim: &str) -> Option<FreeSpace> {
         let claim: PersistentVolumeClaim = target.kubectl.get(&["persistentvolumeclaim", claim]).ok()?;
         let volume: PersistentVolume = target.kubectl.get(&["persistentvolume", &claim.spec?.volume_name?]).ok()?;
         volume.spec.filter(|spec| spec.local.is_some() || spec.host_path.is_some())?;
-        self.room(target)
+        self.free_space(target)
     }
 }
 
-impl Room {
+impl FreeSpace {
     #[cfg(test)]
     pub(crate) fn of(bytes: u64) -> Self {
         Self { machine: "server".into(), disk: Disk { free: bytes + RESERVE, ..Disk::default() } }
@@ -95,7 +95,7 @@ impl Room {
 
     pub(crate) fn check(&self, bytes: u64) -> Result<()> {
         ensure!(
-            bytes + RESERVE <= self.disk.room(),
+            bytes + RESERVE <= self.disk.free_space(),
             DiskFull { machine: self.machine.clone(), bytes, state: self.disk.describe() }
         );
         Ok(())

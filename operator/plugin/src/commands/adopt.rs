@@ -38,7 +38,7 @@ use clap::ValueEnum;
 
 use self::app::App;
 use self::deadline::Deadline;
-use self::record::{Move, Stage};
+use self::record::{Migration, Stage};
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::wait;
 use crate::commands::import;
@@ -157,11 +157,11 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
     if args.worker {
         return worker::run(kubectl, &name);
     }
-    let mut moved = Move::all()?;
+    let mut moved = Migration::all()?;
     // Until its stop and after its return, the app itself is listed.
-    moved.retain(|one| !one.stage.is_at_home() && one.names.iter().any(|own| *own == name));
+    moved.retain(|one| !one.stage.is_on_host() && one.names.iter().any(|own| *own == name));
     if args.back {
-        return back::run(kubectl, args, &only(moved, &name, Move::name)?);
+        return back::run(kubectl, args, &only(moved, &name, Migration::name)?);
     }
     let mut apps = App::all()?;
     apps.retain(|app| app.names().iter().any(|own| *own == name) && moved.iter().all(|one| one.name() != app.name()));
@@ -169,7 +169,7 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
         (1, 0) => resume(kubectl, args, moved.remove(0)),
         (0, _) => start(kubectl, args, &only(apps, &name, App::name)?),
         _ => {
-            let names: Vec<_> = moved.iter().map(Move::name).chain(apps.iter().map(App::name)).collect();
+            let names: Vec<_> = moved.iter().map(Migration::name).chain(apps.iter().map(App::name)).collect();
             bail!("`{name}` is ambiguous: use `{}`", names.join("` or `"))
         }
     }
@@ -184,11 +184,11 @@ fn only<T>(mut found: Vec<T>, name: &str, name_of: fn(&T) -> &str) -> Result<T> 
 }
 
 fn list() -> Result<ExitCode> {
-    let (at_home, moves): (Vec<_>, Vec<_>) = Move::all()?.into_iter().partition(|one| one.stage.is_at_home());
+    let (on_host, moves): (Vec<_>, Vec<_>) = Migration::all()?.into_iter().partition(|one| one.stage.is_on_host());
     let mut rows = vec![["NAME", "UNDER", "STATE"].map(String::from).to_vec()];
     for app in App::all()?.iter().filter(|app| moves.iter().all(|one| one.name() != app.name())) {
-        let reverted = at_home.iter().find(|one| one.name() == app.name() && one.failure.is_some());
-        rows.push(vec![app.name().into(), app.manager().into(), reverted.map_or(app.describe(), Move::describe)]);
+        let reverted = on_host.iter().find(|one| one.name() == app.name() && one.failure.is_some());
+        rows.push(vec![app.name().into(), app.manager().into(), reverted.map_or(app.describe(), Migration::describe)]);
     }
     rows.extend(moves.iter().map(|one| vec![one.name().into(), "Mycelium".into(), one.describe()]));
     if rows.len() == 1 {
@@ -204,7 +204,7 @@ fn list() -> Result<ExitCode> {
 
 fn start(kubectl: &Kubectl, args: &Args, app: &App) -> Result<ExitCode> {
     let mut plan = plan::make(kubectl, args, app)?;
-    plan.sheet.show()?;
+    plan.summary.show()?;
     if args.dry_run {
         return Ok(ExitCode::SUCCESS);
     }
@@ -217,15 +217,15 @@ fn start(kubectl: &Kubectl, args: &Args, app: &App) -> Result<ExitCode> {
     if let Some(deadline) = plan.record.deadline() {
         output::note(&format!("The deadline for the pod is {}.", output::time(deadline.time)));
     }
-    follow::run(kubectl, &plan.record, Stage::Moved)
+    follow::run(kubectl, &plan.record, Stage::Migrated)
 }
 
-fn resume(kubectl: &Kubectl, args: &Args, mut record: Move) -> Result<ExitCode> {
+fn resume(kubectl: &Kubectl, args: &Args, mut record: Migration) -> Result<ExitCode> {
     output::print(&(output::line(&format!("{}: {}", record.name(), record.describe())) + "\n"))?;
     if args.dry_run || record.has_succeeded() {
         return Ok(ExitCode::SUCCESS);
     }
-    if record.stage == Stage::Moved {
+    if record.stage == Stage::Migrated {
         let _lock = record::wait_for_lock(record.name())?;
         record = record.reload()?;
         record.verdict = Some(verify::run(&record.kubectl(kubectl), &record));
@@ -242,5 +242,5 @@ fn resume(kubectl: &Kubectl, args: &Args, mut record: Move) -> Result<ExitCode> 
         }
         record.enter(record.stage)?;
     }
-    follow::run(kubectl, &record, Stage::Moved)
+    follow::run(kubectl, &record, Stage::Migrated)
 }

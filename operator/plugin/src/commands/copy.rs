@@ -236,10 +236,10 @@ fn send(
             )));
         }
     }
-    rules.room = claim.and_then(|claim| request.space.of_claim(target, claim));
+    rules.free_space = claim.and_then(|claim| request.space.of_claim(target, claim));
     let total_bytes = from.map(|from| rules.size_of(from, to));
-    if let Some((room, bytes)) = rules.room.as_ref().zip(total_bytes) {
-        room.check(bytes)?;
+    if let Some((free_space, bytes)) = rules.free_space.as_ref().zip(total_bytes) {
+        free_space.check(bytes)?;
     }
 
     let steps = if request.is_prepared { Vec::new() } else { prepare::installation(pod) };

@@ -8,7 +8,6 @@ mod args;
 mod chain;
 mod compose;
 mod copied;
-mod decided;
 mod docker;
 mod dotenv;
 mod flags;
@@ -28,6 +27,7 @@ mod service;
 mod settings;
 mod source;
 mod steps;
+mod summary;
 mod text;
 mod tree;
 mod variables;
@@ -116,7 +116,7 @@ fn convert(kubectl: &Kubectl, args: &Args, guard: &mut Guard) -> Result<ExitCode
     }
     let (mut objects, mut steps) = (Vec::new(), Vec::new());
     for output in outputs {
-        output::note(&output::line(&guard.redact(&decided::line(&output))));
+        output::note(&output::line(&guard.redact(&summary::line(&output))));
         // The miners share their Network.
         let all = output.network.into_iter().chain(output.objects).chain([output.resource]);
         let new: Vec<_> = all.filter(|object| !objects.contains(object)).collect();

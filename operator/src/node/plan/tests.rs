@@ -19,10 +19,10 @@ use crate::probes::sidecars::PollResult;
 use crate::resources::pod::DefaultImage;
 use crate::resources::{claim, lease, reservation, service, variables};
 
+mod cannot_start;
 mod expiry;
 mod files;
 mod mechanisms;
-mod obstacles;
 mod programs;
 mod records;
 mod requests;

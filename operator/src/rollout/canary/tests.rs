@@ -8,9 +8,9 @@ fn at(second: i64) -> Timestamp {
     Timestamp::from_second(second).unwrap()
 }
 
-fn node(shared: &str, proof: Proof) -> Standing {
+fn node(shared: &str, proof: Proof) -> CanaryState {
     let proven = Some((shared.into(), proof));
-    Standing {
+    CanaryState {
         running: shared.into(),
         proven,
         failed: None,
@@ -30,18 +30,18 @@ fn report() -> Report {
     Report { network, hotkey: None, pod, ready_since: None, is_idle: false, cordoned: false, standbys: Vec::new() }
 }
 
-fn participant<'a>(key: &'a NodeKey, report: &'a Report, standing: &'a Standing) -> Participant<'a> {
-    Participant { key, report, standing, request: None, granted: None, excused: None }
+fn participant<'a>(key: &'a NodeKey, report: &'a Report, canary_state: &'a CanaryState) -> Participant<'a> {
+    Participant { key, report, canary_state, request: None, granted: None, excused: None }
 }
 
 /// The answer to `own` at a time, beside one other node.
-fn answer(own: &Standing, other: &Standing, granted: Option<&DisruptionRequest>, second: i64) -> &'static str {
+fn answer(own: &CanaryState, other: &CanaryState, granted: Option<&DisruptionRequest>, second: i64) -> &'static str {
     let keys = [key(), NodeKey { name: "other".into(), ..key() }];
     let (report, request) = (report(), upgrade());
     let own = Participant { request: Some(&request), ..participant(&keys[0], &report, own) };
     let other = Participant { granted, ..participant(&keys[1], &report, other) };
     let canaries = Canaries::new([Participant { ..own }, other].into_iter(), at(second));
-    canaries.objection(&own, Known { cluster: true, network: true }).map_or("Go", |(reason, _)| reason)
+    canaries.wait_reason(&own, Known { cluster: true, network: true }).map_or("Go", |(reason, _)| reason)
 }
 
 #[test]
@@ -51,10 +51,10 @@ fn one_node_goes_first_and_the_others_follow_its_result() {
     assert_eq!(answer(&old, &old, Some(&upgrade()), 1), "AwaitingCanary", "its pod shows nothing yet");
     // The other Network has other settings.
     let other = node("m7 sidecar:1", Proof::Weights);
-    let trying = Standing { running: "m7 sidecar:2".into(), ..other.clone() };
+    let trying = CanaryState { running: "m7 sidecar:2".into(), ..other.clone() };
     assert_eq!(answer(&old, &trying, None, 9000), "AwaitingCanary");
-    assert_eq!(answer(&old, &Standing { is_judged: false, ..trying }, None, 9000), "Go", "it would never finish");
-    assert_eq!(answer(&old, &Standing { failed: Some("m7 sidecar:2".into()), ..other }, None, 9000), "HeldBack");
+    assert_eq!(answer(&old, &CanaryState { is_judged: false, ..trying }, None, 9000), "Go", "it would never finish");
+    assert_eq!(answer(&old, &CanaryState { failed: Some("m7 sidecar:2".into()), ..other }, None, 9000), "HeldBack");
     assert_eq!(answer(&old, &node("m7 sidecar:2", Proof::Weights), None, 9000), "Go");
 }
 
@@ -69,16 +69,16 @@ fn only_weights_convince_a_validator_that_sets_weights() {
 #[test]
 fn a_whole_revision_that_has_failed_holds_back_although_its_parts_are_proven() {
     let (old, proven) = (node(OLD, Proof::Weights), node(NEW, Proof::Weights));
-    assert_eq!(answer(&old, &Standing { failed: Some(NEW.into()), ..proven.clone() }, None, 0), "HeldBack");
-    assert_eq!(answer(&old, &Standing { failed: Some("m1 sidecar:3".into()), ..proven }, None, 0), "Go");
+    assert_eq!(answer(&old, &CanaryState { failed: Some(NEW.into()), ..proven.clone() }, None, 0), "HeldBack");
+    assert_eq!(answer(&old, &CanaryState { failed: Some("m1 sidecar:3".into()), ..proven }, None, 0), "Go");
 }
 
 #[test]
 fn a_node_that_does_not_work_is_the_last_choice_for_the_first_try() {
     let old = node(OLD, Proof::Weights);
-    let idle = Standing { health: Health::Idle, ..old.clone() };
+    let idle = CanaryState { health: Health::Idle, ..old.clone() };
     assert_eq!([answer(&idle, &old, None, 299), answer(&idle, &old, None, 300)], ["AwaitingCanary", "Go"]);
-    assert_eq!(answer(&Standing { is_judged: false, ..old.clone() }, &old, None, 9000), "AwaitingCanary");
-    let unproven = |health| answer(&Standing { proven: None, health, ..old.clone() }, &old, Some(&upgrade()), 0);
+    assert_eq!(answer(&CanaryState { is_judged: false, ..old.clone() }, &old, None, 9000), "AwaitingCanary");
+    let unproven = |health| answer(&CanaryState { proven: None, health, ..old.clone() }, &old, Some(&upgrade()), 0);
     assert_eq!([Health::Down, Health::Idle].map(unproven), ["Go", "AwaitingCanary"]);
 }

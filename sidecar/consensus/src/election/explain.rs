@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sidecar_store::weights::EPOCHS_TO_MOVE;
+use sidecar_store::election_weights::EPOCHS_TO_MOVE;
 use sidecar_util::consensus::{MemberHealth, RankedMember};
 use sidecar_util::http::{GroupRole, WeightBody};
 use sidecar_util::{Hotkey, MemberId};
@@ -174,7 +174,7 @@ impl Standings<'_> {
 
 #[cfg(test)]
 mod tests {
-    use sidecar_store::weights::{Observation, next};
+    use sidecar_store::election_weights::{Observation, next};
     use sidecar_util::Tao;
     use sidecar_util::config::TimingProfile;
 

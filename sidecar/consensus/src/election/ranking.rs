@@ -66,7 +66,7 @@ pub(crate) fn rank(order: &[NodeId], me: NodeId, is_silent: impl Fn(NodeId) -> b
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
-    use sidecar_store::weights::{Observation, next};
+    use sidecar_store::election_weights::{Observation, next};
     use sidecar_util::config::Tier;
 
     use super::*;

@@ -12,7 +12,7 @@
 //!   after the change. A new voter must be online and have the log.
 //! - The leader never removes itself. It first hands over to the highest-ranked voter that has the log.
 //! - A learner replaces the lowest-ranked voter if its band is higher. This happens at most once per epoch, and only
-//!   while all voters are online. Bands change slowly (see [`sidecar_store::weights`]).
+//!   while all voters are online. Bands change slowly (see [`sidecar_store::election_weights`]).
 //! - The leader hands over to the highest-ranked voter if that voter has a better grade and has had the log for a while. This
 //!   happens at most once per epoch. Faults count only for the leadership, and never for a vote.
 
@@ -360,7 +360,7 @@ impl View {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use sidecar_store::weights::{Observation, next};
+    use sidecar_store::election_weights::{Observation, next};
     use sidecar_util::{Hotkey, Tao};
 
     use super::*;

@@ -15,7 +15,7 @@ use openraft::raft::ClientWriteResponse;
 use openraft::{ChangeMembers, Precondition, ServerState};
 use parking_lot::Mutex;
 use sidecar_store::charter::Trust;
-use sidecar_store::weights::{Observation, next};
+use sidecar_store::election_weights::{Observation, next};
 use sidecar_store::{Command, Reply, VERSION, access};
 use sidecar_util::config::{GroupConfig, Member, Tier};
 use sidecar_util::consensus::{Election, ElectionReason};

@@ -45,7 +45,7 @@ use crate::types::type_config::{LeaderId, Membership, NodeId};
 /// Time limit for the last users of the disk during a shutdown.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What the clones of a [`crate::Consensus`] share.
+/// What the clones of a [`crate::ConsensusManager`] share.
 pub(super) struct Inner {
     pub(super) id: MemberId,
     pub(super) node_id: NodeId,

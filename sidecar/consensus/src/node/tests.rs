@@ -18,7 +18,7 @@ use crate::types::type_config::{AppendRequest, Entry, LogId, Vote, VoteRequest, 
 struct Group {
     network: FakeNetwork,
     list: watch::Sender<GroupConfig>,
-    members: BTreeMap<u8, (TempDir, Consensus)>,
+    members: BTreeMap<u8, (TempDir, ConsensusManager)>,
 }
 
 fn hotkey(seed: u8) -> Hotkey {
@@ -49,7 +49,7 @@ async fn formed_with(timing: TimingProfile) -> Group {
         let dir = tempfile::tempdir().unwrap();
         let config = ConsensusConfig::new(dir.path().join("group"), hotkey(seed));
         let transport = network.transport(hotkey(seed));
-        let consensus = Consensus::start(config, transport, list.subscribe()).await.unwrap();
+        let consensus = ConsensusManager::start(config, transport, list.subscribe()).await.unwrap();
         network.open(&member(seed), consensus.clone());
         members.insert(seed, (dir, consensus));
     }

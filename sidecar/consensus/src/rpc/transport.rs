@@ -1,6 +1,6 @@
 //! The trait that carries messages to other members. This crate does no networking.
 //!
-//! Members accept connections of listed hotkeys, and of hotkeys that are still in the group ([`crate::Consensus::accepts`]).
+//! Members accept connections of listed hotkeys, and of hotkeys that are still in the group ([`crate::ConsensusManager::accepts`]).
 
 use std::time::Duration;
 

@@ -1,11 +1,11 @@
-//! Errors of [`crate::Consensus`].
+//! Errors of [`crate::ConsensusManager`].
 
 use std::io;
 use std::path::PathBuf;
 
 use sidecar_util::Hotkey;
 
-/// An error of [`crate::Consensus`].
+/// An error of [`crate::ConsensusManager`].
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants and their fields")]
 #[non_exhaustive]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use sidecar_consensus::Consensus;
+use sidecar_consensus::ConsensusManager;
 use sidecar_consensus::fake::put;
 use sidecar_store::keyspace::{Command, KeyRange, Range};
 use tokio::time::Instant;
@@ -43,7 +43,7 @@ async fn one_confirmation_serves_many_reads() {
 
 /// Sets keys until the deadline. Returns their number, and the longest time that a command took.
 #[expect(clippy::unwrap_used, reason = "a failed command fails the test")]
-async fn write(member: &Consensus, prefix: char, until: Instant) -> (usize, Duration) {
+async fn write(member: &ConsensusManager, prefix: char, until: Instant) -> (usize, Duration) {
     let mut longest = Duration::ZERO;
     for number in 0.. {
         let start = Instant::now();

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use sidecar_consensus::fake::{self, FakeNetwork};
-use sidecar_consensus::{Consensus, ConsensusConfig, ConsensusError, RequestError, StakeObservation};
+use sidecar_consensus::{ConsensusConfig, ConsensusError, ConsensusManager, RequestError, StakeObservation};
 use sidecar_store::keyspace::{Command, KeyRange, Range, Reply};
 use sidecar_util::config::{GroupConfig, Member, TimingProfile};
 use sidecar_util::consensus::ElectionReason;
@@ -37,7 +37,7 @@ pub(crate) struct Cluster {
     pub(crate) network: FakeNetwork,
     group: watch::Sender<GroupConfig>,
     disks: BTreeMap<u8, TempDir>,
-    running: BTreeMap<u8, Consensus>,
+    running: BTreeMap<u8, ConsensusManager>,
     block: u64,
     /// For members that start next.
     pub(crate) reserve_bytes: u64,
@@ -96,18 +96,18 @@ impl Cluster {
     }
 
     /// Starts a member with its existing disk, or with an empty one.
-    pub(crate) async fn start(&mut self, seed: u8) -> Consensus {
+    pub(crate) async fn start(&mut self, seed: u8) -> ConsensusManager {
         self.try_start(seed).await.unwrap()
     }
 
-    pub(crate) async fn try_start(&mut self, seed: u8) -> Result<Consensus, ConsensusError> {
+    pub(crate) async fn try_start(&mut self, seed: u8) -> Result<ConsensusManager, ConsensusError> {
         let disk = self.disks.entry(seed).or_insert_with(|| tempfile::tempdir().unwrap());
         let config = ConsensusConfig {
             reserve_bytes: self.reserve_bytes,
             ..ConsensusConfig::new(disk.path().join("group"), hotkey(seed))
         };
         let transport = self.network.transport(hotkey(seed));
-        let consensus = Consensus::start(config, transport, self.group.subscribe()).await?;
+        let consensus = ConsensusManager::start(config, transport, self.group.subscribe()).await?;
         let address = self.address(seed);
         self.network.open(&Member::new(hotkey(seed), address), consensus.clone());
         self.running.insert(seed, consensus.clone());
@@ -189,7 +189,7 @@ impl Cluster {
         self.disks.keys().copied().collect()
     }
 
-    pub(crate) fn get(&self, seed: u8) -> &Consensus {
+    pub(crate) fn get(&self, seed: u8) -> &ConsensusManager {
         &self.running[&seed]
     }
 

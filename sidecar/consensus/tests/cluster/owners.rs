@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use sidecar_consensus::fake::{FakeKey, FakeNetwork, put};
-use sidecar_consensus::{Consensus, ConsensusConfig, RequestError, StakeObservation};
+use sidecar_consensus::{ConsensusConfig, ConsensusManager, RequestError, StakeObservation};
 use sidecar_store::access::{Observation, ObservedNeuron};
 use sidecar_store::keyspace::KeyspaceError;
 use sidecar_util::config::{GroupConfig, Member, NetworkConfig};
@@ -55,7 +55,7 @@ fn joiner(own: &[Number]) -> NetworkConfig {
 type Change = fn(&mut NetworkConfig);
 
 struct Running {
-    consensus: Consensus,
+    consensus: ConsensusManager,
     network: watch::Sender<Arc<NetworkConfig>>,
     group: watch::Sender<GroupConfig>,
     restart: watch::Sender<bool>,
@@ -99,7 +99,7 @@ impl Lab {
         let group = watch::Sender::new(file.group.clone().unwrap());
         let (network, restart) = (watch::Sender::new(Arc::new(file)), watch::Sender::new(false));
         let consensus =
-            Consensus::start(config, self.links.transport(hotkey(number)), group.subscribe()).await.unwrap();
+            ConsensusManager::start(config, self.links.transport(hotkey(number)), group.subscribe()).await.unwrap();
         consensus.share(FakeKey::new(number / 10), network.subscribe(), restart.subscribe());
         self.links.open(&member(number), consensus.clone());
         self.running.insert(number, Running { consensus, network, group, restart });
@@ -147,7 +147,7 @@ impl Lab {
         }
     }
 
-    fn get(&self, number: Number) -> &Consensus {
+    fn get(&self, number: Number) -> &ConsensusManager {
         &self.running[&number].consensus
     }
 

@@ -15,7 +15,7 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{Rng as _, SeedableRng as _};
 use sidecar_consensus::fake::{FakeKey, put};
-use sidecar_consensus::{Consensus, RequestError};
+use sidecar_consensus::{ConsensusManager, RequestError};
 use sidecar_store::access::Observation;
 use sidecar_store::keyspace::{KeyRange, Keyspace, Range};
 use sidecar_util::Sign as _;
@@ -146,7 +146,7 @@ impl World {
     }
 }
 
-async fn write(consensus: &Consensus, member: u8, history: &Mutex<History>) {
+async fn write(consensus: &ConsensusManager, member: u8, history: &Mutex<History>) {
     let writer = consensus.writer(FakeKey::new(member));
     loop {
         sleep(PAUSE).await;
@@ -163,7 +163,7 @@ async fn write(consensus: &Consensus, member: u8, history: &Mutex<History>) {
     }
 }
 
-async fn read(consensus: &Consensus, history: &Mutex<History>) {
+async fn read(consensus: &ConsensusManager, history: &Mutex<History>) {
     loop {
         sleep(PAUSE).await;
         let known = history.lock().revision;

@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use rand::Rng as _;
-use sidecar_consensus::{Consensus, ExternalReply, ExternalRequest, Hold, Replica, RequestError, StateFile, Watchers};
+use sidecar_consensus::{
+    ConsensusManager, ExternalReply, ExternalRequest, Hold, Replica, RequestError, StateFile, Watchers,
+};
 use sidecar_etcd_api::etcdserverpb::{self as pb, ResponseHeader};
 use sidecar_store::access::AccessTable;
 use sidecar_store::envelope::Envelope;
@@ -70,7 +72,7 @@ pub struct Member {
 enum Log {
     /// The lock of the replica. Contains the number of commands so far.
     Standalone(AtomicU64),
-    Group(Consensus),
+    Group(ConsensusManager),
 }
 
 impl fmt::Debug for Log {
@@ -104,7 +106,7 @@ impl Member {
     }
 
     /// A member of a group. All members have the same keys.
-    pub fn of_group(settings: Settings, consensus: Consensus) -> Self {
+    pub fn of_group(settings: Settings, consensus: ConsensusManager) -> Self {
         let ids = (cluster_id(consensus.cluster_id()), consensus.node_id());
         Self::with(settings, ids, consensus.replica().clone(), Log::Group(consensus))
     }

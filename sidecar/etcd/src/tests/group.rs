@@ -10,7 +10,7 @@ use std::time::UNIX_EPOCH;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use sidecar_consensus::fake::{self, FakeKey, FakeNetwork};
-use sidecar_consensus::{Consensus, ConsensusConfig, ExternalReply, ExternalRequest, RequestError, Writer};
+use sidecar_consensus::{ConsensusConfig, ConsensusManager, ExternalReply, ExternalRequest, RequestError, Writer};
 use sidecar_etcd_api::etcdserverpb::{MemberListRequest, MemberListResponse, RequestOp, TxnRequest, request_op};
 use sidecar_store::access::{Observation, ObservedNeuron};
 use sidecar_store::envelope::{Certificate, Envelope, EnvelopeError};
@@ -35,7 +35,7 @@ use crate::{Login, Remote, Services, forward};
 
 struct Group {
     network: FakeNetwork,
-    members: Vec<(Consensus, Client, TempDir)>,
+    members: Vec<(ConsensusManager, Client, TempDir)>,
     _list: watch::Sender<GroupConfig>,
 }
 
@@ -48,7 +48,7 @@ impl Group {
         Self::formed_with(|_, _| Clients::Unknown).await
     }
 
-    async fn formed_with(clients: impl Fn(u8, &Consensus) -> Clients) -> Self {
+    async fn formed_with(clients: impl Fn(u8, &ConsensusManager) -> Clients) -> Self {
         let listed = |seed| Listed::new(hotkey(seed), format!("validator-{seed}:9101"));
         let list = watch::Sender::new(GroupConfig {
             cluster_id: "test".into(),
@@ -64,7 +64,8 @@ impl Group {
         for seed in 0..3 {
             let folder = tempfile::tempdir().unwrap();
             let config = ConsensusConfig::new(folder.path().join("group"), hotkey(seed));
-            let consensus = Consensus::start(config, network.transport(hotkey(seed)), list.subscribe()).await.unwrap();
+            let consensus =
+                ConsensusManager::start(config, network.transport(hotkey(seed)), list.subscribe()).await.unwrap();
             network.open(&listed(seed), consensus.clone());
             let client = Client::of(Member::of_group(
                 Settings { clients: clients(seed, &consensus), ..settings() },
@@ -169,7 +170,7 @@ async fn member_without_a_leader_answers_only_serializable_reads() {
     let (_, [alone, _]) = group.leader();
     group.client(alone).put("a", "1").await.unwrap();
     group.isolate(alone);
-    let is_leaderless = |consensus: &Consensus| consensus.leader().is_none();
+    let is_leaderless = |consensus: &ConsensusManager| consensus.leader().is_none();
     while !is_leaderless(&group.members[alone].0) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -439,7 +440,7 @@ async fn rights_and_limits_outside_the_group_are_those_of_the_hotkey() {
 
 /// A member as a client outside the group reaches it, on a network that loses messages.
 struct Lossy {
-    member: Consensus,
+    member: ConsensusManager,
     hotkey: Hotkey,
     /// The error of the next command, and whether the command takes effect.
     fault: Mutex<Option<(RequestError, bool)>>,

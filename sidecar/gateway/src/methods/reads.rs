@@ -3,9 +3,9 @@
 //! A read without a hash gets its block when it is sent. So it is as new as a node's answer, however long it has waited. If a
 //! call that the gateway has changed or joined fails, the client's own call follows: each error is the answer to that call.
 
-mod board;
+mod batch_limit;
+mod batcher;
 mod forecast;
-mod join_limit;
 mod read;
 
 use std::net::IpAddr;
@@ -31,7 +31,7 @@ use crate::header::hex_number;
 use crate::origin::Origin;
 use crate::upstream::{Attempts, CallError, Grant, Lane, Ticket};
 use crate::weak_map::WeakMap;
-use board::{Board, Call, Entered, Outcome, Rider};
+use batcher::{Call, Enqueued, Outcome, PendingRead, ReadBatcher};
 use read::{Id, Read, Scope};
 
 /// Functions of the runtime whose results do not depend on the state.
@@ -42,7 +42,7 @@ const RUNTIME_CONSTANTS: [&str; 4] =
 const PLACE_KEPT: Duration = Duration::from_secs(15);
 
 pub(crate) struct Reads {
-    board: Arc<Mutex<Board>>,
+    batcher: Arc<Mutex<ReadBatcher>>,
     /// An address has one place for equal reads, so a read that is sent again on a new connection continues there.
     places: WeakMap<(IpAddr, Id, Scope), Ticket>,
     unanswered: Arc<AtomicU64>,
@@ -50,11 +50,11 @@ pub(crate) struct Reads {
 
 impl Reads {
     pub(crate) fn new(cache_bytes: usize, unanswered: Arc<AtomicU64>) -> Self {
-        Self { board: Arc::new(Mutex::new(Board::new(cache_bytes))), places: WeakMap::default(), unanswered }
+        Self { batcher: Arc::new(Mutex::new(ReadBatcher::new(cache_bytes))), places: WeakMap::default(), unanswered }
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.board.lock().cache_bytes()
+        self.batcher.lock().cache_bytes()
     }
 }
 
@@ -191,7 +191,7 @@ impl Backend {
         let answer = self.repeat_read(origin, read.clone(), &place.ticket).await;
         place.has_ended = true;
         if let (Ok(value), Some(key)) = (&answer, read.single_key()) {
-            self.reads.board.lock().forecast.record(origin.address, key, value.get().len(), Instant::now());
+            self.reads.batcher.lock().forecast.record(origin.address, key, value.get().len(), Instant::now());
         }
         answer
     }
@@ -199,25 +199,26 @@ impl Backend {
     async fn repeat_read(&self, origin: &Origin, read: Arc<Read>, ticket: &Arc<Ticket>) -> Result<Json, CallError> {
         // A read gets at most two outcomes for each of its attempts.
         let (sender, mut outcomes) = mpsc::unbounded_channel();
-        let mut rider = Rider { address: origin.address, read: read.clone(), is_alone: false, outcomes: sender };
+        let mut pending_read =
+            PendingRead { address: origin.address, read: read.clone(), is_alone: false, outcomes: sender };
         let mut attempts = Attempts::new(origin, Instant::now());
         loop {
             let outcome = tokio::select! {
                 biased;
                 // This can also be the late answer to an earlier attempt.
                 Some(outcome) = outcomes.recv() => outcome,
-                cached = self.attempt(&rider, ticket, &attempts) => return cached.map_err(CallError::NotExecuted),
+                cached = self.attempt(&pending_read, ticket, &attempts) => return cached.map_err(CallError::NotExecuted),
             };
             let Outcome { call, results } = &*outcome;
-            let is_own = call.read.id == read.id && call.joined.is_none();
+            let is_own = call.read.id == read.id && call.batch_size.is_none();
             match results {
                 Ok(results) => match read.assemble(call.read.scope, |id| results.get(id).cloned()) {
                     Some(result) => return Ok(result),
-                    None => rider.is_alone = true,
+                    None => pending_read.is_alone = true,
                 },
                 // The next joined call is smaller. A pause that the endpoint names is not for that one.
-                Err(CallError::TooExpensive(..)) if call.joined.is_some() => sleep(PAUSE_MIN).await,
-                Err(CallError::Node(_) | CallError::TooExpensive(..)) if !is_own => rider.is_alone = true,
+                Err(CallError::TooExpensive(..)) if call.batch_size.is_some() => sleep(PAUSE_MIN).await,
+                Err(CallError::Node(_) | CallError::TooExpensive(..)) if !is_own => pending_read.is_alone = true,
                 Err(error) => {
                     let pause = attempts.pause_after(error, Instant::now());
                     if let (CallError::NotExecuted(_) | CallError::TooExpensive(..), true) =
@@ -226,23 +227,23 @@ impl Backend {
                         self.upstream.log_refusal(origin.address, read.method, &error.reason());
                     }
                     self.upstream.pause(pause.ok_or_else(|| error.clone())?).await;
-                    rider.is_alone |= attempts.is_suspect();
+                    pending_read.is_alone |= attempts.is_suspect();
                 }
             }
         }
     }
 
     /// Makes sure that a call serves the read. Returns only with a cached result, or if the read gets no turn.
-    async fn attempt(&self, rider: &Rider, ticket: &Arc<Ticket>, attempts: &Attempts) -> RpcResult<Json> {
+    async fn attempt(&self, pending_read: &PendingRead, ticket: &Arc<Ticket>, attempts: &Attempts) -> RpcResult<Json> {
         let best = self.best_hash();
-        let entered = self.reads.board.lock().enter(rider, best);
-        match entered {
-            Entered::Cached(result) => return Ok(result),
-            Entered::Sent => {}
-            Entered::Waiting { number, mut sent } => tokio::select! {
+        let enqueued = self.reads.batcher.lock().enqueue(pending_read, best);
+        match enqueued {
+            Enqueued::Cached(result) => return Ok(result),
+            Enqueued::Sent => {}
+            Enqueued::Waiting { number, mut sent } => tokio::select! {
                 biased;
                 _ = &mut sent => {}
-                grant = self.upstream.wait((rider.read.lane, rider.address), ticket, attempts) => self.send(number, grant?),
+                grant = self.upstream.wait((pending_read.read.lane, pending_read.address), ticket, attempts) => self.send(number, grant?),
             },
         }
         std::future::pending().await
@@ -250,17 +251,17 @@ impl Backend {
 
     /// Sends the call for a waiting read. It continues if its clients leave, so that its result reaches the cache.
     fn send(&self, number: u64, grant: Grant) {
-        let (board, best) = (self.reads.board.clone(), self.best_hash());
-        let Some(call) = board.lock().depart(number, best, grant.is_short) else { return };
+        let (batcher, best) = (self.reads.batcher.clone(), self.best_hash());
+        let Some(call) = batcher.lock().start_call(number, best, grant.is_short) else { return };
         let (connection, in_flight) = grant.spend();
         tokio::spawn(async move {
             let mut answer = pin!(connection.call_until_late(call.read.method, &call.read.params));
             let in_time = connection.in_time(&mut answer).await;
             drop(in_flight);
             let is_overdue = matches!(in_time, Err(CallError::Timeout));
-            let riders = land(&board, &call, in_time, Vec::new());
+            let pending_reads = finish_call(&batcher, &call, in_time, Vec::new());
             if is_overdue && let late @ (Ok(_) | Err(CallError::Node(_))) = answer.await {
-                land(&board, &call, late, riders);
+                finish_call(&batcher, &call, late, pending_reads);
             }
         });
     }
@@ -271,12 +272,17 @@ impl Backend {
 }
 
 /// Gives the outcome of a call to the board, to its reads and to `riders`. Returns all that have got it.
-fn land(board: &Mutex<Board>, call: &Arc<Call>, answer: Result<Json, CallError>, mut riders: Vec<Rider>) -> Vec<Rider> {
+fn finish_call(
+    batcher: &Mutex<ReadBatcher>,
+    call: &Arc<Call>,
+    answer: Result<Json, CallError>,
+    mut pending_reads: Vec<PendingRead>,
+) -> Vec<PendingRead> {
     let outcome = Arc::new(Outcome { call: call.clone(), results: answer.map(|result| call.read.split(result)) });
-    riders.extend(board.lock().land(&outcome));
-    for rider in &riders {
+    pending_reads.extend(batcher.lock().finish_call(&outcome));
+    for pending_read in &pending_reads {
         // The client may have left.
-        let _ = rider.outcomes.send(outcome.clone());
+        let _ = pending_read.outcomes.send(outcome.clone());
     }
-    riders
+    pending_reads
 }

@@ -2,10 +2,10 @@
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "the helpers of tests may fail")]
 
+mod batched_reads;
 mod clients;
 mod endpoints;
 mod evm;
-mod joined_reads;
 mod lab;
 mod rate_limits;
 mod reads;

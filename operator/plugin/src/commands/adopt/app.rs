@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::decide::OldState;
-use super::plan::Sheet;
+use super::plan::PlanSummary;
 use super::restart::Run;
 use super::{Args, compose, pm2};
 use crate::commands::import::{Imported, Running};
@@ -20,7 +20,7 @@ pub(super) enum App {
 
 /// All that a move stops, and that the way back starts.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) enum Old {
+pub(super) enum StoppedApps {
     Pm2(pm2::Stopped),
     Compose(Vec<compose::Stopped>),
 }
@@ -66,18 +66,22 @@ impl App {
 
     /// Pins the code that runs, and adds what only this machine shows to the plan. Also returns the pm2 apps that update a
     /// Compose service.
-    pub(super) fn examine(&self, imported: &mut Imported, sheet: &mut Sheet) -> Result<(Old, Option<pm2::Stopped>)> {
+    pub(super) fn examine(
+        &self,
+        imported: &mut Imported,
+        summary: &mut PlanSummary,
+    ) -> Result<(StoppedApps, Option<pm2::Stopped>)> {
         match self {
-            Self::Pm2(app) => Ok((Old::Pm2(app.examine(imported, sheet)?), None)),
+            Self::Pm2(app) => Ok((StoppedApps::Pm2(app.examine(imported, summary)?), None)),
             Self::Compose(service) => {
-                let (containers, apps) = service.examine(imported, sheet)?;
-                Ok((Old::Compose(containers), apps))
+                let (containers, apps) = service.examine(imported, summary)?;
+                Ok((StoppedApps::Compose(containers), apps))
             }
         }
     }
 }
 
-impl Old {
+impl StoppedApps {
     pub(super) fn names(&self) -> Vec<&str> {
         match self {
             Self::Pm2(apps) => apps.names(),

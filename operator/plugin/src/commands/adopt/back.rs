@@ -16,10 +16,10 @@ use serde::Deserialize as _;
 use serde_json::json;
 
 pub(super) use self::files::return_files;
-use super::app::Old;
-use super::plan::Sheet;
+use super::app::StoppedApps;
+use super::plan::PlanSummary;
 use super::pm2::git;
-use super::record::{self, Move, Stage};
+use super::record::{self, Migration, Stage};
 use super::worker::say;
 use super::{Args, Check, compose, decide, follow, restart};
 use crate::cluster::kubectl::Kubectl;
@@ -32,33 +32,33 @@ use crate::output::shell;
 /// The files from which the packages of a commit follow.
 const REQUIREMENTS: [&str; 5] = ["*requirements*.txt", "*pyproject.toml", "*setup.py", "*uv.lock", "*poetry.lock"];
 
-pub(super) fn run(kubectl: &Kubectl, args: &Args, record: &Move) -> Result<ExitCode> {
+pub(super) fn run(kubectl: &Kubectl, args: &Args, record: &Migration) -> Result<ExitCode> {
     let kubectl = &record.kubectl(kubectl);
-    let mut sheet = Sheet::new(args, kubectl.clone());
+    let mut summary = PlanSummary::new(args, kubectl.clone());
     let with_files = !args.skips(Check::Files);
     let Some(stage) = decide::back(record.stage, with_files) else {
         say(&format!("{}: {}", record.name(), record.describe()));
-        return if args.dry_run { Ok(ExitCode::SUCCESS) } else { follow::run(kubectl, record, Stage::Returned) };
+        return if args.dry_run { Ok(ExitCode::SUCCESS) } else { follow::run(kubectl, record, Stage::Reverted) };
     };
     record.old.state(record.name()).context("the old process could not be started, so the pod keeps running")?;
-    sheet.row("stops", format!("{} in the namespace {}. Its volumes are kept", record.node, record.namespace));
+    summary.row("stops", format!("{} in the namespace {}. Its volumes are kept", record.node, record.namespace));
     let (mut pod, mut update) = (record.pod.clone(), Update::default());
     if record.copied_at.is_some() {
-        let last = last_pod(kubectl, record, &mut sheet)?;
-        update = plan_code(record, &last, &mut sheet)?;
+        let last = last_pod(kubectl, record, &mut summary)?;
+        update = plan_code(record, &last, &mut summary)?;
         pod = json!(last);
     }
     if stage == Stage::Returning {
         for transfer in &record.transfers {
-            sheet.row("copies", format!("the pod's changes in {} back to this machine", transfer.to));
+            summary.row("copies", format!("the pod's changes in {} back to this machine", transfer.to));
         }
     }
     for missing in restart::missing(record) {
         let question = format!("`{}` cannot start, because {missing}: put it back", record.name());
-        sheet.check(Check::Doctor, &question, "If it starts without that");
+        summary.check(Check::Doctor, &question, "If it starts without that");
     }
-    sheet.row("starts", record.stopped_names());
-    sheet.show()?;
+    summary.row("starts", record.stopped_names());
+    summary.show()?;
     if args.dry_run {
         return Ok(ExitCode::SUCCESS);
     }
@@ -70,14 +70,14 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args, record: &Move) -> Result<ExitC
             .context("cannot update the clone, so the pod keeps running")?;
     }
     let lock = record::take_over(record.name())?;
-    let mut record = Move { pod, code: update.kept, failure: None, ..record.reload()? };
+    let mut record = Migration { pod, code: update.kept, failure: None, ..record.reload()? };
     record.enter(decide::back(record.stage, with_files).unwrap_or(record.stage))?;
     drop(lock);
-    follow::run(kubectl, &record, Stage::Returned)
+    follow::run(kubectl, &record, Stage::Reverted)
 }
 
 /// A node without a pod has the volumes of its first one, and its status has the last release.
-fn last_pod(kubectl: &Kubectl, record: &Move, sheet: &mut Sheet) -> Result<Pod> {
+fn last_pod(kubectl: &Kubectl, record: &Migration, summary: &mut PlanSummary) -> Result<Pod> {
     let node: Option<Node> = kubectl.find(&record.node)?;
     if node.is_none() {
         let question = format!(
@@ -85,7 +85,7 @@ fn last_pod(kubectl: &Kubectl, record: &Move, sheet: &mut Sheet) -> Result<Pod> 
             record.node,
             record.path(record::RESOURCES)?.display()
         );
-        sheet.check(Check::Files, &question, "To start with the files as they were before the migration");
+        summary.check(Check::Files, &question, "To start with the files as they were before the migration");
     }
     if let Some(pod) =
         kubectl.find(&format!("pod/{}", record.pod_name()))?.filter(|pod| !target::machine(pod).is_empty())
@@ -116,20 +116,20 @@ struct Update {
 }
 
 /// Old code may be unable to read newer scores.
-fn plan_code(record: &Move, pod: &Pod, sheet: &mut Sheet) -> Result<Update> {
+fn plan_code(record: &Migration, pod: &Pod, summary: &mut PlanSummary) -> Result<Update> {
     match &record.old {
-        Old::Compose(containers) => check_images(containers, pod, sheet).map(|()| Update::default()),
-        Old::Pm2(apps) => {
+        StoppedApps::Compose(containers) => check_images(containers, pod, summary).map(|()| Update::default()),
+        StoppedApps::Pm2(apps) => {
             let commit = annotation(pod, SOURCE).and_then(|source| source.rsplit('@').next());
             let Some(((clone, _), commit)) = apps.code.as_ref().zip(commit) else { return Ok(Update::default()) };
-            plan_commit(clone, commit, sheet)
+            plan_commit(clone, commit, summary)
         }
     }
 }
 
-fn plan_commit(clone: &Path, commit: &str, sheet: &mut Sheet) -> Result<Update> {
+fn plan_commit(clone: &Path, commit: &str, summary: &mut PlanSummary) -> Result<Update> {
     if git(clone, &["rev-parse", "HEAD"])? == commit {
-        sheet.row("code", format!("the clone is already at the pod's commit {commit:.7}"));
+        summary.row("code", format!("the clone is already at the pod's commit {commit:.7}"));
         return Ok(Update::default());
     }
     if git(clone, &["cat-file", "-e", commit]).is_err() {
@@ -137,7 +137,7 @@ fn plan_commit(clone: &Path, commit: &str, sheet: &mut Sheet) -> Result<Update> 
     }
     let is_newer = git(clone, &["merge-base", "--is-ancestor", "HEAD", commit]).is_ok();
     if is_newer && git(clone, &[&["diff", "--quiet", "HEAD", commit, "--"], &REQUIREMENTS[..]].concat()).is_ok() {
-        sheet.row("code", format!("the clone will be updated to the pod's commit {commit:.7}"));
+        summary.row("code", format!("the clone will be updated to the pod's commit {commit:.7}"));
         return Ok(Update { forward: Some((clone.into(), commit.into())), kept: Vec::new() });
     }
     let (place, verb) = (clone.display(), if is_newer { "merge --ff-only" } else { "checkout" });
@@ -145,17 +145,17 @@ fn plan_commit(clone: &Path, commit: &str, sheet: &mut Sheet) -> Result<Update> 
         "the pod runs a different git commit, whose packages may differ: run `git {verb} {}` in `{place}`, and install its requirements",
         shell([commit])
     );
-    sheet.check(Check::Code, &question, "To start the clone's current commit instead");
+    summary.check(Check::Code, &question, "To start the clone's current commit instead");
     let changed = git(clone, &["diff", "-z", "--name-only", "--no-renames", "HEAD", commit])
         .or_else(|_| git(clone, &["ls-files", "-z"]))?;
     Ok(Update { forward: None, kept: changed.split_terminator('\0').map(Into::into).collect() })
 }
 
-fn check_images(containers: &[compose::Stopped], pod: &Pod, sheet: &mut Sheet) -> Result<()> {
+fn check_images(containers: &[compose::Stopped], pod: &Pod, summary: &mut PlanSummary) -> Result<()> {
     let in_pod = pod.spec.iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
     for (old, moved) in containers.iter().filter_map(|old| Some((old, old.moved.as_ref()?))) {
         if !old.exists()? {
-            sheet.row("creates", format!("{}, which was removed", old.name));
+            summary.row("creates", format!("{}, which was removed", old.name));
         }
         let image = in_pod.clone().find(|one| one.name == moved.container).and_then(|one| one.image.as_ref());
         if let Some(commands) = old.commands_for(image.unwrap_or(&moved.image))? {
@@ -164,7 +164,7 @@ fn check_images(containers: &[compose::Stopped], pod: &Pod, sheet: &mut Sheet) -
                  {commands}\nThat command needs the environment variables with which the project was started",
                 old.service
             );
-            sheet.check(Check::Code, &question, "To start Docker's current image instead");
+            summary.check(Check::Code, &question, "To start Docker's current image instead");
         }
     }
     Ok(())

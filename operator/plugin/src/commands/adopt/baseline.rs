@@ -34,7 +34,7 @@ pub(super) struct Baseline {
 
 /// A hotkey at one block.
 #[derive(Clone, Default)]
-pub(super) struct Standing {
+pub(super) struct HotkeyState {
     pub(super) block: u64,
     /// The age above which weights are late.
     pub(super) age_limit: u64,
@@ -62,15 +62,15 @@ impl Subject {
         Some(Self { network: node.network().into(), netuid, hotkey, is_validator: node.is_validator() })
     }
 
-    pub(super) fn read(&self, kubectl: &Kubectl) -> Result<Standing> {
+    pub(super) fn read(&self, kubectl: &Kubectl) -> Result<HotkeyState> {
         let network = kubectl.find(&format!("network/{}", self.network))?;
-        Ok(self.standing(&Chain::of(kubectl, network.as_ref())?.weights(self.netuid)?))
+        Ok(self.hotkey_state(&Chain::of(kubectl, network.as_ref())?.weights(self.netuid)?))
     }
 
-    fn standing(&self, subnet: &SubnetWeights) -> Standing {
+    fn hotkey_state(&self, subnet: &SubnetWeights) -> HotkeyState {
         let age_limit = subnet.age_limit.unwrap_or(subnet.activity_cutoff / 2);
-        let mut standing = Standing { block: subnet.block, age_limit, ..Standing::default() };
-        let lifetime = standing.lifetime();
+        let mut hotkey_state = HotkeyState { block: subnet.block, age_limit, ..HotkeyState::default() };
+        let lifetime = hotkey_state.lifetime();
         for mechanism in &subnet.mechanisms {
             let Some(own) = mechanism.neurons.iter().find(|one| one.hotkey.to_string() == self.hotkey) else { break };
             let is_recent = |block: u64| block.saturating_add(lifetime) >= subnet.block;
@@ -89,15 +89,15 @@ impl Subject {
                 found.last_update = Some(own.last_update);
             }
             found.is_unpaid = mechanism.is_paid == Some(false);
-            standing.has_permit = own.validator_permit;
-            standing.has_axon = own.axon.is_some();
-            standing.mechanisms.push(found);
+            hotkey_state.has_permit = own.validator_permit;
+            hotkey_state.has_axon = own.axon.is_some();
+            hotkey_state.mechanisms.push(found);
         }
-        standing
+        hotkey_state
     }
 }
 
-impl Standing {
+impl HotkeyState {
     /// How long weights count as current for a migration. That is the activity cutoff, unless the cutoff is too short for a
     /// pod to commit weights and have them revealed.
     pub(super) fn lifetime(&self) -> u64 {
@@ -118,9 +118,9 @@ impl Standing {
 
 impl Baseline {
     pub(super) fn read(kubectl: &Kubectl, subject: Subject, revert_after: Option<Duration>) -> Result<Self> {
-        let standing = subject.read(kubectl)?;
-        let deadline = Deadline::new(&standing, subject.is_validator, revert_after);
-        let weights = standing.mechanisms.into_iter().map(|mechanism| mechanism.weights).collect();
-        Ok(Self { subject, time: Timestamp::now(), block: standing.block, weights, deadline })
+        let hotkey_state = subject.read(kubectl)?;
+        let deadline = Deadline::new(&hotkey_state, subject.is_validator, revert_after);
+        let weights = hotkey_state.mechanisms.into_iter().map(|mechanism| mechanism.weights).collect();
+        Ok(Self { subject, time: Timestamp::now(), block: hotkey_state.block, weights, deadline })
     }
 }

@@ -7,8 +7,8 @@ use anyhow::{Context as _, Result, ensure};
 use sidecar_data::format_size;
 
 use super::app::App;
-use super::plan::Sheet;
-use super::record::{self, Move};
+use super::plan::PlanSummary;
+use super::record::{self, Migration};
 use super::{Args, transfer};
 use crate::commands::copy::{Cause, Omission, Report};
 use crate::commands::import::{DataOrigin, Transfer, normalised};
@@ -101,12 +101,12 @@ fn origin(transfer: &Transfer) -> PathBuf {
 }
 
 /// Scans each directory as the copy will.
-pub(super) fn plan(record: &Move, sheet: &mut Sheet) -> Result<()> {
+pub(super) fn plan(record: &Migration, summary: &mut PlanSummary) -> Result<()> {
     let (records, mut skipped) = (record::root()?, Vec::new());
     for transfer in &record.transfers {
         let name = origin(transfer).display().to_string();
         if records.starts_with(&name) {
-            sheet.ask(format!(
+            summary.ask(format!(
                 "`{name}` would contain the record of this migration, with its secrets: set XDG_STATE_HOME to another directory"
             ));
         }
@@ -118,25 +118,25 @@ pub(super) fn plan(record: &Move, sheet: &mut Sheet) -> Result<()> {
             Ok(None) => {}
             Ok(Some(report)) => {
                 let files = if report.files == 1 { "file" } else { "files" };
-                sheet.row("copies", format!("{name} ({} {files}, {})", report.files, format_size(report.bytes)));
+                summary.row("copies", format!("{name} ({} {files}, {})", report.files, format_size(report.bytes)));
                 for check in failed_checks(transfer, &report) {
-                    sheet.ask(check);
+                    summary.ask(check);
                 }
                 let harmless = report.omitted.iter().filter(|one| one.cause.is_harmless()).take(CHECKS_MAX);
                 skipped.extend(harmless.map(|one| format!("{}: {}", one.path.display(), one.cause)));
             }
             Err(error) if transfer.local().is_some() => {
-                sheet.ask(format!("{error:#}.\nIf it is not needed, pass it to --leave-out"));
+                summary.ask(format!("{error:#}.\nIf it is not needed, pass it to --leave-out"));
             }
-            Err(_) => sheet.row(
+            Err(_) => summary.row(
                 "copies",
                 format!("{name} (Docker cannot read it while it runs, so it is checked after the stop)"),
             ),
         }
     }
-    skipped.extend(sheet.args.leave_out.iter().map(|path| format!("{}: --leave-out", path.display())));
+    skipped.extend(summary.args.leave_out.iter().map(|path| format!("{}: --leave-out", path.display())));
     for text in skipped {
-        sheet.row("skips", text);
+        summary.row("skips", text);
     }
     Ok(())
 }

@@ -9,8 +9,8 @@ use crds::v1alpha1::problems::BLOCK_SECONDS;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::baseline::{Baseline, Standing, Subject};
-use super::record::Move;
+use super::baseline::{Baseline, HotkeyState, Subject};
+use super::record::Migration;
 use super::worker::say;
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::node::Node;
@@ -33,18 +33,18 @@ pub(super) struct Deadline {
 
 impl Deadline {
     /// `None` if the old validator does not work either, or if `revert_after` is zero.
-    pub(super) fn new(standing: &Standing, is_validator: bool, revert_after: Option<Duration>) -> Option<Self> {
+    pub(super) fn new(hotkey_state: &HotkeyState, is_validator: bool, revert_after: Option<Duration>) -> Option<Self> {
         let duration = match revert_after {
             Some(duration) => duration,
             None if is_validator => {
-                let expiry = standing.oldest_update()?.saturating_add(standing.lifetime());
-                let seconds = expiry.saturating_sub(standing.block).saturating_mul(BLOCK_SECONDS);
+                let expiry = hotkey_state.oldest_update()?.saturating_add(hotkey_state.lifetime());
+                let seconds = expiry.saturating_sub(hotkey_state.block).saturating_mul(BLOCK_SECONDS);
                 Duration::from_secs(seconds / 2).max(VALIDATOR_MIN)
             }
-            None if standing.has_axon => MINER,
+            None if hotkey_state.has_axon => MINER,
             None => return None,
         };
-        Self::after(Timestamp::now(), standing.block, duration)
+        Self::after(Timestamp::now(), hotkey_state.block, duration)
     }
 
     pub(super) fn after(time: Timestamp, block: u64, duration: Duration) -> Option<Self> {
@@ -60,7 +60,7 @@ impl Deadline {
 }
 
 /// Why a pod is not reverted although its time is up.
-fn excuse(baseline: &Baseline, now: &Standing, status: &NodeStatus) -> Option<&'static str> {
+fn excuse(baseline: &Baseline, now: &HotkeyState, status: &NodeStatus) -> Option<&'static str> {
     if now.mechanisms.is_empty() {
         return Some("the hotkey has no UID");
     }
@@ -94,7 +94,7 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    pub(super) fn is_overdue(&mut self, kubectl: &Kubectl, record: &mut Move, node: Option<&Node>) -> bool {
+    pub(super) fn is_overdue(&mut self, kubectl: &Kubectl, record: &mut Migration, node: Option<&Node>) -> bool {
         if self.last_read.is_some_and(|time| time.elapsed() < READ_INTERVAL) {
             return false;
         }
@@ -139,15 +139,16 @@ mod tests {
     use super::*;
     use crate::commands::adopt::baseline::Mechanism;
 
-    fn standing(block: u64, last_update: Option<u64>) -> Standing {
+    fn hotkey_state(block: u64, last_update: Option<u64>) -> HotkeyState {
         let mechanisms = vec![Mechanism { last_update, ..Mechanism::default() }];
-        Standing { block, age_limit: 2500, has_permit: true, has_axon: false, mechanisms }
+        HotkeyState { block, age_limit: 2500, has_permit: true, has_axon: false, mechanisms }
     }
 
     #[test]
     fn pod_gets_half_of_the_time_until_the_cutoff() {
         let block = |last_update, hours: Option<u64>| {
-            Deadline::new(&standing(10_000, last_update), true, hours.map(Duration::from_hours)).map(|one| one.block)
+            Deadline::new(&hotkey_state(10_000, last_update), true, hours.map(Duration::from_hours))
+                .map(|one| one.block)
         };
         assert_eq!([Some(9800), Some(5001), None].map(|last| block(last, None)), [Some(12_400), Some(10_100), None]);
         assert_eq!([0, 1].map(|hours| block(Some(9800), Some(hours))), [None, Some(10_300)]);
@@ -156,20 +157,20 @@ mod tests {
     #[test]
     fn revert_is_skipped_only_for_a_commit_or_if_the_old_validator_would_fail_too() {
         let subject = Subject { network: String::new(), netuid: 7, hotkey: String::new(), is_validator: true };
-        let deadline = Deadline::new(&standing(10_000, Some(9800)), true, None);
+        let deadline = Deadline::new(&hotkey_state(10_000, Some(9800)), true, None);
         let baseline = Baseline { subject, time: Timestamp::now(), block: 10_000, weights: Vec::new(), deadline };
-        let silent = standing(12_400, Some(9800));
+        let silent = hotkey_state(12_400, Some(9800));
         let rejected =
             json!([{ "mechanism": 0, "block": 11_000, "reason": "IncorrectWeightVersionKey", "message": "" }]);
         for (now, lost, expected) in [
             (silent.clone(), json!([]), "revert"),
-            (standing(12_400, Some(10_002)), json!([]), "revert"),
-            (standing(12_400, Some(12_300)), json!([]), "committed"),
-            (standing(12_400, Some(12_300)), rejected, "revert"),
-            (standing(14_900, Some(12_300)), json!([]), "revert"),
-            (standing(11_000, Some(9800)), json!([]), "halted"),
-            (Standing { has_permit: false, ..silent.clone() }, json!([]), "permit"),
-            (Standing { mechanisms: Vec::new(), ..silent }, json!([]), "UID"),
+            (hotkey_state(12_400, Some(10_002)), json!([]), "revert"),
+            (hotkey_state(12_400, Some(12_300)), json!([]), "committed"),
+            (hotkey_state(12_400, Some(12_300)), rejected, "revert"),
+            (hotkey_state(14_900, Some(12_300)), json!([]), "revert"),
+            (hotkey_state(11_000, Some(9800)), json!([]), "halted"),
+            (HotkeyState { has_permit: false, ..silent.clone() }, json!([]), "permit"),
+            (HotkeyState { mechanisms: Vec::new(), ..silent }, json!([]), "UID"),
         ] {
             let status = json!({ "watchdog": { "startedBlock": 10_005 }, "lostCommits": lost });
             let found = excuse(&baseline, &now, &serde_json::from_value(status).unwrap()).unwrap_or("revert");

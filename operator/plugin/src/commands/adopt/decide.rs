@@ -4,12 +4,12 @@
 //! them runs in the end. After a crash, a stage starts again from its first action, so every action must be repeatable.
 //!
 //! ```text
-//! Preparing ─> Switching ─> Starting ─> Started ─> Moved <──── Resuming
+//! Preparing ─> Switching ─> Starting ─> Started ─> Migrated <─ Resuming
 //!                  │           │          │          │ --back    ^   ^
 //!                  └───────────┼──────────┘          v           │   │ the old validator
 //!                      failure v                 Returning ──────┘   │ does not start
 //!                           Undoing                  v     failure   │
-//!                              └───────────────> Restarting ─────────┴─> Returned
+//!                              └───────────────> Restarting ─────────┴─> Reverted
 //! ```
 
 use super::record::Stage;
@@ -134,20 +134,20 @@ pub(super) fn next(stage: Stage, last: Last, seen: Observation) -> Step {
         Stage::Restarting => restart(last, seen),
         Stage::Resuming => match last {
             Last::Nothing => Step::Do(Action::ResumePod),
-            Last::Done(_) if seen.is_verified => Step::Finish(Stage::Moved),
+            Last::Done(_) if seen.is_verified => Step::Finish(Stage::Migrated),
             // The pod may never have started, and it still has a deadline.
             Last::Done(_) => Step::Enter(Stage::Starting),
             Last::Failed(_) | Last::NotSaved => Step::End,
         },
-        Stage::Preparing | Stage::Moved | Stage::Returned => Step::End,
+        Stage::Preparing | Stage::Migrated | Stage::Reverted => Step::End,
     }
 }
 
 /// The stage with which `--back` continues. `None` if the migration is already being reverted.
 pub(super) fn back(stage: Stage, with_files: bool) -> Option<Stage> {
     match stage {
-        Stage::Preparing | Stage::Undoing | Stage::Returning | Stage::Restarting | Stage::Returned => None,
-        Stage::Starting | Stage::Started | Stage::Moved | Stage::Resuming if with_files => Some(Stage::Returning),
+        Stage::Preparing | Stage::Undoing | Stage::Returning | Stage::Restarting | Stage::Reverted => None,
+        Stage::Starting | Stage::Started | Stage::Migrated | Stage::Resuming if with_files => Some(Stage::Returning),
         _ => Some(Stage::Undoing),
     }
 }
@@ -177,7 +177,7 @@ fn migrate(stage: Stage, last: Last, pod: PodState) -> Step {
         (Stage::Starting, Last::Nothing, PodState::Starting) => Step::Do(Action::StartPod),
         (Stage::Starting, _, PodState::Running | PodState::Working) => Step::Enter(Stage::Started),
         (Stage::Started, Last::Nothing, PodState::Working) => Step::Do(Action::Verify),
-        (Stage::Started, Last::Done(_) | Last::Failed(_), _) => Step::Finish(Stage::Moved),
+        (Stage::Started, Last::Done(_) | Last::Failed(_), _) => Step::Finish(Stage::Migrated),
         _ => Step::Wait,
     }
 }
@@ -200,7 +200,7 @@ fn restart(last: Last, seen: Observation) -> Step {
     match last {
         Last::Nothing if is_pod_back => Step::Enter(Stage::Undoing),
         Last::Nothing => Step::Do(Action::StartOld),
-        Last::Done(Action::StartOld) => Step::Finish(Stage::Returned),
+        Last::Done(Action::StartOld) => Step::Finish(Stage::Reverted),
         // It may be crashing, or a part of it may have started.
         Last::Failed(Action::StartOld) if seen.has_worked => Step::Do(Action::StopOld),
         Last::Done(_) => Step::Commit(Stage::Resuming),

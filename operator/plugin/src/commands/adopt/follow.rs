@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::Result;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::record::{self, INTERRUPTED, LOG, Move, PROGRESS, Stage, TAKEN_OVER};
+use super::record::{self, INTERRUPTED, LOG, Migration, PROGRESS, Stage, TAKEN_OVER};
 use crate::cluster::kubectl::Kubectl;
 use crate::output;
 use crate::progress::relay::Follower;
@@ -17,7 +17,7 @@ use crate::progress::relay::Follower;
 const POLL: Duration = Duration::from_millis(200);
 
 /// Succeeds if the move has reached `goal`.
-pub(super) fn run(kubectl: &Kubectl, record: &Move, goal: Stage) -> Result<ExitCode> {
+pub(super) fn run(kubectl: &Kubectl, record: &Migration, goal: Stage) -> Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let _context = runtime.enter();
     let mut interrupts = signal(SignalKind::interrupt())?;
@@ -50,7 +50,7 @@ pub(super) fn run(kubectl: &Kubectl, record: &Move, goal: Stage) -> Result<ExitC
         follower.update(&record.path(PROGRESS)?);
         if has_ended {
             let now = record.reload()?;
-            let is_reached = if goal == Stage::Moved { now.has_succeeded() } else { now.stage == goal };
+            let is_reached = if goal == Stage::Migrated { now.has_succeeded() } else { now.stage == goal };
             return Ok(if is_reached { ExitCode::SUCCESS } else { ExitCode::FAILURE });
         }
         if runtime.block_on(tokio::time::timeout(POLL, interrupts.recv())).is_err() {

@@ -19,7 +19,7 @@ use super::app::App;
 use super::baseline::{Baseline, Subject};
 use super::chain::Chain;
 use super::hotkey::{self, Hotkey};
-use super::record::{self, Move, Stage};
+use super::record::{self, Migration, Stage};
 use super::{Args, Check, data};
 use crate::cluster::kubectl::{Kubectl, List};
 use crate::cluster::node::Node;
@@ -27,7 +27,7 @@ use crate::commands::import::{Imported, Running, is_own_node, is_testnet, normal
 use crate::output;
 
 /// What the user reads.
-pub(super) struct Sheet<'a> {
+pub(super) struct PlanSummary<'a> {
     pub(super) args: &'a Args,
     pub(super) kubectl: Kubectl,
     rows: Vec<(&'static str, String)>,
@@ -42,8 +42,8 @@ pub(super) struct Sheet<'a> {
 }
 
 pub(super) struct Plan<'a> {
-    pub(super) sheet: Sheet<'a>,
-    pub(super) record: Move,
+    pub(super) summary: PlanSummary<'a>,
+    pub(super) record: Migration,
     pub(super) objects: Vec<Value>,
     /// With the netuid. `None` only if there is a question.
     pub(super) hotkey: Option<(Hotkey, u16)>,
@@ -53,7 +53,7 @@ pub(super) struct Plan<'a> {
     pub(super) leftovers: Vec<String>,
 }
 
-impl<'a> Sheet<'a> {
+impl<'a> PlanSummary<'a> {
     pub(super) fn new(args: &'a Args, kubectl: Kubectl) -> Self {
         Self {
             args,
@@ -117,17 +117,17 @@ pub(super) fn make<'a>(kubectl: &Kubectl, args: &'a Args, app: &App) -> Result<P
     let nodes = Node::list(kubectl, false)?;
 
     data::check_copy_flags(app, args)?;
-    let mut sheet = Sheet::new(args, kubectl.clone());
-    let (mut imported, chain, hotkey) = identify(&app.running(args)?, &mut sheet)?;
-    sheet.warnings.append(&mut imported.warnings);
-    sheet.questions.append(&mut imported.questions);
-    describe_node(&imported, hotkey.as_ref(), &chain, &mut sheet);
+    let mut summary = PlanSummary::new(args, kubectl.clone());
+    let (mut imported, chain, hotkey) = identify(&app.running(args)?, &mut summary)?;
+    summary.warnings.append(&mut imported.warnings);
+    summary.questions.append(&mut imported.questions);
+    describe_node(&imported, hotkey.as_ref(), &chain, &mut summary);
     let mut not_copied = data::apply_flags(&mut imported.transfers, app, args)?;
-    let (old, pm2_updaters) = app.examine(&mut imported, &mut sheet)?;
+    let (old, pm2_updaters) = app.examine(&mut imported, &mut summary)?;
     if old.checkout().is_some() {
         not_copied = vec![Area::BesideCheckout.path().display().to_string()];
     }
-    describe_pod(&mut imported, &mut sheet);
+    describe_pod(&mut imported, &mut summary);
 
     let mut objects = imported.objects;
     if find_network(kubectl, &imported.decided.network)?.is_none() {
@@ -137,11 +137,11 @@ pub(super) fn make<'a>(kubectl: &Kubectl, args: &'a Args, app: &App) -> Result<P
         let create =
             ["create", "secret", "generic", name, &format!("--from-file={file}"), "--dry-run=client", "--output=json"];
         let secret = kubectl.run(&create).and_then(|text| Ok(serde_json::from_str(&text)?));
-        objects.splice(0..0, sheet.answer(secret));
+        objects.splice(0..0, summary.answer(secret));
     }
     let secret =
-        hotkey.as_ref().and_then(|hotkey| sheet.answer(hotkey.secret(kubectl, &imported.hotkey_secret))).flatten();
-    let mut record = Move {
+        hotkey.as_ref().and_then(|hotkey| summary.answer(hotkey.secret(kubectl, &imported.hotkey_secret))).flatten();
+    let mut record = Migration {
         version: record::VERSION,
         names: app.names().to_vec(),
         stage: Stage::Preparing,
@@ -151,7 +151,7 @@ pub(super) fn make<'a>(kubectl: &Kubectl, args: &'a Args, app: &App) -> Result<P
         old,
         transfers: imported.transfers,
         not_a_key: args.import.not_a_key.clone(),
-        serves: sheet.serves,
+        serves: summary.serves,
         copied_at: None,
         pod: Value::Null,
         code: Vec::new(),
@@ -163,20 +163,20 @@ pub(super) fn make<'a>(kubectl: &Kubectl, args: &'a Args, app: &App) -> Result<P
         pm2_updaters,
         hotkey_file: imported.hotkey_file.filter(|file| file.exists()).map(|file| normalised(&file)),
     };
-    data::plan(&record, &mut sheet)?;
-    sheet.row("stops", record.stopped_names());
+    data::plan(&record, &mut summary)?;
+    summary.row("stops", record.stopped_names());
     let hotkey = hotkey.zip(imported.decided.netuid);
     if let Some((Hotkey { address, .. }, netuid)) = &hotkey {
         let (network, is_validator) = (imported.decided.network, record.is_validator());
         let subject = Subject { network, netuid: *netuid, hotkey: address.clone(), is_validator };
         record.baseline = Some(Baseline::read(kubectl, subject, args.revert_after)?);
-        describe_deadline(&record, &mut sheet);
+        describe_deadline(&record, &mut summary);
     }
     let resource = json!(imported.resource);
-    let leftovers = leftovers(&record, &resource, &nodes, &mut sheet)?;
+    let leftovers = leftovers(&record, &resource, &nodes, &mut summary)?;
     objects.push(resource);
-    sheet.row("record", record::directory(app.name())?.display().to_string());
-    Ok(Plan { sheet, record, objects, hotkey, secret, chain, leftovers })
+    summary.row("record", record::directory(app.name())?.display().to_string());
+    Ok(Plan { summary, record, objects, hotkey, secret, chain, leftovers })
 }
 
 fn find_network(kubectl: &Kubectl, name: &str) -> Result<Option<Network>> {
@@ -184,9 +184,9 @@ fn find_network(kubectl: &Kubectl, name: &str) -> Result<Option<Network>> {
 }
 
 /// Imports, and then again with what the chain knows of the hotkey.
-fn identify(running: &Running, sheet: &mut Sheet) -> Result<(Imported, Chain, Option<Hotkey>)> {
-    let (kubectl, mut flags) = (sheet.kubectl.clone(), sheet.args.import.clone());
-    flags.copied = sheet.args.copy.iter().map(|path| normalised(path)).collect();
+fn identify(running: &Running, summary: &mut PlanSummary) -> Result<(Imported, Chain, Option<Hotkey>)> {
+    let (kubectl, mut flags) = (summary.kubectl.clone(), summary.args.import.clone());
+    flags.copied = summary.args.copy.iter().map(|path| normalised(path)).collect();
     let first = running.import(&kubectl, &flags)?;
     let name = &first.decided.network;
     let network = find_network(&kubectl, name)?;
@@ -198,16 +198,16 @@ fn identify(running: &Running, sheet: &mut Sheet) -> Result<(Imported, Chain, Op
     let of_network = network.as_ref().map(|network| network.spec.netuid);
     flags.netuid = first.decided.netuid.or(of_network);
     if let Some(other) = of_network.filter(|other| Some(*other) != flags.netuid) {
-        sheet.ask(format!(
+        summary.ask(format!(
             "the Network `{name}` is for subnet {other}, but this app or service is not: \
              choose another Network with --network"
         ));
     }
     let chain = Chain::of(&kubectl, network.as_ref())?;
 
-    let file = sheet.args.hotkey_file.as_ref().or(first.hotkey_file.as_ref());
+    let file = summary.args.hotkey_file.as_ref().or(first.hotkey_file.as_ref());
     let file = file.context("cannot determine the hotkey from the command line: pass `--wallet WALLET/HOTKEY`, and --hotkey-file if the wallet is in a volume");
-    let hotkey = sheet.answer(file.and_then(|file| Hotkey::read(file, &chain, flags.netuid)));
+    let hotkey = summary.answer(file.and_then(|file| Hotkey::read(file, &chain, flags.netuid)));
     match hotkey.as_ref().map(|hotkey| &hotkey.subnets[..]) {
         Some([only]) => {
             flags.netuid = Some(only.netuid);
@@ -215,18 +215,18 @@ fn identify(running: &Running, sheet: &mut Sheet) -> Result<(Imported, Chain, Op
         }
         Some(all) => {
             let netuids: Vec<_> = all.iter().map(|subnet| subnet.netuid.to_string()).collect();
-            sheet.row("subnets", format!("the hotkey is registered on {}", netuids.join(", ")));
+            summary.row("subnets", format!("the hotkey is registered on {}", netuids.join(", ")));
         }
         None => {}
     }
     Ok((running.import(&kubectl, &flags)?, chain, hotkey))
 }
 
-fn describe_node(imported: &Imported, hotkey: Option<&Hotkey>, chain: &Chain, sheet: &mut Sheet) {
+fn describe_node(imported: &Imported, hotkey: Option<&Hotkey>, chain: &Chain, summary: &mut PlanSummary) {
     let decided = &imported.decided;
     if let Some(netuid) = decided.netuid.filter(|_| decided.role.is_some()) {
-        let namespace = sheet.kubectl.namespace.clone().unwrap_or_default();
-        sheet.row("resource", format!("{} on subnet {netuid}, in the namespace {namespace}", imported.node));
+        let namespace = summary.kubectl.namespace.clone().unwrap_or_default();
+        summary.row("resource", format!("{} on subnet {netuid}, in the namespace {namespace}", imported.node));
     }
     if let Some(hotkey) = hotkey {
         let holder = if imported.resource.spec.has_hook() {
@@ -234,64 +234,64 @@ fn describe_node(imported: &Imported, hotkey: Option<&Hotkey>, chain: &Chain, sh
         } else {
             "the subnet's code can read it too"
         };
-        sheet.row("hotkey", format!("{} ({}): {holder}", hotkey.address, decided.wallet));
+        summary.row("hotkey", format!("{} ({}): {holder}", hotkey.address, decided.wallet));
     }
     let named: BTreeSet<_> = decided.endpoints.iter().map(|url| Endpoint::from(url.as_str()).to_string()).collect();
     let before =
         if named.is_empty() { "the subnet's default endpoint".into() } else { Vec::from_iter(named).join(" or ") };
-    sheet.row("chain", format!("{before} now, {} after the migration", chain.description));
+    summary.row("chain", format!("{before} now, {} after the migration", chain.description));
     let leaves = |is_of_kind: fn(&str) -> bool| {
-        decided.endpoints.iter().any(|url| is_of_kind(url)) && !chain.uses(is_of_kind, &sheet.kubectl)
+        decided.endpoints.iter().any(|url| is_of_kind(url)) && !chain.uses(is_of_kind, &summary.kubectl)
     };
     if leaves(is_testnet) {
         let question = "the old process uses testnet, but the pod would use another endpoint, and could overwrite \
             your mainnet weights or axon: create a Network for testnet, and select it with --network (docs/testnet.md)";
-        sheet.check(Check::Endpoint, question, "If the pod's endpoint is on the right chain");
+        summary.check(Check::Endpoint, question, "If the pod's endpoint is on the right chain");
     } else if leaves(is_own_node) {
         let question = "the pod would use the public endpoint instead of your own subtensor node: \
             add it to the gateway with the chart value gateway.endpointsSecret (docs/chain-node.md)";
-        sheet.check(Check::Endpoint, question, "To use the public endpoint, which is rate-limited");
+        summary.check(Check::Endpoint, question, "To use the public endpoint, which is rate-limited");
     }
 }
 
-fn describe_pod(imported: &mut Imported, sheet: &mut Sheet) {
+fn describe_pod(imported: &mut Imported, summary: &mut PlanSummary) {
     for port in &imported.ports {
-        sheet.row("opens", port);
+        summary.row("opens", port);
     }
     imported.resource.metadata.annotations.get_or_insert_default().insert(FIRST_START.into(), "true".into());
     if let Some(updates) = &mut imported.resource.spec.updates {
         updates.wait_for_first_pod = true;
-        sheet.row("updates", "enabled once the first pod is working");
+        summary.row("updates", "enabled once the first pod is working");
         return;
     }
     let fix = if imported.decided.clone.is_some() {
         "`--ref BRANCH` in place of --revision".into()
-    } else if sheet.local_images.is_empty() {
+    } else if summary.local_images.is_empty() {
         format!("`{}`", output::flag("--follow", &imported.decided.services[0].0))
     } else {
         "--image and --follow for an image in a registry".into()
     };
-    sheet.row(
+    summary.row(
         "updates",
         format!("none, EVEN IF a script or cron job has updated it so far. To enable them, pass {fix}"),
     );
 }
 
-fn describe_deadline(record: &Move, sheet: &mut Sheet) {
+fn describe_deadline(record: &Migration, summary: &mut PlanSummary) {
     let (work, lack) = if record.is_validator() { ("set weights", "current weights") } else { ("served", "axon") };
     if let Some(deadline) = record.deadline() {
         let time = output::duration(output::seconds_since(Timestamp::now(), deadline.time) + 1);
-        sheet.row(
+        summary.row(
             "reverts",
             format!(
                 "if the pod has not {work} about {time} after the old process stops. Change this with --revert-after"
             ),
         );
-        sheet.row("reverts", "A reboot cancels this deadline until you repeat the command");
-    } else if sheet.args.revert_after.is_some() {
-        sheet.row("reverts", "only if the pod crashes");
+        summary.row("reverts", "A reboot cancels this deadline until you repeat the command");
+    } else if summary.args.revert_after.is_some() {
+        summary.row("reverts", "only if the pod crashes");
     } else {
-        sheet.row(
+        summary.row(
             "reverts",
             format!("only if the pod crashes, because the hotkey has no {lack}. --revert-after sets a deadline"),
         );
@@ -299,22 +299,22 @@ fn describe_deadline(record: &Move, sheet: &mut Sheet) {
 }
 
 /// An earlier attempt continues only if its volumes have none of the program's files. Otherwise these would mix with the new copy.
-fn leftovers(record: &Move, resource: &Value, nodes: &[Node], sheet: &mut Sheet) -> Result<Vec<String>> {
-    let earlier = Move::find(record.name())?;
+fn leftovers(record: &Migration, resource: &Value, nodes: &[Node], summary: &mut PlanSummary) -> Result<Vec<String>> {
+    let earlier = Migration::find(record.name())?;
     let earlier = earlier.filter(|one| (&one.context, &one.namespace) == (&record.context, &record.namespace));
     let mut leftovers = Vec::new();
     if let Some(earlier) = earlier {
         if let Some(failure) = &earlier.failure {
-            sheet.warnings.push(format!("warning: the earlier attempt was reverted: {failure}"));
+            summary.warnings.push(format!("warning: the earlier attempt was reverted: {failure}"));
         }
         let saved = fs::read(earlier.path(record::RESOURCES)?).unwrap_or_default();
         let is_same = serde_json::from_slice(&saved).is_ok_and(|saved: List<Value>| saved.items.contains(resource));
         let node = nodes.iter().find(|node| node.reference() == earlier.node);
         if let Some(node) = node
             && !node.is_suspended()
-            && !crate::cluster::state_gate::is_closed(&sheet.kubectl, node)?
+            && !crate::cluster::state_gate::is_closed(&summary.kubectl, node)?
         {
-            sheet.ask(format!(
+            summary.ask(format!(
                 "{} from an earlier migration is running alongside the old process: suspend or delete it",
                 earlier.node
             ));
@@ -323,10 +323,10 @@ fn leftovers(record: &Move, resource: &Value, nodes: &[Node], sheet: &mut Sheet)
             return Ok(leftovers);
         }
         leftovers.extend(node.map(Node::reference));
-        let claims = claims(&sheet.kubectl, &earlier)?;
+        let claims = claims(&summary.kubectl, &earlier)?;
         let has_returned = node.is_some_and(|node| node.metadata.generation == earlier.returned_generation);
-        if earlier.copied_at.is_some() && !has_returned && !claims.is_empty() && !sheet.args.delete_volumes {
-            sheet.ask(format!(
+        if earlier.copied_at.is_some() && !has_returned && !claims.is_empty() && !summary.args.delete_volumes {
+            summary.ask(format!(
                 "the pod of the earlier attempt may have written data that is only on {}.\n\
                  While {} exists, `kubectl mycelium backup all DIRECTORY` can save it. To delete it, pass --delete-volumes",
  claims.join(" and "), earlier.node
@@ -335,18 +335,18 @@ fn leftovers(record: &Move, resource: &Value, nodes: &[Node], sheet: &mut Sheet)
         leftovers.extend(claims);
     }
     let taken =
-        nodes.iter().map(Node::reference).filter(|name| *name == record.node).chain(claims(&sheet.kubectl, record)?);
+        nodes.iter().map(Node::reference).filter(|name| *name == record.node).chain(claims(&summary.kubectl, record)?);
     for name in taken.filter(|name| !leftovers.contains(name)) {
-        sheet.ask(format!("{name} already exists: delete it, or choose another name with --name"));
+        summary.ask(format!("{name} already exists: delete it, or choose another name with --name"));
     }
     if !leftovers.is_empty() {
-        sheet.row("deletes", format!("{}, left over from the earlier attempt", leftovers.join(", ")));
+        summary.row("deletes", format!("{}, left over from the earlier attempt", leftovers.join(", ")));
     }
     Ok(leftovers)
 }
 
 /// The claims that exist with the data of a move's node.
-fn claims(kubectl: &Kubectl, record: &Move) -> Result<Vec<String>> {
+fn claims(kubectl: &Kubectl, record: &Migration) -> Result<Vec<String>> {
     let names = [data_claim(&record.pod_name()), imported_claim(&record.pod_name())];
     let found =
         kubectl.run(&["get", "persistentvolumeclaims", &names[0], &names[1], "--ignore-not-found", "--output=name"])?;

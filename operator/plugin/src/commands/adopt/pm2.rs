@@ -19,7 +19,7 @@ use serde_json::Value;
 pub(super) use self::code::git;
 pub(super) use self::runs::{log, run};
 use super::decide::OldState;
-use super::plan::Sheet;
+use super::plan::PlanSummary;
 use super::scripts::{Mentions, Script};
 use super::{Check, record};
 use crate::commands::import::{Imported, Running, clone_of};
@@ -118,13 +118,13 @@ impl App {
         Ok(Running { name: self.name.clone(), text: serde_json::to_string(&*self.all)?, project: None })
     }
 
-    pub(super) fn examine(&self, imported: &mut Imported, sheet: &mut Sheet) -> Result<Stopped> {
+    pub(super) fn examine(&self, imported: &mut Imported, summary: &mut PlanSummary) -> Result<Stopped> {
         let pid = self.pid()?;
-        sheet.serves = Sockets::of(pid).fixed_servers().any(|server| !server.ip().is_loopback());
-        let code = code::pin(pid, imported, sheet)?;
-        self.check_files(imported, sheet)?;
+        summary.serves = Sockets::of(pid).fixed_servers().any(|server| !server.ip().is_loopback());
+        let code = code::pin(pid, imported, summary)?;
+        self.check_files(imported, summary)?;
 
-        let mut names = updaters::to_stop(&self.all, imported, sheet);
+        let mut names = updaters::to_stop(&self.all, imported, summary);
         names.extend(imported.decided.services.iter().map(|(name, _)| name.clone()));
         Stopped::new(&self.all, &names, code)
     }
@@ -136,9 +136,9 @@ impl App {
 }
 
 /// The apps of `--stop` in the migration of a Compose service. Any other app that could restart it fails a check.
-pub(super) fn updaters_of(service: &Mentions<'_>, sheet: &mut Sheet) -> Result<Option<Stopped>> {
+pub(super) fn updaters_of(service: &Mentions<'_>, summary: &mut PlanSummary) -> Result<Option<Stopped>> {
     let apps = App::all()?;
-    let (stopped, staying): (Vec<_>, Vec<_>) = apps.iter().partition(|app| sheet.args.stop.contains(&app.name));
+    let (stopped, staying): (Vec<_>, Vec<_>) = apps.iter().partition(|app| summary.args.stop.contains(&app.name));
     for app in staying {
         // pm2 starts a stopped app again if it has a cron schedule.
         let can_run = app.definition()["status"] != "stopped" || app.definition()["cron_restart"].is_string();
@@ -150,7 +150,7 @@ pub(super) fn updaters_of(service: &Mentions<'_>, sheet: &mut Sheet) -> Result<O
                 service.name,
                 flag("--stop", &app.name)
             );
-            sheet.check(Check::Updaters, &question, "If it does not");
+            summary.check(Check::Updaters, &question, "If it does not");
         }
     }
     let names: Vec<_> = stopped.iter().map(|app| app.name.clone()).collect();

@@ -57,7 +57,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args, plan: &mut Plan) -> Result<()>
 fn prepare_pod(kubectl: &Kubectl, args: &Args, plan: &Plan) -> Result<()> {
     let check = load_check::Flags {
         skip_libraries: args.skips(Check::Libraries),
-        copied_module: plan.sheet.untracked_modules.clone(),
+        copied_module: plan.summary.untracked_modules.clone(),
         same_packages: !args.skips(Check::Packages),
     };
     let target = first_start::find_held(kubectl, &plan.record.node)?;
@@ -79,11 +79,11 @@ fn doctor(args: &Args, plan: &Plan) -> Result<()> {
         return Ok(());
     }
     let kind = plan.record.node.split('/').next().unwrap_or_default();
-    plan.chain.doctor(&hotkey.file, (kind, *netuid), plan.sheet.python.as_deref())
+    plan.chain.doctor(&hotkey.file, (kind, *netuid), plan.summary.python.as_deref())
 }
 
 fn load_images(kubectl: &Kubectl, plan: &Plan) -> Result<()> {
-    for (id, name) in &plan.sheet.local_images {
+    for (id, name) in &plan.summary.local_images {
         output::note(&output::line(&format!("importing {name}")));
         let loader = Loader::find(kubectl)?.context("the cluster cannot import images")?;
         let archive = tempfile::NamedTempFile::new_in(record::directory(plan.record.name())?)?;

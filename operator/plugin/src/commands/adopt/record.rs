@@ -12,7 +12,7 @@ use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 use sidecar_data::Inventory;
 
-use super::app::Old;
+use super::app::StoppedApps;
 use super::baseline::Baseline;
 use super::deadline::Deadline;
 use super::pm2;
@@ -40,27 +40,29 @@ pub(super) enum Stage {
     Switching,
     Starting,
     Started,
-    Moved,
+    #[serde(rename = "Moved")]
+    Migrated,
     /// The move has failed, and the old program continues with its own files.
     Undoing,
     Returning,
     /// The files have returned.
     Restarting,
-    Returned,
+    #[serde(rename = "Returned")]
+    Reverted,
     /// The revert has failed, so the pod starts again.
     Resuming,
 }
 
 impl Stage {
     /// Whether the old program has its place under pm2 or Compose.
-    pub(super) fn is_at_home(self) -> bool {
-        matches!(self, Self::Preparing | Self::Returned)
+    pub(super) fn is_on_host(self) -> bool {
+        matches!(self, Self::Preparing | Self::Reverted)
     }
 }
 
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Move {
+pub(super) struct Migration {
     pub(super) version: u32,
     /// The names that the user can enter. The first one is unique.
     pub(super) names: Vec<String>,
@@ -69,7 +71,7 @@ pub(super) struct Move {
     pub(super) namespace: String,
     /// `validator/NAME` or `miner/NAME`.
     pub(super) node: String,
-    pub(super) old: Old,
+    pub(super) old: StoppedApps,
     pub(super) transfers: Vec<Transfer>,
     pub(super) not_a_key: Vec<String>,
     /// Whether the old program has listened on a port.
@@ -157,7 +159,7 @@ pub(super) fn write(path: &Path, value: &impl Serialize) -> Result<()> {
     write().with_context(|| format!("cannot write `{}`", path.display()))
 }
 
-impl Move {
+impl Migration {
     pub(super) fn all() -> Result<Vec<Self>> {
         let entries = fs::read_dir(root()?).into_iter().flatten().flatten();
         let mut files: Vec<_> = entries.map(|entry| entry.path().join(RECORD)).filter(|file| file.exists()).collect();
@@ -184,7 +186,7 @@ impl Move {
         let version = &value["version"];
         ensure!((1..=VERSION).any(|known| *version == known), "it uses format version {version}: upgrade the plugin");
         let mut record: Self = serde_json::from_value(value)?;
-        if record.version == 1 && record.stage == Stage::Moved {
+        if record.version == 1 && record.stage == Stage::Migrated {
             record.verdict = Some(Verdict::NoReference);
         }
         Ok(Self { version: VERSION, ..record })
@@ -233,7 +235,7 @@ impl Move {
     }
 
     pub(super) fn has_succeeded(&self) -> bool {
-        self.stage == Stage::Moved && self.verdict.is_some_and(Verdict::is_success)
+        self.stage == Stage::Migrated && self.verdict.is_some_and(Verdict::is_success)
     }
 
     /// The cluster of the move, also if the user has chosen another context since.
@@ -248,15 +250,15 @@ impl Move {
     pub(super) fn describe(&self) -> String {
         let node = format!("{} in the namespace {}", self.node, self.namespace);
         match self.stage {
-            Stage::Preparing | Stage::Returned => match &self.failure {
+            Stage::Preparing | Stage::Reverted => match &self.failure {
                 Some(failure) => format!("runs on this machine. Its last migration was reverted: {failure}"),
                 None => "runs on this machine".into(),
             },
             Stage::Switching => format!("is being stopped and copied to {node}"),
             Stage::Starting | Stage::Resuming => format!("is starting as {node}"),
             Stage::Started => format!("runs as {node}, but has not yet shown that it works"),
-            Stage::Moved if self.has_succeeded() => format!("was migrated to {node}"),
-            Stage::Moved => format!("runs as {node}, with weights that did not pass the comparison"),
+            Stage::Migrated if self.has_succeeded() => format!("was migrated to {node}"),
+            Stage::Migrated => format!("runs as {node}, with weights that did not pass the comparison"),
             Stage::Undoing | Stage::Returning | Stage::Restarting => format!("is being reverted from {node}"),
         }
     }
@@ -270,7 +272,7 @@ mod tests {
     fn record_and_inventory_of_version_2_open() {
         let text = include_str!("../../../../../e2e/compatibility/70e15b6f/adopt.v2/move.json");
         let mut sample: Value = serde_json::from_str(text).unwrap();
-        let record = Move::parse(sample.clone()).unwrap();
+        let record = Migration::parse(sample.clone()).unwrap();
         sample["version"] = VERSION.into();
         assert_eq!(serde_json::to_value(record).unwrap(), sample);
         let text = include_str!("../../../../../e2e/compatibility/70e15b6f/adopt.v2/copied-1.json");
@@ -281,7 +283,7 @@ mod tests {
     fn record_of_version_3_opens() {
         let text = include_str!("../../../../../e2e/compatibility/unreleased/move.v3.json");
         let sample: Value = serde_json::from_str(text).unwrap();
-        let record = Move::parse(sample.clone()).unwrap();
+        let record = Migration::parse(sample.clone()).unwrap();
         assert_eq!(record.stopped_names(), "updater, subnet-validator-1, watchtower");
         assert_eq!(serde_json::to_value(record).unwrap(), sample);
     }
@@ -294,8 +296,8 @@ mod tests {
             include_str!("../../../../../e2e/compatibility/2f496c57/move-compose.json"),
         ];
         for sample in samples.into_iter().chain(released.map(|text| serde_json::from_str(text).unwrap())) {
-            let record = Move::parse(sample.clone()).unwrap();
-            assert_eq!(record.has_succeeded(), record.stage == Stage::Moved);
+            let record = Migration::parse(sample.clone()).unwrap();
+            assert_eq!(record.has_succeeded(), record.stage == Stage::Migrated);
             let written = serde_json::to_value(record).unwrap();
             // Without the time of the early copy, the final one takes the whole cache.
             for (name, value) in

@@ -7,7 +7,7 @@ use std::thread;
 use anyhow::{Result, bail};
 use jiff::{SignedDuration, Timestamp};
 
-use super::record::Move;
+use super::record::Migration;
 use crate::cluster::wait::Pacer;
 use crate::output;
 
@@ -31,7 +31,7 @@ pub(super) enum Run {
 }
 
 /// What the old validator needs for a start, and no longer has.
-pub(super) fn missing(record: &Move) -> Vec<String> {
+pub(super) fn missing(record: &Migration) -> Vec<String> {
     let hotkey = record.hotkey_file.clone().map(|file| ("hotkey file", file));
     let needed = hotkey.into_iter().chain(record.old.required_files(record.name()));
     let absent = needed.filter(|(_, path)| matches!(path.try_exists(), Ok(false)));
@@ -39,7 +39,7 @@ pub(super) fn missing(record: &Move) -> Vec<String> {
 }
 
 /// Waits for the result of a start at the time `started`. Shows the end of the log if the old validator crashes.
-pub(super) fn confirm(record: &Move, started: Timestamp) -> Result<()> {
+pub(super) fn confirm(record: &Migration, started: Timestamp) -> Result<()> {
     let (name, mut pacer) = (record.name(), Pacer::default());
     loop {
         // If pm2 or Docker fails for a moment, the time limit decides.

@@ -8,7 +8,7 @@ use std::process::Command;
 use serde_json::Value;
 
 use super::Check;
-use super::plan::Sheet;
+use super::plan::PlanSummary;
 use crate::commands::import::normalised;
 use crate::host;
 
@@ -96,11 +96,11 @@ fn start_of(file: &Path) -> String {
     String::from_utf8_lossy(&bytes).into()
 }
 
-pub(super) fn check_crontab(old: &Mentions<'_>, sheet: &mut Sheet) {
+pub(super) fn check_crontab(old: &Mentions<'_>, summary: &mut PlanSummary) {
     let jobs = host::run(Command::new("crontab").arg("-l")).unwrap_or_default();
     for number in restarting_lines(&jobs, old, &host::home().unwrap_or_default()) {
         let question = format!("line {number} of your crontab may restart `{}`: remove it with `crontab -e`", old.name);
-        sheet.check(Check::Updaters, &question, "If it does not");
+        summary.check(Check::Updaters, &question, "If it does not");
     }
 }
 

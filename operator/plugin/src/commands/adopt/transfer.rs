@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail, ensure};
 
-use super::app::Old;
-use super::record::Move;
+use super::app::StoppedApps;
+use super::record::Migration;
 use super::worker::say;
 use super::{compose, data};
 use crate::cluster::first_start;
@@ -20,7 +20,7 @@ use crate::commands::import::{DataOrigin, Transfer};
 pub(super) const MOUNT: Timeout = Timeout::new(Duration::from_mins(10));
 
 /// What a copy would take and leave out. `None` if an optional directory does not exist.
-pub(super) fn scan(record: &Move, transfer: &Transfer) -> Result<Option<Report>> {
+pub(super) fn scan(record: &Migration, transfer: &Transfer) -> Result<Option<Report>> {
     let request = request(record, transfer, Pass::Everything);
     let scanned = with_input(record, transfer, |input| {
         if !request.from.as_deref().is_some_and(Path::exists) && input.fill_buf()?.is_empty() {
@@ -33,7 +33,7 @@ pub(super) fn scan(record: &Move, transfer: &Transfer) -> Result<Option<Report>>
 }
 
 /// Copies the models in `~/.cache` while the old validator still runs.
-pub(super) fn copy_downloads(kubectl: &Kubectl, record: &Move) -> Result<()> {
+pub(super) fn copy_downloads(kubectl: &Kubectl, record: &Migration) -> Result<()> {
     for (index, transfer) in record.transfers.iter().enumerate() {
         let is_cache =
             matches!(&transfer.from, DataOrigin::Machine(path) if path.exists() && transfer.to.contains("/.cache"));
@@ -44,7 +44,7 @@ pub(super) fn copy_downloads(kubectl: &Kubectl, record: &Move) -> Result<()> {
 }
 
 /// The final copy. It fails if it leaves out data, because the plan had nothing of that kind.
-pub(super) fn copy_all(kubectl: &Kubectl, record: &Move) -> Result<()> {
+pub(super) fn copy_all(kubectl: &Kubectl, record: &Migration) -> Result<()> {
     for (index, transfer) in record.transfers.iter().enumerate() {
         let earlier = record.inventory(index)?;
         let mut report = send(kubectl, record, transfer, Pass::Rest(earlier.clone().unwrap_or_default().into()))?;
@@ -62,7 +62,7 @@ pub(super) fn copy_all(kubectl: &Kubectl, record: &Move) -> Result<()> {
     Ok(())
 }
 
-fn send(kubectl: &Kubectl, record: &Move, transfer: &Transfer, pass: Pass) -> Result<Report> {
+fn send(kubectl: &Kubectl, record: &Migration, transfer: &Transfer, pass: Pass) -> Result<Report> {
     let (target, request) = (first_start::find_held(kubectl, &record.node)?, request(record, transfer, pass));
     let copied = with_input(record, transfer, |input| copy::copy(&target, &request, input, &MOUNT).map_err(with_fix));
     Ok(copied?.unwrap_or_default())
@@ -76,7 +76,7 @@ fn with_fix(error: CopyError) -> anyhow::Error {
     }
 }
 
-fn request(record: &Move, transfer: &Transfer, pass: Pass) -> Request {
+fn request(record: &Migration, transfer: &Transfer, pass: Pass) -> Request {
     Request {
         from: transfer.local().map(Into::into),
         to: transfer.to.clone(),
@@ -87,18 +87,19 @@ fn request(record: &Move, transfer: &Transfer, pass: Pass) -> Request {
         // Other subnets keep writing into the home directory.
         is_in_use: true,
         is_prepared: true,
-        is_of_pm2: matches!(record.old, Old::Pm2(_)),
+        is_of_pm2: matches!(record.old, StoppedApps::Pm2(_)),
         ..Request::default()
     }
 }
 
 /// Calls `read` with the archive of a container's directory, or with an empty input for a directory of the machine.
 fn with_input<T>(
-    record: &Move,
+    record: &Migration,
     transfer: &Transfer,
     read: impl FnOnce(&mut dyn BufRead) -> Result<T>,
 ) -> Result<Option<T>> {
-    let (DataOrigin::Container { service, path }, Old::Compose(containers)) = (&transfer.from, &record.old) else {
+    let (DataOrigin::Container { service, path }, StoppedApps::Compose(containers)) = (&transfer.from, &record.old)
+    else {
         return read(&mut io::empty()).map(Some);
     };
     let container = &compose::container_of(containers, service)?.name;

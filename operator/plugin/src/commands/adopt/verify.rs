@@ -9,8 +9,8 @@ use anyhow::{Context as _, Result, bail, ensure};
 use crds::v1alpha1::WatchdogStatus;
 use serde::{Deserialize, Serialize};
 
-use super::baseline::{Baseline, Mechanism, Standing, Subject};
-use super::record::Move;
+use super::baseline::{Baseline, HotkeyState, Mechanism, Subject};
+use super::record::Migration;
 use super::worker::say;
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::node::Node;
@@ -48,7 +48,7 @@ impl Verdict {
 }
 
 /// Prints the comparison.
-pub(super) fn run(kubectl: &Kubectl, record: &Move) -> Verdict {
+pub(super) fn run(kubectl: &Kubectl, record: &Migration) -> Verdict {
     if !record.is_validator() {
         return Verdict::Works;
     }
@@ -56,35 +56,35 @@ pub(super) fn run(kubectl: &Kubectl, record: &Move) -> Verdict {
         Some(baseline) => baseline.subject.read(kubectl),
         None => Subject::of(&Node::find(kubectl, &record.node)?).context("its status has no hotkey")?.read(kubectl),
     };
-    let Ok(mut standing) = READ.retry(read) else { return Verdict::Unknown };
+    let Ok(mut hotkey_state) = READ.retry(read) else { return Verdict::Unknown };
     let baseline = record.baseline.as_ref();
-    if !unchanged(&standing, baseline).is_empty() {
+    if !unchanged(&hotkey_state, baseline).is_empty() {
         // After the timeout, the comparison names the mechanisms that are left.
         let _ = OTHER_MECHANISMS.retry(|| {
-            standing = read()?;
-            ensure!(unchanged(&standing, baseline).is_empty(), "for weights in the other mechanisms");
+            hotkey_state = read()?;
+            ensure!(unchanged(&hotkey_state, baseline).is_empty(), "for weights in the other mechanisms");
             Ok(())
         });
     }
     let Ok(node) = READ.retry(|| Node::find(kubectl, &record.node)) else { return Verdict::Unknown };
-    compare(&standing, baseline, &node.status.watchdog.unwrap_or_default())
+    compare(&hotkey_state, baseline, &node.status.watchdog.unwrap_or_default())
 }
 
 /// The paid mechanisms that still show the old validator's weights.
-fn unchanged(standing: &Standing, baseline: Option<&Baseline>) -> Vec<u8> {
+fn unchanged(hotkey_state: &HotkeyState, baseline: Option<&Baseline>) -> Vec<u8> {
     // The operator has seen the pod's weights in at least one mechanism.
-    let Some(baseline) = baseline.filter(|_| standing.mechanisms.len() > 1) else { return Vec::new() };
+    let Some(baseline) = baseline.filter(|_| hotkey_state.mechanisms.len() > 1) else { return Vec::new() };
     let is_old = |now: &Mechanism| now.last_update.is_some_and(|block| block <= baseline.block);
-    standing.numbered().filter(|(_, now)| !now.is_unpaid && is_old(now)).map(|(number, _)| number).collect()
+    hotkey_state.numbered().filter(|(_, now)| !now.is_unpaid && is_old(now)).map(|(number, _)| number).collect()
 }
 
-fn compare(standing: &Standing, baseline: Option<&Baseline>, watchdog: &WatchdogStatus) -> Verdict {
-    let used = || standing.numbered().filter(|(_, now)| !now.weights.is_empty());
+fn compare(hotkey_state: &HotkeyState, baseline: Option<&Baseline>, watchdog: &WatchdogStatus) -> Verdict {
+    let used = || hotkey_state.numbered().filter(|(_, now)| !now.weights.is_empty());
     let serves_paid = used().any(|(number, now)| !now.is_unpaid && watchdog.serves(number));
     let mut verdicts = Vec::new();
     for (number, now) in used().filter(|(_, now)| !now.is_unpaid || !serves_paid) {
-        let place = if standing.mechanisms.len() > 1 { format!(" in mechanism {number}") } else { String::new() };
-        if unchanged(standing, baseline).contains(&number) {
+        let place = if hotkey_state.mechanisms.len() > 1 { format!(" in mechanism {number}") } else { String::new() };
+        if unchanged(hotkey_state, baseline).contains(&number) {
             say(&format!(
                 "The hotkey had weights{place}, and neither the pod nor another program has set new ones yet."
             ));
@@ -113,7 +113,7 @@ fn compare(standing: &Standing, baseline: Option<&Baseline>, watchdog: &Watchdog
 }
 
 /// Prints the last line of a migration, or fails with it.
-pub(super) fn conclude(record: &Move) -> Result<()> {
+pub(super) fn conclude(record: &Migration) -> Result<()> {
     let (name, node) = (record.name(), &record.node);
     let arguments = if name.starts_with('-') { shell(["--back", "--", name]) } else { shell([name, "--back"]) };
     let back = format!("To revert: kubectl mycelium adopt {arguments}");
@@ -204,9 +204,9 @@ mod tests {
             (different, vec![0], Verdict::Works),
             (set_at(120), vec![], Verdict::Unknown),
         ] {
-            let standing = Standing { mechanisms: vec![set_at(120), second], ..Standing::default() };
+            let hotkey_state = HotkeyState { mechanisms: vec![set_at(120), second], ..HotkeyState::default() };
             let watchdog = WatchdogStatus { mechanisms: Some(served), ..WatchdogStatus::default() };
-            assert_eq!(compare(&standing, Some(&baseline), &watchdog), expected, "{watchdog:?}");
+            assert_eq!(compare(&hotkey_state, Some(&baseline), &watchdog), expected, "{watchdog:?}");
         }
     }
 

@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result};
 
 use self::server::Server;
 use super::decide::{self, Action, Last, Observation, RevertCause, Step};
-use super::record::{self, Move, Stage};
+use super::record::{self, Migration, Stage};
 use crate::cluster::kubectl::Kubectl;
 use crate::output;
 use crate::progress::relay;
@@ -74,7 +74,7 @@ impl Worker {
 pub(super) fn run(kubectl: &Kubectl, name: &str) -> Result<ExitCode> {
     rustix::process::setsid()?;
     let _lock = record::wait_for_lock(name)?;
-    let record = Move::find(name)?.context("the migration has no record")?;
+    let record = Migration::find(name)?.context("the migration has no record")?;
     relay::publish(record.path(record::PROGRESS)?);
     let mut worker = Worker::at(record.stage);
     let mut server = Server::new(kubectl, record);

@@ -260,8 +260,8 @@ impl<W: Write> Packer<W> {
         self.report.files += 1;
         self.report.bytes += bytes;
         // The size of a stream is not known before.
-        if let Some(room) = &self.rules.room {
-            room.check(self.report.bytes)?;
+        if let Some(free_space) = &self.rules.free_space {
+            free_space.check(self.report.bytes)?;
         }
         let Some(archive) = &mut self.archive else { return Ok(None) };
         let mut content = Hashing::new(self.rules.progress.wrap_read(start.chain(&mut rest)));

@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, ensure};
 use indicatif::ProgressBar;
 use sidecar_data::{Class, Entry, Inventory, Tracked, Walker};
 
-use crate::cluster::space::Room;
+use crate::cluster::space::FreeSpace;
 
 /// An unknown file counts as a download if it has this size, and has not changed for this time.
 const DOWNLOAD_BYTES: u64 = 16 << 20;
@@ -39,7 +39,7 @@ pub(super) struct Rules {
     pub(super) is_of_machine: bool,
     /// Whether symlinks were resolved on the machine, and not in a container.
     pub(super) has_local_links: bool,
-    pub(super) room: Option<Room>,
+    pub(super) free_space: Option<FreeSpace>,
     /// Counts the bytes of the copied files.
     pub(super) progress: ProgressBar,
     /// Whether a file may change or disappear during the copy.
@@ -57,7 +57,7 @@ impl Rules {
             walker: Rc::default(),
             is_of_machine,
             has_local_links: is_of_machine,
-            room: None,
+            free_space: None,
             progress: ProgressBar::hidden(),
             is_in_use: false,
             pass: Pass::Everything,

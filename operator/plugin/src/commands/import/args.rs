@@ -16,7 +16,7 @@ pub(crate) enum Role {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Lack {
+pub(super) enum AcceptedLimitation {
     NoDocker,
     NoDockerNetwork,
     NoGpu,
@@ -194,7 +194,7 @@ pub(crate) struct Args {
     pub(super) runtime_class: Option<String>,
     /// Continue even though the subnet's code uses a feature that will be unavailable in the pod.
     #[arg(long, value_name = "LACK", value_delimiter = ',', help_heading = heading::HOST)]
-    pub(super) accept: Vec<Lack>,
+    pub(super) accept: Vec<AcceptedLimitation>,
     /// Also list harmless changes and omissions.
     #[arg(short, long)]
     pub(super) verbose: bool,

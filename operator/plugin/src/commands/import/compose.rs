@@ -10,7 +10,7 @@ mod values;
 use anyhow::{Context as _, Result};
 use serde_json::json;
 
-use super::service::{Condition, Life, Service};
+use super::service::{Condition, RestartBehaviour, Service};
 use super::source::{self, MAX_DEPTH};
 use super::text::Text;
 use super::tree::{Node, Value};
@@ -27,7 +27,8 @@ pub(super) fn services(root: &Node, context: &mut Context) -> Result<Vec<Service
         match key.as_str() {
             "services" => {
                 for (name, node) in node.entries()? {
-                    let mut service = Service { life: Life::MayEnd, ..Service::new(name, &node.place) };
+                    let mut service =
+                        Service { restart_behaviour: RestartBehaviour::MayEnd, ..Service::new(name, &node.place) };
                     service.host_names.push(name.clone());
                     let mut reader = Reader { context, service, from_files: Environment::new() };
                     reader.definition(root, node, 0)?;
@@ -128,10 +129,10 @@ impl Reader<'_, '_> {
                 _ => self.needless(node, key, "Kubernetes has no such policy. `spec.updates` installs new images"),
             },
             "restart" => {
-                self.service.life = match self.string(node)?.as_str() {
-                    "always" | "unless-stopped" => Life::Restarts,
-                    "no" | "false" => Life::Ends,
-                    _ => Life::MayEnd,
+                self.service.restart_behaviour = match self.string(node)?.as_str() {
+                    "always" | "unless-stopped" => RestartBehaviour::Restarts,
+                    "no" | "false" => RestartBehaviour::Ends,
+                    _ => RestartBehaviour::MayEnd,
                 };
             }
             "logging" => self.needless(node, key, "Kubernetes keeps and rotates the logs"),

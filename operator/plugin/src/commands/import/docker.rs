@@ -9,7 +9,7 @@ use std::path::{self, Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 
-use super::args::Lack;
+use super::args::AcceptedLimitation;
 use super::selection::Selection;
 use super::service::{Mount, Service, Source};
 use super::settings::WalletMount;
@@ -28,14 +28,16 @@ pub(super) fn connect(selection: &mut Selection, context: &mut Context) -> Resul
     let (args, services) = (context.args, &mut selection.services);
     if !args.allow_host_access {
         let clone = context.repository.as_ref().and_then(|repository| repository.clone.as_ref());
-        if clone.is_some_and(|clone| python::depends_on(clone, "docker")) && !args.accept.contains(&Lack::NoDocker) {
+        if clone.is_some_and(|clone| python::depends_on(clone, "docker"))
+            && !args.accept.contains(&AcceptedLimitation::NoDocker)
+        {
             let message = "the repository depends on the package `docker`: if the subnet's code starts containers, \
                 pass --allow-host-access. It can then read all keys on its machine";
             context.report.warn(&services[0].place, message);
         }
         let mut mounts = services[..selection.programs].iter().flat_map(|service| &service.mounts);
         return match mounts.find(|mount| is_socket(mount)) {
-            Some(mount) if !args.accept.contains(&Lack::NoDocker) => Err(mount.place.error(
+            Some(mount) if !args.accept.contains(&AcceptedLimitation::NoDocker) => Err(mount.place.error(
                 "the subnet's code uses Docker, which a pod does not have.\n\
                  To give it access to Docker on its machine, pass --allow-host-access. \
                  It can then read all keys on that machine.\n\
@@ -46,7 +48,7 @@ pub(super) fn connect(selection: &mut Selection, context: &mut Context) -> Resul
         };
     }
 
-    if !args.accept.contains(&Lack::NoDockerNetwork) {
+    if !args.accept.contains(&AcceptedLimitation::NoDockerNetwork) {
         check_networks(services)?;
     }
     let mut shared = args.host_path.iter().map(|path| absolute(path)).collect::<Result<Vec<_>>>()?;

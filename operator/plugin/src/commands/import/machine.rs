@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use super::args::Lack;
+use super::args::AcceptedLimitation;
 use super::service::{GPU, Service};
 use super::{Args, chain};
 use crate::host::processes::{self, Sockets};
@@ -39,7 +39,7 @@ pub(super) fn check(services: &mut [Service], args: &Args) {
             }
         }
         if service.is_on_host_network {
-            if !args.accept.contains(&Lack::NoLocalhost) {
+            if !args.accept.contains(&AcceptedLimitation::NoLocalhost) {
                 messages.extend(local_servers(service, &all[index]).difference(&own).map(|port| {
                     format!(
                         "`{}` uses a server on port {port} of localhost, which in a pod is the pod itself.\n\
@@ -57,7 +57,7 @@ pub(super) fn check(services: &mut [Service], args: &Args) {
         }
         let gets_gpu = (index == 0 && args.gpus.is_some()) || !service.container["resources"]["limits"][GPU].is_null();
         if !gets_gpu
-            && !args.accept.contains(&Lack::NoGpu)
+            && !args.accept.contains(&AcceptedLimitation::NoGpu)
             && let Some(device) = service.pid.into_iter().flat_map(processes::written).find(|path| is_gpu(path))
         {
             messages.push(format!(

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 
 use super::Args;
-use super::service::{Condition, Life, Service};
+use super::service::{Condition, RestartBehaviour, Service};
 use crate::output::flag;
 
 /// The services that start before the program, each after its own dependencies, with what others wait for.
@@ -48,7 +48,8 @@ pub(super) fn init_containers(services: &mut [Service], args: &Args) -> Result<V
             );
             awaited[index] = Some(Condition::Completed);
         } else if is_job && !args.keep_running.contains(name) {
-            let message = if service.life == Life::Ends && awaited[index].is_none() && !is_late {
+            let message = if service.restart_behaviour == RestartBehaviour::Ends && awaited[index].is_none() && !is_late
+            {
                 awaited[index] = Some(Condition::Completed);
                 format!(
                     "the main service starts when `{name}` has succeeded: if it never exits, \
@@ -71,7 +72,7 @@ fn may_be_job(service: &Service, all: &[Service]) -> bool {
     let is_own = |word: &str| service.host_names.iter().any(|name| name == word);
     let is_called = others.flat_map(Service::values).any(|value| value.split(['/', ':', '@', '=']).any(is_own));
     let has_task = service.words().next().is_some() || service.image == all[0].image;
-    matches!(service.life, Life::Ends | Life::MayEnd)
+    matches!(service.restart_behaviour, RestartBehaviour::Ends | RestartBehaviour::MayEnd)
         && has_task
         && service.ports.is_empty()
         && service.health.test.is_empty()

@@ -4,11 +4,11 @@ use anyhow::{Result, bail, ensure};
 use serde_json::{Value, json};
 
 use super::args::Role;
-use super::decided::Decided;
 use super::selection::Selection;
-use super::service::{Life, Service};
+use super::service::{RestartBehaviour, Service};
 use super::settings::NETUID;
 use super::steps::{self, OldProgram, Steps};
+use super::summary::ImportSummary;
 use super::text::slug;
 use super::volumes::{self, State, Volumes};
 use super::wallet::{self, Wallet};
@@ -24,7 +24,7 @@ pub(super) struct Output {
     /// The Validator or Miner.
     pub(super) resource: Value,
     pub(super) steps: Steps,
-    pub(super) decided: Decided,
+    pub(super) decided: ImportSummary,
 }
 
 pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut Context) -> Result<Output> {
@@ -115,7 +115,7 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
         files: volumes.files,
         old,
     };
-    let decided = Decided {
+    let decided = ImportSummary {
         role: selection.is_role_known.then_some(selection.role),
         netuid,
         network,
@@ -124,7 +124,11 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
         clone: context.repository.as_ref().and_then(|repository| repository.clone.clone()),
         named_paths: services.iter().flat_map(|service| service.named_paths.clone()).collect(),
         services: services.iter().map(|service| service.name.clone()).zip(pod.names).collect(),
-        updaters: selection.updaters.iter().map(|app| (app.name.clone(), app.life == Life::Supervises)).collect(),
+        updaters: selection
+            .updaters
+            .iter()
+            .map(|app| (app.name.clone(), app.restart_behaviour == RestartBehaviour::Supervises))
+            .collect(),
     };
     Ok(Output { network: new_network, objects, resource, steps, decided })
 }

@@ -10,10 +10,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::decided::Decided;
 use super::guard::Guard;
 use super::service::Service;
 use super::source::{Level, Place, Report, on_disk};
+use super::summary::ImportSummary;
 use super::text::{Origin, Text};
 use super::{Args, Context, DataOrigin, Transfer, compose, git, pm2, yaml};
 use crate::cluster::kubectl::Kubectl;
@@ -71,7 +71,7 @@ pub(crate) struct Imported {
     pub(crate) network: Option<Value>,
     /// The Secrets and the PVC that the resource needs.
     pub(crate) objects: Vec<Value>,
-    pub(crate) decided: Decided,
+    pub(crate) decided: ImportSummary,
     /// `validator/NAME` or `miner/NAME`.
     pub(crate) node: String,
     pub(crate) hotkey_secret: String,

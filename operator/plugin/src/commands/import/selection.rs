@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, bail, ensure};
 
-use super::args::{Lack, Role};
-use super::service::{Life, Mount, Service, Source};
+use super::args::{AcceptedLimitation, Role};
+use super::service::{Mount, RestartBehaviour, Service, Source};
 use super::settings::{self, HOTKEY, NETUID, WALLET, WalletMount};
 use super::source::{Level, Place};
 use super::text::Text;
@@ -71,7 +71,7 @@ pub(super) fn select(mut others: Vec<Service>, start: &Place, context: &mut Cont
             report.needless(place, name, "--skip names it");
         } else if !is_active(&service, &profiles) {
             report.needless(place, name, "its profile is off. --profile turns it on");
-        } else if service.image_is("watchtower") || service.life == Life::Supervises {
+        } else if service.image_is("watchtower") || service.restart_behaviour == RestartBehaviour::Supervises {
             report.needless(place, name, "`spec.updates` replaces it");
             if context.is_compose {
                 watchtowers.push(Watchtower::of(&service));
@@ -212,7 +212,10 @@ fn set_command(program: &mut Service, context: &Context) -> Result<()> {
         program.args_place = Place::start("--command");
         (program.entrypoint, program.args) =
             (pm2::command_line(&line.as_str().into(), &program.args_place)?, Vec::new());
-    } else if program.life == Life::Supervises && args.image.is_empty() && !args.accept.contains(&Lack::NoPm2) {
+    } else if program.restart_behaviour == RestartBehaviour::Supervises
+        && args.image.is_empty()
+        && !args.accept.contains(&AcceptedLimitation::NoPm2)
+    {
         return Err(program.place.error(
             "this script starts the app with pm2, which the pod does not have.\n\
              Import the output of `pm2 jlist`, or pass the app's own command with --command. \
@@ -259,7 +262,7 @@ fn candidates<'a>(services: &'a [Service], profiles: &[String], args: &Args) -> 
     let mut candidates: Vec<_> =
         services.iter().filter(|service| !args.skip.contains(&service.name) && !is_tool(service)).collect();
     let tests: [&dyn Fn(&Service) -> bool; 6] = [
-        &|service| service.life != Life::Supervises,
+        &|service| service.restart_behaviour != RestartBehaviour::Supervises,
         &uses_wallet,
         &|service| WALLET.find(service).or_else(|| HOTKEY.find(service)).is_some(),
         &|service| args.role.is_some() && role(service) == args.role,

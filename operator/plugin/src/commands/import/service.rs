@@ -41,7 +41,7 @@ pub(super) struct Service {
     pub(super) profiles: Vec<String>,
     /// Its labels for Watchtower, without their prefix.
     pub(super) watchtower: BTreeMap<String, String>,
-    pub(super) life: Life,
+    pub(super) restart_behaviour: RestartBehaviour,
     /// When pm2 restarts it, also after `pm2 stop`.
     pub(super) cron: Option<String>,
     /// Directories of the machine that may be its virtual environment, the likeliest first.
@@ -80,7 +80,7 @@ impl Service {
             networks: Vec::new(),
             profiles: Vec::new(),
             watchtower: BTreeMap::new(),
-            life: Life::Restarts,
+            restart_behaviour: RestartBehaviour::Restarts,
             cron: None,
             pythons: Vec::new(),
             named_paths: BTreeMap::new(),
@@ -152,7 +152,7 @@ impl Service {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Life {
+pub(super) enum RestartBehaviour {
     Restarts,
     /// It has `restart: "no"`.
     Ends,

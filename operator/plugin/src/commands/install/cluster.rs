@@ -128,7 +128,7 @@ impl Cluster {
         let working = self.machines.iter().filter(|machine| is_ready(machine)).take(DISKS_MAX);
         let disks =
             working.filter_map(|machine| Some((name(machine), Disk::of_machine(&self.kubectl, name(machine))?)));
-        let fullest = disks.min_by_key(|(_, disk)| disk.room());
+        let fullest = disks.min_by_key(|(_, disk)| disk.free_space());
         checks.push(match fullest {
             Some((name, disk)) => disk_check(name, disk, self.machines.len() == 1),
             None => Check::warning(
@@ -194,7 +194,7 @@ impl Cluster {
 /// One full disk of several is no reason to refuse an upgrade.
 fn disk_check(machine: &str, disk: Disk, is_only: bool) -> Check {
     let text = format!("{machine}: {}", disk.describe());
-    match disk.room() / GIB {
+    match disk.free_space() / GIB {
         0 if is_only => Check::failed("disk", format!("{text}: free some space")),
         0..10 => Check::warning("disk", format!("{text}: free some space")),
         _ => Check::ok("disk", text),

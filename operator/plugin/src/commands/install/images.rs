@@ -19,7 +19,7 @@ use crate::{host, output};
 const PARTS: [&str; 3] = ["operator", "sidecar", "devchain"];
 
 /// Puts an image into a cluster that has no registry.
-pub(crate) struct Loader(Way);
+pub(crate) struct Loader(ImageDestination);
 
 impl Loader {
     /// `None` if the cluster is neither kind nor k3s on this machine alone.
@@ -33,14 +33,14 @@ impl Loader {
     }
 }
 
-enum Way {
+enum ImageDestination {
     Registry(String),
     K3s,
     /// With the name of the cluster.
     Kind(String),
 }
 
-impl Way {
+impl ImageDestination {
     fn load(&self, archive: &Path) -> Result<()> {
         match self {
             Self::Registry(_) => Ok(()),
@@ -53,7 +53,7 @@ impl Way {
 }
 
 pub(super) struct Images {
-    way: Way,
+    destination: ImageDestination,
     archives: Vec<PathBuf>,
     /// Repository and tag of each part.
     pub(super) names: BTreeMap<&'static str, (String, String)>,
@@ -61,10 +61,10 @@ pub(super) struct Images {
 
 impl Images {
     pub(super) fn get(args: &Args, cluster: Option<&Cluster>, scratch: &Path) -> Result<Self> {
-        let way = way(args, cluster)?;
-        if let Way::Registry(registry) = &way {
+        let destination = destination(args, cluster)?;
+        if let ImageDestination::Registry(registry) = &destination {
             let names = PARTS.map(|part| (part, (format!("{registry}/{part}"), VERSION.to_owned()))).into();
-            return Ok(Self { way, archives: Vec::new(), names });
+            return Ok(Self { destination, archives: Vec::new(), names });
         }
         let mut files = args.images.clone();
         if files.is_empty() {
@@ -80,7 +80,7 @@ impl Images {
                 scratch,
             )?);
         }
-        let mut images = Self { way, archives: Vec::new(), names: BTreeMap::new() };
+        let mut images = Self { destination, archives: Vec::new(), names: BTreeMap::new() };
         for (number, file) in files.iter().enumerate() {
             let added = images.add(file, &scratch.join(format!("images-{number}.tar")));
             added.with_context(|| format!("cannot read the images in `{}`", file.display()))?;
@@ -118,34 +118,36 @@ impl Images {
     }
 
     pub(super) fn needs_root(&self) -> bool {
-        matches!(self.way, Way::K3s)
+        matches!(self.destination, ImageDestination::K3s)
     }
 
     pub(super) fn describe(&self) -> String {
-        match &self.way {
-            Way::Registry(registry) => format!("Let the cluster pull the images from {registry}"),
-            Way::K3s => "Import the images into k3s".into(),
-            Way::Kind(name) => format!("Load the images into the kind cluster {name}"),
+        match &self.destination {
+            ImageDestination::Registry(registry) => format!("Let the cluster pull the images from {registry}"),
+            ImageDestination::K3s => "Import the images into k3s".into(),
+            ImageDestination::Kind(name) => format!("Load the images into the kind cluster {name}"),
         }
     }
 
     pub(super) fn load(&self) -> Result<()> {
         for archive in &self.archives {
             output::note("importing images");
-            self.way.load(archive).context("cannot import the images: correct the cause, and repeat the command")?;
+            self.destination
+                .load(archive)
+                .context("cannot import the images: correct the cause, and repeat the command")?;
         }
         Ok(())
     }
 }
 
-fn local_way(cluster: &Cluster) -> Option<Way> {
+fn local_way(cluster: &Cluster) -> Option<ImageDestination> {
     if let Some(name) = cluster.name_in_kind() {
-        return Some(Way::Kind(name.into()));
+        return Some(ImageDestination::Kind(name.into()));
     }
-    cluster.is_this_machine_alone().then_some(Way::K3s)
+    cluster.is_this_machine_alone().then_some(ImageDestination::K3s)
 }
 
-fn way(args: &Args, cluster: Option<&Cluster>) -> Result<Way> {
+fn destination(args: &Args, cluster: Option<&Cluster>) -> Result<ImageDestination> {
     if let Some(registry) = &args.registry {
         let registry = registry.trim_end_matches('/');
         // Without a host, the image would come from a stranger on Docker Hub, and get the hotkeys.
@@ -154,14 +156,14 @@ fn way(args: &Args, cluster: Option<&Cluster>) -> Result<Way> {
             has_host && !registry.contains("://") && !registry.contains([',', ' ']),
             "--registry: `{registry}` must be a host and a path, such as registry.example/mycelium"
         );
-        return Ok(Way::Registry(registry.into()));
+        return Ok(ImageDestination::Registry(registry.into()));
     }
-    let Some(cluster) = cluster else { return Ok(Way::K3s) };
-    if let Some(way) = local_way(cluster) {
-        return Ok(way);
+    let Some(cluster) = cluster else { return Ok(ImageDestination::K3s) };
+    if let Some(destination) = local_way(cluster) {
+        return Ok(destination);
     }
     match release::recorded("registry") {
-        Some(registry) if args.images.is_empty() && args.from.is_none() => Ok(Way::Registry(registry)),
+        Some(registry) if args.images.is_empty() && args.from.is_none() => Ok(ImageDestination::Registry(registry)),
         _ => bail!(
             "the cluster `{}` needs a registry, because it is neither kind nor a single-server k3s on this machine: \
              pass --registry with a registry that contains version {VERSION}, \

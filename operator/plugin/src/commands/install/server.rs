@@ -122,7 +122,7 @@ impl Server {
     fn disk(&self) -> Check {
         let disk = Disk { free: self.free_bytes, limit: k3s::DISK_LIMIT_GIB * GIB, ..Disk::default() };
         let fix = format!("free some space, or mount a larger disk at {}", k3s::data_directory().display());
-        match disk.room() {
+        match disk.free_space() {
             ..DISK_MIN => Check::failed("disk", format!("{}: {fix}", disk.describe())),
             DISK_MIN..DISK_COMFORTABLE => Check::warning("disk", format!("{}: {fix}", disk.describe())),
             _ => Check::ok("disk", disk.describe()),

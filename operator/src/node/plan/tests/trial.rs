@@ -173,7 +173,7 @@ fn an_operator_that_has_yet_to_read_the_chain_does_not_take_readiness_for_proof(
     run.at(100);
     let chain = std::mem::take(&mut run.observed.chain);
     assert_eq!(run.phase(), Phase::OnTrial);
-    assert_eq!(run.settle(0).lifecycle.standing.required, Proof::Weights);
+    assert_eq!(run.settle(0).lifecycle.canary_state.required, Proof::Weights);
     run.observed.chain = chain;
     assert_eq!(run.at(160), IDLE);
 }

@@ -172,7 +172,7 @@ mod tests {
     const BLOCK: BlockHash = BlockHash([1; 32]);
 
     #[test]
-    fn only_distinct_keys_in_the_form_of_a_node_are_joined() {
+    fn only_distinct_keys_in_the_form_of_a_node_are_batched() {
         let count = |keys: Value| Read::at(QUERY_STORAGE, vec![keys, Value::Null], Scope::BestBlock).keys.len();
         assert_eq!(count(json!(["0x0a", "0x0b"])), 2);
         let too_many: Vec<_> = (0..=KEYS_MAX).map(|number| format!("0x{number:04x}")).collect();

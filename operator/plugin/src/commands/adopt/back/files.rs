@@ -15,9 +15,9 @@ use super::changes::{Changes, Comparison, Existing};
 use super::{container, machine};
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::target::Target;
-use crate::commands::adopt::app::Old;
+use crate::commands::adopt::app::StoppedApps;
 use crate::commands::adopt::compose;
-use crate::commands::adopt::record::{self, Move};
+use crate::commands::adopt::record::{self, Migration};
 use crate::commands::adopt::transfer::MOUNT;
 use crate::commands::adopt::worker::say;
 use crate::commands::copy::{is_package_metadata, split_container, written};
@@ -41,8 +41,8 @@ struct Download<'a> {
     comparison: Comparison,
 }
 
-/// Returns the value for [`Move::returned_generation`]. A migration without lists of its files may leave data behind.
-pub(in crate::commands::adopt) fn return_files(kubectl: &Kubectl, record: &Move) -> Result<Option<i64>> {
+/// Returns the value for [`Migration::returned_generation`]. A migration without lists of its files may leave data behind.
+pub(in crate::commands::adopt) fn return_files(kubectl: &Kubectl, record: &Migration) -> Result<Option<i64>> {
     record.old.recreate()?;
     let target = Target::find(kubectl, &record.node)?;
     let (mut downloads, mut is_complete) = (Vec::new(), true);
@@ -77,8 +77,8 @@ pub(in crate::commands::adopt) fn return_files(kubectl: &Kubectl, record: &Move)
 /// Also returns whether the directory is in a new container.
 ///
 /// The files of a service belong to its user, so Docker writes them. It cannot replace a file that is mounted by itself.
-fn destination<'a>(record: &'a Move, transfer: &'a Transfer) -> Result<(Destination<'a>, bool)> {
-    let containers = if let Old::Compose(containers) = &record.old { &containers[..] } else { &[] };
+fn destination<'a>(record: &'a Migration, transfer: &'a Transfer) -> Result<(Destination<'a>, bool)> {
+    let containers = if let StoppedApps::Compose(containers) = &record.old { &containers[..] } else { &[] };
     let inside =
         |old: &'a compose::Stopped, root| Destination::Container(container::Directory { container: &old.name, root });
     match &transfer.from {
@@ -99,7 +99,7 @@ fn destination<'a>(record: &'a Move, transfer: &'a Transfer) -> Result<(Destinat
 
 fn download<'a>(
     target: &Target,
-    record: &Move,
+    record: &Migration,
     path: &'a str,
     (destination, is_new): (Destination<'a>, bool),
     inventory: Option<Inventory>,

@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::{Context as _, Result, ensure};
 
 use super::{Container, Moved, Service, Stopped, files, hook, inspect, items, text};
-use crate::commands::adopt::plan::Sheet;
+use crate::commands::adopt::plan::PlanSummary;
 use crate::commands::adopt::scripts::{self, Mentions};
 use crate::commands::adopt::{Check, pm2};
 use crate::commands::import::{CHAIN_PORTS, Imported, slug};
@@ -18,33 +18,33 @@ impl Service {
     pub(in crate::commands::adopt) fn examine(
         &self,
         imported: &mut Imported,
-        sheet: &mut Sheet,
+        summary: &mut PlanSummary,
     ) -> Result<(Vec<Stopped>, Option<pm2::Stopped>)> {
         let project = self.project();
         let mut moved = Vec::new();
         for (service, name) in imported.decided.services.clone() {
             let container =
                 *project.iter().find(|one| one.service() == service).context("a service has no container")?;
-            let image = pin(container, &name, imported, sheet)?;
+            let image = pin(container, &name, imported, summary)?;
             moved.push((container, Moved { container: name, image }));
         }
         moved.sort_by_key(|(container, _)| std::cmp::Reverse(depth(container, &project, project.len())));
         let in_pod: Vec<&Container> = moved.iter().map(|(container, _)| *container).collect();
         let is_public = |port: &String| !port.contains("127.0.0.1");
-        sheet.serves = imported.ports.iter().any(is_public);
-        files::check_program(self.own(), imported, sheet)?;
+        summary.serves = imported.ports.iter().any(is_public);
+        files::check_program(self.own(), imported, summary)?;
         for supporting in in_pod.iter().filter(|one| one.runs() && one.name() != self.own().name()) {
-            files::check_supporting(supporting, imported, sheet)?;
+            files::check_supporting(supporting, imported, summary)?;
         }
-        hook::reach(self.own(), &mut imported.resource.spec, sheet)?;
+        hook::reach(self.own(), &mut imported.resource.spec, summary)?;
 
         let directory = Some(Path::new(self.own().label("project.working_dir"))).filter(|path| path.is_absolute());
         let old = Mentions { managers: &["docker", "docker-compose"], name: self.own().name(), directory };
-        scripts::check_crontab(&old, sheet);
-        let apps = pm2::updaters_of(&old, sheet)?;
+        scripts::check_crontab(&old, summary);
+        let apps = pm2::updaters_of(&old, summary)?;
 
         let mut stopped = Vec::new();
-        for name in &sheet.args.stop {
+        for name in &summary.args.stop {
             let is_meant = |one: &&Container| {
                 one.name() == name || (one.service() == name && one.label("project") == self.own().label("project"))
             };
@@ -66,16 +66,16 @@ impl Service {
                     "`{name}` restarts stopped containers: remove its revive-stopped setting, or pass `{}`",
                     flag("--stop", name)
                 );
-                sheet.check(Check::Updaters, &question, "If it does not manage this service");
+                summary.check(Check::Updaters, &question, "If it does not manage this service");
             } else {
-                sheet.row(
+                summary.row(
                     "keeps",
                     format!("{name}, which other containers may need. It does not restart stopped containers"),
                 );
             }
         }
         for neighbour in staying {
-            check_neighbour(neighbour, &in_pod, sheet);
+            check_neighbour(neighbour, &in_pod, summary);
         }
         let updaters = stopped.into_iter().map(|container| Stopped::new(container, None));
         let services = moved.into_iter().map(|(container, moved)| Stopped::new(container, Some(moved)));
@@ -98,13 +98,13 @@ fn repository(image: &str) -> &str {
 }
 
 /// Gives the container `name` of the pod the image that runs now, and returns that.
-fn pin(container: &Container, name: &str, imported: &mut Imported, sheet: &mut Sheet) -> Result<String> {
+fn pin(container: &Container, name: &str, imported: &mut Imported, summary: &mut PlanSummary) -> Result<String> {
     let spec = &mut imported.resource.spec;
     let is_followed = spec.updates.is_some();
     let own = spec.containers().find(|one| one.name == name).context("the pod lacks a service")?;
     let (named, service) = (text(&container.0["Config"]["Image"]), container.service());
     if let Some(other) = own.image.clone().filter(|image| image != named) {
-        sheet.row("code", format!("{other} for `{service}`, in place of {named}"));
+        summary.row("code", format!("{other} for `{service}`, in place of {named}"));
         return Ok(other);
     }
     let (id, image) = (text(&container.0["Image"]), inspect("image", text(&container.0["Image"]))?);
@@ -120,24 +120,24 @@ fn pin(container: &Container, name: &str, imported: &mut Imported, sheet: &mut S
         Some((_, digest)) => format!("{named}:latest@{digest}"),
         None => {
             let local = format!("localhost/adopted/{}:{:.12}", slug(service, 60), id.trim_start_matches("sha256:"));
-            if is_followed || Loader::find(&sheet.kubectl)?.is_none() {
-                sheet.ask(format!(
+            if is_followed || Loader::find(&summary.kubectl)?.is_none() {
+                summary.ask(format!(
                     "the image {named} of `{service}` is not in a registry: push it to one, and pass `{}`",
                     flag("--image", &format!("{service}=IMAGE"))
                 ));
             }
-            sheet.local_images.push((id.into(), local.clone()));
+            summary.local_images.push((id.into(), local.clone()));
             own.image_pull_policy = Some("Never".into());
             local
         }
     };
     own.image = Some(pinned.clone());
-    sheet.row("code", format!("{pinned} for `{service}`"));
+    summary.row("code", format!("{pinned} for `{service}`"));
     Ok(pinned)
 }
 
 /// The pod is in none of Docker's networks.
-fn check_neighbour(neighbour: &Container, in_pod: &[&Container], sheet: &mut Sheet) {
+fn check_neighbour(neighbour: &Container, in_pod: &[&Container], summary: &mut PlanSummary) {
     let calls = |client: &Container, server: &Container| {
         let networks = server.0["NetworkSettings"]["Networks"].as_object().into_iter().flatten();
         let addresses: Vec<&str> = networks.map(|(_, network)| text(&network["IPAddress"])).collect();
@@ -161,13 +161,13 @@ fn check_neighbour(neighbour: &Container, in_pod: &[&Container], sheet: &mut She
                 "`{service}` is connected to the container `{name}`, which stays in Docker's network: \
                  publish its port and configure the service to use that address, or do not migrate this service"
             );
-            sheet.check(Check::Neighbours, &question, "If it works without that container");
+            summary.check(Check::Neighbours, &question, "If it works without that container");
         } else if is_needed || calls(neighbour, own) {
             let question = format!(
                 "`{name}` stays in Docker, but depends on `{service}`: migrate it too with --service, \
                  or pass `{stop}`"
             );
-            sheet.check(Check::Neighbours, &question, "If it works without that service");
+            summary.check(Check::Neighbours, &question, "If it works without that service");
         }
     }
     let project = in_pod.first().map_or("", |own| own.label("project.working_dir"));
@@ -179,7 +179,7 @@ fn check_neighbour(neighbour: &Container, in_pod: &[&Container], sheet: &mut She
             "`{name}` has access to Docker and the project's files, so it may restart the old container: \
              pass `{stop}`"
         );
-        sheet.check(Check::Updaters, &question, "If it does not");
+        summary.check(Check::Updaters, &question, "If it does not");
     }
 }
 

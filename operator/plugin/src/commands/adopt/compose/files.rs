@@ -8,7 +8,7 @@ use sidecar_data::Class;
 
 use super::{Container, docker, items, text};
 use crate::commands::adopt::Check;
-use crate::commands::adopt::plan::Sheet;
+use crate::commands::adopt::plan::PlanSummary;
 use crate::commands::import::{DataOrigin, Imported, container_directory};
 use crate::output::{flag, shell};
 
@@ -18,7 +18,7 @@ const SYSTEM: &str =
 /// The most paths that one check lists.
 const LISTED_MAX: usize = 10;
 
-pub(super) fn check_program(program: &Container, imported: &Imported, sheet: &mut Sheet) -> Result<()> {
+pub(super) fn check_program(program: &Container, imported: &Imported, summary: &mut PlanSummary) -> Result<()> {
     let (changes, name) = (docker(&["diff", "--", program.name()])?, shell([program.name()]));
     let code = Path::new("/").join(text(&program.0["Config"]["WorkingDir"]));
     let files = lost_files(&changes, &kept_paths(program, imported));
@@ -31,7 +31,7 @@ pub(super) fn check_program(program: &Container, imported: &Imported, sheet: &mu
              Keep each directory that contains scores or models, but no code: `{}`",
             flags.join(" ")
         );
-        sheet.check(Check::Files, &question, "If the remaining files are not needed");
+        summary.check(Check::Files, &question, "If the remaining files are not needed");
     }
     if !stuck.is_empty() {
         let names: Vec<_> = stuck.iter().take(LISTED_MAX).map(|file| file.to_string_lossy()).collect();
@@ -41,22 +41,22 @@ pub(super) fn check_program(program: &Container, imported: &Imported, sheet: &mu
              To keep them, configure the service to store them in a directory of their own",
             names.join(", ")
         );
-        sheet.check(Check::Files, &question, "If these files are not needed");
+        summary.check(Check::Files, &question, "If these files are not needed");
     }
 
-    let hiding = sheet.args.import.keep_path.iter().find(|kept| code.starts_with(kept));
+    let hiding = summary.args.import.keep_path.iter().find(|kept| code.starts_with(kept));
     if let Some(kept) = hiding.filter(|_| imported.resource.spec.updates.is_some()) {
         let question = format!(
             "`{kept}` contains the container's working directory. A volume there hides the code of every later image, so \
              the old code would keep running after each update: keep only a directory without code"
         );
-        sheet.check(Check::Code, &question, "If that directory contains no code");
+        summary.check(Check::Code, &question, "If that directory contains no code");
     }
     Ok(())
 }
 
 /// `--keep-path` only applies to the main service, so the others need a volume in the Compose file.
-pub(super) fn check_supporting(container: &Container, imported: &Imported, sheet: &mut Sheet) -> Result<()> {
+pub(super) fn check_supporting(container: &Container, imported: &Imported, summary: &mut PlanSummary) -> Result<()> {
     let changes = docker(&["diff", "--", container.name()])?;
     let directories = top_directories(&lost_files(&changes, &kept_paths(container, imported)));
     if !directories.is_empty() {
@@ -67,7 +67,7 @@ pub(super) fn check_supporting(container: &Container, imported: &Imported, sheet
              To keep them, stop the container, copy them to the host with `docker cp`, mount that copy in the \
              Compose file, and start the service again"
         );
-        sheet.check(Check::Files, &question, "If these files are not needed");
+        summary.check(Check::Files, &question, "If these files are not needed");
     }
     Ok(())
 }

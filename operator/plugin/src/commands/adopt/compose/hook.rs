@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use super::{Container, docker};
 use crate::commands::adopt::Check;
-use crate::commands::adopt::plan::Sheet;
+use crate::commands::adopt::plan::PlanSummary;
 use crate::commands::import::ImportedSpec;
 
 /// With `-S`, this runs no code of the image but the standard library.
@@ -27,7 +27,7 @@ struct Python {
     is_hidden: bool,
 }
 
-pub(super) fn reach(program: &Container, spec: &mut ImportedSpec, sheet: &mut Sheet) -> Result<()> {
+pub(super) fn reach(program: &Container, spec: &mut ImportedSpec, summary: &mut PlanSummary) -> Result<()> {
     if !spec.has_hook() {
         return Ok(());
     }
@@ -36,11 +36,11 @@ pub(super) fn reach(program: &Container, spec: &mut ImportedSpec, sheet: &mut Sh
             "`{}` does not contain Python, and only Python code can sign without the hotkey file: pass --mount-hotkey",
             program.service()
         );
-        sheet.check(Check::Libraries, &question, "If it signs through the sidecar's API");
+        summary.check(Check::Libraries, &question, "If it signs through the sidecar's API");
         return Ok(());
     };
     if let Some(way) = add_way(&python, spec) {
-        sheet.row("hook", format!("is loaded by the Python in {} through {way}", python.prefix));
+        summary.row("hook", format!("is loaded by the Python in {} through {way}", python.prefix));
     }
     Ok(())
 }

@@ -19,7 +19,7 @@ enum Subnet {
 }
 
 impl Subnet {
-    fn standing(self, block: u64, last_commit: u64) -> Standing {
+    fn hotkey_state(self, block: u64, last_commit: u64) -> HotkeyState {
         let set_at = |block| Mechanism { last_update: Some(block), ..Mechanism::default() };
         let (age_limit, second) = match self {
             Self::CutoffOfOneEpoch => (2 * EPOCH, None),
@@ -27,13 +27,13 @@ impl Subnet {
             Self::UnpaidMechanism => (2500, Some(Mechanism { is_unpaid: true, ..set_at(LAST_WEIGHTS - 4600) })),
         };
         let mechanisms = [set_at(last_commit)].into_iter().chain(second).collect();
-        Standing { block, age_limit, has_permit: true, has_axon: false, mechanisms }
+        HotkeyState { block, age_limit, has_permit: true, has_axon: false, mechanisms }
     }
 
     /// Returns the block of the revert. The pod commits at block `commit`, and the reveal takes a whole epoch.
     fn migrate(self, start: u64, commit: Option<u64>) -> Option<u64> {
         let subject = Subject { network: String::new(), netuid: 7, hotkey: String::new(), is_validator: true };
-        let deadline = Deadline::new(&self.standing(start, LAST_WEIGHTS), true, None);
+        let deadline = Deadline::new(&self.hotkey_state(start, LAST_WEIGHTS), true, None);
         let baseline = Baseline { subject, time: Timestamp::now(), block: start, weights: Vec::new(), deadline };
         let revealed = commit.map_or(start + 20 * EPOCH, |block| block + EPOCH + 5);
         (start..revealed).step_by(5).find(|block| {
@@ -42,7 +42,7 @@ impl Subnet {
                 "watchdog": { "startedBlock": start + 5, "mechanisms": Vec::from_iter(committed.map(|_| 0)) },
                 "lostCommits": [{ "mechanism": 1, "block": block, "reason": "DuplicateUids", "message": "" }],
             });
-            let now = self.standing(*block, committed.unwrap_or(LAST_WEIGHTS));
+            let now = self.hotkey_state(*block, committed.unwrap_or(LAST_WEIGHTS));
             excuse(&baseline, &now, &serde_json::from_value(status).unwrap()).is_none()
         })
     }

@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use super::origin::{Origin, Package};
 use crate::commands::adopt::Check;
-use crate::commands::adopt::plan::Sheet;
+use crate::commands::adopt::plan::PlanSummary;
 use crate::commands::import::{Imported, ImportedSpec};
 use crate::host;
 use crate::host::processes;
@@ -29,31 +29,31 @@ pub(in crate::commands::adopt) fn git(clone: &Path, args: &[&str]) -> Result<Str
 }
 
 /// Returns the clone and its commit, unless the pod runs an image.
-pub(super) fn pin(pid: u32, imported: &mut Imported, sheet: &mut Sheet) -> Result<Option<(PathBuf, String)>> {
+pub(super) fn pin(pid: u32, imported: &mut Imported, summary: &mut PlanSummary) -> Result<Option<(PathBuf, String)>> {
     let spec = &mut imported.resource.spec;
     let Some(clone) = imported.decided.clone.clone() else {
         if let Some(image) = spec.containers().next().and_then(|program| program.image.as_ref()) {
-            sheet.row("code", format!("{image}, instead of the code that is currently running"));
+            summary.row("code", format!("{image}, instead of the code that is currently running"));
         }
         return Ok(None);
     };
     let commit = git(&clone, &["rev-parse", "HEAD"])?;
-    if sheet.args.import.revision.as_ref().is_some_and(|revision| *revision != commit) {
-        sheet.ask(format!("the clone's git commit does not match --revision: pass `--revision {commit}`"));
+    if summary.args.import.revision.as_ref().is_some_and(|revision| *revision != commit) {
+        summary.ask(format!("the clone's git commit does not match --revision: pass `--revision {commit}`"));
     }
     let releases = spec.updates.as_ref().and_then(|updates| Some(format!("the tags {}", updates.versions.as_ref()?)));
     let source = spec.source.get_or_insert_default();
     source.initial_commit = Some(commit.clone());
     let followed = releases.or(source.git_ref.clone()).unwrap_or_default();
-    sheet.row("code", format!("commit {commit:.7} of {}, which follows {followed}", source.repository));
-    sheet.untracked_modules = untracked_modules(&clone)?;
+    summary.row("code", format!("commit {commit:.7} of {}, which follows {followed}", source.repository));
+    summary.untracked_modules = untracked_modules(&clone)?;
 
     if let Some(environment) = environment(pid)? {
-        take_packages(&environment, &clone, spec, sheet);
+        take_packages(&environment, &clone, spec, summary);
     } else {
         let question = "the app has no running Python process, so its packages cannot be detected: \
             repeat the command while one is running";
-        sheet.check(Check::Packages, question, "If the repository's own requirements are sufficient");
+        summary.check(Check::Packages, question, "If the repository's own requirements are sufficient");
     }
     Ok(Some((clone, commit)))
 }
@@ -99,7 +99,7 @@ fn environment(root: u32) -> Result<Option<Environment>> {
     Ok(Some(serde_json::from_str(text.lines().last().unwrap_or_default())?))
 }
 
-fn take_packages(environment: &Environment, clone: &Path, spec: &mut ImportedSpec, sheet: &mut Sheet) {
+fn take_packages(environment: &Environment, clone: &Path, spec: &mut ImportedSpec, summary: &mut PlanSummary) {
     let (mut same, mut direct, mut differences) = (Vec::new(), Vec::new(), Vec::new());
     for package @ Package { name, version, .. } in &environment.packages {
         let (public, build) = version.split_once('+').unwrap_or((version, ""));
@@ -126,7 +126,7 @@ fn take_packages(environment: &Environment, clone: &Path, spec: &mut ImportedSpe
             .push(format!("{} packages are above the limit of {MAX_REQUIREMENTS}", same.len() - MAX_REQUIREMENTS));
         same.truncate(MAX_REQUIREMENTS);
     }
-    sheet.row(
+    summary.row(
         "packages",
         format!(
             "Python 3.{} and {} packages, as in {}",
@@ -136,24 +136,24 @@ fn take_packages(environment: &Environment, clone: &Path, spec: &mut ImportedSpe
         ),
     );
     for line in direct.iter().chain(&differences) {
-        sheet.row("packages", line);
+        summary.row("packages", line);
     }
     if !differences.is_empty() {
         let question = format!(
             "the pod cannot install the same version of {} of the packages: specify their source with --install",
             differences.len()
         );
-        sheet.check(Check::Packages, &question, "If you have done that, or the app works without them");
+        summary.check(Check::Packages, &question, "If you have done that, or the app works without them");
     }
     spec.source.get_or_insert_default().initial_requirements = same;
     for container in spec.containers() {
         if container.image.as_ref().is_some_and(|image| image.starts_with("python:3."))
-            && sheet.args.import.image.is_empty()
+            && summary.args.import.image.is_empty()
         {
             container.image = Some(format!("python:3.{}", environment.minor));
         }
     }
     if spec.has_hook() {
-        sheet.python = Some(environment.executable.clone());
+        summary.python = Some(environment.executable.clone());
     }
 }

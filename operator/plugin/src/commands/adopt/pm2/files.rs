@@ -11,7 +11,7 @@ use anyhow::Result;
 use sidecar_data::Class;
 
 use super::{App, home};
-use crate::commands::adopt::plan::Sheet;
+use crate::commands::adopt::plan::PlanSummary;
 use crate::commands::adopt::{Check, record};
 use crate::commands::import::{Imported, Transfer, copy_obstacle, normalised};
 use crate::host;
@@ -32,22 +32,22 @@ fn is_in(path: &Path, directories: &[impl AsRef<Path>]) -> bool {
 }
 
 impl App {
-    pub(super) fn check_files(&self, imported: &Imported, sheet: &mut Sheet) -> Result<()> {
+    pub(super) fn check_files(&self, imported: &Imported, summary: &mut PlanSummary) -> Result<()> {
         let home = &host::home()?;
         let started = self.definition()["pm_uptime"].as_i64().unwrap_or_default() / 1000;
         // The paths that need no question, with their symlinks resolved.
         let mut known = vec![super::home()?, record::root()?];
         known.extend(imported.transfers.iter().filter_map(Transfer::local).map(Path::to_owned));
-        known.extend(sheet.args.leave_out.iter().flat_map(fs::canonicalize));
+        known.extend(summary.args.leave_out.iter().flat_map(fs::canonicalize));
 
         // Each path with the sign that the app uses it.
         let mut lost = BTreeMap::new();
-        let settled = settled_paths(imported, sheet, home, &known);
+        let settled = settled_paths(imported, summary, home, &known);
         for (path, setting) in imported.decided.named_paths.iter().filter(|(path, _)| !is_in(path, &settled)) {
             match content(path, home, started) {
                 Content::Data => drop(lost.insert(to_copy(path, home), format!("{setting} names"))),
                 Content::Other => {
-                    sheet.row("check", format!("{setting} names {}, which is not copied", path.display()));
+                    summary.row("check", format!("{setting} names {}, which is not copied", path.display()));
                 }
                 Content::Irrelevant => {}
             }
@@ -74,15 +74,15 @@ impl App {
 
         for (path, sign) in &lost {
             let question = describe(path, sign, imported.decided.clone.is_some());
-            sheet.check(Check::Files, &question, "If it does not need any files outside the copied directories");
+            summary.check(Check::Files, &question, "If it does not need any files outside the copied directories");
         }
         let changed: Vec<_> = found.changed.iter().filter(|path| !lost.contains_key(*path)).collect();
         for path in changed.iter().take(SUGGESTED_MAX) {
             let text = "has changed since the app started. If the app stores data there, pass it to --copy";
-            sheet.row("check", format!("{} {text}", path.display()));
+            summary.row("check", format!("{} {text}", path.display()));
         }
         if changed.len() > SUGGESTED_MAX {
-            sheet.row("check", format!("{} more have older changes", changed.len() - SUGGESTED_MAX));
+            summary.row("check", format!("{} more have older changes", changed.len() - SUGGESTED_MAX));
         }
         Ok(())
     }
@@ -102,10 +102,10 @@ impl App {
 }
 
 /// The paths that the pod has under the same name, or that the user has dismissed.
-fn settled_paths(imported: &Imported, sheet: &Sheet, home: &Path, copied: &[PathBuf]) -> Vec<PathBuf> {
+fn settled_paths(imported: &Imported, summary: &PlanSummary, home: &Path, copied: &[PathBuf]) -> Vec<PathBuf> {
     let usual = [".bittensor", ".cache"].map(|name| home.join(name));
     let is_copied = |path: &PathBuf| fs::canonicalize(path).is_ok_and(|real| copied.contains(&real));
-    let of_flags = sheet.args.copy.iter().chain(&sheet.args.leave_out).map(|path| normalised(path));
+    let of_flags = summary.args.copy.iter().chain(&summary.args.leave_out).map(|path| normalised(path));
     usual.into_iter().filter(is_copied).chain(imported.decided.clone.clone()).chain(of_flags).collect()
 }
 

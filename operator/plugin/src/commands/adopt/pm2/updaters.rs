@@ -6,14 +6,14 @@ use serde_json::Value;
 
 use super::name;
 use crate::commands::adopt::Check;
-use crate::commands::adopt::plan::Sheet;
+use crate::commands::adopt::plan::PlanSummary;
 use crate::commands::adopt::scripts::{self, Mentions, Script};
 use crate::commands::import::{Imported, clone_of};
 use crate::output::flag;
 
 /// The updaters that belong to this program alone, and those of `--stop`. Each other one is a question.
-pub(super) fn to_stop(all: &[Value], imported: &Imported, sheet: &mut Sheet) -> Vec<String> {
-    let (decided, args) = (&imported.decided, sheet.args);
+pub(super) fn to_stop(all: &[Value], imported: &Imported, summary: &mut PlanSummary) -> Vec<String> {
+    let (decided, args) = (&imported.decided, summary.args);
     let program = decided.services[0].0.as_str();
     let is_moved = |app: &str| decided.services.iter().any(|(name, _)| name == app);
     let is_updater = |app: &str| decided.updaters.iter().any(|(name, _)| name == app);
@@ -37,7 +37,7 @@ pub(super) fn to_stop(all: &[Value], imported: &Imported, sheet: &mut Sheet) -> 
                 "`{app}` may restart `{program}`: remove `{program}` from its script, or pass `{}`",
                 flag("--stop", app)
             );
-            sheet.check(Check::Updaters, &question, "If it does not");
+            summary.check(Check::Updaters, &question, "If it does not");
         }
     }
 
@@ -45,7 +45,7 @@ pub(super) fn to_stop(all: &[Value], imported: &Imported, sheet: &mut Sheet) -> 
     for (app, is_certain) in decided.updaters.iter().filter(|(app, _)| !args.stop.contains(app)) {
         let [stop, service, skip] = ["--stop", "--service", "--skip"].map(|name| flag(name, app));
         if !is_certain {
-            sheet.ask(format!(
+            summary.ask(format!(
                 "`{app}` runs in the same directory. If it is an updater, pass `{stop}`.\n\
                  If your validator or miner needs it, pass `{service}`. To leave it running, \
                  pass `{skip}`"
@@ -54,13 +54,13 @@ pub(super) fn to_stop(all: &[Value], imported: &Imported, sheet: &mut Sheet) -> 
             names.push(app.clone());
         } else {
             let others = neighbours.join("`, `");
-            sheet.ask(format!(
+            summary.ask(format!(
                 "the updater `{app}` also updates `{others}`, which would stop receiving updates. To stop it anyway, \
                  pass `{stop}`.\nIf it cannot restart `{program}`, pass `{skip}`"
             ));
         }
     }
 
-    scripts::check_crontab(&old, sheet);
+    scripts::check_crontab(&old, summary);
     names
 }

@@ -17,7 +17,7 @@ use crate::cluster::state_gate;
 use crate::cluster::target::{Target, keeps_failing, statuses, unready_reason};
 use crate::cluster::wait::{Progress, Timeout};
 use crate::commands::adopt::decide::PodState;
-use crate::commands::adopt::record::{Move, Stage};
+use crate::commands::adopt::record::{Migration, Stage};
 use crate::commands::{prepare, start};
 use crate::output;
 
@@ -49,7 +49,7 @@ pub(super) struct Pod {
 }
 
 impl Pod {
-    pub(super) fn new(kubectl: &Kubectl, record: &Move) -> Self {
+    pub(super) fn new(kubectl: &Kubectl, record: &Migration) -> Self {
         Self {
             kubectl: kubectl.clone(),
             reference: record.node.clone(),

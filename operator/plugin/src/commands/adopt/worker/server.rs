@@ -15,7 +15,7 @@ use crate::cluster::target::Target;
 use crate::cluster::wait::{Pacer, Timeout};
 use crate::commands::adopt::deadline::{Deadline, Watch};
 use crate::commands::adopt::decide::{Action, Observation, OldState, PodState, RevertCause, Signal};
-use crate::commands::adopt::record::{INTERRUPTED, Move, Stage, TAKEN_OVER};
+use crate::commands::adopt::record::{INTERRUPTED, Migration, Stage, TAKEN_OVER};
 use crate::commands::adopt::{back, pm2, restart, transfer, verify};
 
 /// How long an answer of pm2 or Docker is reused. Each `pm2` command starts Node.js.
@@ -25,7 +25,7 @@ const RETRIES: Timeout = Timeout::new(Duration::from_mins(5));
 
 pub(super) struct Server {
     kubectl: Kubectl,
-    record: Move,
+    record: Migration,
     pod: Pod,
     deadline: Watch,
     old: Option<(OldState, Instant)>,
@@ -41,7 +41,7 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) fn new(kubectl: &Kubectl, record: Move) -> Self {
+    pub(super) fn new(kubectl: &Kubectl, record: Migration) -> Self {
         let (pod, deadline) = (Pod::new(kubectl, &record), Watch::default());
         Self {
             kubectl: kubectl.clone(),
@@ -171,15 +171,15 @@ impl Server {
     pub(super) fn conclude(self, stage: Stage) -> Result<()> {
         let (name, node) = (self.record.name(), &self.record.node);
         match (stage, self.error) {
-            (Stage::Returned, _) => {
+            (Stage::Reverted, _) => {
                 say(&format!("{name} runs on this machine again. {node} is suspended, and keeps its volumes."));
                 if let Some(failure) = &self.record.failure {
                     bail!("the migration was reverted: {failure}");
                 }
                 Ok(())
             }
-            (Stage::Moved, _) if self.has_resumed => Ok(()),
-            (Stage::Moved, _) => verify::conclude(&self.record),
+            (Stage::Migrated, _) if self.has_resumed => Ok(()),
+            (Stage::Migrated, _) => verify::conclude(&self.record),
             (Stage::Starting | Stage::Started, _) if !self.missing.is_empty() => bail!(
                 "{node} does not work, but the migration is not reverted, because {name} cannot start: {}. \
                  Put it back, and repeat the command",
@@ -236,7 +236,7 @@ impl Host for Server {
         }
         let Err(error) = self.record.enter(stage) else { return true };
         say(&format!("warning: {error:#}"));
-        if !matches!(stage, Stage::Started | Stage::Moved) {
+        if !matches!(stage, Stage::Started | Stage::Migrated) {
             self.error.get_or_insert(error);
         }
         false

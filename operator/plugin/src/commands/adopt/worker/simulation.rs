@@ -253,10 +253,10 @@ fn without_faults_only_a_working_pod_stays() {
     for seed in 0..50 {
         let mut model = Model { fault_rate: 0.0, ..Model::new(seed) };
         model.command(false, &mut BTreeSet::new());
-        let expected = if model.fate == PodState::Working { Stage::Moved } else { Stage::Returned };
+        let expected = if model.fate == PodState::Working { Stage::Migrated } else { Stage::Reverted };
         model.check(model.on_disk.stage == expected, "wrong result");
         model.command(true, &mut BTreeSet::new());
-        model.check(model.on_disk.stage == Stage::Returned && model.old == OldState::Running, "--back has failed");
+        model.check(model.on_disk.stage == Stage::Reverted && model.old == OldState::Running, "--back has failed");
     }
 }
 
@@ -269,7 +269,7 @@ fn old_validator_that_cannot_run_never_counts_as_reverted() {
         if model.fate == PodState::Working {
             model.command(true, &mut BTreeSet::new());
         }
-        model.check(model.on_disk.stage != Stage::Returned, "a false success");
+        model.check(model.on_disk.stage != Stage::Reverted, "a false success");
         let must_keep_pod = model.fate == PodState::Working || old_fate == OldFate::LacksHotkey;
         model.check(!must_keep_pod || (!model.is_suspended && model.old == OldState::Stopped), "the pod does not run");
     }

@@ -5,7 +5,7 @@ use flate2::read::GzDecoder;
 use tempfile::TempDir;
 
 use super::*;
-use crate::cluster::space::Room;
+use crate::cluster::space::FreeSpace;
 use crate::commands::copy::{CopyError, Pass};
 
 /// The public development phrase of Substrate.
@@ -98,14 +98,14 @@ fn copy_ends_before_it_fills_the_disk() {
     for (name, bytes) in [("scores", 600), ("db", 400), ("logs", 5000), ("env/pyvenv.cfg", 5000)] {
         fs::write(root.path().join(name), vec![b'.'; bytes]).unwrap();
     }
-    let rules = |room| {
+    let rules = |free_space| {
         let mut rules = Rules::new(&["logs".into()], &[], true);
-        rules.room = Some(Room::of(room));
+        rules.free_space = Some(FreeSpace::of(free_space));
         rules
     };
     assert_eq!(rules(0).size_of(root.path(), Path::new("/to")), 1000);
-    let pack = |room| {
-        Packer::new(Some(io::sink()), Path::new("/to"), rules(room))
+    let pack = |free_space| {
+        Packer::new(Some(io::sink()), Path::new("/to"), rules(free_space))
             .pack_local(root.path())
             .map(|report| (report.files, report.bytes))
     };

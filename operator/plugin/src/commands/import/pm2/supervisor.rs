@@ -5,7 +5,7 @@ use std::path::Path;
 use crds::v1alpha1::source::WORK_TREE;
 
 use crate::commands::import::git::Repository;
-use crate::commands::import::service::{Life, Service};
+use crate::commands::import::service::{RestartBehaviour, Service};
 use crate::commands::import::source;
 use crate::commands::import::text::Text;
 
@@ -29,6 +29,6 @@ pub(super) fn recognise(app: &mut Service, repository: &Repository) {
     let words: Vec<_> =
         lines.flat_map(|line| line.split(|c: char| !c.is_alphanumeric())).filter(|word| !word.is_empty()).collect();
     if !is_program && words.windows(2).any(|pair| matches!(pair, ["pm2", "start" | "restart" | "reload"])) {
-        app.life = Life::Supervises;
+        app.restart_behaviour = RestartBehaviour::Supervises;
     }
 }

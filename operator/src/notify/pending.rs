@@ -61,7 +61,7 @@ pub(super) fn name(key: &NodeKey) -> String {
 }
 
 pub(super) fn topics(key: &NodeKey, status: &NodeStatus, now: Timestamp) -> Topics {
-    let (mut news, mut is_starting, mut is_unsettled) = (Vec::new(), false, false);
+    let (mut pending, mut is_starting, mut is_unsettled) = (Vec::new(), false, false);
     for problem in &status.problems {
         match (problem.health, &*problem.reason) {
             // The change has that news.
@@ -79,7 +79,7 @@ pub(super) fn topics(key: &NodeKey, status: &NodeStatus, now: Timestamp) -> Topi
             (_, reason) if is_starting && ![problems::CLOSE_TO_PRUNING, problems::DISK_FILLING].contains(&reason) => {}
             (health, _) => {
                 is_unsettled |= health == Health::Failing;
-                news.push(problem.clone());
+                pending.push(problem.clone());
             }
         }
     }
@@ -88,7 +88,7 @@ pub(super) fn topics(key: &NodeKey, status: &NodeStatus, now: Timestamp) -> Topi
     if status.week.as_ref().is_some_and(|week| week.earnings_fall.is_some()) {
         open.push(problems::EARNINGS_FELL.into());
     }
-    Topics { key: key.clone(), node: name(key), problems: news, open, is_unsettled, change: change(status, now) }
+    Topics { key: key.clone(), node: name(key), problems: pending, open, is_unsettled, change: change(status, now) }
 }
 
 /// Whether an unpaid miner has only missed some epochs, as many do now and then.
@@ -150,13 +150,13 @@ pub(super) struct Message {
     pub(super) records: Vec<(String, Option<Record>)>,
 }
 
-pub(super) struct News {
+pub(super) struct PendingNotifications {
     sent: Sent,
     /// Since when each topic has been news. The new problems of a node share an entry, so a change between two does not restart the wait.
     waiting: HashMap<String, Timestamp>,
 }
 
-impl News {
+impl PendingNotifications {
     pub(super) fn new(sent: Sent) -> Self {
         Self { sent, waiting: HashMap::new() }
     }

@@ -14,7 +14,7 @@ use crate::upstream::CallError;
 /// Time without a failure after which the next larger call is tried. A failure costs one call.
 const RECOVERY: Duration = Duration::from_mins(1);
 
-pub(super) struct JoinLimit {
+pub(super) struct BatchLimit {
     /// Maximum number of keys in a joined call.
     pub(super) keys: usize,
     /// Whether keys are added that nobody has asked for yet.
@@ -25,12 +25,12 @@ pub(super) struct JoinLimit {
 
 /// The size of a joined call.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Joined {
+pub(super) struct BatchSize {
     pub(super) keys: usize,
     pub(super) has_forecast: bool,
 }
 
-impl JoinLimit {
+impl BatchLimit {
     pub(super) fn new(now: Instant) -> Self {
         Self { keys: KEYS_MAX, has_forecast: true, last_has_failed: false, changed_at: now }
     }
@@ -48,7 +48,7 @@ impl JoinLimit {
     }
 
     /// `None` stands for a result without the values.
-    pub(super) fn record_failure(&mut self, joined: Joined, error: Option<&CallError>, now: Instant) {
+    pub(super) fn record_failure(&mut self, batch_size: BatchSize, error: Option<&CallError>, now: Instant) {
         let keys = match error {
             // The rate limit counts calls, whatever their size.
             Some(CallError::NotExecuted(_)) => return,
@@ -58,8 +58,8 @@ impl JoinLimit {
                 self.last_has_failed = true;
                 return;
             }
-            _ if joined.has_forecast => self.keys,
-            _ => joined.keys / 2,
+            _ if batch_size.has_forecast => self.keys,
+            _ => batch_size.keys / 2,
         };
         *self = Self { keys: keys.clamp(1, self.keys), has_forecast: false, last_has_failed: true, changed_at: now };
     }
@@ -70,15 +70,15 @@ mod tests {
     use super::*;
     use crate::error;
 
-    fn fail(limit: &mut JoinLimit, error: Option<&CallError>, now: Instant) -> (usize, bool) {
-        limit.record_failure(Joined { keys: limit.keys.min(20), has_forecast: limit.has_forecast }, error, now);
+    fn fail(limit: &mut BatchLimit, error: Option<&CallError>, now: Instant) -> (usize, bool) {
+        limit.record_failure(BatchSize { keys: limit.keys.min(20), has_forecast: limit.has_forecast }, error, now);
         (limit.keys, limit.has_forecast)
     }
 
     #[test]
     fn refusals_lead_to_single_reads_and_quiet_minutes_lead_back() {
         let (start, refusal) = (Instant::now(), CallError::TooExpensive(error::busy(""), None));
-        let mut limit = JoinLimit::new(start);
+        let mut limit = BatchLimit::new(start);
         let down = [(); 6].map(|()| fail(&mut limit, Some(&refusal), start));
         assert_eq!(down, [256, 10, 5, 2, 1, 1].map(|keys| (keys, false)));
         let up = [1, 2, 8, 9].map(|minutes| {
@@ -91,7 +91,7 @@ mod tests {
     #[test]
     fn other_failures_count_from_the_second_one_in_a_row() {
         let now = Instant::now();
-        let mut limit = JoinLimit::new(now);
+        let mut limit = BatchLimit::new(now);
         fail(&mut limit, None, now);
         limit.record_success();
         assert_eq!([(); 2].map(|()| fail(&mut limit, None, now)), [(256, true), (256, false)]);

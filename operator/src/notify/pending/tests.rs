@@ -16,7 +16,7 @@ fn failing(reason: &str) -> NodeStatus {
 
 /// The messages of these seconds, each with its time. `status` gets the number of a node, and the time.
 fn play(
-    news: &mut News,
+    pending: &mut PendingNotifications,
     nodes: i64,
     seconds: std::ops::Range<i64>,
     status: impl Fn(i64, i64) -> NodeStatus,
@@ -25,9 +25,9 @@ fn play(
     for second in seconds.step_by(15) {
         let now = Timestamp::from_second(second).unwrap();
         let of = |node| topics(&NodeKey { name: format!("v{node:02}"), ..key() }, &status(node, second), now);
-        if let Some(message) = news.next(&(0..nodes).map(of).collect::<Vec<_>>(), now, |_| None) {
+        if let Some(message) = pending.next(&(0..nodes).map(of).collect::<Vec<_>>(), now, |_| None) {
             messages.push((second, message.text.clone()));
-            news.confirm(message);
+            pending.confirm(message);
         }
     }
     messages
@@ -39,7 +39,9 @@ fn outage_of_thirty_nodes_is_one_message_and_its_end_another() {
         let reason = if node == 7 { "PodFailing" } else { "ChainUnreachable" };
         if (node * 4..900 + node * 4).contains(&second) { failing(reason) } else { NodeStatus::default() }
     };
-    let [(begin, problem), (end, recovery)] = &play(&mut News::new(Sent::new()), 30, 0..3000, status)[..] else {
+    let [(begin, problem), (end, recovery)] =
+        &play(&mut PendingNotifications::new(Sent::new()), 30, 0..3000, status)[..]
+    else {
         panic!()
     };
     assert_eq!((*begin, *end), (180, 1080));
@@ -51,9 +53,9 @@ fn outage_of_thirty_nodes_is_one_message_and_its_end_another() {
 #[test]
 fn short_problem_is_no_news_but_one_that_changes_its_reason_is() {
     let short = |_, second| if second % 300 < 170 { failing("PodFailing") } else { NodeStatus::default() };
-    assert_eq!(play(&mut News::new(Sent::new()), 1, 0..3000, short), []);
+    assert_eq!(play(&mut PendingNotifications::new(Sent::new()), 1, 0..3000, short), []);
     let changing = |_, second| failing(if second % 120 < 60 { "PodFailing" } else { "NotListening" });
-    assert_eq!(play(&mut News::new(Sent::new()), 1, 0..3000, changing).len(), 1);
+    assert_eq!(play(&mut PendingNotifications::new(Sent::new()), 1, 0..3000, changing).len(), 1);
 }
 
 fn with(problems: &[(Health, &str, &str)]) -> NodeStatus {
@@ -83,7 +85,7 @@ fn second_problem_and_another_cause_are_news() {
         "v00 needs attention (NoIncentive): refuses",
         "v00 no longer reports CloseToPruning",
     ];
-    assert_eq!(texts(play(&mut News::new(Sent::new()), 1, 0..90_000, status)), expected);
+    assert_eq!(texts(play(&mut PendingNotifications::new(Sent::new()), 1, 0..90_000, status)), expected);
 }
 
 #[test]
@@ -94,13 +96,13 @@ fn nodes_share_a_paragraph_only_if_they_share_the_cause() {
         NodeStatus { history: vec![serde_json::from_value(entry).unwrap()], ..NodeStatus::default() }
     };
     let expected = "v01 was rolled back from revision 2 (a:2): it crashes\n\nv00 was rolled back from revision 2 (a:2): it is silent\nAlso: v02";
-    assert_eq!(texts(play(&mut News::new(Sent::new()), 3, 0..900, status)), [expected]);
+    assert_eq!(texts(play(&mut PendingNotifications::new(Sent::new()), 3, 0..900, status)), [expected]);
 }
 
 #[test]
 fn open_failures_are_repeated_together() {
     let status = |node: i64, second| if second >= node * 1800 { failing("PodFailing") } else { NodeStatus::default() };
-    let messages = play(&mut News::new(Sent::new()), 2, 0..30_000, status);
+    let messages = play(&mut PendingNotifications::new(Sent::new()), 2, 0..30_000, status);
     assert_eq!(messages.iter().map(|(second, _)| *second).collect::<Vec<_>>(), [180, 1980, 14_580, 28_980]);
     assert_eq!(texts(messages)[2], "v00 is still failing (PodFailing): a b\nAlso: v01");
 }
@@ -126,18 +128,21 @@ async fn stored_record_keeps_a_restart_from_repeating_a_message() {
     let entry = json!({ "revision": 2, "change": "Release", "result": "RolledBack", "time": Timestamp::UNIX_EPOCH, "cause": "it ends" });
     let status =
         |_, _| NodeStatus { history: vec![serde_json::from_value(entry.clone()).unwrap()], ..failing("PodFailing") };
-    let mut news = News::new(Sent::new());
-    assert!(play(&mut news, 1, 0..300, status)[0].1.contains("was rolled back from revision 2"));
-    assert_eq!(json!(news.sent()).to_string(), SENT_V2.trim_end());
+    let mut pending = PendingNotifications::new(Sent::new());
+    assert!(play(&mut pending, 1, 0..300, status)[0].1.contains("was rolled back from revision 2"));
+    assert_eq!(json!(pending.sent()).to_string(), SENT_V2.trim_end());
     let current = sent::read(&[(sent::FILE.into(), SENT_V2.into())].into(), Timestamp::UNIX_EPOCH);
     for stored in [load_released().await, current] {
-        assert!(stored.keys().eq(news.sent().keys()));
-        assert_eq!(play(&mut News::new(stored), 1, 300..9000, status), []);
+        assert!(stored.keys().eq(pending.sent().keys()));
+        assert_eq!(play(&mut PendingNotifications::new(stored), 1, 300..9000, status), []);
     }
-    assert!(!play(&mut News::new(Sent::new()), 1, 9000..9300, status)[0].1.contains("rolled back"), "that is history");
+    assert!(
+        !play(&mut PendingNotifications::new(Sent::new()), 1, 9000..9300, status)[0].1.contains("rolled back"),
+        "that is history"
+    );
 
-    play(&mut news, 0, 300..301, status);
-    assert!(news.sent().is_empty(), "the node is deleted");
+    play(&mut pending, 0, 300..301, status);
+    assert!(pending.sent().is_empty(), "the node is deleted");
 }
 
 #[test]
@@ -146,9 +151,9 @@ fn message_has_no_output_and_no_secret_of_the_spec() {
     let fault = crds::redact::container_fault("main", "CrashLoopBackOff", "planted-c");
     let mut status = failing("PodFailing");
     status.problems[0].message = format!("planted-a at https://host/planted-b: {fault}");
-    let (mut news, start) = (News::new(Sent::new()), Timestamp::UNIX_EPOCH);
+    let (mut pending, start) = (PendingNotifications::new(Sent::new()), Timestamp::UNIX_EPOCH);
     let topics = [topics(&key(), &status, start)];
-    let [_, message] = [start, start + WAIT].map(|now| news.next(&topics, now, |_| Some(resource.clone())));
+    let [_, message] = [start, start + WAIT].map(|now| pending.next(&topics, now, |_| Some(resource.clone())));
     let text = message.unwrap().text;
     assert!(text.ends_with("[hidden] at https://host: container `main`: CrashLoopBackOff: [hidden]"), "{text}");
 }

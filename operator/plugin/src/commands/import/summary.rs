@@ -12,7 +12,7 @@ use super::resources::Output;
 use super::source::on_disk;
 use crate::output;
 
-pub(crate) struct Decided {
+pub(crate) struct ImportSummary {
     pub(crate) role: Option<Role>,
     pub(crate) netuid: Option<u16>,
     /// Name of the Network. It is empty if neither it nor the netuid is known.

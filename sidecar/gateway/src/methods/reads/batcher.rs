@@ -11,8 +11,8 @@ use sidecar_util::BlockHash;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use super::batch_limit::{BatchLimit, BatchSize};
 use super::forecast::Forecast;
-use super::join_limit::{JoinLimit, Joined};
 use super::read::{Id, Read, Results, Scope, id_of_key};
 use crate::Json;
 use crate::methods::cache::Cache;
@@ -23,7 +23,7 @@ pub(super) struct Call {
     number: u64,
     pub(super) read: Read,
     /// `None` for the call of a client.
-    pub(super) joined: Option<Joined>,
+    pub(super) batch_size: Option<BatchSize>,
 }
 
 /// The end of a call. After [`CallError::Timeout`], a late answer can follow.
@@ -34,7 +34,7 @@ pub(super) struct Outcome {
 
 /// A client's read that needs a call.
 #[derive(Clone)]
-pub(super) struct Rider {
+pub(super) struct PendingRead {
     pub(super) address: IpAddr,
     pub(super) read: Arc<Read>,
     /// Whether only an equal call may serve the read, because a larger one has failed.
@@ -42,14 +42,14 @@ pub(super) struct Rider {
     pub(super) outcomes: mpsc::UnboundedSender<Arc<Outcome>>,
 }
 
-impl Rider {
+impl PendingRead {
     fn is_served_by(&self, call: &Read, best: Option<BlockHash>) -> bool {
         let has_result = call.id == self.read.id || (!self.is_alone && call.has_keys_of(&self.read));
         call.scope != Scope::Pool && call.scope == self.read.scope_at(best) && has_result
     }
 }
 
-pub(super) enum Entered {
+pub(super) enum Enqueued {
     Cached(Json),
     /// A call in flight will bring the result.
     Sent,
@@ -60,19 +60,19 @@ pub(super) enum Entered {
     },
 }
 
-pub(super) struct Board {
+pub(super) struct ReadBatcher {
     by_block: Cache<(Id, Scope)>,
     /// A cache of its own, so that the state of each new block does not evict the metadata.
     by_runtime: Cache<(Id, Scope)>,
     /// In the order of their arrival.
-    waiting: BTreeMap<u64, (Rider, oneshot::Sender<()>)>,
-    in_flight: BTreeMap<u64, (Arc<Call>, Vec<Rider>)>,
+    waiting: BTreeMap<u64, (PendingRead, oneshot::Sender<()>)>,
+    in_flight: BTreeMap<u64, (Arc<Call>, Vec<PendingRead>)>,
     next_number: u64,
     pub(super) forecast: Forecast,
-    limit: JoinLimit,
+    limit: BatchLimit,
 }
 
-impl Board {
+impl ReadBatcher {
     pub(super) fn new(cache_bytes: usize) -> Self {
         Self {
             by_block: Cache::new(cache_bytes - cache_bytes / 4),
@@ -81,7 +81,7 @@ impl Board {
             in_flight: BTreeMap::new(),
             next_number: 0,
             forecast: Forecast::default(),
-            limit: JoinLimit::new(Instant::now()),
+            limit: BatchLimit::new(Instant::now()),
         }
     }
 
@@ -97,64 +97,72 @@ impl Board {
         }
     }
 
-    pub(super) fn enter(&mut self, rider: &Rider, best: Option<BlockHash>) -> Entered {
-        let scope = rider.read.scope_at(best);
+    pub(super) fn enqueue(&mut self, pending_read: &PendingRead, best: Option<BlockHash>) -> Enqueued {
+        let scope = pending_read.read.scope_at(best);
         if let Some(cache) = self.cache(scope)
-            && let Some(result) = rider.read.assemble(scope, |id| cache.get(&(*id, scope)))
+            && let Some(result) = pending_read.read.assemble(scope, |id| cache.get(&(*id, scope)))
         {
-            return Entered::Cached(result);
+            return Enqueued::Cached(result);
         }
-        if let Some((_, riders)) = self.in_flight.values_mut().find(|(call, _)| rider.is_served_by(&call.read, best)) {
-            riders.retain(|rider| !rider.outcomes.is_closed());
-            riders.push(rider.clone());
-            return Entered::Sent;
+        if let Some((_, pending_reads)) =
+            self.in_flight.values_mut().find(|(call, _)| pending_read.is_served_by(&call.read, best))
+        {
+            pending_reads.retain(|pending_read| !pending_read.outcomes.is_closed());
+            pending_reads.push(pending_read.clone());
+            return Enqueued::Sent;
         }
         self.waiting.retain(|_, (_, taken)| !taken.is_closed());
         let (taken, sent) = oneshot::channel();
         self.next_number += 1;
-        self.waiting.insert(self.next_number, (rider.clone(), taken));
-        Entered::Waiting { number: self.next_number, sent }
+        self.waiting.insert(self.next_number, (pending_read.clone(), taken));
+        Enqueued::Waiting { number: self.next_number, sent }
     }
 
     /// The call for a read that has its turn. `None` if another call has just taken the read.
-    pub(super) fn depart(&mut self, number: u64, best: Option<BlockHash>, is_short: bool) -> Option<Arc<Call>> {
+    pub(super) fn start_call(&mut self, number: u64, best: Option<BlockHash>, is_short: bool) -> Option<Arc<Call>> {
         let (own, _) = self.waiting.remove(&number)?;
         self.waiting.retain(|_, (_, taken)| !taken.is_closed());
-        let joined = if is_short { self.join(&own, best) } else { None };
-        let call = Arc::new(match joined {
-            Some((read, joined)) => Call { number, read, joined: Some(joined) },
-            None => Call { number, read: own.read.bind(best), joined: None },
+        let batch_size = if is_short { self.batch(&own, best) } else { None };
+        let call = Arc::new(match batch_size {
+            Some((read, batch_size)) => Call { number, read, batch_size: Some(batch_size) },
+            None => Call { number, read: own.read.bind(best), batch_size: None },
         });
-        let mut riders = vec![own];
-        for (_, (rider, taken)) in self.waiting.extract_if(.., |_, (rider, _)| rider.is_served_by(&call.read, best)) {
+        let mut pending_reads = vec![own];
+        for (_, (pending_read, taken)) in
+            self.waiting.extract_if(.., |_, (pending_read, _)| pending_read.is_served_by(&call.read, best))
+        {
             let _ = taken.send(());
-            riders.push(rider);
+            pending_reads.push(pending_read);
         }
-        self.in_flight.insert(number, (call.clone(), riders));
+        self.in_flight.insert(number, (call.clone(), pending_reads));
         Some(call)
     }
 
     /// One call with the keys of this read, those of the waiting reads of its block, and those that their clients will read next.
     /// `None` if there is nothing to add.
-    fn join(&mut self, own: &Rider, best: Option<BlockHash>) -> Option<(Read, Joined)> {
+    fn batch(&mut self, own: &PendingRead, best: Option<BlockHash>) -> Option<(Read, BatchSize)> {
         let scope = own.read.scope_at(best);
         let Scope::Block(block) = scope else { return None };
-        let can_join =
-            |rider: &&Rider| !rider.is_alone && !rider.read.keys.is_empty() && rider.read.scope_at(best) == scope;
+        let can_batch = |pending_read: &&PendingRead| {
+            !pending_read.is_alone && !pending_read.read.keys.is_empty() && pending_read.read.scope_at(best) == scope
+        };
         self.limit.recover(Instant::now());
-        if !can_join(&own) || own.read.keys.len() >= self.limit.keys {
+        if !can_batch(&own) || own.read.keys.len() >= self.limit.keys {
             return None;
         }
         let (mut keys, mut next): (Vec<String>, Vec<Vec<String>>) = Default::default();
-        for rider in std::iter::once(own).chain(self.waiting.values().map(|(rider, _)| rider).filter(can_join)) {
-            let new: Vec<_> = rider.read.keys.iter().map(|(key, _)| key).filter(|key| !keys.contains(key)).collect();
+        for pending_read in
+            std::iter::once(own).chain(self.waiting.values().map(|(pending_read, _)| pending_read).filter(can_batch))
+        {
+            let new: Vec<_> =
+                pending_read.read.keys.iter().map(|(key, _)| key).filter(|key| !keys.contains(key)).collect();
             if keys.len() + new.len() > self.limit.keys {
                 continue;
             }
             keys.extend(new.into_iter().cloned());
             // A client that reads several keys at once needs no help.
-            if let Some(key) = rider.read.single_key().filter(|_| self.limit.has_forecast) {
-                next.push(self.forecast.after(rider.address, key));
+            if let Some(key) = pending_read.read.single_key().filter(|_| self.limit.has_forecast) {
+                next.push(self.forecast.after(pending_read.address, key));
             }
         }
         let asked = keys.len();
@@ -166,12 +174,12 @@ impl Board {
                 }
             }
         }
-        let joined = Joined { keys: keys.len(), has_forecast: keys.len() > asked };
-        (keys.len() > own.read.keys.len()).then(|| (Read::of_keys(&keys, block), joined))
+        let batch_size = BatchSize { keys: keys.len(), has_forecast: keys.len() > asked };
+        (keys.len() > own.read.keys.len()).then(|| (Read::of_keys(&keys, block), batch_size))
     }
 
     /// Keeps what a call has brought, and returns the reads that it serves.
-    pub(super) fn land(&mut self, outcome: &Outcome) -> Vec<Rider> {
+    pub(super) fn finish_call(&mut self, outcome: &Outcome) -> Vec<PendingRead> {
         let Outcome { call, results } = outcome;
         if let (Ok(results), Some(cache)) = (results, self.cache(call.read.scope)) {
             // An empty storage item stays empty, but a block that the node does not know can still arrive.
@@ -180,18 +188,18 @@ impl Board {
                 cache.insert((*id, call.read.scope), result.clone());
             }
         }
-        let Some((_, riders)) = self.in_flight.remove(&call.number) else { return Vec::new() };
-        match (call.joined, results) {
+        let Some((_, pending_reads)) = self.in_flight.remove(&call.number) else { return Vec::new() };
+        match (call.batch_size, results) {
             (None, _) => {}
             (Some(_), Ok(values)) if !values.contains_key(&call.read.id) => self.limit.record_success(),
-            (Some(joined), _) => self.limit.record_failure(joined, results.as_ref().err(), Instant::now()),
+            (Some(batch_size), _) => self.limit.record_failure(batch_size, results.as_ref().err(), Instant::now()),
         }
-        if call.joined.is_some() && matches!(results, Err(CallError::Node(_))) {
+        if call.batch_size.is_some() && matches!(results, Err(CallError::Node(_))) {
             // The bad key may be one of the forecast.
-            for rider in &riders {
-                self.forecast.forget(rider.address);
+            for pending_read in &pending_reads {
+                self.forecast.forget(pending_read.address);
             }
         }
-        riders
+        pending_reads
     }
 }
