@@ -222,7 +222,7 @@ simulate-signer:
 simulate-fleet:
 	@SEEDS=$(or $(SEEDS),1000) $(SIMULATE) simulation::fleets_converge_to_the_same_state_whatever_happens
 simulate-failover:
-	@SEEDS=$(or $(SEEDS),100) $(SIMULATE) simulation::failover::every_subnet_continues_when_machines_fail
+	@SEEDS=$(or $(SEEDS),100) $(SIMULATE) simulation::failover::every_subnet_continues_when_kube_nodes_fail
 simulate-watchtower:
 	@SEEDS=$(or $(SEEDS),100) $(SIMULATE) simulation::watchtower::the_newest_release_runs_in_the_end_if_it_works_under_watchtower
 simulate-raft:

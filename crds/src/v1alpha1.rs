@@ -50,8 +50,8 @@ pub use signer::{
 pub use source::{SourceSecretRef, SourceSpec};
 pub use state::StateSpec;
 pub use status::{
-    AxonStatus, GroupMemberStatus, LostCommitStatus, NeuronMechanismStatus, NeuronStatus, NodeStatus, PodStatus,
-    SidecarStatus,
+    AxonStatus, GroupMemberStatus, LostCommitStatus, NeuronMechanismStatus, NeuronStatus, PodStatus, SidecarStatus,
+    WorkloadStatus,
 };
 pub use updates::{AdditionalImage, Day, UpdateWindow, UpdatesSpec, UpdatesStatus};
 pub use validator::{Validator, ValidatorSpec};

@@ -16,7 +16,7 @@ use crate::cluster::throttle::Throttle;
 use crate::cluster::triggers::Triggers;
 use crate::cluster::writes::ObjectWriter;
 use crate::error::Error;
-use crate::model::node::{Kind, NodeKey};
+use crate::model::workload::{Kind, WorkloadKey};
 use crate::probes::axons::Axons;
 use crate::probes::chains::Chains;
 use crate::probes::gateways::Gateways;
@@ -100,7 +100,7 @@ impl Context {
     }
 
     /// A Network without the endpoints that have yet to answer.
-    pub(crate) async fn network_of_nodes(&self, name: &str) -> Result<Option<Arc<Network>>, Error> {
+    pub(crate) async fn network_of_workloads(&self, name: &str) -> Result<Option<Arc<Network>>, Error> {
         let Some(mut network) = self.network(name) else { return Ok(None) };
         let EndpointList { urls, is_default } = self.endpoints_in_force(&network).await?;
         Arc::make_mut(&mut network).spec.chain.endpoints = if is_default { Vec::new() } else { urls };
@@ -109,11 +109,11 @@ impl Context {
 
     /// Hash of the Network's file as a node reads it, or why the file is not in the node's namespace; `None` until it was written
     /// there.
-    pub(crate) fn config_version(&self, network: &str, node: &NodeKey) -> Option<Result<String, String>> {
+    pub(crate) fn config_version(&self, network: &str, workload: &WorkloadKey) -> Option<Result<String, String>> {
         let versions = self.versions.lock();
         let version = versions.get(network)?;
-        let written = version.namespaces.get(&node.namespace)?.clone();
-        Some(written.map(|()| match node.kind {
+        let written = version.namespaces.get(&workload.namespace)?.clone();
+        Some(written.map(|()| match workload.kind {
             Kind::Validator => version.file.clone(),
             Kind::Miner => version.file_of_miners.clone(),
         }))
@@ -129,14 +129,14 @@ impl Context {
         let of_group = before.is_some_and(|before| NetworkVersion { file: version.file.clone(), ..before } == version);
         versions.insert(network.to_owned(), version);
         drop(versions);
-        let nodes = self.stores.keys_of(network).into_iter();
-        nodes.filter(|key| !of_group || key.kind == Kind::Validator).for_each(|key| self.triggers.node(&key));
+        let workloads = self.stores.keys_of(network).into_iter();
+        workloads.filter(|key| !of_group || key.kind == Kind::Validator).for_each(|key| self.triggers.workload(&key));
     }
 
     /// Triggers a reconcile of every node of a Network.
-    pub(crate) fn trigger_nodes_of(&self, network: &str) {
+    pub(crate) fn trigger_workloads_of(&self, network: &str) {
         for key in self.stores.keys_of(network) {
-            self.triggers.node(&key);
+            self.triggers.workload(&key);
         }
     }
 }

@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use crds::v1alpha1::{HotkeyReservation, Miner, Network, NodeStatus, Validator};
+use crds::v1alpha1::{HotkeyReservation, Miner, Network, Validator, WorkloadStatus};
 use k8s_openapi::NamespaceResourceScope;
-use k8s_openapi::api::core::v1::{ConfigMap, Node as Machine, PersistentVolumeClaim, Pod, Service, ServiceAccount};
+use k8s_openapi::api::core::v1::{ConfigMap, Node, PersistentVolumeClaim, Pod, Service, ServiceAccount};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -18,15 +18,15 @@ use sidecar_util::{Hotkey, Neuron};
 use tokio::task::JoinSet;
 
 use crate::cluster::caches::{CacheEvent, Cached};
-use crate::cluster::stores::{Guarded, StoredNode, Stores};
+use crate::cluster::stores::{Guarded, StoredWorkload, Stores};
 use crate::cluster::triggers::Triggers;
 use crate::cluster::watches::Watches;
 use crate::context::Context;
 use crate::model::labels;
-use crate::model::node::{Kind, NodeKey};
-use crate::node::status;
+use crate::model::workload::{Kind, WorkloadKey};
 use crate::probes::chains::{ChainState, OnChange, Problem};
 use crate::probes::sidecars::OnStatusChange;
+use crate::workload::status;
 
 /// Starts one watch task per kind. Each updates its store or cache, and triggers the affected reconciles.
 pub(crate) struct Dispatcher {
@@ -48,10 +48,10 @@ impl Dispatcher {
     ) -> JoinSet<()> {
         let mut dispatcher = Self { ctx: Arc::clone(ctx), client, watches, namespaces, tasks: JoinSet::new() };
         dispatcher.watch_networks();
-        dispatcher.watch_nodes::<Validator>();
-        dispatcher.watch_nodes::<Miner>();
+        dispatcher.watch_workloads::<Validator>();
+        dispatcher.watch_workloads::<Miner>();
         dispatcher.watch_reservations();
-        dispatcher.watch_machines();
+        dispatcher.watch_kube_nodes();
         dispatcher.watch_owned::<Pod>();
         dispatcher.watch_owned::<PersistentVolumeClaim>();
         dispatcher.watch_owned::<ConfigMap>();
@@ -90,19 +90,19 @@ impl Dispatcher {
             ctx.stores.networks.handle(&event, |network| {
                 ctx.triggers.network(&network.name_any());
                 if network.0.is_err() {
-                    ctx.trigger_nodes_of(&network.name_any());
+                    ctx.trigger_workloads_of(&network.name_any());
                 }
             });
         });
     }
 
-    fn watch_nodes<N: StoredNode>(&mut self) {
+    fn watch_workloads<N: StoredWorkload>(&mut self) {
         self.watch(self.in_namespaces(), watcher::Config::default(), |ctx, event: Event<Guarded<N>>| {
-            N::watched(&ctx.stores).handle(&event, |node| {
-                let (namespace, name) = (node.namespace().unwrap_or_default(), node.name_any());
-                ctx.triggers.node(&NodeKey { kind: N::KIND, namespace, name });
+            N::watched(&ctx.stores).handle(&event, |workload| {
+                let (namespace, name) = (workload.namespace().unwrap_or_default(), workload.name_any());
+                ctx.triggers.workload(&WorkloadKey { kind: N::KIND, namespace, name });
                 // The status of the Network aggregates its nodes.
-                node.0.iter().for_each(|node| ctx.triggers.network(node.network()));
+                workload.0.iter().for_each(|workload| ctx.triggers.network(workload.network()));
             });
         });
     }
@@ -113,19 +113,19 @@ impl Dispatcher {
             ctx.caches.reservations.handle(&event, |change| match change {
                 CacheEvent::Changed(_) => {}
                 CacheEvent::Deleted(reservation) => {
-                    let wants = |status: &NodeStatus| status.hotkey.as_ref() == Some(&reservation.spec.hotkey);
-                    ctx.stores.keys_with(wants).iter().for_each(|key| ctx.triggers.node(key));
+                    let wants = |status: &WorkloadStatus| status.hotkey.as_ref() == Some(&reservation.spec.hotkey);
+                    ctx.stores.keys_with(wants).iter().for_each(|key| ctx.triggers.workload(key));
                 }
                 CacheEvent::DeletedUnknown => trigger_all(ctx),
             });
         });
     }
 
-    fn watch_machines(&mut self) {
-        self.watch(self.everywhere(), watcher::Config::default(), |ctx, event: Event<Machine>| {
-            ctx.caches.machines.handle(&event, |change| match change {
-                CacheEvent::Changed(machine) | CacheEvent::Deleted(machine) => {
-                    trigger_nodes_on(ctx, &machine.name_any());
+    fn watch_kube_nodes(&mut self) {
+        self.watch(self.everywhere(), watcher::Config::default(), |ctx, event: Event<Node>| {
+            ctx.caches.kube_nodes.handle(&event, |change| match change {
+                CacheEvent::Changed(kube_node) | CacheEvent::Deleted(kube_node) => {
+                    trigger_workloads_on(ctx, &kube_node.name_any());
                 }
                 CacheEvent::DeletedUnknown => trigger_all(ctx),
             });
@@ -151,36 +151,36 @@ fn trigger_owner(triggers: &Triggers, object: &ObjectMeta) {
     let label = |name: &str| object.labels.as_ref()?.get(name);
     // A download pod lacks the labels of its node.
     let owner = object.owner_references.iter().flatten().next();
-    let name = label(labels::NODE).or(label(labels::REPLICA_OF)).or(owner.map(|owner| &owner.name));
+    let name = label(labels::WORKLOAD).or(label(labels::REPLICA_OF)).or(owner.map(|owner| &owner.name));
     let kind = label(labels::KIND).or(owner.map(|owner| &owner.kind));
     match (kind.and_then(|kind| Kind::parse(&kind.to_lowercase())), name, &object.namespace) {
         (Some(kind), Some(name), Some(namespace)) => {
-            triggers.node(&NodeKey { kind, namespace: namespace.clone(), name: name.clone() });
+            triggers.workload(&WorkloadKey { kind, namespace: namespace.clone(), name: name.clone() });
         }
         _ => label(labels::NETWORK).into_iter().for_each(|network| triggers.network(network)),
     }
 }
 
 fn trigger_all(ctx: &Context) {
-    ctx.stores.keys_with(|_| true).iter().for_each(|key| ctx.triggers.node(key));
+    ctx.stores.keys_with(|_| true).iter().for_each(|key| ctx.triggers.workload(key));
 }
 
 /// Triggers a reconcile of every Validator and Miner with a pod on a machine.
-fn trigger_nodes_on(ctx: &Context, machine: &str) {
-    let is_on_it = |status: &NodeStatus| {
-        let machines =
+fn trigger_workloads_on(ctx: &Context, kube_node: &str) {
+    let is_on_it = |status: &WorkloadStatus| {
+        let kube_nodes =
             status.pod.iter().map(|pod| &pod.node).chain(status.replicas.iter().map(|replica| &replica.node));
-        machines.flatten().any(|name| name == machine)
+        kube_nodes.flatten().any(|name| name == kube_node)
     };
-    ctx.stores.keys_with(is_on_it).iter().for_each(|key| ctx.triggers.node(key));
+    ctx.stores.keys_with(is_on_it).iter().for_each(|key| ctx.triggers.workload(key));
 }
 
 /// Triggers the node whose sidecar has changed, and for a validator also its Network.
 pub(crate) fn on_sidecar_change(stores: Stores, triggers: Arc<Triggers>) -> OnStatusChange {
     Arc::new(move |key| {
-        triggers.node(key);
+        triggers.workload(key);
         if key.kind == Kind::Validator
-            && let Some((_, network)) = stores.node(key)
+            && let Some((_, network)) = stores.workload(key)
         {
             triggers.network(&network);
         }
@@ -196,7 +196,7 @@ pub(crate) fn on_chain_change(stores: Stores, triggers: Arc<Triggers>) -> OnChan
         let health_changed = previous.lock().insert(network.to_owned(), now.clone()) != Some(now);
         if health_changed {
             triggers.network(network);
-            stores.keys_of(network).iter().for_each(|key| triggers.node(key));
+            stores.keys_of(network).iter().for_each(|key| triggers.workload(key));
         } else {
             trigger_for_block(&stores, &triggers, network, state);
         }
@@ -207,14 +207,14 @@ fn trigger_for_block(stores: &Stores, triggers: &Triggers, network: &str, state:
     let (Some(metagraph), Some(object)) = (&state.metagraph, stores.network(network)) else { return };
     let minimum_stake = object.spec.minimum_stake.0;
     let by_hotkey: HashMap<Hotkey, &Neuron> = metagraph.neurons.iter().map(|neuron| (neuron.hotkey, neuron)).collect();
-    let changed = |status: &NodeStatus| {
+    let changed = |status: &WorkloadStatus| {
         let hotkey = status.hotkey.as_ref().and_then(|hotkey| hotkey.parse::<Hotkey>().ok());
         let neuron = hotkey.and_then(|hotkey| by_hotkey.get(&hotkey).copied());
         hotkey.is_some() && status::chain_changed(status, neuron, metagraph, minimum_stake)
     };
-    stores.visit_nodes(|key, of, status| {
+    stores.visit_workloads(|key, of, status| {
         if of == network && changed(status) {
-            triggers.node(key);
+            triggers.workload(key);
         }
     });
     let written = object.status.as_ref().and_then(|status| status.chain.as_ref()?.block).unwrap_or(0);

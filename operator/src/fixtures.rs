@@ -14,16 +14,16 @@ use sidecar_util::{Alpha, BlockHash, Hotkey, Metagraph, NetUid, Neuron, RAO_PER_
 
 use crate::cluster::stores::Watched;
 use crate::model::labels;
-use crate::model::node::{Kind, Node as _, NodeKey, NodeObject};
-use crate::node::observe::{FileCause, FileProblem, Observed, Reservation};
+use crate::model::workload::{Kind, Workload, WorkloadKey, WorkloadResource as _};
 use crate::probes::chains::ChainState;
+use crate::workload::observe::{FileCause, FileProblem, Observed, Reservation};
 
 pub(crate) fn hotkey(number: u8) -> Hotkey {
     [number; 32].into()
 }
 
-pub(crate) fn key() -> NodeKey {
-    NodeKey { kind: Kind::Validator, namespace: "default".into(), name: "v1".into() }
+pub(crate) fn key() -> WorkloadKey {
+    WorkloadKey { kind: Kind::Validator, namespace: "default".into(), name: "v1".into() }
 }
 
 pub(crate) fn condition(type_: &str, status: &str, reason: &str) -> Condition {
@@ -139,7 +139,7 @@ pub(crate) fn network() -> Network {
 }
 
 /// A Validator with hotkey 1, changed by `change` before it is read.
-pub(crate) fn validator(change: impl FnOnce(&mut serde_json::Value)) -> NodeObject {
+pub(crate) fn validator(change: impl FnOnce(&mut serde_json::Value)) -> Workload {
     let mut value = json!({
         "apiVersion": "mycelium.network/v1alpha1",
         "kind": "Validator",
@@ -177,11 +177,11 @@ pub(crate) fn observed() -> Observed {
 }
 
 /// Name and content of the reservation with which earlier releases gave a node the right to sign on all subnets.
-pub(crate) fn shared_reservation(node: &serde_json::Value, number: u8) -> (String, serde_json::Value) {
+pub(crate) fn shared_reservation(workload: &serde_json::Value, number: u8) -> (String, serde_json::Value) {
     let name = crate::resources::reservation::name(GENESIS, None, &hotkey(number));
-    let meta = &node["metadata"];
+    let meta = &workload["metadata"];
     let holder =
-        json!({ "kind": node["kind"], "namespace": meta["namespace"], "name": meta["name"], "uid": meta["uid"] });
+        json!({ "kind": workload["kind"], "namespace": meta["namespace"], "name": meta["name"], "uid": meta["uid"] });
     let reservation = json!({
         "apiVersion": "mycelium.network/v1alpha1",
         "kind": "HotkeyReservation",

@@ -25,13 +25,13 @@ mod error;
 mod lifecycle;
 mod model;
 mod network;
-mod node;
 mod notify;
 mod probes;
 mod resources;
 mod rollout;
 mod run;
 mod telemetry;
+mod workload;
 
 #[cfg(test)]
 mod fixtures;

@@ -8,11 +8,11 @@ pub(crate) mod earnings;
 pub(crate) mod feed;
 pub(crate) mod genesis;
 pub(crate) mod images;
+pub(crate) mod kube_node;
 pub(crate) mod labels;
-pub(crate) mod machine;
-pub(crate) mod node;
 pub(crate) mod pod_health;
 pub(crate) mod replicas;
 pub(crate) mod revision;
+pub(crate) mod workload;
 
 pub(crate) use crds::quantity;

@@ -36,7 +36,7 @@ use crate::context::{Context, NetworkVersion};
 use crate::error::{ApiContext as _, Error};
 use crate::model::conditions::{Verdict, conditions};
 use crate::model::labels;
-use crate::model::node::Kind;
+use crate::model::workload::Kind;
 use crate::resources::{config_map, disruption_budget};
 
 /// A Network is reconciled this often even without a trigger.
@@ -74,14 +74,14 @@ pub(crate) fn forget(name: &str, ctx: &Context) {
     ctx.chains.retain(|known| known != name);
     ctx.versions.lock().remove(name);
     ctx.endpoints.forget(name);
-    ctx.trigger_nodes_of(name);
+    ctx.trigger_workloads_of(name);
 }
 
 #[tracing::instrument(skip_all, fields(network = network.name_any()))]
 async fn reconcile_network(network: &Network, ctx: &Context) -> Result<Duration, Error> {
-    let nodes = ctx.stores.keys_of(&network.name_any()).len();
+    let workloads = ctx.stores.keys_of(&network.name_any()).len();
     let is_deleted = network.metadata.deletion_timestamp.is_some();
-    if is_deleted && nodes == 0 {
+    if is_deleted && workloads == 0 {
         // Removes the copies of the file, which have no owner any more.
         write_file(ctx, network, None).await?;
         return finalizer::set(ctx, network, false).await.map(|_| RESYNC);
@@ -89,7 +89,7 @@ async fn reconcile_network(network: &Network, ctx: &Context) -> Result<Duration,
     if ctx.gateways.is_key_unknown() {
         return Ok(ENDPOINT_RECHECK);
     }
-    let mut network = finalizer::set(ctx, network, nodes > 0).await?;
+    let mut network = finalizer::set(ctx, network, workloads > 0).await?;
     let (endpoints, accepted) = endpoints::accept(ctx, &network).await?;
     network.spec.chain.endpoints = ctx.gateways.secure(&endpoints.urls);
     network.spec.chain.archive_endpoints = ctx.gateways.secure(&network.spec.chain.archive_endpoints);
@@ -106,7 +106,7 @@ async fn reconcile_network(network: &Network, ctx: &Context) -> Result<Duration,
     let encrypted = encryption::endpoints_encrypted(network, endpoints.is_default, &ctx.gateways);
     let mut verdicts = vec![(c::ENDPOINTS_ACCEPTED, accepted), (c::ENDPOINTS_ENCRYPTED, encrypted)];
     if is_deleted {
-        verdicts.push((c::IN_USE, in_use(nodes)));
+        verdicts.push((c::IN_USE, in_use(workloads)));
     }
     status.conditions.extend(conditions(&before.conditions, verdicts, network.metadata.generation, now));
     // The identity of the group is on record before any sidecar reads it: founded twice is worse than founded late.
@@ -125,9 +125,9 @@ async fn reconcile_network(network: &Network, ctx: &Context) -> Result<Duration,
     Ok(if leaderless { LEADERLESS_RECHECK } else { RESYNC })
 }
 
-fn in_use(nodes: usize) -> Verdict {
+fn in_use(workloads: usize) -> Verdict {
     let message = format!(
-        "the Network is being deleted, but keeps working until its {nodes} Validators and Miners are deleted too"
+        "the Network is being deleted, but keeps working until its {workloads} Validators and Miners are deleted too"
     );
     Verdict { reason: reason::DELETING.into(), ..Verdict::yes(message) }
 }
@@ -146,9 +146,9 @@ async fn write_file(ctx: &Context, network: &Network, group: Option<&NetworkGrou
     let of_miners = text(file::file(network, None))? + group.map_or("", |group| &group.cluster_id);
     let (version, version_of_miners) = (version(&whole), version(&of_miners));
     // By namespace: whether it has validators.
-    let mut with_nodes = BTreeMap::<_, bool>::new();
+    let mut with_workloads = BTreeMap::<_, bool>::new();
     for key in ctx.stores.keys_of(&name) {
-        *with_nodes.entry(key.namespace).or_default() |= key.kind == Kind::Validator;
+        *with_workloads.entry(key.namespace).or_default() |= key.kind == Kind::Validator;
     }
     let before = ctx.versions.lock().get(&name).cloned().filter(|before| before.file_of_miners == version_of_miners);
     let spreads = ctx.file_throttle.begin(&name, SPREAD_INTERVAL, Instant::now()).is_ok();
@@ -159,7 +159,7 @@ async fn write_file(ctx: &Context, network: &Network, group: Option<&NetworkGrou
         !spreads && has_file && is_unchanged()
     };
     let (mut namespaces, mut result) = (BTreeMap::new(), Ok(()));
-    for (namespace, has_validators) in &with_nodes {
+    for (namespace, has_validators) in &with_workloads {
         if !has_validators && can_wait(namespace) {
             namespaces.insert(namespace.clone(), Ok(()));
             continue;
@@ -175,7 +175,7 @@ async fn write_file(ctx: &Context, network: &Network, group: Option<&NetworkGrou
         result = result.and(written.map(drop));
     }
     for namespace in ctx.caches.config_maps.namespaces_with(&object) {
-        if !with_nodes.contains_key(&namespace) {
+        if !with_workloads.contains_key(&namespace) {
             let api: Api<ConfigMap> = Api::namespaced(ctx.client.clone(), &namespace);
             let deleted = ignore_missing(api.delete(&object, &DeleteParams::default()).await);
             result = result.and(deleted.during(|| format!("delete ConfigMap {namespace}/{object}")));

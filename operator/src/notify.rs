@@ -161,13 +161,13 @@ impl Notifier {
 
     fn next_message(&self, ctx: &Context, pending: &mut PendingNotifications) -> Option<Message> {
         let (now, mut topics) = (clock::now(), Vec::new());
-        ctx.stores.visit_nodes(|key, _, status| topics.push(pending::topics(key, status, now)));
-        let message = pending.next(&topics, now, |key| ctx.stores.node_json(key));
+        ctx.stores.visit_workloads(|key, _, status| topics.push(pending::topics(key, status, now)));
+        let message = pending.next(&topics, now, |key| ctx.stores.workload_json(key));
         if message.is_some() || !daily::is_due(self.daily?, pending.sent(), now) {
             return message;
         }
         let mut daily = Daily::default();
-        ctx.stores.visit_nodes(|key, _, status| daily.add(key, status, now));
+        ctx.stores.visit_workloads(|key, _, status| daily.add(key, status, now));
         daily.message(now)
     }
 

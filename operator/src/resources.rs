@@ -28,15 +28,15 @@ pub(crate) mod wallet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::model::labels;
-use crate::model::node::NodeObject;
+use crate::model::workload::Workload;
 
 /// Metadata of an object that goes when its node goes.
-pub(crate) fn owned_meta(node: &NodeObject, name: String) -> ObjectMeta {
+pub(crate) fn owned_meta(workload: &Workload, name: String) -> ObjectMeta {
     ObjectMeta {
         name: Some(name),
-        namespace: Some(node.key.namespace.clone()),
-        labels: Some(labels::of_node(&node.key, &node.spec.network)),
-        owner_references: Some(vec![node.owner.clone()]),
+        namespace: Some(workload.key.namespace.clone()),
+        labels: Some(labels::of_workload(&workload.key, &workload.spec.network)),
+        owner_references: Some(vec![workload.owner.clone()]),
         ..ObjectMeta::default()
     }
 }

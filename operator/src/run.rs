@@ -20,7 +20,7 @@ use crate::cluster::dry_run::DryRuns;
 use crate::cluster::events::Recorder;
 use crate::cluster::hotkeys::Hotkeys;
 use crate::cluster::leader::Leadership;
-use crate::cluster::stores::{Guarded, StoredNode, Stores};
+use crate::cluster::stores::{Guarded, StoredWorkload, Stores};
 use crate::cluster::throttle::Throttle;
 use crate::cluster::triggers::Triggers;
 use crate::cluster::watches::{WATCH_TIMEOUT, Watches};
@@ -28,7 +28,6 @@ use crate::context::Context;
 use crate::dispatch::{self, Dispatcher};
 use crate::model::labels;
 use crate::network;
-use crate::node::{finalize, reconcile};
 use crate::notify::Notifier;
 use crate::probes::chains::Chains;
 use crate::probes::gateways::Gateways;
@@ -41,6 +40,7 @@ use crate::rollout::ended_pods::EndedPods;
 use crate::rollout::endpoints::Endpoints;
 use crate::telemetry::admin;
 use crate::telemetry::metrics::{Fleet, Metrics};
+use crate::workload::{finalize, reconcile};
 
 /// Read timeout of a request to the API server.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -188,8 +188,8 @@ async fn run_controllers(ctx: Arc<Context>, notifier: Option<Notifier>, stop: Ca
         if stop.run_until_cancelled(ctx.ready()).await.is_some() {
             tokio::join!(
                 run_networks(&ctx, &stop),
-                run_nodes(&ctx, &ctx.triggers.validators, &stop),
-                run_nodes(&ctx, &ctx.triggers.miners, &stop),
+                run_workloads(&ctx, &ctx.triggers.validators, &stop),
+                run_workloads(&ctx, &ctx.triggers.miners, &stop),
                 OptionFuture::from(notifier.as_ref().map(|notifier| notifier.run(&ctx, &stop))),
             );
         }
@@ -223,10 +223,10 @@ async fn run_networks(ctx: &Arc<Context>, stop: &CancellationToken) {
     controller::run(ctx.stores.networks.store(), &ctx.triggers.networks, stop, reconcile, forget).await;
 }
 
-async fn run_nodes<N: StoredNode>(ctx: &Arc<Context>, trigger: &Trigger<Guarded<N>>, stop: &CancellationToken) {
-    let reconcile = |node: Arc<Guarded<N>>| {
+async fn run_workloads<N: StoredWorkload>(ctx: &Arc<Context>, trigger: &Trigger<Guarded<N>>, stop: &CancellationToken) {
+    let reconcile = |workload: Arc<Guarded<N>>| {
         let ctx = Arc::clone(ctx);
-        async move { reconcile::reconcile(&node, &ctx).await }
+        async move { reconcile::reconcile(&workload, &ctx).await }
     };
     controller::run(N::watched(&ctx.stores).store(), trigger, stop, reconcile, |_| {}).await;
 }

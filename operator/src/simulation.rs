@@ -12,7 +12,7 @@
 
 mod cluster;
 mod failover;
-mod machines;
+mod kube_nodes;
 mod miners;
 mod releases;
 mod upgrade;
@@ -54,7 +54,7 @@ use crate::run::{Clients, operate};
 use crate::telemetry::metrics::Metrics;
 use cluster::{BROKEN, Cluster, change, is_download};
 
-const NODES: &str = "/apis/mycelium.network/v1alpha1/namespaces/default";
+const WORKLOADS: &str = "/apis/mycelium.network/v1alpha1/namespaces/default";
 const NETWORK: &str = "/apis/mycelium.network/v1alpha1/networks/default";
 /// A Network whose subnet the chain does not have. Its pods run all the same.
 const SECOND_NETWORK: &str = "/apis/mycelium.network/v1alpha1/networks/second";
@@ -83,7 +83,7 @@ const FLEET: [(&str, u8, &str); 6] = [
     (ON_SECOND_SUBNET, 1, "Miner"),
 ];
 const ON_SECOND_SUBNET: &str = "m3";
-const MACHINES: [&str; 3] = ["a", "b", "c"];
+const KUBE_NODES: [&str; 3] = ["a", "b", "c"];
 
 /// Probabilities of faults of a request.
 #[derive(Clone, Copy, Default)]
@@ -290,23 +290,23 @@ impl World {
         let labels = &pod["metadata"]["labels"];
         let (kind, name) =
             (labels["mycelium.network/kind"].as_str().unwrap(), labels["app.kubernetes.io/instance"].as_str().unwrap());
-        let node = self.server.get(&format!("{NODES}/{kind}s/{name}")).unwrap_or_default();
+        let workload = self.server.get(&format!("{WORKLOADS}/{kind}s/{name}")).unwrap_or_default();
         let network = self.server.get(NETWORK).unwrap_or_default();
         let account = self.server.get(&format!("{CORE}/serviceaccounts/{kind}-{name}")).unwrap_or_default();
-        let machine =
+        let kube_node =
             pod["spec"]["nodeName"].as_str().and_then(|name| self.server.get(&format!("/api/v1/nodes/{name}")));
         // Only the history knows a pod with another image than that of the spec.
         let is_from_spec =
-            pod["spec"]["containers"][0]["image"] == node["spec"]["template"]["spec"]["containers"][0]["image"];
+            pod["spec"]["containers"][0]["image"] == workload["spec"]["template"]["spec"]["containers"][0]["image"];
         let history = self.server.get(&format!("{CORE}/configmaps/{kind}-{name}-last-good")).filter(|_| !is_from_spec);
         json!([
-            node["metadata"]["uid"],
-            node["metadata"]["generation"],
-            node["metadata"]["deletionTimestamp"],
+            workload["metadata"]["uid"],
+            workload["metadata"]["generation"],
+            workload["metadata"]["deletionTimestamp"],
             network["metadata"]["generation"],
             account["metadata"]["uid"],
             history.unwrap_or_default()["metadata"]["uid"],
-            machine.is_some_and(|machine| machine["spec"]["unschedulable"] == true),
+            kube_node.is_some_and(|kube_node| kube_node["spec"]["unschedulable"] == true),
             // With another sidecar, a pod that has failed gets another chance.
             *self.sidecar_image.lock(),
         ])
@@ -330,7 +330,7 @@ impl World {
         let pod: Pod = serde_json::from_value(pod.clone()).unwrap();
         let claim =
             claim::mounted(&pod).and_then(|name| self.server.get(&format!("{CORE}/persistentvolumeclaims/{name}")));
-        let secret = self.server.get(&format!("{CORE}/secrets/{}-hotkey", pod.labels()[labels::NODE]));
+        let secret = self.server.get(&format!("{CORE}/secrets/{}-hotkey", pod.labels()[labels::WORKLOAD]));
         let secret: Option<Secret> = secret.map(|secret| serde_json::from_value(secret).unwrap());
         let file = secret.and_then(|secret| secret.data?.remove("hotkey"));
         claim.zip(file).is_some_and(|(claim, file)| {
@@ -344,7 +344,7 @@ impl World {
         let annotation = |path: String, name: &str| {
             self.server.get(&path).unwrap_or_default()["metadata"]["annotations"][name].clone()
         };
-        let active = annotation(path_of(&pod.labels()[labels::NODE], "Validator"), labels::ACTIVE_REPLICA);
+        let active = annotation(path_of(&pod.labels()[labels::WORKLOAD], "Validator"), labels::ACTIVE_REPLICA);
         let claim = format!("{CORE}/persistentvolumeclaims/{}", claim::mounted(&pod).unwrap());
         active.as_str().is_some_and(|active| Some(active) != pod.labels().get(labels::REPLICA).map(String::as_str))
             || annotation(claim, labels::LEFT_BEHIND).is_string()
@@ -360,7 +360,7 @@ impl World {
             || !pod["metadata"]["deletionTimestamp"].is_null()
             || ready.next().is_none()
             || !self.cluster.lock().signs(pod["metadata"]["uid"].as_str().unwrap())
-            || !self.cluster.lock().machines.is_connected(pod["spec"]["nodeName"].as_str().unwrap())
+            || !self.cluster.lock().kube_nodes.is_connected(pod["spec"]["nodeName"].as_str().unwrap())
             || self.is_moved_by_user(&pod)
             || !self.has_its_hotkey(&pod)
         {
@@ -396,10 +396,10 @@ impl World {
     /// Puts everything there as its users want it in the end.
     fn apply_manifests(&self) {
         let server = &self.server;
-        for machine in MACHINES {
-            let path = format!("/api/v1/nodes/{machine}");
+        for kube_node in KUBE_NODES {
+            let path = format!("/api/v1/nodes/{kube_node}");
             let ready = json!([{ "type": "Ready", "status": "True" }]);
-            let object = json!({ "metadata": { "name": machine, "uid": machine }, "spec": {}, "status": { "conditions": ready } });
+            let object = json!({ "metadata": { "name": kube_node, "uid": kube_node }, "spec": {}, "status": { "conditions": ready } });
             if server.get(&path).is_none_or(|live| live["spec"] != object["spec"]) {
                 server.put(&path, object);
             }
@@ -470,18 +470,18 @@ impl World {
     fn happen(&self) {
         *self.last_event.lock() = Instant::now();
         let (name, number, kind) = self.events.pick(&FLEET);
-        let node = path_of(name, kind);
-        let machine = self.events.pick(&MACHINES);
+        let workload = path_of(name, kind);
+        let kube_node = self.events.pick(&KUBE_NODES);
         match self.events.draw(0..22) {
             0..4 => {
                 let image = self.events.pick(&["example/node:1", "example/node:3", BROKEN, FORBIDDEN]);
                 self.log(format!("user: image {image} for {name}"));
-                self.edit(&node, |spec| spec["template"]["spec"]["containers"][0]["image"] = json!(image));
+                self.edit(&workload, |spec| spec["template"]["spec"]["containers"][0]["image"] = json!(image));
             }
             4 | 5 => {
                 let (field, value) = (self.events.pick(&["suspend", "paused"]), self.events.happens(0.5));
                 self.log(format!("user: {field} is {value} for {name}"));
-                self.edit(&node, |spec| spec[field] = json!(value));
+                self.edit(&workload, |spec| spec[field] = json!(value));
             }
             6 => {
                 let other = self.events.pick(&[number, 1, 9]);
@@ -494,11 +494,11 @@ impl World {
             }
             8 | 9 => {
                 self.log(format!("user: deletes {name}"));
-                self.server.delete(&node);
+                self.server.delete(&workload);
             }
             10 | 11 => {
                 self.log(format!("user: applies {name}"));
-                self.apply(&node, kind, &spec_of(name, "example/node:2"));
+                self.apply(&workload, kind, &spec_of(name, "example/node:2"));
             }
             12 => {
                 self.log(format!("user: another Validator has the hotkey of {name}"));
@@ -526,14 +526,14 @@ impl World {
                 }
             }
             15 => {
-                self.log(format!("machine {machine} disappears"));
-                self.cluster.lock().lose(&self.server, machine);
+                self.log(format!("machine {kube_node} disappears"));
+                self.cluster.lock().lose(&self.server, kube_node);
             }
             16 => {
                 let closed = self.events.happens(0.5);
-                self.log(format!("user: machine {machine} takes no pods: {closed}"));
-                change(&self.server, &format!("/api/v1/nodes/{machine}"), |machine| {
-                    machine["spec"] = if closed { json!({ "unschedulable": true }) } else { json!({}) };
+                self.log(format!("user: machine {kube_node} takes no pods: {closed}"));
+                change(&self.server, &format!("/api/v1/nodes/{kube_node}"), |kube_node| {
+                    kube_node["spec"] = if closed { json!({ "unschedulable": true }) } else { json!({}) };
                 });
             }
             17 => {
@@ -626,7 +626,7 @@ impl World {
 }
 
 fn path_of(name: &str, kind: &str) -> String {
-    format!("{NODES}/{}s/{name}", kind.to_lowercase())
+    format!("{WORKLOADS}/{}s/{name}", kind.to_lowercase())
 }
 
 fn spec_of(name: &str, image: &str) -> Value {

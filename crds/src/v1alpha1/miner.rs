@@ -4,8 +4,8 @@ use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AxonExposure, AxonSpec, FailoverSpec, NetworkRef, NodeStatus, PodTemplate, SecretKeyRef, SidecarOverrides,
-    SignerSpec, SourceSpec, StateSpec, StorageSpec, UpdatesSpec, WalletSpec, WatchdogSpec,
+    AxonExposure, AxonSpec, FailoverSpec, NetworkRef, PodTemplate, SecretKeyRef, SidecarOverrides, SignerSpec,
+    SourceSpec, StateSpec, StorageSpec, UpdatesSpec, WalletSpec, WatchdogSpec, WorkloadStatus,
 };
 
 /// Desired state of the Miner.
@@ -15,7 +15,7 @@ use super::{
     version = "v1alpha1",
     kind = "Miner",
     namespaced,
-    status = "NodeStatus",
+    status = "WorkloadStatus",
     derive = "PartialEq",
     shortname = "mnr",
     category = "bittensor",

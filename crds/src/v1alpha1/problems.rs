@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::conditions::{self as c, reason};
 use super::week::FallCause;
-use super::{NeuronStatus, NodeStatus, Phase};
+use super::{NeuronStatus, Phase, WorkloadStatus};
 
 /// Block time of the public chain.
 pub const BLOCK_SECONDS: u64 = 12;
@@ -138,7 +138,7 @@ impl NeuronStatus {
     }
 }
 
-impl NodeStatus {
+impl WorkloadStatus {
     /// The condition of a type.
     pub fn condition(&self, type_: &str) -> Option<&Condition> {
         self.conditions.iter().find(|condition| condition.type_ == type_)
@@ -146,18 +146,18 @@ impl NodeStatus {
 }
 
 /// All problems of a node. The first one is the one to fix.
-pub fn rank(node: &NodeStatus, is_validator: bool, now: Timestamp) -> Vec<Problem> {
+pub fn rank(workload: &WorkloadStatus, is_validator: bool, now: Timestamp) -> Vec<Problem> {
     use Health::{Failing, Suspended, Warning};
 
     let with_status = |type_: &str, status: &str, health: Health| {
-        let condition = node.condition(type_).filter(|condition| condition.status == status)?;
+        let condition = workload.condition(type_).filter(|condition| condition.status == status)?;
         Some(Problem::new(health, &condition.reason, &condition.message))
     };
     let unmet = |type_: &str, health: Health| with_status(type_, "False", health);
     let only = |type_: &str, health: Health, reasons: &[&str]| {
         unmet(type_, health).filter(|problem| reasons.contains(&problem.reason.as_str()))
     };
-    if node.condition(c::READY).is_none() {
+    if workload.condition(c::READY).is_none() {
         return vec![Problem::new(
             Failing,
             NO_STATUS,
@@ -168,16 +168,18 @@ pub fn rank(node: &NodeStatus, is_validator: bool, now: Timestamp) -> Vec<Proble
         return vec![suspended];
     }
 
-    let sidecar = node.sidecar.as_ref();
+    let sidecar = workload.sidecar.as_ref();
     let not_synced =
         "the sidecar has not received a recent block: check the connection from the pod to the chain endpoint";
     let fee_unpaid =
         "the last submission failed, because the fee could not be paid: transfer TAO to the paying account";
-    let chain_of_new_node = only(c::READY, Failing, &[reason::WAITING_FOR_CHAIN]).and(unmet(c::CHAIN_SYNCED, Failing));
-    let probe = failing_probe(node).or(only(c::READY, Warning, &[reason::SIDE_CONTAINER_FAILING]));
-    let ready = if probe.is_some() { None } else { chain_of_new_node.or(unmet(c::READY, Failing)) };
+    let chain_of_new_workload =
+        only(c::READY, Failing, &[reason::WAITING_FOR_CHAIN]).and(unmet(c::CHAIN_SYNCED, Failing));
+    let probe = failing_probe(workload).or(only(c::READY, Warning, &[reason::SIDE_CONTAINER_FAILING]));
+    let ready = if probe.is_some() { None } else { chain_of_new_workload.or(unmet(c::READY, Failing)) };
     let is_about_weights = |problem: &Problem| problem.is_symptom() || problem.reason == reason::COMMIT_LOST;
-    let is_new = node.condition(c::READY).is_some_and(|ready| now.duration_since(ready.last_transition_time.0) < START);
+    let is_new =
+        workload.condition(c::READY).is_some_and(|ready| now.duration_since(ready.last_transition_time.0) < START);
     let is_passing = |problem: &Problem| {
         problem.reason == reason::INSTALLING
             || (is_new && [reason::POD_STARTING, reason::REPLACING].contains(&&*problem.reason))
@@ -187,7 +189,7 @@ pub fn rank(node: &NodeStatus, is_validator: bool, now: Timestamp) -> Vec<Proble
     let is_cut_off = sidecar.is_some_and(|sidecar| !sidecar.synced) && unreadable.is_none();
     let candidates = [
         ready.clone().filter(|ready| !is_about_weights(ready) && !of_pod.contains(&&*ready.reason)),
-        rollback(node),
+        rollback(workload),
         ready.clone().filter(|ready| !is_about_weights(ready) && !is_passing(ready)),
         is_cut_off.then(|| Problem::new(Failing, SIDECAR_NOT_SYNCED, not_synced)),
         ready.filter(is_passing).map(|ready| Problem { health: Warning, ..ready }),
@@ -204,17 +206,17 @@ pub fn rank(node: &NodeStatus, is_validator: bool, now: Timestamp) -> Vec<Proble
         unreadable,
         only(c::WEIGHTS_CURRENT, Failing, &[reason::WEIGHTS_STALE]),
         only(c::WEIGHTS_CURRENT, Warning, &[reason::WEIGHTS_NEVER_SET]),
-        late_weights(node, now),
-        no_own_weights(node),
+        late_weights(workload, now),
+        no_own_weights(workload),
         probe,
-        only(c::AXON_PUBLISHED, Warning, &[reason::AXON_NOT_PUBLISHED]).filter(|_| miner::needs_axon(node)),
+        only(c::AXON_PUBLISHED, Warning, &[reason::AXON_NOT_PUBLISHED]).filter(|_| miner::needs_axon(workload)),
         only(c::AXON_EXPOSED, Warning, &[reason::PORT_CLOSED]),
-        miner::too_large(node, now),
-        miner::lost_requests(node),
-        miner::unserved_stake(node),
-        miner::unreachable(node, now),
-        if is_validator { None } else { miner::no_incentive(node, now) },
-        close_to_pruning(node),
+        miner::too_large(workload, now),
+        miner::lost_requests(workload),
+        miner::unserved_stake(workload),
+        miner::unreachable(workload, now),
+        if is_validator { None } else { miner::no_incentive(workload, now) },
+        close_to_pruning(workload),
         with_status(c::INVALID_SPEC, "True", Warning),
         only(
             c::UP_TO_DATE,
@@ -230,9 +232,9 @@ pub fn rank(node: &NodeStatus, is_validator: bool, now: Timestamp) -> Vec<Proble
         ),
         unmet(c::IMAGE_CURRENT, Warning)
             .filter(|problem| ![reason::UPDATE_PENDING, reason::UPDATING].contains(&problem.reason.as_str())),
-        week::low_vtrust(node),
-        week::earnings_fell(node, is_validator),
-        week::disk_filling(node),
+        week::low_vtrust(workload),
+        week::earnings_fell(workload, is_validator),
+        week::disk_filling(workload),
         unmet(c::STANDBYS_READY, Warning),
         unmet(c::STATE_COPIED, Warning),
         with_status(c::DATA_LEFT_BEHIND, "True", Warning),
@@ -255,23 +257,23 @@ pub fn health(problems: &[Problem]) -> Health {
 }
 
 /// A node that has not worked since a rollback. The faults of its pod are only the result.
-pub fn rollback(node: &NodeStatus) -> Option<Problem> {
-    let (health, reasons) = match node.phase? {
+pub fn rollback(workload: &WorkloadStatus) -> Option<Problem> {
+    let (health, reasons) = match workload.phase? {
         Phase::Kept => (Health::Failing, &[reason::ROLLBACK_FAILED][..]),
         Phase::RollbackOnTrial => (Health::Warning, &[reason::ROLLED_BACK, reason::UPDATE_FAILED][..]),
         _ => return None,
     };
-    let condition = node.conditions.iter().find(|condition| reasons.contains(&&*condition.reason))?;
+    let condition = workload.conditions.iter().find(|condition| reasons.contains(&&*condition.reason))?;
     Some(Problem::new(health, &condition.reason, &condition.message))
 }
 
 /// The messages have no age, so that they stay the same from block to block.
-fn late_weights(node: &NodeStatus, now: Timestamp) -> Option<Problem> {
-    node.condition(c::WEIGHTS_CURRENT).filter(|current| current.status == "True")?;
-    let neuron = node.neuron.as_ref()?;
+fn late_weights(workload: &WorkloadStatus, now: Timestamp) -> Option<Problem> {
+    workload.condition(c::WEIGHTS_CURRENT).filter(|current| current.status == "True")?;
+    let neuron = workload.neuron.as_ref()?;
     let (_, age) = weights_age(neuron, now)?;
     let mut problem = late_at_age(neuron, age)?;
-    if node.phase == Some(Phase::OnTrial) {
+    if workload.phase == Some(Phase::OnTrial) {
         problem.message += ": the new pod keeps running until its trial ends. Unless it is still warming up, run `kubectl mycelium undo --restore-files`";
     }
     Some(problem)
@@ -293,22 +295,22 @@ fn late_at_age(neuron: &NeuronStatus, age: u64) -> Option<Problem> {
     Some(Problem::new(health, WEIGHTS_LATE, message))
 }
 
-fn no_own_weights(node: &NodeStatus) -> Option<Problem> {
-    node.condition(c::WEIGHTS_CURRENT).filter(|current| current.status == "True")?;
+fn no_own_weights(workload: &WorkloadStatus) -> Option<Problem> {
+    workload.condition(c::WEIGHTS_CURRENT).filter(|current| current.status == "True")?;
     // An operator of an earlier release writes no phase, and does not record the node's own weights.
-    node.phase?;
+    workload.phase?;
     let message = "the chain has not applied any weights from this validator yet, \
         and those set before it started do not count: if this takes longer than its warm-up plus a reveal, \
         check the validator's log";
-    let has_own = node.watchdog.as_ref().is_some_and(|watchdog| watchdog.applied_block.is_some());
+    let has_own = workload.watchdog.as_ref().is_some_and(|watchdog| watchdog.applied_block.is_some());
     (!has_own).then(|| Problem::new(Health::Warning, NO_OWN_WEIGHTS, message))
 }
 
 /// Kubernetes does not tell a pod that starts from one whose probe fails. Its weights do.
-fn failing_probe(node: &NodeStatus) -> Option<Problem> {
-    let ready = node.condition(c::READY).filter(|ready| ready.reason == reason::POD_STARTING)?;
-    let watchdog = node.watchdog.as_ref()?;
-    let last_weights = node.neuron.as_ref()?.last_weights_time.as_ref()?;
+fn failing_probe(workload: &WorkloadStatus) -> Option<Problem> {
+    let ready = workload.condition(c::READY).filter(|ready| ready.reason == reason::POD_STARTING)?;
+    let watchdog = workload.watchdog.as_ref()?;
+    let last_weights = workload.neuron.as_ref()?.last_weights_time.as_ref()?;
     if watchdog.applied_block? <= watchdog.started_block? || last_weights.0 <= ready.last_transition_time.0 {
         return None;
     }
@@ -317,8 +319,8 @@ fn failing_probe(node: &NodeStatus) -> Option<Problem> {
     Some(Problem::new(Health::Warning, PROBE_FAILING, message))
 }
 
-fn close_to_pruning(node: &NodeStatus) -> Option<Problem> {
-    let message = match node.neuron.as_ref()?.replaced_after_registrations? {
+fn close_to_pruning(workload: &WorkloadStatus) -> Option<Problem> {
+    let message = match workload.neuron.as_ref()?.replaced_after_registrations? {
         0 => "the next registration on the subnet will deregister this hotkey".into(),
         count @ ..PRUNING_NEAR => format!("{} more registrations on the subnet will deregister this hotkey", count + 1),
         _ => return None,

@@ -14,7 +14,7 @@ use super::{
 /// Observed state of the Validator or Miner. Chain data is updated even while the pod is stopped.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct NodeStatus {
+pub struct WorkloadStatus {
     /// Generation of the spec that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,

@@ -10,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::NodeStatus;
+use super::WorkloadStatus;
 
 const DAY: SignedDuration = SignedDuration::from_hours(24);
 /// One epoch is too noisy for a comparison, so "yesterday" reaches this far to both sides.
@@ -278,7 +278,7 @@ impl Week {
     }
 }
 
-impl NodeStatus {
+impl WorkloadStatus {
     /// The rows of `week`.
     pub fn epochs(&self) -> Week {
         self.week.as_ref().map(|week| Week::parse(&week.epochs)).unwrap_or_default()

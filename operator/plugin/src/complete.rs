@@ -8,7 +8,7 @@ use anyhow::Result;
 use clap::{Arg, Command, FromArgMatches as _};
 
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::node::Node;
+use crate::cluster::workload::Workload;
 use crate::output;
 
 /// The words after `kubectl mycelium`, if kubectl asks for completions. The last one is the word that the user types.
@@ -86,13 +86,17 @@ fn kubectl_of(root: &Command, words: &[String]) -> Kubectl {
 fn values(arg: &Arg, kubectl: &Kubectl) -> Option<Vec<String>> {
     let words = |args: &[&str]| kubectl.run(args).unwrap_or_default().split_whitespace().map(output::line).collect();
     let fixed: Vec<String> = arg.get_possible_values().iter().map(|value| value.get_name().into()).collect();
-    let is_node = arg.is_positional() && arg.get_value_names().into_iter().flatten().any(|name| name == "NAME");
+    let is_workload = arg.is_positional() && arg.get_value_names().into_iter().flatten().any(|name| name == "NAME");
     Some(match arg.get_id().as_str() {
         _ if !fixed.is_empty() => fixed,
-        _ if is_node => {
-            let nodes = Node::list(kubectl, false).unwrap_or_default();
-            let is_shared = |node: &Node| nodes.iter().filter(|other| other.name() == node.name()).count() > 1;
-            nodes.iter().map(|node| if is_shared(node) { node.reference() } else { node.name().into() }).collect()
+        _ if is_workload => {
+            let workloads = Workload::list(kubectl, false).unwrap_or_default();
+            let is_shared =
+                |workload: &Workload| workloads.iter().filter(|other| other.name() == workload.name()).count() > 1;
+            workloads
+                .iter()
+                .map(|workload| if is_shared(workload) { workload.reference() } else { workload.name().into() })
+                .collect()
         }
         "namespace" => words(&["get", "namespaces", "--output=jsonpath={.items[*].metadata.name}"]),
         "context" => words(&["config", "get-contexts", "--output=name"]),

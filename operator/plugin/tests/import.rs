@@ -12,12 +12,12 @@ mod docker;
 mod dotenv;
 #[path = "import/git.rs"]
 mod git;
+#[path = "import/host_services.rs"]
+mod host_services;
 #[path = "import/jlist.rs"]
 mod jlist;
 #[path = "import/keys.rs"]
 mod keys;
-#[path = "import/machine.rs"]
-mod machine;
 #[path = "import/miners.rs"]
 mod miners;
 #[path = "import/pm2.rs"]
@@ -129,12 +129,12 @@ struct Imported {
 }
 
 impl Imported {
-    fn node(&self) -> &Value {
+    fn workload(&self) -> &Value {
         self.objects.last().unwrap()
     }
 
     fn spec(&self) -> &Value {
-        &self.node()["spec"]
+        &self.workload()["spec"]
     }
 
     fn pod(&self) -> &Value {

@@ -22,7 +22,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::SetOnce;
 
-use crate::model::machine::Machine;
+use crate::model::kube_node::KubeNode;
 
 mod facts;
 mod fields;
@@ -57,7 +57,7 @@ pub(crate) struct Caches {
     pub(crate) role_bindings: Cache<RoleBinding>,
     pub(crate) budgets: Cache<PodDisruptionBudget>,
     pub(crate) reservations: Cache<HotkeyReservation>,
-    pub(crate) machines: Cache<Node>,
+    pub(crate) kube_nodes: Cache<Node>,
 }
 
 impl Caches {
@@ -73,17 +73,17 @@ impl Caches {
             self.role_bindings.read.wait(),
             self.budgets.read.wait(),
             self.reservations.read.wait(),
-            self.machines.read.wait(),
+            self.kube_nodes.read.wait(),
         );
     }
 
     /// A machine by name, also if its Node was deleted.
-    pub(crate) fn machine(&self, name: &str) -> Machine {
-        let mut machine = self.machines.get("", name).unwrap_or_else(|| Machine::deleted(name));
-        if machine.is_down() {
-            machine.renamed_to = self.machines.select(|other| other.succeeds(&machine)).pop().map(|new| new.name);
+    pub(crate) fn kube_node(&self, name: &str) -> KubeNode {
+        let mut kube_node = self.kube_nodes.get("", name).unwrap_or_else(|| KubeNode::deleted(name));
+        if kube_node.is_down() {
+            kube_node.renamed_to = self.kube_nodes.select(|other| other.succeeds(&kube_node)).pop().map(|new| new.name);
         }
-        machine
+        kube_node
     }
 }
 

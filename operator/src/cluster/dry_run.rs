@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::error::{ApiContext as _, Error, is_lasting};
-use crate::model::node::NodeKey;
 use crate::model::revision::{Refusal, Revision};
+use crate::model::workload::WorkloadKey;
 use crate::model::{labels, quantity};
 
 /// A result is used for this long. Later the dry run is repeated, because a quota, a policy or a service account can
@@ -59,27 +59,27 @@ impl DryRuns {
     }
 
     /// Records a refusal of the operator itself, so that the lifecycle knows that the pod cannot start.
-    pub(crate) fn refuse(&self, node: &NodeKey, wanted: &Pod, message: String) {
+    pub(crate) fn refuse(&self, workload: &WorkloadKey, wanted: &Pod, message: String) {
         let result =
             DryRun { pod: wanted.clone(), at: Instant::now(), refusal: Some(message), is_of_api_server: false };
-        self.0.lock().insert(key_of(node), result);
+        self.0.lock().insert(key_of(workload), result);
     }
 
     /// The refusal that a node has got in its last reconcile. Such a node is reconciled once in [`RESULT_TTL`].
-    pub(crate) fn last_refusal(&self, node: &NodeKey) -> Option<Refusal> {
+    pub(crate) fn last_refusal(&self, workload: &WorkloadKey) -> Option<Refusal> {
         let results = self.0.lock();
-        let result = results.get(&key_of(node)).filter(|result| result.at.elapsed() < 2 * RESULT_TTL)?;
+        let result = results.get(&key_of(workload)).filter(|result| result.at.elapsed() < 2 * RESULT_TTL)?;
         Some(Refusal { revision: Revision::of(&result.pod), message: result.refusal.clone()? })
     }
 
     /// Removes the result for a node that is gone.
-    pub(crate) fn forget(&self, node: &NodeKey) {
-        self.0.lock().remove(&key_of(node));
+    pub(crate) fn forget(&self, workload: &WorkloadKey) {
+        self.0.lock().remove(&key_of(workload));
     }
 }
 
-fn key_of(node: &NodeKey) -> String {
-    format!("{}/{}", node.namespace, node.object_name())
+fn key_of(workload: &WorkloadKey) -> String {
+    format!("{}/{}", workload.namespace, workload.object_name())
 }
 
 struct DryRun {

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use sidecar_util::Hotkey;
 use tokio::time::Instant;
 
-use crate::model::node::{NodeKey, NodeObject};
+use crate::model::workload::{Workload, WorkloadKey};
 
 /// Shorter than the time between two resyncs, so that each resync reads the Secret.
 const AGE_MAX: Duration = Duration::from_mins(8);
@@ -30,29 +30,29 @@ struct Entry {
 
 /// By node.
 #[derive(Default)]
-pub(crate) struct Hotkeys(Mutex<HashMap<NodeKey, Entry>>);
+pub(crate) struct Hotkeys(Mutex<HashMap<WorkloadKey, Entry>>);
 
 impl Hotkeys {
     /// The hotkey of a node, if its Secret need not be read now.
-    pub(crate) fn get(&self, node: &NodeObject) -> Option<FoundHotkey> {
+    pub(crate) fn get(&self, workload: &Workload) -> Option<FoundHotkey> {
         let known = self.0.lock();
-        let known = known.get(&node.key)?;
-        let fresh = known.spec == spec(node) && known.at.elapsed() < AGE_MAX;
+        let known = known.get(&workload.key)?;
+        let fresh = known.spec == spec(workload) && known.at.elapsed() < AGE_MAX;
         fresh.then_some(known.hotkey)
     }
 
     /// Stores the hotkey that was read.
-    pub(crate) fn put(&self, node: &NodeObject, hotkey: FoundHotkey) {
-        let known = Entry { spec: spec(node), hotkey, at: Instant::now() };
-        self.0.lock().insert(node.key.clone(), known);
+    pub(crate) fn put(&self, workload: &Workload, hotkey: FoundHotkey) {
+        let known = Entry { spec: spec(workload), hotkey, at: Instant::now() };
+        self.0.lock().insert(workload.key.clone(), known);
     }
 
     /// The next reconcile reads the Secret.
-    pub(crate) fn forget(&self, node: &NodeKey) {
-        self.0.lock().remove(node);
+    pub(crate) fn forget(&self, workload: &WorkloadKey) {
+        self.0.lock().remove(workload);
     }
 }
 
-fn spec(node: &NodeObject) -> (String, Option<i64>) {
-    (node.uid.clone(), node.generation)
+fn spec(workload: &Workload) -> (String, Option<i64>) {
+    (workload.uid.clone(), workload.generation)
 }

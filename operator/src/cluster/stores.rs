@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crds::v1alpha1::{Miner, Network, NodeStatus, ReservationHolder, Validator};
+use crds::v1alpha1::{Miner, Network, ReservationHolder, Validator, WorkloadStatus};
 use kube::ResourceExt as _;
 use kube::core::DeserializeGuard;
 use kube_runtime::reflector::store::Writer;
@@ -15,7 +15,7 @@ use tokio::sync::SetOnce;
 use crate::cluster::caches::version;
 use crate::cluster::watches::strip;
 use crate::model::labels;
-use crate::model::node::{Kind, Node, NodeKey};
+use crate::model::workload::{Kind, WorkloadKey, WorkloadResource};
 
 /// An object whose spec may not be readable, as after a downgrade; one such object must not stop the watch of all others.
 pub(crate) type Guarded<K> = DeserializeGuard<K>;
@@ -86,13 +86,13 @@ where
         self.store.state().iter().filter(|guarded| guarded.0.as_ref().is_ok_and(&wanted)).count()
     }
 
-    fn keys(&self, wanted: impl Fn(&K) -> bool) -> Vec<NodeKey>
+    fn keys(&self, wanted: impl Fn(&K) -> bool) -> Vec<WorkloadKey>
     where
-        K: Node,
+        K: WorkloadResource,
     {
         let all = self.store.state();
         let readable = all.iter().filter_map(|guarded| guarded.0.as_ref().ok());
-        readable.filter(|node| wanted(node)).map(Node::key).collect()
+        readable.filter(|workload| wanted(workload)).map(WorkloadResource::key).collect()
     }
 }
 
@@ -136,11 +136,14 @@ impl Stores {
     }
 
     /// Calls `visit` with key, Network and status of each node that has a status.
-    pub(crate) fn visit_nodes(&self, mut visit: impl FnMut(&NodeKey, &str, &NodeStatus)) {
-        fn each<N: Node>(watched: &Watched<N>, visit: &mut impl FnMut(&NodeKey, &str, &NodeStatus)) {
-            for node in watched.store.state().iter().filter_map(|guarded| guarded.0.as_ref().ok()) {
-                if let Some(status) = node.node_status() {
-                    visit(&node.key(), node.network(), status);
+    pub(crate) fn visit_workloads(&self, mut visit: impl FnMut(&WorkloadKey, &str, &WorkloadStatus)) {
+        fn each<N: WorkloadResource>(
+            watched: &Watched<N>,
+            visit: &mut impl FnMut(&WorkloadKey, &str, &WorkloadStatus),
+        ) {
+            for workload in watched.store.state().iter().filter_map(|guarded| guarded.0.as_ref().ok()) {
+                if let Some(status) = workload.workload_status() {
+                    visit(&workload.key(), workload.network(), status);
                 }
             }
         }
@@ -149,30 +152,30 @@ impl Stores {
     }
 
     /// Keys of all nodes with such a status.
-    pub(crate) fn keys_with(&self, wanted: impl Fn(&NodeStatus) -> bool) -> Vec<NodeKey> {
+    pub(crate) fn keys_with(&self, wanted: impl Fn(&WorkloadStatus) -> bool) -> Vec<WorkloadKey> {
         let mut keys = self.validators.keys(|validator| validator.status.as_ref().is_some_and(&wanted));
         keys.extend(self.miners.keys(|miner| miner.status.as_ref().is_some_and(&wanted)));
         keys
     }
 
     /// Keys of all nodes of a Network.
-    pub(crate) fn keys_of(&self, network: &str) -> Vec<NodeKey> {
+    pub(crate) fn keys_of(&self, network: &str) -> Vec<WorkloadKey> {
         let mut keys = self.validators.keys(|validator| validator.network() == network);
         keys.extend(self.miners.keys(|miner| miner.network() == network));
         keys
     }
 
     /// Keys of all nodes.
-    pub(crate) fn all_keys(&self) -> Vec<NodeKey> {
+    pub(crate) fn all_keys(&self) -> Vec<WorkloadKey> {
         [self.validators.keys(|_| true), self.miners.keys(|_| true)].concat()
     }
 
     /// Uid and Network of a node.
-    pub(crate) fn node(&self, key: &NodeKey) -> Option<(String, String)> {
-        fn find<N: Node>(watched: &Watched<N>, key: &NodeKey) -> Option<(String, String)> {
+    pub(crate) fn workload(&self, key: &WorkloadKey) -> Option<(String, String)> {
+        fn find<N: WorkloadResource>(watched: &Watched<N>, key: &WorkloadKey) -> Option<(String, String)> {
             let found = watched.store.get(&ObjectRef::new(&key.name).within(&key.namespace))?;
-            let node = found.0.as_ref().ok()?;
-            Some((node.uid()?, node.network().to_owned()))
+            let workload = found.0.as_ref().ok()?;
+            Some((workload.uid()?, workload.network().to_owned()))
         }
         match key.kind {
             Kind::Validator => find(&self.validators, key),
@@ -181,8 +184,8 @@ impl Stores {
     }
 
     /// The whole resource of a node.
-    pub(crate) fn node_json(&self, key: &NodeKey) -> Option<serde_json::Value> {
-        fn find<N: Node>(watched: &Watched<N>, key: &NodeKey) -> Option<serde_json::Value> {
+    pub(crate) fn workload_json(&self, key: &WorkloadKey) -> Option<serde_json::Value> {
+        fn find<N: WorkloadResource>(watched: &Watched<N>, key: &WorkloadKey) -> Option<serde_json::Value> {
             let found = watched.store.get(&ObjectRef::new(&key.name).within(&key.namespace))?;
             serde_json::to_value(found.0.as_ref().ok()?).ok()
         }
@@ -192,7 +195,7 @@ impl Stores {
         }
     }
 
-    pub(crate) fn is_gated_miner(&self, key: &NodeKey) -> bool {
+    pub(crate) fn is_gated_miner(&self, key: &WorkloadKey) -> bool {
         let found = self.miners.store.get(&ObjectRef::new(&key.name).within(&key.namespace));
         key.kind == Kind::Miner
             && found.is_some_and(|found| found.0.as_ref().is_ok_and(|miner| miner.spec.axon.gate.is_some()))
@@ -200,7 +203,7 @@ impl Stores {
 
     /// Whether the holder of a reservation is known to exist.
     pub(crate) fn has_holder(&self, holder: &ReservationHolder) -> bool {
-        self.node(&NodeKey::of_holder(holder)).is_some_and(|(uid, _)| uid == holder.uid)
+        self.workload(&WorkloadKey::of_holder(holder)).is_some_and(|(uid, _)| uid == holder.uid)
     }
 }
 
@@ -219,17 +222,17 @@ where
 }
 
 /// A kind of node that has a store.
-pub(crate) trait StoredNode: Node {
+pub(crate) trait StoredWorkload: WorkloadResource {
     fn watched(stores: &Stores) -> &Watched<Self>;
 }
 
-impl StoredNode for Validator {
+impl StoredWorkload for Validator {
     fn watched(stores: &Stores) -> &Watched<Self> {
         &stores.validators
     }
 }
 
-impl StoredNode for Miner {
+impl StoredWorkload for Miner {
     fn watched(stores: &Stores) -> &Watched<Self> {
         &stores.miners
     }

@@ -6,7 +6,7 @@ use kube_runtime::reflector::ObjectRef;
 
 use crate::cluster::controller::Trigger;
 use crate::cluster::stores::Guarded;
-use crate::model::node::{Kind, NodeKey};
+use crate::model::workload::{Kind, WorkloadKey};
 
 /// The triggers of the three controllers.
 #[derive(Default)]
@@ -18,7 +18,7 @@ pub(crate) struct Triggers {
 
 impl Triggers {
     /// Triggers a reconcile of a node.
-    pub(crate) fn node(&self, key: &NodeKey) {
+    pub(crate) fn workload(&self, key: &WorkloadKey) {
         match key.kind {
             Kind::Validator => self.validators.send(ObjectRef::new(&key.name).within(&key.namespace)),
             Kind::Miner => self.miners.send(ObjectRef::new(&key.name).within(&key.namespace)),

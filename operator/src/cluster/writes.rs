@@ -16,7 +16,7 @@ use sha2::{Digest as _, Sha256};
 use crate::cluster::caches::{Cached, Caches, Live, controller};
 use crate::error::{ApiContext as _, Error, is_lasting};
 use crate::model::labels;
-use crate::model::node::NodeKey;
+use crate::model::workload::WorkloadKey;
 
 /// Kinds that are created and merged, not applied, which costs the API server less CPU time. A merge keeps fields that the desired
 /// object no longer has. Of these kinds, that can only be the owner.
@@ -57,7 +57,7 @@ impl ObjectWriter<'_> {
         Ok(())
     }
 
-    pub(crate) async fn patch_pod(&self, key: &NodeKey, patch: &Value) -> Result<(), Error> {
+    pub(crate) async fn patch_pod(&self, key: &WorkloadKey, patch: &Value) -> Result<(), Error> {
         self.patch_pod_named(&key.namespace, &key.object_name(), patch).await
     }
 

@@ -13,7 +13,7 @@ use super::{files, requests, serving};
 use crate::model::revision::{Revision, SharedRevision};
 use crate::model::{labels, pod_health};
 use crate::resources::download::Pulls;
-use crate::resources::pod::prefer_machine;
+use crate::resources::pod::prefer_kube_node;
 use crate::resources::sidecar::has_settings;
 use crate::resources::source;
 use crate::rollout::decide::DisruptionReason;
@@ -57,7 +57,7 @@ pub(super) fn action(facts: &Facts<'_>, history: &History, target: &Target, asse
     };
     // A failed download, a shared change and that of a miner can wait for long, so a restart goes first.
     let replaces_soon = matches!(change, Action::Stop(_) | Action::Download { progress: Progress::Running, .. })
-        || matches!(change, Action::Replace { reason, .. } if !reason.can_wait_for_long(facts.node.key.kind));
+        || matches!(change, Action::Replace { reason, .. } if !reason.can_wait_for_long(facts.workload.key.kind));
     let wants_restart = facts.is_requested(labels::RESTART) || requests::is_cleaning(facts, history);
     if replaces_soon {
         change
@@ -110,7 +110,7 @@ fn converge(
         DisruptionReason::Return
     } else if is_release {
         DisruptionReason::Release
-    } else if is_edited || (in_place && facts.node.spec.sidecar.image.is_some()) {
+    } else if is_edited || (in_place && facts.workload.spec.sidecar.image.is_some()) {
         DisruptionReason::Edit
     } else {
         DisruptionReason::Upgrade
@@ -145,7 +145,7 @@ fn create(facts: &Facts<'_>, history: &History, target: &Target, chosen: &Candid
     let revision = Revision::of(&chosen.pod);
     // An eviction gives a node no shared change that has yet to work on another node.
     let is_held = history.working.as_ref().zip(facts.cleared_changes).is_some_and(|(working, cleared)| {
-        let is_own = |change: &str| facts.node.spec.sidecar.image.as_deref() == Some(change);
+        let is_own = |change: &str| facts.workload.spec.sidecar.image.as_deref() == Some(change);
         let proven = working.revision().shared;
         revision.shared.changes_since(Some(&proven)).any(|change| !cleared.contains(change) && !is_own(change))
     });
@@ -162,7 +162,7 @@ fn create(facts: &Facts<'_>, history: &History, target: &Target, chosen: &Candid
     }
     let fallback = of_record.next_back().filter(|working| Revision::of(working) != Revision::of(&pod));
     let has_images = if chosen.change.is_some_and(Change::has_release) { history.machine.as_ref() } else { None };
-    let pod = prefer_machine(pod, facts.node.preferred_machine.as_ref().or(facts.moved_from).or(has_images));
+    let pod = prefer_kube_node(pod, facts.workload.preferred_kube_node.as_ref().or(facts.moved_from).or(has_images));
     let complete = |entry, pod: &Pod| Box::new(files::complete(facts, history, entry, pod));
     Action::Create { pod: complete(chosen.entry_in(history), &pod), fallback: fallback.map(|pod| complete(None, pod)) }
 }

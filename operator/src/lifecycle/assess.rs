@@ -16,7 +16,7 @@ use super::history::History;
 use super::target::Target;
 use super::{deadline, serving, watchdog};
 use crate::model::conditions::whole_seconds;
-use crate::model::node::{Kind, NodeObject};
+use crate::model::workload::{Kind, Workload};
 use crate::model::{images, pod_health};
 use crate::probes::chains::ChainState;
 use crate::resources::pod::program_containers;
@@ -60,7 +60,7 @@ pub(super) fn assess(facts: &Facts<'_>, history: &History, target: &Target) -> A
     let phase = phase(facts, history, target);
     let excused = facts.pod.and_then(|pod| without_side_faults(facts, history, target, pod));
     let facts = &Facts { pod: excused.as_ref().or(facts.pod), ..*facts };
-    let required = required_proof(facts.node, facts.chain, facts.neuron, history);
+    let required = required_proof(facts.workload, facts.chain, facts.neuron, history);
     let mut watchdog = watchdog::measure(facts, history);
     let working = history.working.as_ref().filter(|working| facts.live().is_some_and(|pod| working.is_of(pod)));
     watchdog.proof = working.map(|working| working.proof);
@@ -99,7 +99,7 @@ fn without_side_faults(facts: &Facts<'_>, history: &History, target: &Target, po
             let mut own = program_containers(source).filter(|container| container.name == status.name);
             own.any(|container| working.has_container(container)) && !images::have_moved(&working.images, pod)
         });
-        is_unchanged && facts.node.spec.is_side_container(&status.name)
+        is_unchanged && facts.workload.spec.is_side_container(&status.name)
     })
 }
 
@@ -132,7 +132,7 @@ fn phase(facts: &Facts<'_>, history: &History, target: &Target) -> Phase {
 
 /// What a changed pod must show: as much as the last working one, if the node still can.
 pub(crate) fn required_proof(
-    node: &NodeObject,
+    workload: &Workload,
     chain: &ChainState,
     neuron: Option<&Neuron>,
     history: &History,
@@ -141,10 +141,10 @@ pub(crate) fn required_proof(
     let is_possible = match proof {
         // An operator that has just started does not know the permit.
         Proof::Weights => chain.metagraph.is_none() || neuron.is_some_and(|neuron| neuron.validator_permit),
-        Proof::Axon => node.spec.axon.exposure != AxonExposure::None,
+        Proof::Axon => workload.spec.axon.exposure != AxonExposure::None,
         Proof::Ready => true,
     };
-    if is_possible && node.spec.watchdog.trial_epochs != Some(0) { proof } else { Proof::Ready }
+    if is_possible && workload.spec.watchdog.trial_epochs != Some(0) { proof } else { Proof::Ready }
 }
 
 pub(super) struct Judge<'a> {
@@ -220,7 +220,7 @@ impl Judge<'_> {
         if watchdog::is_version_refused(facts, status) {
             return Some((facts.now, "the chain rejects its version key".into()));
         }
-        let idle = match facts.node.key.kind {
+        let idle = match facts.workload.key.kind {
             Kind::Validator => "it did not set weights in time (if it needs longer, raise watchdog.trialEpochs)",
             Kind::Miner => serving::shortfall(facts, self.phase)?,
         };
@@ -235,7 +235,7 @@ impl Judge<'_> {
 
     /// The block by which the pod must have set weights, or served.
     fn deadline(&self) -> Option<Deadline<u64>> {
-        let (metagraph, spec) = (self.facts.metagraph()?, &self.facts.node.spec.watchdog);
+        let (metagraph, spec) = (self.facts.metagraph()?, &self.facts.workload.spec.watchdog);
         let since = watchdog::silent_since(self.status)?;
         let after = |blocks: u64, rule| Deadline { at: since + blocks * u64::from(self.slowness()), rule };
         let chosen = spec.trial_epochs.map(|epochs| deadline::epochs_to_blocks(metagraph, epochs));
@@ -243,7 +243,7 @@ impl Judge<'_> {
             at: since + deadline::blocks_needed_for_weights(metagraph, self.status),
             rule: DeadlineRule::WarmUp,
         };
-        Some(match (self.facts.node.key.kind, self.awaits_work(), chosen) {
+        Some(match (self.facts.workload.key.kind, self.awaits_work(), chosen) {
             (Kind::Validator, true, None) => {
                 self.expiry(metagraph).or_later(least).or_later(self.retry(metagraph, since))
             }
@@ -269,7 +269,7 @@ impl Judge<'_> {
     /// The deadline of `watchdog.restartBeforeCutoff`, for a validator that has set weights before.
     fn before_cutoff(&self, metagraph: &Metagraph, since: u64) -> Option<Deadline<u64>> {
         let has_worked = self.history.working.as_ref().is_some_and(|working| working.proof == Proof::Weights);
-        if self.facts.node.spec.watchdog.restart_before_cutoff != Some(true) || !has_worked {
+        if self.facts.workload.spec.watchdog.restart_before_cutoff != Some(true) || !has_worked {
             return None;
         }
         Some(Deadline {

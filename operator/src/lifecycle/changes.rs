@@ -18,15 +18,15 @@ use super::history::History;
 use super::target::{Candidate, Target};
 use super::timing;
 use crate::model::labels;
-use crate::model::node::Kind;
+use crate::model::workload::Kind;
 use crate::resources::pod::hash;
 use crate::rollout::canary::{MinerChanges, Wanted};
 
 pub(super) fn of(facts: &Facts<'_>, history: &History, target: &Target, assessment: &Assessment) -> MinerChanges {
-    let Some(working) = history.working.as_ref().filter(|_| facts.node.key.kind == Kind::Miner) else {
+    let Some(working) = history.working.as_ref().filter(|_| facts.workload.key.kind == Kind::Miner) else {
         return MinerChanges::default();
     };
-    let name = facts.node.key.object_name();
+    let name = facts.workload.key.object_name();
     let id_of = |candidate: &Candidate| {
         let is_own = candidate.change.is_some_and(|change| change.has_edit() || change.has_release());
         is_own.then(|| id(&working.pod, &candidate.pod, &name))

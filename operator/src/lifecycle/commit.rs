@@ -11,7 +11,7 @@ use crate::model::feed::{Followed, HEAD, Release};
 
 /// The commit for the spec, which is `None` without a source. An error is reason and message of `UpToDate`.
 pub(super) fn resolve(facts: &Facts<'_>, history: &History) -> Result<Option<Update>, (&'static str, String)> {
-    let spec = &facts.node.spec;
+    let spec = &facts.workload.spec;
     let Some((source, followed)) = spec.source.as_ref().zip(Followed::source(spec)) else { return Ok(None) };
     // To turn updates off ends the tries of a commit that has not worked.
     if spec.updates.is_none()

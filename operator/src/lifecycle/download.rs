@@ -7,7 +7,7 @@ use kube::ResourceExt as _;
 use oci_client::Reference;
 
 use super::facts::Facts;
-use crate::model::{labels, machine, pod_health};
+use crate::model::{kube_node, labels, pod_health};
 use crate::resources::download::{self, Pull, Pulls};
 use crate::resources::pod::program_containers;
 use crate::resources::{claim, preparation};
@@ -65,18 +65,18 @@ fn pull_policy<'a>(container: &'a Container, image: &str) -> &'a str {
 }
 
 /// The machine on which a download protects a program. `None` also if the API server has refused the download.
-fn machine<'a>(facts: &Facts<'a>, images: &Pulls) -> Option<&'a str> {
+fn kube_node<'a>(facts: &Facts<'a>, images: &Pulls) -> Option<&'a str> {
     let live = facts.live()?;
     let refused = download::listed(live, labels::DOWNLOAD_REFUSED);
     if facts.is_lost || !pod_health::has_started(live) || images.keys().all(|image| refused.contains(image)) {
         return None;
     }
-    machine::name_of(live)
+    kube_node::name_of(live)
 }
 
 pub(super) fn progress(facts: &Facts<'_>, images: &Pulls) -> Progress {
-    let Some(machine) = machine(facts, images) else { return Progress::Done };
-    let Some(pod) = facts.download.filter(|pod| machine::name_of(pod) == Some(machine)) else {
+    let Some(kube_node) = kube_node(facts, images) else { return Progress::Done };
+    let Some(pod) = facts.download.filter(|pod| kube_node::name_of(pod) == Some(kube_node)) else {
         return Progress::Running;
     };
     let status = pod.status.clone().unwrap_or_default();
@@ -84,7 +84,7 @@ pub(super) fn progress(facts: &Facts<'_>, images: &Pulls) -> Progress {
         Some("Evicted") => {
             let cause = status.message.unwrap_or_default();
             return Progress::Failed(format!(
-                "`{machine}` evicted the download pod: {}: free space there",
+                "`{kube_node}` evicted the download pod: {}: free space there",
                 cause.trim()
             ));
         }
@@ -120,7 +120,7 @@ pub(super) fn progress(facts: &Facts<'_>, images: &Pulls) -> Progress {
             Some(reason) => {
                 let detail = waiting.message.as_deref().unwrap_or_default();
                 return Progress::Failed(format!(
-                    "`{machine}` cannot pull {image}: {reason}: {detail}: check the image, the pull secrets and the free disk space"
+                    "`{kube_node}` cannot pull {image}: {reason}: {detail}: check the image, the pull secrets and the free disk space"
                 ));
             }
         }
@@ -161,8 +161,9 @@ pub(super) fn step(facts: &Facts<'_>, next: Option<&Pod>, images: &Pulls) -> Opt
         let has_volume = facts.download.and_then(claim::mounted_by_program).is_some();
         return has_volume.then_some(DownloadStep::Remove);
     };
-    let wanted =
-        machine(facts, images).zip(next).map(|(machine, next)| download::pod(facts.node, live, next, machine, images));
+    let wanted = kube_node(facts, images)
+        .zip(next)
+        .map(|(kube_node, next)| download::pod(facts.workload, live, next, kube_node, images));
     let Some(existing) = facts.download else { return wanted.map(|pod| DownloadStep::Start(Box::new(pod))) };
     let Some(wanted) = wanted else { return Some(DownloadStep::Remove) };
 

@@ -9,8 +9,8 @@ use kube::ResourceExt as _;
 use sidecar_util::{Metagraph, Neuron};
 
 use super::deadline;
-use crate::model::node::NodeObject;
 use crate::model::revision::Refusal;
+use crate::model::workload::Workload;
 use crate::probes::chains::ChainState;
 use crate::probes::registries::Checks;
 use crate::probes::sidecars::PollResult;
@@ -19,7 +19,7 @@ use crate::rollout::decide::DisruptionReason;
 #[derive(Clone, Copy)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent observations")]
 pub(crate) struct Facts<'a> {
-    pub(crate) node: &'a NodeObject,
+    pub(crate) workload: &'a Workload,
     pub(crate) now: Timestamp,
     /// The pod that the spec asks for, without updates. `None` if the spec cannot be applied.
     pub(crate) asked: Option<&'a Pod>,
@@ -72,12 +72,12 @@ impl<'a> Facts<'a> {
 
     /// `watchdog.retries`, with its default.
     pub(super) fn retries(&self) -> bool {
-        self.node.spec.watchdog.retries.unwrap_or(true)
+        self.workload.spec.watchdog.retries.unwrap_or(true)
     }
 
     /// `watchdog.copyFiles`, with its default.
     pub(super) fn copies_files(&self) -> bool {
-        self.node.spec.watchdog.copy_files.unwrap_or(true)
+        self.workload.spec.watchdog.copy_files.unwrap_or(true)
     }
 
     /// Whether the user has asked for something with this annotation.

@@ -19,8 +19,8 @@ pub(super) fn complete(facts: &Facts<'_>, history: &History, entry: Option<&Entr
     let mut settings =
         Settings { has_source: pod.annotations().contains_key(labels::CHECKPOINTS_SOURCE), ..Settings::default() };
     // The last working pod also runs while the spec is invalid.
-    if Exclusions::new(facts.node.spec.exclude()).is_ok() {
-        settings.exclude = facts.node.spec.exclude().into();
+    if Exclusions::new(facts.workload.spec.exclude()).is_ok() {
+        settings.exclude = facts.workload.spec.exclude().into();
     }
     if let Some(working) = &history.working {
         if source::commit(&pod) != source::commit(&working.pod) {
@@ -32,7 +32,7 @@ pub(super) fn complete(facts: &Facts<'_>, history: &History, entry: Option<&Entr
             let last_tried = others.max_by_key(|entry| entry.time);
             // `undo --restore-files` overrides the setting.
             let is_undone = last_tried.is_some_and(|entry| entry.outcome == Outcome::Final);
-            let restores = facts.node.spec.watchdog.restore_files.unwrap_or(true);
+            let restores = facts.workload.spec.watchdog.restore_files.unwrap_or(true);
             let code = match (working.has_code_of(&pod), entry.map(|entry| entry.outcome)) {
                 (true, _) if copy.is_restored && (restores || is_undone) => Code::Old,
                 (true, _) => Code::Undone,
@@ -51,7 +51,7 @@ pub(super) fn complete(facts: &Facts<'_>, history: &History, entry: Option<&Entr
     }
     // Sets of earlier updates stay on the volume.
     if switch.is_some() || history.clean.is_some() || (history.entries.len() > 1 && facts.copies_files()) {
-        files::add(facts.node, &mut pod, switch, history.clean);
+        files::add(facts.workload, &mut pod, switch, history.clean);
     }
     files::configure(&mut pod, &settings);
     pod

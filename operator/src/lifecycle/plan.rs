@@ -13,7 +13,7 @@ use super::release::Following;
 use super::target::Target;
 use super::{cannot_start, deadline, requests, timing, watchdog};
 use crate::cluster::events::EventMessage;
-use crate::model::{images, labels, machine, pod_health};
+use crate::model::{images, kube_node, labels, pod_health};
 use crate::resources::{files, source};
 
 const UNDONE: &str = "a user rolled it back with `kubectl mycelium undo`";
@@ -105,7 +105,7 @@ pub(super) fn transition(
         next.history.waiting.clone_from(&release.waiting);
         if let Some(updates) = &release.install {
             next.history.updates.clone_from(updates);
-            next.history.machine = machine::name_of(pod).map(str::to_owned);
+            next.history.machine = kube_node::name_of(pod).map(str::to_owned);
         }
     }
     Transition { history: next.history, event: next.event }

@@ -77,10 +77,10 @@ impl Following {
 }
 
 pub(super) fn follow(facts: &Facts<'_>, history: &History, target: &Target, assessment: &Assessment) -> Following {
-    let Some(spec) = &facts.node.spec.updates else { return Following::default() };
+    let Some(spec) = &facts.workload.spec.updates else { return Following::default() };
     let unchanged =
         Following { waiting: history.waiting.clone(), recheck: facts.registry.next_in, ..Following::default() };
-    let followed = match Followed::of(&facts.node.spec) {
+    let followed = match Followed::of(&facts.workload.spec) {
         Ok(_) if facts.asked.is_none() => return Following { state: ReleaseState::Unknown, ..unchanged },
         Ok(followed) => followed,
         Err(message) => return Following { state: invalid(message), ..unchanged },
@@ -299,7 +299,7 @@ fn awaits_first_pod(facts: &Facts<'_>, history: &History, assessment: &Assessmen
         return false;
     }
     // A container that waits for the restore of the store looks like one that fails.
-    if history.restored_images.is_some() && facts.node.is_in_first_start {
+    if history.restored_images.is_some() && facts.workload.is_in_first_start {
         return true;
     }
     let Some(pod) = facts.live() else { return true };
@@ -321,7 +321,7 @@ fn awaits_weights(facts: &Facts<'_>, history: &History, assessment: &Assessment)
     let are_expiring =
         metagraph.block >= status.newest_weights_block.unwrap_or(0) + deadline::expiring_age(metagraph, status);
     let is_protected = match assessment.phase {
-        Phase::OnTrial => facts.node.spec.source.is_some() && history.has_cut_a_trial_short(),
+        Phase::OnTrial => facts.workload.spec.source.is_some() && history.has_cut_a_trial_short(),
         Phase::RollbackOnTrial => assessment.required == Proof::Weights && are_expiring,
         _ => false,
     };

@@ -213,7 +213,7 @@ fn main_image(facts: &Facts<'_>, target: &Target) -> Option<String> {
     if let Some(commit) = target.pod()?.annotations().get(labels::SOURCE) {
         return Some(commit.clone());
     }
-    let name = Followed::of(&facts.node.spec).ok()?.into_iter().next()?.container;
+    let name = Followed::of(&facts.workload.spec).ok()?.into_iter().next()?.container;
     let pinned = program_containers(target.pod()?).find(|container| container.name == name)?.image.clone();
     pinned.filter(|image| images::digest(image).is_some()).or_else(|| images::of(facts.pod?).remove(&name))
 }
@@ -243,7 +243,7 @@ fn canary_state(facts: &Facts<'_>, history: &History, target: &Target, assessmen
         failed: history.shared_failure(),
         required: assessment.required,
         // Right after its start, the operator has yet to read the chain.
-        is_judged: !facts.node.spec.paused && (reads_chain || !facts.chain.attempted),
+        is_judged: !facts.workload.spec.paused && (reads_chain || !facts.chain.attempted),
         health,
         changes: changes::of(facts, history, target, assessment),
     }

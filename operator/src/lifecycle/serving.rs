@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use sidecar_util::http::{ServingState, ServingStatus};
 
 use super::facts::Facts;
-use crate::model::node::Kind;
+use crate::model::workload::Kind;
 
 /// A pod on trial waits this long for its first request.
 const REQUEST_WAIT: Duration = Duration::from_mins(10);
@@ -31,7 +31,7 @@ fn time(seconds: u64) -> Timestamp {
 /// The last request without an answer. A refusal is one, if earlier pods have answered and never refused.
 fn last_failure(facts: &Facts<'_>, serving: &ServingStatus) -> Option<Timestamp> {
     let requests = serving.requests.as_ref()?;
-    let habits = facts.node.status.requests.as_ref();
+    let habits = facts.workload.status.requests.as_ref();
     let answers_all = habits.is_some_and(|habits| habits.last_answer_time.is_some() && !habits.refuses);
     let refusal = if answers_all { requests.last_refusal_s } else { None };
     requests.last_failure_s.max(refusal).map(time)
@@ -40,7 +40,7 @@ fn last_failure(facts: &Facts<'_>, serving: &ServingStatus) -> Option<Timestamp>
 /// The server errors of the last working pod, and those of a new one. A rollback is not compared, because a service of the program may be down.
 fn server_errors(facts: &Facts<'_>, serving: &ServingStatus, phase: Phase) -> Option<(Share, Share)> {
     let requests = serving.requests.as_ref().filter(|_| phase == Phase::OnTrial)?;
-    let old = facts.node.status.requests.as_ref()?.server_errors?;
+    let old = facts.workload.status.requests.as_ref()?.server_errors?;
     Some((old, Share { part: requests.latest_errors, total: requests.latest_responses }))
 }
 
@@ -50,7 +50,7 @@ fn is_clearly_larger((old, new): (Share, Share)) -> bool {
 
 /// The time from which the axon counts as working. `is_trial` lets it wait for a request.
 pub(super) fn works_from(facts: &Facts<'_>, phase: Phase, required: Proof, is_trial: bool) -> Option<Timestamp> {
-    let Some(serving) = facts.sidecar.serving(facts.node) else {
+    let Some(serving) = facts.sidecar.serving(facts.workload) else {
         // A rollback can bring back a pod whose sidecar has no verdict.
         return (required == Proof::Axon && facts.sidecar.body().is_some()).then_some(Timestamp::UNIX_EPOCH);
     };
@@ -73,7 +73,7 @@ pub(super) fn works_from(facts: &Facts<'_>, phase: Phase, required: Proof, is_tr
 
 /// Why a pod fails its trial, if its deadline has passed.
 pub(super) fn shortfall(facts: &Facts<'_>, phase: Phase) -> Option<&'static str> {
-    let serving = facts.sidecar.serving(facts.node)?;
+    let serving = facts.sidecar.serving(facts.workload)?;
     let has_more_errors = server_errors(facts, serving, phase).is_some_and(is_clearly_larger);
     let cause = match serving.state {
         ServingState::Starting | ServingState::NotListening => return Some("its axon did not answer in time"),
@@ -86,8 +86,8 @@ pub(super) fn shortfall(facts: &Facts<'_>, phase: Phase) -> Option<&'static str>
 
 /// The time of the restart of `watchdog.restartAfterSeconds`.
 pub(super) fn stalls_at(facts: &Facts<'_>) -> Option<Timestamp> {
-    let wait = Duration::from_secs(facts.node.spec.watchdog.restart_after_seconds?.into());
-    let serving = facts.sidecar.serving(facts.node)?;
+    let wait = Duration::from_secs(facts.workload.spec.watchdog.restart_after_seconds?.into());
+    let serving = facts.sidecar.serving(facts.workload)?;
     matches!(serving.state, ServingState::NotListening | ServingState::Failing).then(|| time(serving.since_s) + wait)
 }
 
@@ -95,7 +95,7 @@ pub(super) fn stalls_at(facts: &Facts<'_>) -> Option<Timestamp> {
 /// but not its process.
 pub(super) fn has_missed_registration(facts: &Facts<'_>, status: &WatchdogStatus) -> bool {
     let blocks = facts.neuron.map(|neuron| neuron.registered_at).zip(status.started_block);
-    facts.node.key.kind == Kind::Miner
-        && facts.node.spec.wallet.is_some()
+    facts.workload.key.kind == Kind::Miner
+        && facts.workload.spec.wallet.is_some()
         && blocks.is_some_and(|(registered, started)| registered > started)
 }

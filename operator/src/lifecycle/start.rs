@@ -78,7 +78,7 @@ impl Judge<'_> {
 
     /// The program gets one start after an outage of the chain or the operator.
     fn after_outage(&self) -> Option<Timestamp> {
-        let synced = self.facts.node.status.condition(c::CHAIN_SYNCED);
+        let synced = self.facts.workload.status.condition(c::CHAIN_SYNCED);
         let chain =
             synced.map(|synced| if synced.status == "True" { synced.last_transition_time.0 } else { self.facts.now });
         let end = chain.max(self.status.resumed_time.as_ref().map(|time| time.0))?;

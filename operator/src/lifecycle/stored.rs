@@ -25,8 +25,8 @@ use serde_json::json;
 
 use super::history::{Entry, History, Update, Waiting, Working};
 use crate::model::images::{self, Images};
-use crate::model::node::NodeObject;
 use crate::model::revision::{Revision, SharedRevision};
+use crate::model::workload::Workload;
 use crate::resources::pod::program_containers;
 use crate::resources::record::{self, Data, Record};
 
@@ -166,7 +166,7 @@ fn earlier_pod(data: &Data) -> Option<Working> {
 }
 
 /// The `ConfigMap`s in the order of their writes. The copy comes first, or its absence would look like a retry.
-pub(crate) fn config_maps(node: &NodeObject, history: &History) -> Vec<ConfigMap> {
+pub(crate) fn config_maps(workload: &Workload, history: &History) -> Vec<ConfigMap> {
     let mut data = BTreeMap::from([(HISTORY.to_owned(), json!(history).to_string())]);
     if let Some(working) = &history.working {
         data.insert(POD.into(), json!(*working.pod).to_string());
@@ -195,9 +195,13 @@ pub(crate) fn config_maps(node: &NodeObject, history: &History) -> Vec<ConfigMap
     }
 
     let mut maps = Vec::new();
-    if node.spec.updates.is_some() || file != UpdatesFile::default() {
-        maps.push(record::config_map(node, Record::Updates, [(UPDATES.into(), format!("{:#}", json!(file)))].into()));
+    if workload.spec.updates.is_some() || file != UpdatesFile::default() {
+        maps.push(record::config_map(
+            workload,
+            Record::Updates,
+            [(UPDATES.into(), format!("{:#}", json!(file)))].into(),
+        ));
     }
-    maps.push(record::config_map(node, Record::LastGood, data));
+    maps.push(record::config_map(workload, Record::LastGood, data));
     maps
 }

@@ -154,7 +154,7 @@ fn applies(entry: &Entry, candidate: &Candidate, asked: &Pod, history: &History)
 
 /// The first update for each image that the template still has, and for the source.
 fn in_template(facts: &Facts<'_>, asked: &Pod, mut updates: Vec<Update>) -> Vec<Update> {
-    let spec = &facts.node.spec;
+    let spec = &facts.workload.spec;
     let source = spec.source.as_ref().map(source_template);
     updates.retain(|Update { template, .. }| {
         source.as_ref() == Some(template) || (spec.updates.is_some() && users(asked, template).next().is_some())
@@ -226,7 +226,7 @@ fn follows(working: &Working, container: &Container) -> bool {
 /// Gives the followed images the digests that have worked. The revision stays, so to turn updates on replaces no pod.
 fn pin_followed(facts: &Facts<'_>, asked: &Pod, working: Option<&Working>) -> Pod {
     let mut pod = asked.clone();
-    let followed = Followed::of(&facts.node.spec).unwrap_or_default();
+    let followed = Followed::of(&facts.workload.spec).unwrap_or_default();
     let containers: Vec<&Container> = followed.iter().flat_map(|followed| users(asked, &followed.template)).collect();
     if let Some(working) = working {
         let is_unchanged = working.revision().spec_hash == Revision::of(asked).spec_hash;
@@ -294,7 +294,7 @@ fn pod_again(facts: &Facts<'_>, working: &Working) -> Pod {
             pod.annotations_mut().extend(asked.annotations().get(name).map(|value| (name.into(), value.clone())));
         }
     }
-    pod.metadata.owner_references = Some(vec![facts.node.owner.clone()]);
+    pod.metadata.owner_references = Some(vec![facts.workload.owner.clone()]);
     pin_tags(&mut pod, &working.images);
     pod
 }

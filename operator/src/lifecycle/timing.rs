@@ -31,7 +31,7 @@ pub(super) fn is_approved(spec: &UpdatesSpec, updates: &[Update]) -> bool {
 }
 
 pub(super) fn is_in_window(facts: &Facts<'_>) -> bool {
-    let window = facts.node.spec.updates.as_ref().and_then(|spec| spec.window.as_ref());
+    let window = facts.workload.spec.updates.as_ref().and_then(|spec| spec.window.as_ref());
     window.is_none_or(|window| is_open(window, facts.now))
 }
 
@@ -52,7 +52,7 @@ fn pause_epochs(failures: u32) -> u64 {
 }
 
 pub(super) fn is_retry_due(facts: &Facts<'_>, assessment: &Assessment, entry: &Entry) -> bool {
-    let (spec, status) = (&facts.node.spec, &assessment.watchdog);
+    let (spec, status) = (&facts.workload.spec, &assessment.watchdog);
     let Some(due) = entry.retry_block else { return false };
     let lacks_approval =
         entry.change.has_release() && spec.updates.as_ref().is_some_and(|spec| !is_approved(spec, &entry.updates));

@@ -18,8 +18,8 @@ use super::deadline::{blocks_needed_for_weights, is_from_this_pod, latest_start,
 use super::facts::Facts;
 use super::history::History;
 use crate::model::conditions::whole_seconds;
-use crate::model::node::Kind;
 use crate::model::revision::Revision;
+use crate::model::workload::Kind;
 use crate::model::{images, labels, pod_health};
 use crate::probes::sidecars::PollResult;
 use crate::resources::pod::hash;
@@ -32,7 +32,7 @@ const OUTAGE_AFTER: Duration = Duration::from_mins(1);
 
 /// The next `status.watchdog`, without proof and deadline.
 pub(super) fn measure(facts: &Facts<'_>, history: &History) -> WatchdogStatus {
-    let mut status = facts.node.status.watchdog.clone().unwrap_or_default();
+    let mut status = facts.workload.status.watchdog.clone().unwrap_or_default();
     let Some(metagraph) = facts.metagraph() else { return status };
 
     // Weights between the metagraph and this block are those of the previous pod.
@@ -57,7 +57,7 @@ pub(super) fn measure(facts: &Facts<'_>, history: &History) -> WatchdogStatus {
         count(&mut status, metagraph, block);
     }
 
-    if facts.node.key.kind == Kind::Validator {
+    if facts.workload.key.kind == Kind::Validator {
         if let Some(block) = requested_weights(facts) {
             status.started_block = status.started_block.map(|started| started.min(latest_start(block)));
         }
@@ -103,7 +103,7 @@ fn has_started(facts: &Facts<'_>, pod: &Pod) -> bool {
         (is_ready && pod_health::since(pod) > Some(changed)) || facts.now >= changed + SIDECAR_RESTART_MAX
     };
     // A validator can set weights although its probe fails.
-    let runs = is_ready || (facts.node.key.kind == Kind::Validator && pod_health::program_runs(pod));
+    let runs = is_ready || (facts.workload.key.kind == Kind::Validator && pod_health::program_runs(pod));
     runs && sidecar_changed(pod).is_none_or(has_restarted)
 }
 
@@ -225,7 +225,7 @@ fn hindrance(facts: &Facts<'_>, history: &History) -> Option<&'static str> {
     if facts.chain.problem.is_some() {
         return Some("the operator cannot read the chain");
     }
-    let is_validator = facts.node.key.kind == Kind::Validator;
+    let is_validator = facts.workload.key.kind == Kind::Validator;
     let Some(neuron) = facts.neuron else { return Some("the hotkey is not registered") };
     if is_validator && !neuron.validator_permit {
         return Some("the hotkey has no validator permit");

@@ -5,7 +5,7 @@ use crds::v1alpha1::{AdditionalImage, SourceSpec};
 use oci_client::Reference;
 use semver::{Version, VersionReq};
 
-use crate::model::node::NodeSpec;
+use crate::model::workload::WorkloadSpec;
 use crate::model::{images, labels};
 
 /// The name of the default branch, and of a commit that the user has named by its hash.
@@ -66,7 +66,7 @@ pub(crate) struct FeedProblem {
 
 impl Followed {
     /// The images that a node follows, its repository or that of `updates.container` first. An error names the field and the fix.
-    pub(crate) fn of(spec: &NodeSpec) -> Result<Vec<Self>, String> {
+    pub(crate) fn of(spec: &WorkloadSpec) -> Result<Vec<Self>, String> {
         let mut followed = Vec::from_iter(Self::source(spec));
         let Some(updates) = &spec.updates else { return Ok(followed) };
         if spec.source.is_none() && !updates.paths.is_empty() {
@@ -101,7 +101,7 @@ impl Followed {
     }
 
     /// The repository. Without `spec.updates`, it is asked only for the first commit.
-    pub(crate) fn source(spec: &NodeSpec) -> Option<Self> {
+    pub(crate) fn source(spec: &WorkloadSpec) -> Option<Self> {
         let source = spec.source.as_ref()?;
         let selector = match spec.updates.as_ref().and_then(|updates| updates.versions.as_ref()) {
             Some(range) => versions("updates", range),

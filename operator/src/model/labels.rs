@@ -6,7 +6,7 @@ pub(crate) use crds::v1alpha1::annotations::*;
 
 pub(crate) use crds::v1alpha1::source::{FETCH, INSTALL};
 
-use crate::model::node::NodeKey;
+use crate::model::workload::WorkloadKey;
 
 /// Field manager of everything the operator applies.
 pub(crate) const FIELD_MANAGER: &str = "mycelium-operator";
@@ -21,9 +21,9 @@ pub(crate) const NETWORK: &str = "mycelium.network/network";
 /// Label: `validator` or `miner`.
 pub(crate) const KIND: &str = "mycelium.network/kind";
 /// Label: name of the Validator or Miner.
-pub(crate) const NODE: &str = "mycelium.network/node";
+pub(crate) const WORKLOAD: &str = "mycelium.network/node";
 
-/// Label of a pod: name of the Validator of which it is a replica. Only the active pod also has [`NODE`].
+/// Label of a pod: name of the Validator of which it is a replica. Only the active pod also has [`WORKLOAD`].
 pub(crate) const REPLICA_OF: &str = "mycelium.network/replica-of";
 /// Label of a pod: number of its replica.
 pub(crate) const REPLICA: &str = "mycelium.network/replica";
@@ -83,12 +83,12 @@ pub(crate) const MANAGED: &str = "app.kubernetes.io/managed-by=mycelium";
 pub(crate) const SIDECAR: &str = "sidecar";
 
 /// Labels of everything made for a node.
-pub(crate) fn of_node(key: &NodeKey, network: &str) -> BTreeMap<String, String> {
+pub(crate) fn of_workload(key: &WorkloadKey, network: &str) -> BTreeMap<String, String> {
     let mut labels = of_network(network);
     labels.insert(COMPONENT.into(), key.kind.as_str().into());
     labels.insert(INSTANCE.into(), key.name.clone());
     labels.insert(KIND.into(), key.kind.as_str().into());
-    labels.insert(NODE.into(), key.name.clone());
+    labels.insert(WORKLOAD.into(), key.name.clone());
     labels
 }
 
@@ -102,11 +102,11 @@ pub(crate) fn of_network(network: &str) -> BTreeMap<String, String> {
 }
 
 /// Labels that select a node's pod and nothing else.
-pub(crate) fn selector(key: &NodeKey) -> BTreeMap<String, String> {
-    BTreeMap::from([(KIND.into(), key.kind.as_str().into()), (NODE.into(), key.name.clone())])
+pub(crate) fn selector(key: &WorkloadKey) -> BTreeMap<String, String> {
+    BTreeMap::from([(KIND.into(), key.kind.as_str().into()), (WORKLOAD.into(), key.name.clone())])
 }
 
 /// Labels that select the pod of a replica, whether it is active or a standby.
-pub(crate) fn of_replica(key: &NodeKey, replica: u8) -> BTreeMap<String, String> {
+pub(crate) fn of_replica(key: &WorkloadKey, replica: u8) -> BTreeMap<String, String> {
     BTreeMap::from([(REPLICA_OF.into(), key.name.clone()), (REPLICA.into(), replica.to_string())])
 }

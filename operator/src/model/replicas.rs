@@ -12,8 +12,8 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
 
+use crate::model::kube_node::KubeNode;
 use crate::model::labels;
-use crate::model::machine::Machine;
 
 /// Numbers of the replicas in ascending order. The active one stays when `count` shrinks.
 pub(crate) fn numbers(active: u8, count: u8) -> Vec<u8> {
@@ -80,9 +80,9 @@ pub(crate) struct Volume {
     /// `None` until it is created.
     pub(crate) claim: Option<PersistentVolumeClaim>,
     /// The machine that has mounted it last.
-    pub(crate) home: Option<Machine>,
+    pub(crate) home: Option<KubeNode>,
     /// The machine from which it has moved, until the program has run on the new one.
-    pub(crate) moved_from: Option<Machine>,
+    pub(crate) moved_from: Option<KubeNode>,
     /// Known only while the home is not available.
     pub(crate) reach: Reach,
     /// The claim before an unused one, if its machine is back: nothing is lost if the replica returns to it.
@@ -97,12 +97,12 @@ impl Volume {
         replica: u8,
         claims: &[PersistentVolumeClaim],
         mounted: Option<&str>,
-        machine: impl Fn(&str) -> Machine,
+        kube_node: impl Fn(&str) -> KubeNode,
     ) -> Self {
         let own = || claims.iter().filter(|claim| position(claim).0 == replica);
         let is_mounted = |claim: &PersistentVolumeClaim| claim.metadata.name.as_deref() == mounted;
         let is_reachable =
-            |claim: &PersistentVolumeClaim| home_of(claim).is_some_and(|home| machine(home).is_available());
+            |claim: &PersistentVolumeClaim| home_of(claim).is_some_and(|home| kube_node(home).is_available());
         // If two have data, the user has removed the annotation of the one that is not mounted, and wants it back.
         let rank = |claim: &&PersistentVolumeClaim| {
             (
@@ -126,8 +126,8 @@ impl Volume {
         Self {
             suffix: if (replica, generation) == (0, 0) { String::new() } else { format!(".{replica}.{generation}") },
             claim: chosen.cloned(),
-            home: chosen.and_then(home_of).map(&machine),
-            moved_from: chosen.and_then(last_run_on).filter(|name| !name.is_empty()).map(&machine),
+            home: chosen.and_then(home_of).map(&kube_node),
+            moved_from: chosen.and_then(last_run_on).filter(|name| !name.is_empty()).map(&kube_node),
             reach: Reach::Any,
             returned: last.filter(|claim| is_unused && is_reachable(claim)).map(kube::ResourceExt::name_any),
             superseded: superseded.filter(|_| switches).map(kube::ResourceExt::name_any),
@@ -135,7 +135,7 @@ impl Volume {
     }
 
     /// Its home, if no pod can start there.
-    pub(crate) fn stranded_on(&self) -> Option<&Machine> {
+    pub(crate) fn stranded_on(&self) -> Option<&KubeNode> {
         self.home.as_ref().filter(|home| !home.is_available())
     }
 }
@@ -181,9 +181,9 @@ pub(crate) struct Placement {
     /// All claims of the node that were left behind.
     pub(crate) left_behind: Vec<PersistentVolumeClaim>,
     /// The machines of the node's pods.
-    pub(crate) machines: Vec<Machine>,
+    pub(crate) kube_nodes: Vec<KubeNode>,
     /// Whether a machine is available that has no pod of the node. Known only while a machine of the node is not available.
-    pub(crate) has_spare_machine: bool,
+    pub(crate) has_spare_kube_node: bool,
     /// Read only while the active pod may be lost.
     pub(crate) lease: Option<LeaseState>,
 }
@@ -197,8 +197,8 @@ impl Placement {
     }
 
     /// `None` if the pod has not been scheduled.
-    pub(crate) fn machine_of(&self, pod: &Pod) -> Option<&Machine> {
-        let name = super::machine::name_of(pod)?;
-        self.machines.iter().find(|machine| machine.name == name)
+    pub(crate) fn kube_node_of(&self, pod: &Pod) -> Option<&KubeNode> {
+        let name = super::kube_node::name_of(pod)?;
+        self.kube_nodes.iter().find(|kube_node| kube_node.name == name)
     }
 }

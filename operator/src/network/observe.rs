@@ -13,7 +13,7 @@ use sidecar_util::group::Observation;
 use super::{group, owners};
 use crate::context::Context;
 use crate::model::genesis::genesis;
-use crate::model::node::{Kind, Node as _, NodeKey};
+use crate::model::workload::{Kind, WorkloadKey, WorkloadResource as _};
 use crate::model::{labels, replicas};
 use crate::probes::chains::ChainState;
 use crate::probes::sidecars::PollResult;
@@ -47,7 +47,7 @@ pub(super) fn observe(network: &Network, ctx: &Context, now: jiff::Timestamp) ->
     let is_member = |validator: &Validator| names.contains(&*validator.key().path());
     let recorded = network.status.as_ref().and_then(|status| status.group.as_ref());
     let claims = if recorded.is_some() && !members.is_empty() { Vec::new() } else { claims(ctx, &name) };
-    let keys: Vec<NodeKey> = validators.iter().map(Validator::key).collect();
+    let keys: Vec<WorkloadKey> = validators.iter().map(Validator::key).collect();
     let chain = ctx.chains.state(network);
     let stake = |hotkey: &Hotkey| Some(chain.metagraph.as_ref()?.by_hotkey(hotkey)?.total_stake);
     let hotkeys = members.iter().filter_map(|member| member.hotkey.parse().ok());

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use crds::v1alpha1::problems::{self, Health};
 use crds::v1alpha1::week::{Epoch, four_digits};
-use crds::v1alpha1::{Change, NodeStatus, Outcome};
+use crds::v1alpha1::{Change, Outcome, WorkloadStatus};
 use jiff::civil::Time;
 use jiff::tz::Offset;
 use jiff::{SignedDuration, Timestamp};
@@ -14,7 +14,7 @@ use jiff::{SignedDuration, Timestamp};
 use super::pending::{self, Message};
 use super::sent::{DAILY, Record, Sent};
 use crate::model::earnings;
-use crate::model::node::{Kind, NodeKey};
+use crate::model::workload::{Kind, WorkloadKey};
 
 const DAY: SignedDuration = SignedDuration::from_hours(24);
 /// After an outage, the morning is over this much later.
@@ -60,7 +60,7 @@ fn change((today, before): (f64, f64)) -> Option<f64> {
 /// The earnings of all validators, or of all miners. Most of a validator's dividends go to other people, so the two have no common sum.
 #[derive(Default)]
 struct Total {
-    nodes: usize,
+    workloads: usize,
     tao: Option<Sum>,
     alpha: BTreeMap<u16, Sum>,
 }
@@ -68,7 +68,7 @@ struct Total {
 impl Total {
     /// Such as "3 miners in the last day: 1.2 TAO". `None` without such nodes.
     fn text(&self, kind: Kind) -> Option<String> {
-        let plural = match self.nodes {
+        let plural = match self.workloads {
             0 => return None,
             1 => "",
             _ => "s",
@@ -78,7 +78,7 @@ impl Total {
         if self.alpha.len() == 1 || sums.is_empty() {
             sums.extend(self.alpha.iter().map(|(netuid, alpha)| alpha.text(&format!("alpha on subnet {netuid}"))));
         }
-        Some(format!("{} {}{plural} in the last day: {}", self.nodes, kind.as_str(), sums.join(", ")))
+        Some(format!("{} {}{plural} in the last day: {}", self.workloads, kind.as_str(), sums.join(", ")))
     }
 }
 
@@ -91,7 +91,7 @@ pub(super) struct Daily {
 }
 
 impl Daily {
-    pub(super) fn add(&mut self, key: &NodeKey, status: &NodeStatus, now: Timestamp) {
+    pub(super) fn add(&mut self, key: &WorkloadKey, status: &WorkloadStatus, now: Timestamp) {
         let week = status.epochs();
         let rows_before = |time| week.0.partition_point(|row| row.time < time);
         let means = [now - DAY, now - 2 * DAY]
@@ -104,7 +104,7 @@ impl Daily {
         let (alpha, tao) = (days(|epoch| Some(epoch.alpha_per_day)), days(|epoch| epoch.tao_per_day));
         self.knows_a_day |= week.0.first().is_some_and(|first| first.time <= now - KNOWN_MIN);
         let total = if key.kind == Kind::Validator { &mut self.validators } else { &mut self.miners };
-        total.nodes += 1;
+        total.workloads += 1;
         if tao[0].is_some() {
             total.tao.get_or_insert_default().add(tao);
         }

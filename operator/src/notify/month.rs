@@ -1,6 +1,6 @@
 //! A fleet of ten validators and ten miners with ordinary noise, from the chain's values and the sidecars' counts to the messages.
 
-use crds::v1alpha1::{NeuronStatus, NodeStatus, Phase, WatchdogStatus, neuron_status, problems};
+use crds::v1alpha1::{NeuronStatus, Phase, WatchdogStatus, WorkloadStatus, neuron_status, problems};
 use jiff::civil::time;
 use jiff::{SignedDuration, Timestamp};
 use rand::rngs::StdRng;
@@ -12,8 +12,8 @@ use super::pending::{self, PendingNotifications};
 use super::sent::Sent;
 use crate::fixtures::{condition, key, metagraph};
 use crate::model::conditions::whole_seconds;
-use crate::model::node::{Kind, NodeKey};
-use crate::node::status::{losses, week, weights};
+use crate::model::workload::{Kind, WorkloadKey};
+use crate::workload::status::{losses, week, weights};
 
 const STEP: SignedDuration = SignedDuration::from_mins(4);
 const STEPS_OF_EPOCH: u32 = 18;
@@ -21,9 +21,9 @@ const EPOCHS_OF_DAY: u32 = 20;
 /// The UID of the subnet's owner, whose incentive is burned.
 const OWNER: usize = 20;
 
-struct Node {
-    key: NodeKey,
-    status: NodeStatus,
+struct SimulatedValidator {
+    key: WorkloadKey,
+    status: WorkloadStatus,
     sidecar: http::RequestsStatus,
     /// Epochs for which its vtrust stays down after an update.
     dip: u32,
@@ -34,7 +34,7 @@ struct Node {
 struct Fleet {
     rng: StdRng,
     chain: Metagraph,
-    nodes: Vec<Node>,
+    workloads: Vec<SimulatedValidator>,
     pending: PendingNotifications,
     now: Timestamp,
     /// Epochs for which the vtrust of all validators stays down.
@@ -53,13 +53,13 @@ impl Fleet {
         chain.neurons[OWNER].coldkey = [7; 32].into();
         chain.neurons[OWNER].validator_permit = false;
         chain.market.owner = Some([7; 32].into());
-        let node = |number| Node {
-            key: NodeKey {
+        let workload = |number| SimulatedValidator {
+            key: WorkloadKey {
                 kind: if number < 10 { Kind::Validator } else { Kind::Miner },
                 name: format!("n{number}"),
                 ..key()
             },
-            status: NodeStatus {
+            status: WorkloadStatus {
                 conditions: vec![
                     condition("Ready", "True", ""),
                     condition(if number < 10 { "WeightsCurrent" } else { "Serving" }, "True", ""),
@@ -71,18 +71,18 @@ impl Fleet {
                     ..<_>::default()
                 }),
                 netuid: Some(1),
-                ..NodeStatus::default()
+                ..WorkloadStatus::default()
             },
             sidecar: http::RequestsStatus::default(),
             dip: 0,
             gap: 0,
         };
-        let (rng, nodes, pending) =
-            (StdRng::seed_from_u64(seed), (0..20).map(node).collect(), PendingNotifications::new(Sent::new()));
+        let (rng, workloads, pending) =
+            (StdRng::seed_from_u64(seed), (0..20).map(workload).collect(), PendingNotifications::new(Sent::new()));
         Self {
             rng,
             chain,
-            nodes,
+            workloads,
             pending,
             now: Timestamp::UNIX_EPOCH,
             shared_dip: 0,
@@ -101,17 +101,17 @@ impl Fleet {
             if dip == 0 && rng.random_ratio(1, 100) { epochs + 1 } else { dip.saturating_sub(1) }
         };
         self.shared_dip = next_dip(self.shared_dip, 10);
-        for node in &mut self.nodes {
-            node.dip = next_dip(node.dip, 2);
-            node.gap = next_dip(node.gap, 4);
+        for workload in &mut self.workloads {
+            workload.dip = next_dip(workload.dip, 2);
+            workload.gap = next_dip(workload.gap, 4);
         }
         self.chain.neurons[OWNER].incentive = Score::from_f64(f64::from(self.burn_percent) / 100.0);
-        for (node, neuron) in self.nodes.iter().zip(&mut self.chain.neurons) {
-            let amount: u32 = if node.key.kind == Kind::Validator {
-                let own = rng.random_range(80..=100) / if node.dip > 1 { 2 } else { 1 };
+        for (workload, neuron) in self.workloads.iter().zip(&mut self.chain.neurons) {
+            let amount: u32 = if workload.key.kind == Kind::Validator {
+                let own = rng.random_range(80..=100) / if workload.dip > 1 { 2 } else { 1 };
                 neuron.vtrust = Score::from_f64(f64::from(own) / if self.shared_dip > 1 { 200.0 } else { 100.0 });
                 neuron.dividends = neuron.vtrust;
-                if node.gap <= 1 || neuron.last_update < 100_000 {
+                if workload.gap <= 1 || neuron.last_update < 100_000 {
                     neuron.last_update = self.chain.block;
                 }
                 own * 100
@@ -126,21 +126,21 @@ impl Fleet {
     /// Miners get from 0.1 to 40 requests in a step. They fail up to a fifth of them, and all of them in one step a day.
     /// Each has a blacklist, and visits of strangers.
     fn requests(&mut self) {
-        for (node, number) in self.nodes[10..].iter_mut().zip(0_u32..) {
+        for (workload, number) in self.workloads[10..].iter_mut().zip(0_u32..) {
             let has_fault = self.rng.random_ratio(1, STEPS_OF_EPOCH * EPOCHS_OF_DAY);
             let requests = if number < 3 {
                 self.rng.random_ratio(1, 10).into()
             } else {
                 self.rng.random_range(0..=number * number)
             };
-            let mut add = |name: &str| *node.sidecar.results.entry(name.into()).or_default() += 1;
+            let mut add = |name: &str| *workload.sidecar.results.entry(name.into()).or_default() += 1;
             for _ in 0..requests {
                 add(if has_fault || self.rng.random_ratio(number % 5, 20) { "500" } else { "answered" });
             }
             if requests > 0 {
                 add(if self.rng.random() { "blacklist" } else { "gate_missing_headers" });
             }
-            losses::count(node.status.requests.get_or_insert_default(), &node.sidecar, self.now);
+            losses::count(workload.status.requests.get_or_insert_default(), &workload.sidecar, self.now);
         }
     }
 
@@ -150,14 +150,14 @@ impl Fleet {
         self.chain.block = self.chain.last_step;
         self.chain_noise();
         fault(&mut self.chain);
-        for (node, neuron) in self.nodes.iter_mut().zip(&self.chain.neurons) {
+        for (workload, neuron) in self.workloads.iter_mut().zip(&self.chain.neurons) {
             let age = std::time::Duration::from_secs(self.chain.weights_age(neuron) * problems::BLOCK_SECONDS);
             let last_weights_time = Some(whole_seconds(self.now - age));
             let status = NeuronStatus { last_weights_time, ..neuron_status(neuron, &self.chain) };
-            node.status.neuron = Some(weights::with_due(status, &self.chain, node.status.watchdog.as_ref()));
+            workload.status.neuron = Some(weights::with_due(status, &self.chain, workload.status.watchdog.as_ref()));
             week::add_epoch(
-                node.status.week.get_or_insert_default(),
-                node.key.kind,
+                workload.status.week.get_or_insert_default(),
+                workload.key.kind,
                 (&self.chain, neuron),
                 Some(self.disk_percent),
                 self.now,
@@ -172,9 +172,9 @@ impl Fleet {
 
     fn tell(&mut self) {
         let (now, mut topics) = (self.now, Vec::new());
-        for node in &mut self.nodes {
-            node.status.problems = problems::rank(&node.status, node.key.kind == Kind::Validator, now);
-            topics.push(pending::topics(&node.key, &node.status, now));
+        for workload in &mut self.workloads {
+            workload.status.problems = problems::rank(&workload.status, workload.key.kind == Kind::Validator, now);
+            topics.push(pending::topics(&workload.key, &workload.status, now));
         }
         if let Some(message) = self.pending.next(&topics, now, |_| None) {
             self.messages.push(message.text.clone());
@@ -182,8 +182,8 @@ impl Fleet {
         }
         if daily::is_due(time(6, 0, 0, 0), self.pending.sent(), now) {
             let mut daily = Daily::default();
-            for node in &self.nodes {
-                daily.add(&node.key, &node.status, now);
+            for workload in &self.workloads {
+                daily.add(&workload.key, &workload.status, now);
             }
             if let Some(message) = daily.message(now) {
                 self.mornings.push(message.text.clone());
@@ -225,11 +225,11 @@ fn healthy_month_has_a_message_each_morning_and_at_most_one_other() {
 fn late_weights_are_shown_early_and_notified_at_half_of_the_cutoff_or_in_a_trial() {
     for (phase, expected) in [(Phase::Working, 7), (Phase::OnTrial, 2)] {
         let mut fleet = Fleet::new(0).days(1);
-        fleet.nodes[0].status.phase = Some(phase);
+        fleet.workloads[0].status.phase = Some(phase);
         let last_weights = fleet.chain.block + 360;
         let notified = (0..20).find(|age| {
             fleet.epoch(|chain| chain.neurons[0].last_update = last_weights);
-            assert_eq!(!fleet.nodes[0].status.problems.is_empty(), *age >= 2);
+            assert_eq!(!fleet.workloads[0].status.problems.is_empty(), *age >= 2);
             fleet.messages.iter().any(|text| text.contains("n0 needs attention (WeightsLate)"))
         });
         assert_eq!(notified, Some(expected), "{phase:?}");
@@ -241,11 +241,11 @@ fn real_faults_are_notified_during_a_burn() {
     let mut fleet = Fleet::new(0).days(5);
     fleet.burn_percent = 92;
     fleet.disk_percent = 91.0;
-    fleet.nodes[1].status.conditions[0] = condition("Ready", "False", "PodFailing");
+    fleet.workloads[1].status.conditions[0] = condition("Ready", "False", "PodFailing");
     fleet.epoch(|_| {});
     assert!(fleet.messages.concat().contains("n1 is failing (PodFailing)"), "{:#?}", fleet.messages);
     for _ in 0..EPOCHS_OF_DAY / 2 {
-        *fleet.nodes[10].sidecar.results.entry("404".into()).or_default() += 500;
+        *fleet.workloads[10].sidecar.results.entry("404".into()).or_default() += 500;
         fleet.epoch(|chain| {
             chain.neurons[0].total_stake = "100".parse().unwrap();
             chain.neurons[0].emission = "2".parse().unwrap();
@@ -314,12 +314,13 @@ impl Fleet {
 
     /// The messages about weights, and the validators that report a problem with them.
     fn weights_alarms(&self) -> Vec<String> {
-        let has_problem = |node: &&Node| {
-            let neuron = self.chain.neurons.iter().find(|neuron| node.key.name == format!("n{}", neuron.uid)).unwrap();
+        let has_problem = |workload: &&SimulatedValidator| {
+            let neuron =
+                self.chain.neurons.iter().find(|neuron| workload.key.name == format!("n{}", neuron.uid)).unwrap();
             let of_health_check = problems::chain::at_block(&self.chain, neuron);
-            node.status.problems.iter().chain(&of_health_check).any(problems::Problem::is_symptom)
+            workload.status.problems.iter().chain(&of_health_check).any(problems::Problem::is_symptom)
         };
-        let reporting = self.nodes[..10].iter().filter(has_problem).map(|node| node.key.name.clone());
+        let reporting = self.workloads[..10].iter().filter(has_problem).map(|workload| workload.key.name.clone());
         self.messages.iter().filter(|text| text.contains("(Weights")).cloned().chain(reporting).collect()
     }
 }
@@ -333,11 +334,11 @@ fn healthy_validators_on_unusual_subnets_cause_no_alarm_and_a_stopped_one_does()
         if let Unusual::CutoffOfOneEpoch = subnet {
             fleet.chain.limits.activity_cutoff = 360;
         }
-        for node in &mut fleet.nodes {
-            node.status.watchdog.as_mut().unwrap().mechanisms = Some(vec![0]);
+        for workload in &mut fleet.workloads {
+            workload.status.watchdog.as_mut().unwrap().mechanisms = Some(vec![0]);
         }
         // A trial makes late weights urgent.
-        fleet.nodes[1].status.phase = Some(Phase::OnTrial);
+        fleet.workloads[1].status.phase = Some(Phase::OnTrial);
         for _ in 0..2 * EPOCHS_OF_DAY {
             fleet.unusual_epoch(subnet, false);
             assert_eq!(fleet.weights_alarms(), [""; 0], "{subnet:?}");

@@ -10,12 +10,12 @@ use crds::redact::Redactor;
 use crds::v1alpha1::conditions::reason;
 use crds::v1alpha1::problems::{self, Health, Problem};
 use crds::v1alpha1::week::{EarningsFall, Week};
-use crds::v1alpha1::{NodeStatus, Outcome, Phase, RevisionStatus};
+use crds::v1alpha1::{Outcome, Phase, RevisionStatus, WorkloadStatus};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
 use super::sent::{DAILY, Record, Sent};
-use crate::model::node::NodeKey;
+use crate::model::workload::WorkloadKey;
 
 /// With the time until a sidecar notices a dead server, a message takes less than five minutes.
 const WAIT: SignedDuration = SignedDuration::from_mins(3);
@@ -37,9 +37,9 @@ const WORKS_AGAIN: &str = "works again";
 
 /// What can be said about a node.
 pub(super) struct Topics {
-    key: NodeKey,
+    key: WorkloadKey,
     /// Such as `miner default/a`.
-    node: String,
+    workload: String,
     /// The problems that are worth a message.
     problems: Vec<Problem>,
     /// The reasons of all problems that have not ended.
@@ -56,11 +56,11 @@ struct Change {
     sentence: String,
 }
 
-pub(super) fn name(key: &NodeKey) -> String {
+pub(super) fn name(key: &WorkloadKey) -> String {
     format!("{} {}/{}", key.kind.as_str(), key.namespace, key.name)
 }
 
-pub(super) fn topics(key: &NodeKey, status: &NodeStatus, now: Timestamp) -> Topics {
+pub(super) fn topics(key: &WorkloadKey, status: &WorkloadStatus, now: Timestamp) -> Topics {
     let (mut pending, mut is_starting, mut is_unsettled) = (Vec::new(), false, false);
     for problem in &status.problems {
         match (problem.health, &*problem.reason) {
@@ -88,11 +88,11 @@ pub(super) fn topics(key: &NodeKey, status: &NodeStatus, now: Timestamp) -> Topi
     if status.week.as_ref().is_some_and(|week| week.earnings_fall.is_some()) {
         open.push(problems::EARNINGS_FELL.into());
     }
-    Topics { key: key.clone(), node: name(key), problems: pending, open, is_unsettled, change: change(status, now) }
+    Topics { key: key.clone(), workload: name(key), problems: pending, open, is_unsettled, change: change(status, now) }
 }
 
 /// Whether an unpaid miner has only missed some epochs, as many do now and then.
-fn is_usual_gap(status: &NodeStatus) -> bool {
+fn is_usual_gap(status: &WorkloadStatus) -> bool {
     let Some(week) = &status.week else { return false };
     let is_habit = !week.baseline.is_empty() && week.earnings_fall.as_ref().is_none_or(EarningsFall::is_shared);
     let epochs = if is_habit { GAP_EPOCHS_MAX } else { problems::LOW_EPOCHS as usize };
@@ -104,7 +104,7 @@ fn is_usual_gap(status: &NodeStatus) -> bool {
 }
 
 /// Real validators often skip a few epochs and recover, which costs almost nothing. The usual age limit still leaves eight hours to act.
-fn can_weights_wait(status: &NodeStatus, now: Timestamp) -> bool {
+fn can_weights_wait(status: &WorkloadStatus, now: Timestamp) -> bool {
     if matches!(status.phase, Some(Phase::OnTrial | Phase::RollbackOnTrial)) {
         return false;
     }
@@ -113,7 +113,7 @@ fn can_weights_wait(status: &NodeStatus, now: Timestamp) -> bool {
     age.zip(neuron.weights_age_limit()).is_some_and(|(age, limit)| age <= limit)
 }
 
-fn change(status: &NodeStatus, now: Timestamp) -> Option<Change> {
+fn change(status: &WorkloadStatus, now: Timestamp) -> Option<Change> {
     let is_update = |entry: &RevisionStatus| entry.result == Outcome::Proven && entry.change.has_release();
     let results = status.history.iter().filter(|entry| entry.result.is_barred() || is_update(entry));
     let (time, entry) =
@@ -168,11 +168,11 @@ impl PendingNotifications {
     /// The message that is due. It stays due until [`Self::confirm`]. `resource` returns a node's resource, whose secrets it must not quote.
     pub(super) fn next(
         &mut self,
-        nodes: &[Topics],
+        workloads: &[Topics],
         now: Timestamp,
-        resource: impl Fn(&NodeKey) -> Option<Value>,
+        resource: impl Fn(&WorkloadKey) -> Option<Value>,
     ) -> Option<Message> {
-        self.forget(nodes);
+        self.forget(workloads);
         let before = std::mem::take(&mut self.waiting);
         let mut age = |name: &str| {
             let since = before.get(name).copied().unwrap_or(now);
@@ -180,7 +180,7 @@ impl PendingNotifications {
             now.duration_since(since)
         };
         let mut items = Vec::new();
-        for topics in nodes {
+        for topics in workloads {
             items.extend(new_problems(topics, &self.sent, now, &mut age));
             items.extend(ended_problems(topics, &self.sent, &mut age));
             items.extend(new_change(topics, &self.sent, now, &mut age));
@@ -197,19 +197,19 @@ impl PendingNotifications {
             redactor.strip(&mut resource(&item.topics.key).unwrap_or_default());
             item.sentence = redactor.text(&item.sentence);
         }
-        items.sort_by_cached_key(|item| (item.health, item.sentence.clone(), item.topics.node.clone()));
+        items.sort_by_cached_key(|item| (item.health, item.sentence.clone(), item.topics.workload.clone()));
         let paragraphs = items.chunk_by(|one, other| one.sentence == other.sentence).map(|same| {
-            let mut nodes: Vec<&str> = same.iter().map(|item| &*item.topics.node).collect();
-            nodes.dedup();
-            paragraph(&nodes, &same[0].sentence)
+            let mut workloads: Vec<&str> = same.iter().map(|item| &*item.topics.workload).collect();
+            workloads.dedup();
+            paragraph(&workloads, &same[0].sentence)
         });
         let text = paragraphs.collect::<Vec<_>>().join("\n\n");
         Some(Message { text, records: items.into_iter().map(|item| (item.name, item.record)).collect() })
     }
 
     /// Forgets the nodes that are gone, and falls of earnings that have ended. Those can end because they have become usual.
-    fn forget(&mut self, nodes: &[Topics]) {
-        let by_name: HashMap<&str, &Topics> = nodes.iter().map(|topics| (&*topics.node, topics)).collect();
+    fn forget(&mut self, workloads: &[Topics]) {
+        let by_name: HashMap<&str, &Topics> = workloads.iter().map(|topics| (&*topics.workload, topics)).collect();
         self.sent.retain(|name, _| {
             let Some((end, _)) = name.match_indices(' ').nth(1) else { return name == DAILY };
             let is_fall = name.ends_with(problems::EARNINGS_FELL);
@@ -221,8 +221,8 @@ impl PendingNotifications {
 
     pub(super) fn confirm(&mut self, message: Message) {
         for (name, record) in message.records {
-            if let Some((node, _)) = name.split_once(" problem ") {
-                self.waiting.remove(node);
+            if let Some((workload, _)) = name.split_once(" problem ") {
+                self.waiting.remove(workload);
             }
             self.waiting.remove(&name);
             match record {
@@ -243,14 +243,14 @@ fn new_problems<'a>(
     let first_failure = topics.problems.iter().find(|problem| problem.health == Health::Failing);
     let mut items = Vec::new();
     for problem in &topics.problems {
-        let name = format!("{} problem {}", topics.node, problem.reason);
+        let name = format!("{} problem {}", topics.workload, problem.reason);
         let value = format!("{:?}", problem.health);
         let is_same = |told: &&Record| {
             (told.value == value || told.is_failure()) && (told.cause.is_none() || told.cause == problem.cause)
         };
         let mut sentence = problem.sentence(problem.health);
         let age = match sent.get(&name).filter(is_same) {
-            None => age(&topics.node),
+            None => age(&topics.workload),
             Some(told) if first_failure == Some(problem) && now >= told.time + REPEAT_TO_JOIN => {
                 sentence = format!("is still failing ({}): {}", problem.reason, problem.message);
                 if now >= told.time + REPEAT { WAIT } else { WAIT_TO_JOIN }
@@ -267,7 +267,7 @@ fn ended_problems<'a>(topics: &'a Topics, sent: &Sent, age: &mut impl FnMut(&str
     if topics.is_unsettled {
         return Vec::new();
     }
-    let prefix = format!("{} problem ", topics.node);
+    let prefix = format!("{} problem ", topics.workload);
     let told =
         sent.range(prefix.clone()..).map_while(|(name, record)| Some((name, name.strip_prefix(&prefix)?, record)));
     let ended: Vec<_> = told.filter(|(_, reason, _)| topics.open.iter().all(|open| open != reason)).collect();
@@ -287,7 +287,7 @@ fn new_change<'a>(
     age: &mut impl FnMut(&str) -> SignedDuration,
 ) -> Option<Item<'a>> {
     let Change { revision, result, health, sentence } = topics.change.as_ref()?;
-    let (name, value) = (format!("{} change", topics.node), format!("{revision} {result}"));
+    let (name, value) = (format!("{} change", topics.workload), format!("{revision} {result}"));
     if sent.get(&name).is_some_and(|told| told.value == value) {
         return None;
     }
@@ -296,10 +296,10 @@ fn new_change<'a>(
 }
 
 /// A line break in the text of a log could forge the news of another node.
-fn paragraph(nodes: &[&str], sentence: &str) -> String {
+fn paragraph(workloads: &[&str], sentence: &str) -> String {
     let sentence: String =
         sentence.chars().take(SENTENCE_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect();
-    let (first, others) = (nodes[0], &nodes[1..]);
+    let (first, others) = (workloads[0], &workloads[1..]);
     match others.len() {
         0 => format!("{first} {sentence}"),
         1..=NAMES_MAX => format!("{first} {sentence}\nAlso: {}", others.join(", ")),

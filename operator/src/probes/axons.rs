@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cluster::stores::Stores;
 use crate::cluster::triggers::Triggers;
-use crate::model::node::NodeKey;
+use crate::model::workload::WorkloadKey;
 
 /// Time between two connections to an axon.
 const INTERVAL: Duration = Duration::from_mins(1);
@@ -24,11 +24,11 @@ const CONCURRENCY: usize = 32;
 
 /// Whether each published axon accepts connections.
 #[derive(Default)]
-pub(crate) struct Axons(Mutex<HashMap<NodeKey, bool>>);
+pub(crate) struct Axons(Mutex<HashMap<WorkloadKey, bool>>);
 
 impl Axons {
     /// Result of the last connection; `None` if the node has no axon on the chain, or before the first connection.
-    pub(crate) fn is_reachable(&self, key: &NodeKey) -> Option<bool> {
+    pub(crate) fn is_reachable(&self, key: &WorkloadKey) -> Option<bool> {
         self.0.lock().get(key).copied()
     }
 
@@ -40,7 +40,7 @@ impl Axons {
             loop {
                 rounds.tick().await;
                 for key in self.connect_to_all(published(stores)).await {
-                    triggers.node(&key);
+                    triggers.workload(&key);
                 }
             }
         };
@@ -48,8 +48,8 @@ impl Axons {
     }
 
     /// Returns the nodes whose result has changed.
-    async fn connect_to_all(&self, axons: Vec<(NodeKey, SocketAddr, bool)>) -> Vec<NodeKey> {
-        let connect = async |(key, address, allow_private): (NodeKey, SocketAddr, bool)| {
+    async fn connect_to_all(&self, axons: Vec<(WorkloadKey, SocketAddr, bool)>) -> Vec<WorkloadKey> {
+        let connect = async |(key, address, allow_private): (WorkloadKey, SocketAddr, bool)| {
             // Every neuron chooses its own address, so the address can be one of another machine in this network.
             let allowed = check_public_ip("axon", address.ip(), allow_private).is_ok();
             let connected = allowed && matches!(timeout(DEADLINE, TcpStream::connect(address)).await, Ok(Ok(_)));
@@ -63,14 +63,14 @@ impl Axons {
 }
 
 /// The published axons, and whether their Networks allow private addresses.
-fn published(stores: &Stores) -> Vec<(NodeKey, SocketAddr, bool)> {
+fn published(stores: &Stores) -> Vec<(WorkloadKey, SocketAddr, bool)> {
     let networks = stores.all_networks();
     let allows = |name: &str| {
         let network = networks.iter().find(|network| network.metadata.name.as_deref() == Some(name));
         network.is_some_and(|network| network.spec.allows_private_addresses())
     };
     let mut axons = Vec::new();
-    stores.visit_nodes(|key, network, status| {
+    stores.visit_workloads(|key, network, status| {
         let axon = status.neuron.as_ref().and_then(|neuron| neuron.axon.as_ref()?.endpoint.parse().ok());
         axons.extend(axon.map(|address| (key.clone(), address, allows(network))));
     });

@@ -9,8 +9,8 @@ use kube::ResourceExt as _;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::model::node::NodeKey;
 use crate::model::replicas::LeaseState;
+use crate::model::workload::WorkloadKey;
 
 /// A sidecar that works has renewed its Lease within this time.
 const RENEWED_WITHIN: Duration = Duration::from_secs(20);
@@ -19,7 +19,7 @@ const GAP_MAX: Duration = Duration::from_secs(5);
 
 /// The Leases of pods that may be lost.
 #[derive(Default)]
-pub(crate) struct Leases(Mutex<HashMap<NodeKey, Sighting>>);
+pub(crate) struct Leases(Mutex<HashMap<WorkloadKey, Sighting>>);
 
 struct Sighting {
     version: Option<String>,
@@ -31,15 +31,15 @@ struct Sighting {
 
 impl Leases {
     /// Records a read of a node's Lease.
-    pub(crate) fn observe(&self, node: &NodeKey, lease: Option<&Lease>, now: Timestamp) -> LeaseState {
+    pub(crate) fn observe(&self, workload: &WorkloadKey, lease: Option<&Lease>, now: Timestamp) -> LeaseState {
         let version = lease.and_then(kube::ResourceExt::resource_version);
         let mut sightings = self.0.lock();
-        let before = sightings.remove(node).filter(|before| before.version == version);
+        let before = sightings.remove(workload).filter(|before| before.version == version);
         let is_released = before.as_ref().is_some_and(|before| before.is_released);
         let unchanged_for =
             before.map_or(Duration::ZERO, |before| before.unchanged_for + before.last_read.elapsed().min(GAP_MAX));
         sightings.insert(
-            node.clone(),
+            workload.clone(),
             Sighting { version: version.clone(), last_read: Instant::now(), unchanged_for, is_released },
         );
 
@@ -57,16 +57,16 @@ impl Leases {
 
     /// Records the version that the operator's own release has written. It is no renewal, so the wait does not begin again if the
     /// next step of the failover fails.
-    pub(crate) fn note_release(&self, node: &NodeKey, version: String) {
-        if let Some(sighting) = self.0.lock().get_mut(node) {
+    pub(crate) fn note_release(&self, workload: &WorkloadKey, version: String) {
+        if let Some(sighting) = self.0.lock().get_mut(workload) {
             sighting.version = Some(version);
             sighting.is_released = true;
         }
     }
 
     /// The node's pod is not suspected any more.
-    pub(crate) fn forget(&self, node: &NodeKey) {
-        self.0.lock().remove(node);
+    pub(crate) fn forget(&self, workload: &WorkloadKey) {
+        self.0.lock().remove(workload);
     }
 }
 

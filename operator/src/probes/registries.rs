@@ -25,7 +25,7 @@ use tokio_util::task::AbortOnDropHandle;
 pub(crate) use self::credentials::PullSecrets;
 use crate::cluster::triggers::Triggers;
 use crate::model::feed::{Feed, FeedProblem, Protocol, Release};
-use crate::model::node::NodeKey;
+use crate::model::workload::WorkloadKey;
 use crate::probes::chains::Chains;
 
 /// Time limit of a check, with all pages of tags.
@@ -66,7 +66,7 @@ pub(crate) struct Checks {
 
 /// A node that follows a feed.
 pub(crate) struct Follower<'a> {
-    pub(crate) key: &'a NodeKey,
+    pub(crate) key: &'a WorkloadKey,
     pub(crate) network: &'a str,
     pub(crate) interval: Duration,
     /// A request of the user for the newest release. Each new value starts a check.
@@ -83,9 +83,9 @@ struct Entry {
     failures: u32,
     running: Option<AbortOnDropHandle<()>>,
     /// The Network of each node, and when it asked last.
-    followers: HashMap<NodeKey, (String, Instant)>,
+    followers: HashMap<WorkloadKey, (String, Instant)>,
     /// The last request of each node.
-    requests: HashMap<NodeKey, String>,
+    requests: HashMap<WorkloadKey, String>,
 }
 
 #[derive(Default)]
@@ -164,7 +164,7 @@ impl Registries {
                 limited.insert(feed.registry.clone(), (until, problem.clone()));
             }
             (entry.answer, entry.checked_at, entry.running) = (Some(answer), Some(Instant::now()), None);
-            entry.followers.keys().for_each(|follower| triggers.node(follower));
+            entry.followers.keys().for_each(|follower| triggers.workload(follower));
         }))
     }
 
@@ -173,7 +173,7 @@ impl Registries {
         for entry in self.state.lock().feeds.values_mut().filter(|entry| entry.failures == 0) {
             for (follower, _) in entry.followers.iter().filter(|(_, (of, _))| of == network) {
                 entry.checked_at = None;
-                self.triggers.node(follower);
+                self.triggers.workload(follower);
             }
         }
     }
@@ -184,7 +184,7 @@ impl Registries {
         state.limited.retain(|_, (until, _)| *until > Instant::now());
         state.feeds.retain(|_, entry| {
             entry.followers.retain(|_, (_, asked)| asked.elapsed() < FOLLOWER_TTL);
-            entry.requests.retain(|node, _| entry.followers.contains_key(node));
+            entry.requests.retain(|workload, _| entry.followers.contains_key(workload));
             !entry.followers.is_empty()
         });
         let mut networks: Vec<_> = state
@@ -256,7 +256,7 @@ mod tests {
                     selector,
                     protocol: Protocol::Https,
                 };
-                let key = NodeKey { name: name.into(), ..key() };
+                let key = WorkloadKey { name: name.into(), ..key() };
                 registries.newest(
                     &feed,
                     None,
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn nodes_share_a_check_and_a_version_key_starts_one() {
+    async fn workloads_share_a_check_and_a_version_key_starts_one() {
         assert_eq!(checks(&["x"], None, 45).await, [0, 20, 40, 45, 65, 85]);
     }
 

@@ -12,7 +12,7 @@ use sidecar_client::{Address, Client};
 use sidecar_util::http::{GroupStatus, ServingStatus, StatusBody};
 use tokio_util::sync::CancellationToken;
 
-use crate::model::node::{NodeKey, NodeObject};
+use crate::model::workload::{Workload, WorkloadKey};
 
 /// A change of role is seen this much later at the most.
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
@@ -53,9 +53,9 @@ impl PollResult {
     }
 
     /// The verdict on a miner's axon. A sidecar or a pod of an earlier release has none, and a pod keeps its port when the spec changes.
-    pub(crate) fn serving(&self, node: &NodeObject) -> Option<&ServingStatus> {
+    pub(crate) fn serving(&self, workload: &Workload) -> Option<&ServingStatus> {
         let verdict = self.body()?.serving.as_ref()?;
-        (node.serves_axon() && i32::from(verdict.port) == node.spec.axon.program_port()).then_some(verdict)
+        (workload.serves_axon() && i32::from(verdict.port) == workload.spec.axon.program_port()).then_some(verdict)
     }
 }
 
@@ -63,11 +63,11 @@ impl PollResult {
 pub(crate) type PollFn = Arc<dyn Fn(SocketAddr) -> BoxFuture<'static, Option<StatusBody>> + Send + Sync>;
 
 /// Called when the status of a sidecar has changed.
-pub(crate) type OnStatusChange = Arc<dyn Fn(&NodeKey) + Send + Sync>;
+pub(crate) type OnStatusChange = Arc<dyn Fn(&WorkloadKey) + Send + Sync>;
 
 /// The sidecars of all running pods.
 pub(crate) struct Sidecars {
-    known: Mutex<HashMap<NodeKey, Sidecar>>,
+    known: Mutex<HashMap<WorkloadKey, Sidecar>>,
     poll: PollFn,
     on_change: OnStatusChange,
 }
@@ -78,7 +78,7 @@ impl Sidecars {
     }
 
     /// Where a node's sidecar is from now on; `None` when its pod has no address.
-    pub(crate) fn locate(&self, key: &NodeKey, address: Option<SocketAddr>) {
+    pub(crate) fn locate(&self, key: &WorkloadKey, address: Option<SocketAddr>) {
         let mut known = self.known.lock();
         match address {
             None => drop(known.remove(key)),
@@ -90,7 +90,7 @@ impl Sidecars {
     }
 
     /// The result of the last poll of a node's sidecar.
-    pub(crate) fn last_poll(&self, key: &NodeKey) -> PollResult {
+    pub(crate) fn last_poll(&self, key: &WorkloadKey) -> PollResult {
         self.known.lock().get(key).map_or(PollResult::Unreachable, |sidecar| sidecar.result.clone())
     }
 
@@ -99,7 +99,7 @@ impl Sidecars {
         let mut rounds = tokio::time::interval(ROUND_INTERVAL);
         rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         while stop.run_until_cancelled(rounds.tick()).await.is_some() {
-            let targets: Vec<(NodeKey, SocketAddr)> =
+            let targets: Vec<(WorkloadKey, SocketAddr)> =
                 self.known.lock().iter().map(|(key, known)| (key.clone(), known.address)).collect();
             futures::stream::iter(targets)
                 .for_each_concurrent(CONCURRENCY, |(key, address)| self.poll(key, address))
@@ -107,7 +107,7 @@ impl Sidecars {
         }
     }
 
-    async fn poll(&self, key: NodeKey, address: SocketAddr) {
+    async fn poll(&self, key: WorkloadKey, address: SocketAddr) {
         let result = (self.poll)(address).await;
         if self.remember(&key, address, result) {
             (self.on_change)(&key);
@@ -115,7 +115,7 @@ impl Sidecars {
     }
 
     /// Stores a response, or drops the last one after too many failures. Returns whether the node must be reconciled.
-    fn remember(&self, key: &NodeKey, address: SocketAddr, result: Option<StatusBody>) -> bool {
+    fn remember(&self, key: &WorkloadKey, address: SocketAddr, result: Option<StatusBody>) -> bool {
         let mut known = self.known.lock();
         let Some(sidecar) = known.get_mut(key).filter(|sidecar| sidecar.address == address) else { return false };
         sidecar.failures = if result.is_some() { 0 } else { sidecar.failures.saturating_add(1) };

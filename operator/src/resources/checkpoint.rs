@@ -10,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use super::mounts::{DATA_VOLUME, is_not_root};
 use super::pod::SOCKET_ENV;
 use super::sidecar::{SOCKET_DIR, SOCKET_VOLUME, mount};
-use crate::model::node::NodeObject;
+use crate::model::workload::Workload;
 
 pub(super) const RESTORE: &str = "mycelium-restore";
 const SAVE: &str = "mycelium-checkpoint";
@@ -22,8 +22,8 @@ pub(super) fn is_own(container: &Container) -> bool {
 }
 
 /// The init containers that follow the sidecar.
-pub(super) fn containers(node: &NodeObject, spec: &PodSpec, sidecar: &Container) -> Vec<Container> {
-    let Some(checkpoint) = node.spec.checkpoint() else { return Vec::new() };
+pub(super) fn containers(workload: &Workload, spec: &PodSpec, sidecar: &Container) -> Vec<Container> {
+    let Some(checkpoint) = workload.spec.checkpoint() else { return Vec::new() };
     let socket =
         EnvVar { name: SOCKET_ENV.into(), value: Some(format!("{SOCKET_DIR}/sidecar.sock")), value_from: None };
     // A checkpoint is in memory as files, as an archive, and in requests.
@@ -39,7 +39,7 @@ pub(super) fn containers(node: &NodeObject, spec: &PodSpec, sidecar: &Container)
             limits: Some([("memory".into(), limit.clone())].into()),
             claims: None,
         }),
-        ..with_state(node, spec, sidecar)
+        ..with_state(workload, spec, sidecar)
     };
     let save = [
         "save".to_owned(),
@@ -53,21 +53,21 @@ pub(super) fn containers(node: &NodeObject, spec: &PodSpec, sidecar: &Container)
 }
 
 /// A container with the sidecar's image that can read and write the program's files.
-pub(super) fn with_state(node: &NodeObject, spec: &PodSpec, sidecar: &Container) -> Container {
+pub(super) fn with_state(workload: &Workload, spec: &PodSpec, sidecar: &Container) -> Container {
     Container {
         image: sidecar.image.clone(),
         image_pull_policy: sidecar.image_pull_policy.clone(),
         volume_mounts: Some(vec![mount(DATA_VOLUME, DIR, false)]),
-        security_context: Some(security_context(node, spec, sidecar)),
+        security_context: Some(security_context(workload, spec, sidecar)),
         termination_message_policy: sidecar.termination_message_policy.clone(),
         ..Container::default()
     }
 }
 
 /// The user of the program if the template names one. Otherwise root, because the operator cannot see the user of an image.
-fn security_context(node: &NodeObject, spec: &PodSpec, sidecar: &Container) -> SecurityContext {
+fn security_context(workload: &Workload, spec: &PodSpec, sidecar: &Container) -> SecurityContext {
     let restricted = sidecar.security_context.clone().unwrap_or_default();
-    let names = node.spec.programs(spec);
+    let names = workload.spec.programs(spec);
     let program = spec.containers.iter().find(|container| names.contains(&container.name));
     let of_pod = spec.security_context.as_ref().map(|security| (security.run_as_user, security.run_as_non_root));
     if let Some(program) = program.filter(|program| is_not_root(program, of_pod)) {

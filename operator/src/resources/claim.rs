@@ -22,12 +22,12 @@ use sidecar_util::access::SIZE_MIB_DEFAULT;
 use super::mounts::DATA_VOLUME;
 use super::owned_meta;
 use super::sidecar::{STATE_VOLUME, store_mib};
-use crate::model::node::{Kind, NodeKey, NodeObject};
 use crate::model::replicas::Volume;
+use crate::model::workload::{Kind, Workload, WorkloadKey};
 use crate::model::{labels, quantity};
 
 /// Name of the claim of a hotkey that is not the node's first one.
-pub(crate) fn later_name(key: &NodeKey, hotkey: &Hotkey) -> String {
+pub(crate) fn later_name(key: &WorkloadKey, hotkey: &Hotkey) -> String {
     let digest = Sha256::digest(hotkey.to_string());
     format!("{}-{}", key.claim_name(), hex::encode(&digest[..5]))
 }
@@ -55,7 +55,7 @@ fn claim_of<'a>(pod: &'a Pod, volume: &str) -> Option<&'a str> {
 const PROGRAM_PREFIX: &str = crds::v1alpha1::files::DATA_CLAIM_PREFIX;
 
 /// Name of the claim for `spec.state`.
-pub(crate) fn program_name(key: &NodeKey) -> String {
+pub(crate) fn program_name(key: &WorkloadKey) -> String {
     format!("{PROGRAM_PREFIX}{}", key.object_name())
 }
 
@@ -65,39 +65,46 @@ pub(crate) fn is_of_program(claim: &PersistentVolumeClaim) -> bool {
 }
 
 /// The claim for `spec.state`.
-pub(crate) fn program_claim(node: &NodeObject, volume: Option<&Volume>) -> Option<PersistentVolumeClaim> {
-    let state = node.spec.state.as_ref()?;
-    let class = state.storage_class_name.clone().or_else(|| node.spec.storage.storage_class_name.clone());
-    let name = format!("{}{}", program_name(&node.key), volume.map_or("", |volume| &volume.suffix));
-    Some(build(node, owned_meta(node, name), volume.and_then(|volume| volume.claim.as_ref()), &state.size, class))
+pub(crate) fn program_claim(workload: &Workload, volume: Option<&Volume>) -> Option<PersistentVolumeClaim> {
+    let state = workload.spec.state.as_ref()?;
+    let class = state.storage_class_name.clone().or_else(|| workload.spec.storage.storage_class_name.clone());
+    let name = format!("{}{}", program_name(&workload.key), volume.map_or("", |volume| &volume.suffix));
+    Some(build(
+        workload,
+        owned_meta(workload, name),
+        volume.and_then(|volume| volume.claim.as_ref()),
+        &state.size,
+        class,
+    ))
 }
 
 /// The claim of a hotkey.
 pub(crate) fn claim(
-    node: &NodeObject,
+    workload: &Workload,
     network: &Network,
     live: Option<&PersistentVolumeClaim>,
     name: &str,
     hotkey: &Hotkey,
 ) -> PersistentVolumeClaim {
-    let storage = &node.spec.storage;
-    let mut meta = owned_meta(node, name.to_owned());
+    let storage = &workload.spec.storage;
+    let mut meta = owned_meta(workload, name.to_owned());
     let labels = meta.labels.get_or_insert_default();
     labels.insert(labels::HOTKEY.into(), hotkey.to_string());
     // A Network that was deleted and created again finds its group by this label. Nobody would found a group that was only
     // named, so such a group gets none.
     let recorded = network.status.as_ref().and_then(|status| status.group.as_ref()).filter(|group| group.bootstrapped);
     let recorded = recorded.map(|group| group.cluster_id.clone());
-    let group =
-        recorded.or_else(|| live?.labels().get(labels::GROUP).cloned()).filter(|_| node.key.kind == Kind::Validator);
+    let group = recorded
+        .or_else(|| live?.labels().get(labels::GROUP).cloned())
+        .filter(|_| workload.key.kind == Kind::Validator);
     labels.extend(group.map(|group| (labels::GROUP.to_owned(), group)));
-    build(node, meta, live, &size(node, network), storage.storage_class_name.clone())
+    build(workload, meta, live, &size(workload, network), storage.storage_class_name.clone())
 }
 
 /// The API server fills in the default of `storage.size`, so this value counts as not set. It then grows with the store, which needs
 /// space for its log, its snapshots and the scheduled backups.
-fn size(node: &NodeObject, network: &Network) -> Quantity {
-    let (own, store_mib) = (&node.spec.storage.size, store_mib(node, network));
+fn size(workload: &Workload, network: &Network) -> Quantity {
+    let (own, store_mib) = (&workload.spec.storage.size, store_mib(workload, network));
     if *own != StorageSpec::default().size || store_mib == SIZE_MIB_DEFAULT {
         return own.clone();
     }
@@ -106,7 +113,7 @@ fn size(node: &NodeObject, network: &Network) -> Quantity {
 
 /// The claim belongs to the node only where it is to go with it: a volume that is to stay has no owner.
 fn build(
-    node: &NodeObject,
+    workload: &Workload,
     mut meta: ObjectMeta,
     live: Option<&PersistentVolumeClaim>,
     wanted: &Quantity,
@@ -118,7 +125,7 @@ fn build(
     let size = size.filter(|size| quantity::value(size) >= quantity::value(wanted)).unwrap_or(wanted);
     // Argo CD prunes an object without an owner if this label has the name of an application.
     meta.labels.get_or_insert_default().remove(labels::INSTANCE);
-    let metadata = match node.spec.storage.retention {
+    let metadata = match workload.spec.storage.retention {
         StorageRetention::Delete => meta,
         StorageRetention::Retain => ObjectMeta { owner_references: None, ..meta },
     };

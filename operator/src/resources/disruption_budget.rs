@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::{Resource as _, ResourceExt as _};
 
 use crate::model::labels;
-use crate::model::node::Kind;
+use crate::model::workload::Kind;
 
 /// Name of a Network's budget.
 pub(crate) fn name(network: &str) -> String {

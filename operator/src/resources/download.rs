@@ -14,7 +14,7 @@ use serde_json::json;
 use super::pod::hash;
 use super::{owned_meta, preparation};
 use crate::model::labels;
-use crate::model::node::{NodeKey, NodeObject};
+use crate::model::workload::{Workload, WorkloadKey};
 
 /// By the name of an image, or of a commit.
 pub(crate) type Pulls = BTreeMap<String, Pull>;
@@ -33,12 +33,12 @@ impl Pull {
     }
 }
 
-pub(crate) fn name(key: &NodeKey) -> String {
+pub(crate) fn name(key: &WorkloadKey) -> String {
     format!("download-{}", key.object_name())
 }
 
 /// `next` is the pod that needs the images.
-pub(crate) fn pod(node: &NodeObject, live: &Pod, next: &Pod, machine: &str, images: &Pulls) -> Pod {
+pub(crate) fn pod(workload: &Workload, live: &Pod, next: &Pod, kube_node: &str, images: &Pulls) -> Pod {
     let pods = (live, next);
     let next = next.spec.clone().unwrap_or_default();
     let sidecar = next.init_containers.iter().flatten().find(|container| container.name == labels::SIDECAR);
@@ -61,14 +61,16 @@ pub(crate) fn pod(node: &NodeObject, live: &Pod, next: &Pod, machine: &str, imag
         ..Container::default()
     };
 
-    let mut metadata = owned_meta(node, name(&node.key));
+    let mut metadata = owned_meta(workload, name(&workload.key));
     // Services, disruption budgets and affinities select the pods of a node by these labels.
     let own = metadata.labels.get_or_insert_default();
-    own.retain(|label, _| ![labels::KIND, labels::NODE, labels::NETWORK, labels::INSTANCE].contains(&label.as_str()));
+    own.retain(|label, _| {
+        ![labels::KIND, labels::WORKLOAD, labels::NETWORK, labels::INSTANCE].contains(&label.as_str())
+    });
     own.insert(labels::COMPONENT.into(), "download".into());
-    let mut access = vec![json!(machine), json!(next.image_pull_secrets), json!(next.service_account_name)];
+    let mut access = vec![json!(kube_node), json!(next.image_pull_secrets), json!(next.service_account_name)];
     let mut spec = PodSpec {
-        node_name: Some(machine.into()),
+        node_name: Some(kube_node.into()),
         restart_policy: Some("Never".into()),
         termination_grace_period_seconds: Some(1),
         automount_service_account_token: Some(false),
@@ -82,7 +84,7 @@ pub(crate) fn pod(node: &NodeObject, live: &Pod, next: &Pod, machine: &str, imag
         match pull {
             Pull::Image(policy) => spec.containers.push(container(index, name, policy)),
             Pull::Commit(paths) => {
-                preparation::add(node, &mut spec, pods, container_name(index), name, paths);
+                preparation::add(workload, &mut spec, pods, container_name(index), name, paths);
                 access.push(json!([spec.containers.last(), spec.volumes]));
             }
         }

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{HTTPGetAction, LifecycleHandler, PodSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::ports::SidecarPorts;
-use crate::model::node::NodeObject;
+use crate::model::workload::Workload;
 
 /// The SDK's validators wait 12 seconds by default, and those of many subnets longer.
 const DEFAULT_SECONDS: u32 = 30;
@@ -12,14 +12,14 @@ const DEFAULT_SECONDS: u32 = 30;
 const GRACE_SECONDS: i64 = 30;
 
 /// All containers wait, because the program may need the others for its answer. A hook of the template stays.
-pub(super) fn add(node: &NodeObject, spec: &mut PodSpec) {
-    let seconds = node.spec.axon.drain_seconds.unwrap_or(DEFAULT_SECONDS);
-    if !node.serves_axon() || seconds == 0 {
+pub(super) fn add(workload: &Workload, spec: &mut PodSpec) {
+    let seconds = workload.spec.axon.drain_seconds.unwrap_or(DEFAULT_SECONDS);
+    if !workload.serves_axon() || seconds == 0 {
         return;
     }
     let wait = HTTPGetAction {
         path: Some(format!("/v1/serving/idle?timeout_s={seconds}")),
-        port: IntOrString::Int(SidecarPorts::of_spec(&node.spec).http.into()),
+        port: IntOrString::Int(SidecarPorts::of_spec(&workload.spec).http.into()),
         ..HTTPGetAction::default()
     };
     for container in &mut spec.containers {

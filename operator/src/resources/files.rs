@@ -13,7 +13,7 @@ use super::checkpoint;
 use super::mounts::DATA_VOLUME;
 use super::sidecar::mount;
 use super::wallet::empty_dir;
-use crate::model::node::NodeObject;
+use crate::model::workload::Workload;
 use crate::model::{labels, pod_health};
 
 pub(crate) const COMMAND_ENV: &str = "MYCELIUM_NEWER_COMMAND";
@@ -39,7 +39,7 @@ fn is_state(mount: &VolumeMount) -> bool {
 }
 
 /// `switch` has the id of the copy, and `clean` the time of that request.
-pub(crate) fn add(node: &NodeObject, pod: &mut Pod, switch: Option<(Code, Timestamp)>, clean: Option<Timestamp>) {
+pub(crate) fn add(workload: &Workload, pod: &mut Pod, switch: Option<(Code, Timestamp)>, clean: Option<Timestamp>) {
     let names: Vec<String> = writers(pod).map(|container| container.name.clone()).collect();
     let Some(spec) = pod.spec.as_mut().filter(|_| !names.is_empty()) else { return };
     // A program that searches or empties its directory must neither find nor delete the sets.
@@ -69,7 +69,7 @@ pub(crate) fn add(node: &NodeObject, pod: &mut Pod, switch: Option<(Code, Timest
         resources: sidecar.resources.clone(),
         args: Some(vec!["--version".into()]),
         env: Some(vec![EnvVar { name: COMMAND_ENV.into(), value: Some(command), value_from: None }]),
-        ..checkpoint::with_state(node, spec, sidecar)
+        ..checkpoint::with_state(workload, spec, sidecar)
     };
     // A standby has its files only after the restore. And no checkpoint must be saved with a part of a set.
     let containers = spec.init_containers.get_or_insert_default();

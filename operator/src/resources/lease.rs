@@ -11,7 +11,7 @@ use sidecar_util::{Hotkey, NetUid};
 
 use super::{owned_meta, reservation};
 use crate::model::labels;
-use crate::model::node::NodeObject;
+use crate::model::workload::Workload;
 
 const FLAG: &str = "--lease=";
 
@@ -45,8 +45,8 @@ pub(crate) fn assign(pod: &mut Pod, lease: LeaseAccess<'_>) {
     }
 }
 
-pub(crate) fn lease(node: &NodeObject, name: &str, hotkey: &Hotkey) -> Lease {
-    let mut metadata = owned_meta(node, name.to_owned());
+pub(crate) fn lease(workload: &Workload, name: &str, hotkey: &Hotkey) -> Lease {
+    let mut metadata = owned_meta(workload, name.to_owned());
     // For people: the name does not tell.
     metadata.labels.get_or_insert_default().insert(labels::HOTKEY.into(), hotkey.to_string());
     Lease { metadata, spec: None }

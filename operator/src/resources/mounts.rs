@@ -18,7 +18,7 @@ use super::claim;
 use super::pod::{hash, named};
 use super::sidecar::{SOCKET_DIR, SOCKET_VOLUME, mount};
 use super::wallet::{self, HOOK_DIR, HOOK_VOLUME, WALLET_VOLUME, has_hook};
-use crate::model::node::{NodeObject, NodeSpec};
+use crate::model::workload::{Workload, WorkloadSpec};
 
 /// A directory that can serve as the home directory of any user.
 pub(super) const HOME_DIR: &str = "/var/run/mycelium-home";
@@ -61,14 +61,15 @@ impl Mount {
 }
 
 /// Adds the volumes and mounts to a pod whose spec has no [`problem`].
-pub(super) fn add(node: &NodeObject, spec: &mut PodSpec) {
-    let mut volumes: BTreeMap<_, _> = wallet::volumes(&node.spec).map(|volume| (volume.name.clone(), volume)).collect();
+pub(super) fn add(workload: &Workload, spec: &mut PodSpec) {
+    let mut volumes: BTreeMap<_, _> =
+        wallet::volumes(&workload.spec).map(|volume| (volume.name.clone(), volume)).collect();
     let user = spec.security_context.as_ref().map(|security| (security.run_as_user, security.run_as_non_root));
-    let names = node.spec.programs(spec);
+    let names = workload.spec.programs(spec);
     let claims = claims(spec);
     for container in named(spec, &names) {
-        let own = own_bittensor(&node.spec, container, &claims);
-        for wanted in mounts(&node.spec, container) {
+        let own = own_bittensor(&workload.spec, container, &claims);
+        for wanted in mounts(&workload.spec, container) {
             if let Some(own) = &own
                 && wanted.is_bittensor()
             {
@@ -79,16 +80,16 @@ pub(super) fn add(node: &NodeObject, spec: &mut PodSpec) {
                 continue;
             }
             let mut added = mount(&wanted.volume, &wanted.path.to_string_lossy(), wanted.is_read_only());
-            if node.spec.source.is_some() && wanted.is_bittensor() {
+            if workload.spec.source.is_some() && wanted.is_bittensor() {
                 (added.name, added.sub_path) =
                     (DATA_VOLUME.into(), Some(format!("{SOURCE_SUB_PATH}/home/{BITTENSOR}")));
             }
-            volumes.entry(added.name.clone()).or_insert_with_key(|name| volume(node, name));
+            volumes.entry(added.name.clone()).or_insert_with_key(|name| volume(workload, name));
             container.volume_mounts.get_or_insert_default().push(added);
         }
         // Without the hook, nothing leads another user than root to the files.
         let has_home = container.volume_mounts.iter().flatten().any(|mount| mount.name == HOME_VOLUME);
-        if has_home && !has_hook(&node.spec) && home_variable(container).is_none() && is_not_root(container, user) {
+        if has_home && !has_hook(&workload.spec) && home_variable(container).is_none() && is_not_root(container, user) {
             let home = EnvVar { name: "HOME".into(), value: Some(HOME_DIR.into()), value_from: None };
             container.env.get_or_insert_default().insert(0, home);
         }
@@ -103,17 +104,17 @@ fn claims(template: &PodSpec) -> Vec<String> {
 }
 
 /// A claim that the template mounts at `~/.bittensor`. It replaces the emptyDir, and wallet and state are mounted in it.
-fn own_bittensor(spec: &NodeSpec, container: &Container, claims: &[String]) -> Option<VolumeMount> {
+fn own_bittensor(spec: &WorkloadSpec, container: &Container, claims: &[String]) -> Option<VolumeMount> {
     let path = home(spec, container).join(BITTENSOR);
     let mut mounts = container.volume_mounts.iter().flatten();
     mounts.find(|mount| Path::new(&mount.mount_path) == path && claims.contains(&mount.name)).cloned()
 }
 
-fn volume(node: &NodeObject, name: &str) -> Volume {
+fn volume(workload: &Workload, name: &str) -> Volume {
     if name != DATA_VOLUME {
         return wallet::empty_dir(name, EmptyDirVolumeSource::default());
     }
-    let claim = PersistentVolumeClaimVolumeSource { claim_name: claim::program_name(&node.key), read_only: None };
+    let claim = PersistentVolumeClaimVolumeSource { claim_name: claim::program_name(&workload.key), read_only: None };
     Volume { name: name.into(), persistent_volume_claim: Some(claim), ..Volume::default() }
 }
 
@@ -132,7 +133,7 @@ pub(super) fn home_variable(container: &Container) -> Option<&EnvVar> {
 }
 
 /// The home directory of a container, as far as the template tells.
-fn home<'a>(spec: &NodeSpec, container: &'a Container) -> &'a Path {
+fn home<'a>(spec: &WorkloadSpec, container: &'a Container) -> &'a Path {
     let default = if spec.source.is_some() { SOURCE_HOME } else { "/root" };
     let value = home_variable(container).and_then(|variable| variable.value.as_deref());
     // The kubelet expands `$(NAME)` in variables, but not in the paths of mounts.
@@ -140,7 +141,7 @@ fn home<'a>(spec: &NodeSpec, container: &'a Container) -> &'a Path {
 }
 
 /// The mounts of one container. Each parent comes before its children.
-fn mounts(spec: &NodeSpec, container: &Container) -> Vec<Mount> {
+fn mounts(spec: &WorkloadSpec, container: &Container) -> Vec<Mount> {
     let home = home(spec, container);
     let mut asked = Vec::new();
     if let Some(wallet) = &spec.wallet {
@@ -196,7 +197,7 @@ fn home_volume(path: &Path) -> String {
 }
 
 /// `PREFIX/lib/python3X.zip` is always in Python's search path, also in a virtual environment, and normally does not exist.
-fn hook_mounts(spec: &NodeSpec) -> Vec<Mount> {
+fn hook_mounts(spec: &WorkloadSpec) -> Vec<Mount> {
     let Some(wallet) = spec.wallet.as_ref().filter(|_| has_hook(spec)) else { return Vec::new() };
     let own = wallet.python_prefixes.iter().map(|prefix| (prefix.as_str(), "wallet.pythonPrefixes"));
     let prefixes = crds::v1alpha1::PYTHON_PREFIXES.map(|prefix| (prefix, "wallet")).into_iter().chain(own);
@@ -207,7 +208,7 @@ fn hook_mounts(spec: &NodeSpec) -> Vec<Mount> {
 }
 
 /// The first path of `wallet` and `state` that is invalid, or collides with another mount.
-pub(crate) fn problem(spec: &NodeSpec, template: &PodSpec) -> Option<String> {
+pub(crate) fn problem(spec: &WorkloadSpec, template: &PodSpec) -> Option<String> {
     let names = spec.programs(template);
     let containers = template.containers.iter().chain(template.init_containers.iter().flatten());
     let mut programs = containers.filter(|container| names.contains(&container.name));
@@ -219,7 +220,7 @@ fn is_plain(path: &str) -> bool {
         && !path.split('/').any(|part| part == "." || part == "..")
 }
 
-fn path_problem(spec: &NodeSpec) -> Option<String> {
+fn path_problem(spec: &WorkloadSpec) -> Option<String> {
     let mut paths = Vec::new();
     if let Some(wallet) = &spec.wallet {
         paths.push(("wallet.path", &wallet.path, true));
@@ -236,7 +237,7 @@ fn path_problem(spec: &NodeSpec) -> Option<String> {
     })
 }
 
-fn collision(spec: &NodeSpec, template: &PodSpec, container: &Container) -> Option<String> {
+fn collision(spec: &WorkloadSpec, template: &PodSpec, container: &Container) -> Option<String> {
     let mut ours = mounts(spec, container);
     if own_bittensor(spec, container, &claims(template)).is_some() {
         ours.retain(|mount| !mount.is_bittensor());

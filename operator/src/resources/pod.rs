@@ -23,8 +23,8 @@ use super::sidecar::{
 };
 use super::{checkpoint, drain, mounts, owned_meta, service_account, settings, source, variables};
 use crate::model::labels;
-use crate::model::node::{NodeObject, NodeSpec};
 use crate::model::revision::Revision;
+use crate::model::workload::{Workload, WorkloadSpec};
 
 /// Where the user's code finds the socket.
 pub(super) const SOCKET_ENV: &str = "MYCELIUM_SOCKET";
@@ -58,25 +58,25 @@ const FORM: u32 = 1;
 
 /// Whether a pod of an earlier release is the one that the node asks for. Its hash lacks the annotations of the template, which
 /// that release changed in the running pod.
-pub(crate) fn is_asked_in_earlier_form(live: &Pod, node: &NodeObject, context: PodContext<'_>) -> bool {
-    let annotations = template_annotations(node);
+pub(crate) fn is_asked_in_earlier_form(live: &Pod, workload: &Workload, context: PodContext<'_>) -> bool {
+    let annotations = template_annotations(workload);
     !annotations.is_empty()
         && annotations.iter().all(|(name, value)| live.annotations().get(name) == Some(value))
-        && Revision::of(live).spec_hash == asked(node, context, &BTreeMap::new())
+        && Revision::of(live).spec_hash == asked(workload, context, &BTreeMap::new())
 }
 
-fn template_annotations(node: &NodeObject) -> BTreeMap<String, String> {
-    node.spec.template.metadata.clone().unwrap_or_default().annotations
+fn template_annotations(workload: &Workload) -> BTreeMap<String, String> {
+    workload.spec.template.metadata.clone().unwrap_or_default().annotations
 }
 
-fn asked(node: &NodeObject, context: PodContext<'_>, annotations: &BTreeMap<String, String>) -> String {
-    let NodeSpec { template, secret, hotkey, signer, axon, sidecar, wallet, state, .. } = &node.spec;
-    let mut lasting = json!({ "template": { "spec": template.spec }, "source": node.spec.source });
-    if node.is_in_first_start {
+fn asked(workload: &Workload, context: PodContext<'_>, annotations: &BTreeMap<String, String>) -> String {
+    let WorkloadSpec { template, secret, hotkey, signer, axon, sidecar, wallet, state, .. } = &workload.spec;
+    let mut lasting = json!({ "template": { "spec": template.spec }, "source": workload.spec.source });
+    if workload.is_in_first_start {
         first_start::remove_instructions(&mut lasting);
     }
     // Only the checkpoint container reads the patterns while the pod runs.
-    let has_exclude = node.spec.checkpoint().is_some() && !node.spec.exclude().is_empty();
+    let has_exclude = workload.spec.checkpoint().is_some() && !workload.spec.exclude().is_empty();
     let asked = json!({
         "spec": lasting["template"]["spec"],
         "secret": secret,
@@ -104,16 +104,16 @@ fn asked(node: &NodeObject, context: PodContext<'_>, annotations: &BTreeMap<Stri
         ("wallet", json!(wallet.as_ref().map(|wallet| (wallet, axon.program_port())))),
         ("state", json!(state.as_ref().map(|state| &state.path))),
         ("source", lasting["source"].take()),
-        ("exclude", json!(has_exclude.then(|| node.spec.exclude()))),
-        ("checkpoint", json!(node.spec.checkpoint())),
-        ("drainSeconds", json!(axon.drain_seconds.filter(|_| node.serves_axon()))),
+        ("exclude", json!(has_exclude.then(|| workload.spec.exclude()))),
+        ("checkpoint", json!(workload.spec.checkpoint())),
+        ("drainSeconds", json!(axon.drain_seconds.filter(|_| workload.serves_axon()))),
     ];
     hash(with_present(asked, later))
 }
 
-fn made(node: &NodeObject, context: PodContext<'_>) -> String {
-    let (own, of_network) = (&node.spec.sidecar, &context.network.spec.sidecar);
-    let endpoint = variables::endpoint(node, context.network);
+fn made(workload: &Workload, context: PodContext<'_>) -> String {
+    let (own, of_network) = (&workload.spec.sidecar, &context.network.spec.sidecar);
+    let endpoint = variables::endpoint(workload, context.network);
     let allow_private_addresses = context.network.spec.allows_private_addresses();
     let made = json!({
         "form": FORM,
@@ -125,16 +125,16 @@ fn made(node: &NodeObject, context: PodContext<'_>) -> String {
         ("imagePullSecrets", json!(Some(&of_network.image_pull_secrets).filter(|secrets| !secrets.is_empty()))),
         ("env", json!(Some(&of_network.env).filter(|env| !env.is_empty()))),
         ("caBundle", json!(of_network.ca_bundle.as_ref().filter(|_| own.ca_bundle.is_none()))),
-        ("snapshotClaim", json!(snapshot_claim(node, context.network))),
-        ("storeTlsSecret", json!(store_tls_secret(node, context.network))),
+        ("snapshotClaim", json!(snapshot_claim(workload, context.network))),
+        ("storeTlsSecret", json!(store_tls_secret(workload, context.network))),
         ("otlpEndpoint", json!(of_network.otlp_endpoint.as_ref().filter(|_| own.otlp_endpoint.is_none()))),
         (
             "probeIntervalSeconds",
             json!(of_network.probe_interval_seconds.filter(|_| own.probe_interval_seconds.is_none())),
         ),
         // A program reads its variables only when it starts.
-        ("wallet", json!(node.spec.wallet.as_ref().map(|_| (endpoint, allow_private_addresses)))),
-        ("chainPort", json!(chain_port(&node.spec, context.network).filter(|_| own.chain_port.is_none()))),
+        ("wallet", json!(workload.spec.wallet.as_ref().map(|_| (endpoint, allow_private_addresses)))),
+        ("chainPort", json!(chain_port(&workload.spec, context.network).filter(|_| own.chain_port.is_none()))),
     ];
     hash(with_present(made, later))
 }
@@ -155,28 +155,28 @@ pub(crate) fn hash(mut value: Value) -> String {
 }
 
 /// The pod that a node asks for.
-pub(crate) fn pod(node: &NodeObject, context: PodContext<'_>) -> Pod {
-    let mut spec = node.spec.template.spec.read();
-    add_defaults(node, &mut spec);
-    add_spread(node, &mut spec);
-    add_tolerations(node, &mut spec);
-    source::add(node, &mut spec);
-    add_socket(node, &mut spec);
-    mounts::add(node, &mut spec);
-    variables::add(node, context.network, &mut spec);
-    add_axon_port(node, &mut spec);
-    drain::add(node, &mut spec);
+pub(crate) fn pod(workload: &Workload, context: PodContext<'_>) -> Pod {
+    let mut spec = workload.spec.template.spec.read();
+    add_defaults(workload, &mut spec);
+    add_spread(workload, &mut spec);
+    add_tolerations(workload, &mut spec);
+    source::add(workload, &mut spec);
+    add_socket(workload, &mut spec);
+    mounts::add(workload, &mut spec);
+    variables::add(workload, context.network, &mut spec);
+    add_axon_port(workload, &mut spec);
+    drain::add(workload, &mut spec);
     add_pull_secrets(&context.default_image.pull_secrets, &mut spec);
     let of_network = context.network.spec.sidecar.image_pull_secrets.iter().map(|secret| secret.name.clone());
     add_pull_secrets(&of_network.collect::<Vec<_>>(), &mut spec);
-    spec.volumes.get_or_insert_default().extend(volumes(node, context));
+    spec.volumes.get_or_insert_default().extend(volumes(workload, context));
     // The first of the init containers, so that the user's init containers can use it, too.
-    let sidecar = sidecar(node, context);
-    let checkpoint = checkpoint::containers(node, &spec, &sidecar);
+    let sidecar = sidecar(workload, context);
+    let checkpoint = checkpoint::containers(workload, &spec, &sidecar);
     spec.init_containers.get_or_insert_default().splice(0..0, [sidecar].into_iter().chain(checkpoint));
 
-    let mut metadata = owned_meta(node, node.key.object_name());
-    let template = node.spec.template.metadata.clone().unwrap_or_default();
+    let mut metadata = owned_meta(workload, workload.key.object_name());
+    let template = workload.spec.template.metadata.clone().unwrap_or_default();
     let mut annotations = template.annotations;
     let mut all_labels = template.labels;
     if !all_labels.is_empty() {
@@ -185,17 +185,17 @@ pub(crate) fn pod(node: &NodeObject, context: PodContext<'_>) -> Pod {
     all_labels.extend(metadata.labels.take().unwrap_or_default());
     metadata.labels = Some(all_labels);
 
-    annotations.insert(labels::SPEC_HASH.into(), asked(node, context, &template_annotations(node)));
-    annotations.insert(labels::SETTINGS_HASH.into(), made(node, context));
-    annotations.insert(labels::SIDECAR_IMAGE.into(), sidecar_image(node, context.network, context.default_image));
-    annotations.insert(labels::AXON_PORT.into(), node.spec.axon.pod_port().to_string());
-    if node.spec.checkpoint().is_some() && node.spec.source.is_some() {
+    annotations.insert(labels::SPEC_HASH.into(), asked(workload, context, &template_annotations(workload)));
+    annotations.insert(labels::SETTINGS_HASH.into(), made(workload, context));
+    annotations.insert(labels::SIDECAR_IMAGE.into(), sidecar_image(workload, context.network, context.default_image));
+    annotations.insert(labels::AXON_PORT.into(), workload.spec.axon.pod_port().to_string());
+    if workload.spec.checkpoint().is_some() && workload.spec.source.is_some() {
         annotations.insert(labels::CHECKPOINTS_SOURCE.into(), "true".into());
     }
     if let Some(version) = context.config_version {
         annotations.insert(labels::CONFIG_VERSION.into(), version.to_owned());
     }
-    if let Some(settings) = settings::version(node, context.settings) {
+    if let Some(settings) = settings::version(workload, context.settings) {
         annotations.insert(labels::SETTINGS_VERSION.into(), settings);
     }
     metadata.annotations = Some(annotations);
@@ -204,8 +204,8 @@ pub(crate) fn pod(node: &NodeObject, context: PodContext<'_>) -> Pod {
     pod
 }
 
-fn add_defaults(node: &NodeObject, spec: &mut PodSpec) {
-    spec.service_account_name = Some(service_account::of_pod(node));
+fn add_defaults(workload: &Workload, spec: &mut PodSpec) {
+    spec.service_account_name = Some(service_account::of_pod(workload));
     // Nothing but the sidecar, which has a mount of its own, talks to the API server unless the user asks for it.
     spec.automount_service_account_token.get_or_insert(false);
     spec.enable_service_links.get_or_insert(false);
@@ -219,9 +219,9 @@ fn add_defaults(node: &NodeObject, spec: &mut PodSpec) {
 }
 
 /// Kubernetes would evict the pod five minutes after its kubelet falls silent, also if the pod still signs. The Lease decides instead.
-fn add_tolerations(node: &NodeObject, spec: &mut PodSpec) {
+fn add_tolerations(workload: &Workload, spec: &mut PodSpec) {
     let taints = ["node.kubernetes.io/unreachable", "node.kubernetes.io/not-ready"];
-    for taint in taints.into_iter().filter(|_| node.spec.failover.enabled) {
+    for taint in taints.into_iter().filter(|_| workload.spec.failover.enabled) {
         let tolerations = spec.tolerations.get_or_insert_default();
         if !tolerations.iter().any(|own| own.key.as_deref() == Some(taint)) {
             let (operator, effect) = (Some("Exists".into()), Some("NoExecute".into()));
@@ -234,11 +234,11 @@ fn add_tolerations(node: &NodeObject, spec: &mut PodSpec) {
 /// such rules of its own keeps them.
 ///
 /// Topology spread constraints would give no score to a machine without a zone, not even for its hostname.
-fn add_spread(node: &NodeObject, spec: &mut PodSpec) {
+fn add_spread(workload: &Workload, spec: &mut PodSpec) {
     if spec.topology_spread_constraints.is_some() {
         return;
     }
-    let same = [(labels::NETWORK, node.spec.network.as_str()), (labels::KIND, node.key.kind.as_str())];
+    let same = [(labels::NETWORK, workload.spec.network.as_str()), (labels::KIND, workload.key.kind.as_str())];
     let same = same.map(|(label, value)| (label.to_owned(), value.to_owned()));
     let apart = |(topology, weight): (&str, i32)| WeightedPodAffinityTerm {
         weight,
@@ -256,9 +256,9 @@ fn add_spread(node: &NodeObject, spec: &mut PodSpec) {
 }
 
 /// Only a preference, so that it never keeps a pod from a failover. It is no part of the revision.
-pub(crate) fn prefer_machine(mut pod: Pod, machine: Option<&String>) -> Pod {
-    if let Some((machine, spec)) = machine.zip(pod.spec.as_mut()) {
-        let values = Some(vec![machine.clone()]);
+pub(crate) fn prefer_kube_node(mut pod: Pod, kube_node: Option<&String>) -> Pod {
+    if let Some((kube_node, spec)) = kube_node.zip(pod.spec.as_mut()) {
+        let values = Some(vec![kube_node.clone()]);
         let rule = NodeSelectorRequirement { key: "metadata.name".into(), operator: "In".into(), values };
         let preference = NodeSelectorTerm { match_fields: Some(vec![rule]), match_expressions: None };
         let affinity = spec.affinity.get_or_insert_default().node_affinity.get_or_insert_default();
@@ -291,8 +291,8 @@ pub(crate) fn named<'a>(spec: &'a mut PodSpec, names: &'a [String]) -> impl Iter
 }
 
 /// Gives the socket to the containers that the node names, or else to the first one. Nobody but the sidecar can replace it.
-fn add_socket(node: &NodeObject, spec: &mut PodSpec) {
-    let names = node.spec.programs(spec);
+fn add_socket(workload: &Workload, spec: &mut PodSpec) {
+    let names = workload.spec.programs(spec);
     for container in named(spec, &names) {
         container.volume_mounts.get_or_insert_default().push(mount(SOCKET_VOLUME, SOCKET_DIR, true));
         let env = container.env.get_or_insert_default();
@@ -306,8 +306,8 @@ fn add_socket(node: &NodeObject, spec: &mut PodSpec) {
 
 /// With exposure `HostPort` the container that listens on the axon's port, or else the first one, gets the host port. That
 /// also holds for the port of the axon gate: the kubelet maps no ports of init containers, and all containers share one network.
-fn add_axon_port(node: &NodeObject, spec: &mut PodSpec) {
-    let axon = &node.spec.axon;
+fn add_axon_port(workload: &Workload, spec: &mut PodSpec) {
+    let axon = &workload.spec.axon;
     if axon.exposure != AxonExposure::HostPort {
         return;
     }

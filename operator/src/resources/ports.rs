@@ -4,7 +4,7 @@ use crds::v1alpha1::Network;
 use k8s_openapi::api::core::v1::{ContainerPort, Pod};
 
 use crate::model::labels;
-use crate::model::node::NodeSpec;
+use crate::model::workload::WorkloadSpec;
 
 /// Names of the ports, by which Prometheus and network policies find them.
 const HTTP_NAME: &str = "mycelium-http";
@@ -25,7 +25,7 @@ impl SidecarPorts {
     /// Kubernetes and the ephemeral ports of Linux, so they are also free with `hostNetwork`.
     const WITH_WALLET: Self = Self { http: 28471, peer: 28472 };
 
-    pub(crate) fn of_spec(spec: &NodeSpec) -> Self {
+    pub(crate) fn of_spec(spec: &WorkloadSpec) -> Self {
         let default = if spec.wallet.is_some() { Self::WITH_WALLET } else { Self::STANDARD };
         Self {
             http: spec.sidecar.http_port.unwrap_or(default.http),
@@ -62,7 +62,7 @@ const LOCAL_CHAIN: u16 = 9944;
 const OTHER_CHAIN: u16 = 28473;
 
 /// Port on 127.0.0.1 at which the sidecar relays connections to the chain. A Network with endpoints of its own has none by default.
-pub(crate) fn chain_port(spec: &NodeSpec, network: &Network) -> Option<u16> {
+pub(crate) fn chain_port(spec: &WorkloadSpec, network: &Network) -> Option<u16> {
     if spec.sidecar.chain_port.is_some() || !network.spec.chain.endpoints.is_empty() {
         return spec.sidecar.chain_port;
     }
@@ -71,7 +71,7 @@ pub(crate) fn chain_port(spec: &NodeSpec, network: &Network) -> Option<u16> {
 }
 
 /// Whether the spec gives the port to a container, to the axon, or to the sidecar's API or group.
-pub(crate) fn is_in_use(spec: &NodeSpec, port: u16) -> bool {
+pub(crate) fn is_in_use(spec: &WorkloadSpec, port: u16) -> bool {
     let template = spec.template.spec.read();
     let containers = template.containers.iter().chain(template.init_containers.iter().flatten());
     let declared = containers.flat_map(|container| container.ports.iter().flatten()).map(|port| port.container_port);

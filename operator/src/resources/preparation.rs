@@ -12,7 +12,7 @@ use serde_json::json;
 use super::mounts::{DATA_VOLUME, SOURCE_SUB_PATH};
 use super::sidecar::mount;
 use super::source::{self, ROOT, ROOT_OF_FETCH};
-use crate::model::node::NodeObject;
+use crate::model::workload::Workload;
 use crate::model::{labels, pod_health};
 
 /// The result of `prepare` for a commit that changes none of `updates.paths`.
@@ -25,7 +25,7 @@ pub(crate) fn is_possible(live: &Pod, next: &Pod) -> bool {
 
 /// Adds the containers to the spec of a download pod. `name` is that of the one that installs.
 pub(super) fn add(
-    node: &NodeObject,
+    workload: &Workload,
     spec: &mut PodSpec,
     (live, next): (&Pod, &Pod),
     name: String,
@@ -61,7 +61,7 @@ pub(super) fn add(
     // The running pod has the claim of its replica. A pod on record may have an installer that cannot prepare.
     let claim = live.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()).filter(|one| one.name == DATA_VOLUME);
     let mut volumes = BTreeMap::new();
-    for volume in own.volumes.iter().flatten().chain(claim).cloned().chain([source::installer_volume(node)]) {
+    for volume in own.volumes.iter().flatten().chain(claim).cloned().chain([source::installer_volume(workload)]) {
         if [&fetch, &prepare].iter().flat_map(|one| one.volume_mounts.iter().flatten()).any(|it| it.name == volume.name)
         {
             volumes.insert(volume.name.clone(), volume);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::ConfigMap;
 
 use super::owned_meta;
-use crate::model::node::{NodeKey, NodeObject};
+use crate::model::workload::{Workload, WorkloadKey};
 
 pub(crate) type Data = BTreeMap<String, String>;
 
@@ -27,11 +27,11 @@ impl Record {
         }
     }
 
-    pub(crate) fn name(self, key: &NodeKey) -> String {
+    pub(crate) fn name(self, key: &WorkloadKey) -> String {
         format!("{}-{}", key.object_name(), self.suffix())
     }
 }
 
-pub(crate) fn config_map(node: &NodeObject, record: Record, data: Data) -> ConfigMap {
-    ConfigMap { metadata: owned_meta(node, record.name(&node.key)), data: Some(data), ..ConfigMap::default() }
+pub(crate) fn config_map(workload: &Workload, record: Record, data: Data) -> ConfigMap {
+    ConfigMap { metadata: owned_meta(workload, record.name(&workload.key)), data: Some(data), ..ConfigMap::default() }
 }

@@ -6,7 +6,7 @@ use sha2::{Digest as _, Sha256};
 use sidecar_util::{Hotkey, NetUid};
 
 use crate::model::labels;
-use crate::model::node::NodeObject;
+use crate::model::workload::Workload;
 
 /// Name of the reservation of a hotkey on a subnet of a chain. Without a subnet, it is the shared reservation of earlier
 /// releases.
@@ -18,12 +18,12 @@ pub(crate) fn name(genesis: &str, netuid: Option<NetUid>, hotkey: &Hotkey) -> St
     hex::encode(&digest[..20])
 }
 
-pub(crate) fn reservation(node: &NodeObject, genesis: &str, netuid: NetUid, hotkey: &Hotkey) -> HotkeyReservation {
+pub(crate) fn reservation(workload: &Workload, genesis: &str, netuid: NetUid, hotkey: &Hotkey) -> HotkeyReservation {
     let holder = ReservationHolder {
-        kind: node.key.kind.name().into(),
-        namespace: node.key.namespace.clone(),
-        name: node.key.name.clone(),
-        uid: node.uid.clone(),
+        kind: workload.key.kind.name().into(),
+        namespace: workload.key.namespace.clone(),
+        name: workload.key.name.clone(),
+        uid: workload.uid.clone(),
     };
     let spec = HotkeyReservationSpec {
         genesis_hash: genesis.to_owned(),
@@ -32,6 +32,6 @@ pub(crate) fn reservation(node: &NodeObject, genesis: &str, netuid: NetUid, hotk
         holder,
     };
     let mut reservation = HotkeyReservation::new(&name(genesis, Some(netuid), hotkey), spec);
-    reservation.metadata.labels = Some(labels::of_node(&node.key, &node.spec.network));
+    reservation.metadata.labels = Some(labels::of_workload(&workload.key, &workload.spec.network));
     reservation
 }

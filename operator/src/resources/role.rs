@@ -4,12 +4,12 @@ use k8s_openapi::api::rbac::v1::{PolicyRule, Role};
 
 use super::lease::LeaseAccess;
 use super::owned_meta;
-use crate::model::node::NodeObject;
+use crate::model::workload::Workload;
 
-pub(crate) fn role(node: &NodeObject, lease: LeaseAccess<'_>) -> Role {
+pub(crate) fn role(workload: &Workload, lease: LeaseAccess<'_>) -> Role {
     let verbs = if lease.may_hold { vec!["get".into(), "update".into()] } else { vec!["get".into()] };
     Role {
-        metadata: owned_meta(node, node.key.object_name()),
+        metadata: owned_meta(workload, workload.key.object_name()),
         rules: Some(vec![PolicyRule {
             api_groups: Some(vec!["coordination.k8s.io".into()]),
             resources: Some(vec!["leases".into()]),

@@ -6,24 +6,24 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::rbac::v1::{RoleBinding, RoleRef, Subject};
 
 use super::{owned_meta, service_account};
-use crate::model::node::NodeObject;
+use crate::model::workload::Workload;
 
 /// `others` are pods that run, or may return, although the spec has changed. A pod cannot change its account.
-pub(crate) fn role_binding<'a>(node: &NodeObject, others: impl IntoIterator<Item = &'a Pod>) -> RoleBinding {
+pub(crate) fn role_binding<'a>(workload: &Workload, others: impl IntoIterator<Item = &'a Pod>) -> RoleBinding {
     let others = others.into_iter().filter_map(|pod| pod.spec.as_ref()?.service_account_name.clone());
-    let accounts: BTreeSet<String> = others.chain([service_account::of_pod(node)]).collect();
+    let accounts: BTreeSet<String> = others.chain([service_account::of_pod(workload)]).collect();
     let subject = |name| Subject {
         kind: "ServiceAccount".into(),
         name,
-        namespace: Some(node.key.namespace.clone()),
+        namespace: Some(workload.key.namespace.clone()),
         ..Subject::default()
     };
     RoleBinding {
-        metadata: owned_meta(node, node.key.object_name()),
+        metadata: owned_meta(workload, workload.key.object_name()),
         role_ref: RoleRef {
             api_group: "rbac.authorization.k8s.io".into(),
             kind: "Role".into(),
-            name: node.key.object_name(),
+            name: workload.key.object_name(),
         },
         subjects: Some(accounts.into_iter().map(subject).collect()),
     }

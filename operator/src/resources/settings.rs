@@ -11,7 +11,7 @@ use sha2::{Digest as _, Sha256};
 use sidecar_util::config::{AxonCorrection, NodeSettings};
 
 use super::owned_meta;
-use crate::model::node::{NodeKey, NodeObject, POLICY_FILE};
+use crate::model::workload::{POLICY_FILE, Workload, WorkloadKey};
 
 /// Name of the file with [`NodeSettings`] in the ConfigMap and in the pod.
 pub(crate) const SETTINGS_FILE: &str = "settings.json";
@@ -27,37 +27,37 @@ pub(crate) struct ObservedSettings {
 }
 
 /// Name of the ConfigMap. A pod mounts it even if it does not exist yet.
-pub(crate) fn name(key: &NodeKey) -> String {
+pub(crate) fn name(key: &WorkloadKey) -> String {
     format!("{}-settings", key.object_name())
 }
 
 /// The ConfigMap; `None` if the node has no such settings.
-pub(crate) fn config_map(node: &NodeObject, observed: ObservedSettings) -> Option<ConfigMap> {
-    let data = data(node, observed);
+pub(crate) fn config_map(workload: &Workload, observed: ObservedSettings) -> Option<ConfigMap> {
+    let data = data(workload, observed);
     (!data.is_empty()).then(|| ConfigMap {
-        metadata: owned_meta(node, name(&node.key)),
+        metadata: owned_meta(workload, name(&workload.key)),
         data: Some(data),
         ..ConfigMap::default()
     })
 }
 
 /// The ConfigMap of a node whose settings were removed from the spec.
-pub(crate) fn empty(node: &NodeObject) -> ConfigMap {
+pub(crate) fn empty(workload: &Workload) -> ConfigMap {
     let data = BTreeMap::from([(SETTINGS_FILE.to_owned(), "{}".to_owned())]);
-    ConfigMap { metadata: owned_meta(node, name(&node.key)), data: Some(data), ..ConfigMap::default() }
+    ConfigMap { metadata: owned_meta(workload, name(&workload.key)), data: Some(data), ..ConfigMap::default() }
 }
 
 /// Hash of the content, for an annotation of the pod.
-pub(crate) fn version(node: &NodeObject, observed: ObservedSettings) -> Option<String> {
-    let data = data(node, observed);
+pub(crate) fn version(workload: &Workload, observed: ObservedSettings) -> Option<String> {
+    let data = data(workload, observed);
     (!data.is_empty()).then(|| hex::encode(&Sha256::digest(json!(data).to_string())[..8]))
 }
 
 fn data(
-    node: &NodeObject,
+    workload: &Workload,
     ObservedSettings { axon, restart, correction }: ObservedSettings,
 ) -> BTreeMap<String, String> {
-    let signer = &node.spec.signer;
+    let signer = &workload.spec.signer;
     let settings = NodeSettings { accept_foreign_before: signer.accept_foreign_before, axon, restart };
     let settings = (settings != NodeSettings::default()).then(|| (SETTINGS_FILE, json!(settings)));
     let policy = signer.policy.as_ref().map(|policy| (POLICY_FILE, policy_file(policy)));
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn a_policy_becomes_the_file_that_a_test_of_the_sidecar_reads() {
-        let node = validator(|value| {
+        let workload = validator(|value| {
             value["spec"]["signer"] = json!({
                 "acceptForeignBefore": 1200,
                 "policy": {
@@ -148,7 +148,7 @@ mod tests {
                 },
             });
         });
-        let data = config_map(&node, ObservedSettings { axon: "203.0.113.7:8091".parse().ok(), ..<_>::default() })
+        let data = config_map(&workload, ObservedSettings { axon: "203.0.113.7:8091".parse().ok(), ..<_>::default() })
             .unwrap()
             .data
             .unwrap();
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_without_settings_has_no_config_map() {
+    fn a_workload_without_settings_has_no_config_map() {
         assert_eq!(
             (config_map(&validator(|_| {}), <_>::default()), version(&validator(|_| {}), <_>::default())),
             (None, None)

@@ -19,8 +19,8 @@ use super::pod::{DefaultImage, PodContext};
 use super::ports::{SidecarPorts, chain_port};
 use super::variables::field_variable;
 use super::{config_map, settings, wallet};
-use crate::model::node::{
-    AUTHORITIES_FILE, DELEGATE_FILE, File, HOTKEY_FILE, IDENTITY_FILE, Kind, NodeObject, PASSWORD_FILE, POLICY_FILE,
+use crate::model::workload::{
+    AUTHORITIES_FILE, DELEGATE_FILE, File, HOTKEY_FILE, IDENTITY_FILE, Kind, PASSWORD_FILE, POLICY_FILE, Workload,
 };
 use crate::model::{labels, quantity};
 
@@ -61,17 +61,17 @@ const TOKEN_SECONDS: i64 = 3607;
 pub(crate) const TOKEN_LIFETIME: Duration = Duration::from_secs(TOKEN_SECONDS.unsigned_abs());
 
 /// The sidecar's image: the node's, else the Network's, else the operator's.
-pub(crate) fn sidecar_image(node: &NodeObject, network: &Network, default_image: &DefaultImage) -> String {
-    let own = node.spec.sidecar.image.as_ref();
+pub(crate) fn sidecar_image(workload: &Workload, network: &Network, default_image: &DefaultImage) -> String {
+    let own = workload.spec.sidecar.image.as_ref();
     own.or(network.spec.sidecar.image.as_ref()).unwrap_or(&default_image.name).clone()
 }
 
-pub(crate) fn volumes(node: &NodeObject, context: PodContext<'_>) -> Vec<Volume> {
+pub(crate) fn volumes(workload: &Workload, context: PodContext<'_>) -> Vec<Volume> {
     let mut volumes = vec![
         Volume {
             name: CONFIG_VOLUME.into(),
             config_map: Some(ConfigMapVolumeSource {
-                name: config_map::name(&node.spec.network),
+                name: config_map::name(&workload.spec.network),
                 ..ConfigMapVolumeSource::default()
             }),
             ..Volume::default()
@@ -80,14 +80,14 @@ pub(crate) fn volumes(node: &NodeObject, context: PodContext<'_>) -> Vec<Volume>
             name: HOTKEY_VOLUME.into(),
             projected: Some(ProjectedVolumeSource {
                 default_mode: Some(0o440),
-                sources: Some(node.spec.key_files().into_iter().map(from_secret).collect()),
+                sources: Some(workload.spec.key_files().into_iter().map(from_secret).collect()),
             }),
             ..Volume::default()
         },
         Volume {
             name: SETTINGS_VOLUME.into(),
             config_map: Some(ConfigMapVolumeSource {
-                name: settings::name(&node.key),
+                name: settings::name(&workload.key),
                 // The first setting must not need a new pod.
                 optional: Some(true),
                 ..ConfigMapVolumeSource::default()
@@ -112,8 +112,8 @@ pub(crate) fn volumes(node: &NodeObject, context: PodContext<'_>) -> Vec<Volume>
         },
         Volume { name: API_VOLUME.into(), projected: Some(api_access()), ..Volume::default() },
     ];
-    volumes.extend(node.spec.config_files(context.network).into_iter().map(from_config_map));
-    volumes.extend(snapshot_claim(node, context.network).map(|claim| Volume {
+    volumes.extend(workload.spec.config_files(context.network).into_iter().map(from_config_map));
+    volumes.extend(snapshot_claim(workload, context.network).map(|claim| Volume {
         name: SNAPSHOTS_VOLUME.into(),
         persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
             claim_name: claim.to_owned(),
@@ -121,7 +121,7 @@ pub(crate) fn volumes(node: &NodeObject, context: PodContext<'_>) -> Vec<Volume>
         }),
         ..Volume::default()
     }));
-    volumes.extend(store_tls_secret(node, context.network).map(|secret| Volume {
+    volumes.extend(store_tls_secret(workload, context.network).map(|secret| Volume {
         name: STORE_TLS_VOLUME.into(),
         secret: Some(SecretVolumeSource {
             secret_name: Some(secret.to_owned()),
@@ -136,13 +136,13 @@ pub(crate) fn volumes(node: &NodeObject, context: PodContext<'_>) -> Vec<Volume>
 }
 
 /// The Secret with the certificate that a validator shows to clients with a token.
-pub(super) fn store_tls_secret<'a>(node: &NodeObject, network: &'a Network) -> Option<&'a str> {
-    network.spec.store.tls_secret.as_deref().filter(|_| node.key.kind == Kind::Validator)
+pub(super) fn store_tls_secret<'a>(workload: &Workload, network: &'a Network) -> Option<&'a str> {
+    network.spec.store.tls_secret.as_deref().filter(|_| workload.key.kind == Kind::Validator)
 }
 
 /// The claim for the snapshots of a validator, if they are not on its own volume.
-pub(super) fn snapshot_claim<'a>(node: &NodeObject, network: &'a Network) -> Option<&'a str> {
-    let snapshots = network.spec.store.snapshots.as_ref().filter(|_| node.key.kind == Kind::Validator)?;
+pub(super) fn snapshot_claim<'a>(workload: &Workload, network: &'a Network) -> Option<&'a str> {
+    let snapshots = network.spec.store.snapshots.as_ref().filter(|_| workload.key.kind == Kind::Validator)?;
     snapshots.claim.as_deref()
 }
 
@@ -204,8 +204,8 @@ fn api_access() -> ProjectedVolumeSource {
 }
 
 /// The flags that depend on fields of the spec.
-fn optional_args(node: &NodeObject, network: &Network) -> Vec<String> {
-    let (spec, of_network) = (&node.spec, &network.spec.sidecar);
+fn optional_args(workload: &Workload, network: &Network) -> Vec<String> {
+    let (spec, of_network) = (&workload.spec, &network.spec.sidecar);
     let mut args = Vec::new();
     if spec.secret.is_some() {
         args.push(format!("--hotkey-file={HOTKEY_DIR}/{HOTKEY_FILE}"));
@@ -237,7 +237,7 @@ fn optional_args(node: &NodeObject, network: &Network) -> Vec<String> {
         (None, None) => None,
     };
     args.extend(policy.map(|folder| format!("--signer-policy={folder}/{POLICY_FILE}")));
-    args.extend(gate_args(node));
+    args.extend(gate_args(workload));
     args.extend(wallet::sidecar_args(spec));
     let endpoint = spec.sidecar.otlp_endpoint.as_ref().or(of_network.otlp_endpoint.as_ref());
     args.extend(endpoint.map(|endpoint| format!("--otlp-endpoint={endpoint}")));
@@ -252,8 +252,8 @@ pub(crate) fn own_socket(container: &str) -> String {
     format!("{SOCKET_DIR}/containers/{container}.sock")
 }
 
-fn gate_args(node: &NodeObject) -> Vec<String> {
-    let axon = &node.spec.axon;
+fn gate_args(workload: &Workload) -> Vec<String> {
+    let axon = &workload.spec.axon;
     let Some(gate) = &axon.gate else { return Vec::new() };
     let mut args = vec![
         format!("--axon-listen=[::]:{}", gate.port),
@@ -275,60 +275,63 @@ fn gate_args(node: &NodeObject) -> Vec<String> {
     args
 }
 
-fn env(node: &NodeObject, network: &Network) -> Vec<EnvVar> {
+fn env(workload: &Workload, network: &Network) -> Vec<EnvVar> {
     let set = |name: &str, value: String| EnvVar { name: name.into(), value: Some(value), ..EnvVar::default() };
     // A variable and not a flag: an earlier version of the sidecar, which a spec can name, does not know it.
     let mut env = vec![set("MYCELIUM_SETTINGS", format!("{SETTINGS_DIR}/{}", settings::SETTINGS_FILE))];
-    if node.spec.sidecar.ca_bundle.is_some() || network.spec.sidecar.ca_bundle.is_some() {
+    if workload.spec.sidecar.ca_bundle.is_some() || network.spec.sidecar.ca_bundle.is_some() {
         env.push(set("SSL_CERT_FILE", format!("{AUTHORITIES_DIR}/{AUTHORITIES_FILE}")));
         env.push(set("SSL_CERT_DIR", PUBLIC_AUTHORITIES_DIR.into()));
     }
-    if snapshot_claim(node, network).is_some() {
-        env.push(set(SNAPSHOTS_ENV, format!("{SNAPSHOTS_DIR}/{}", node.key.name)));
+    if snapshot_claim(workload, network).is_some() {
+        env.push(set(SNAPSHOTS_ENV, format!("{SNAPSHOTS_DIR}/{}", workload.key.name)));
     }
-    env.extend(store_tls_secret(node, network).map(|_| set("MYCELIUM_STORE_TLS_DIR", STORE_TLS_DIR.into())));
-    env.extend(chain_port(&node.spec, network).map(|port| set("MYCELIUM_CHAIN_LISTEN", format!("127.0.0.1:{port}"))));
-    if node.spec.wallet.as_ref().is_some_and(|wallet| wallet.strict) {
+    env.extend(store_tls_secret(workload, network).map(|_| set("MYCELIUM_STORE_TLS_DIR", STORE_TLS_DIR.into())));
+    env.extend(
+        chain_port(&workload.spec, network).map(|port| set("MYCELIUM_CHAIN_LISTEN", format!("127.0.0.1:{port}"))),
+    );
+    if workload.spec.wallet.as_ref().is_some_and(|wallet| wallet.strict) {
         env.push(set("MYCELIUM_WALLET_STRICT", "true".into()));
     }
-    if node.spec.signer.strict_lease {
+    if workload.spec.signer.strict_lease {
         env.push(set("MYCELIUM_STRICT_LEASE", "true".into()));
     }
     env.push(field_variable("MYCELIUM_MACHINE", "spec.nodeName"));
-    match &node.spec.axon.gate {
+    match &workload.spec.axon.gate {
         Some(gate) => env.extend(gate.max_body_mib.map(|size| set("MYCELIUM_AXON_BODY_MAX_MIB", size.to_string()))),
         // Peers do not reach a program that listens only on 127.0.0.1.
-        None if node.serves_axon() => {
+        None if workload.serves_axon() => {
             env.push(field_variable("MYCELIUM_POD_IP", "status.podIP"));
-            env.push(set("MYCELIUM_AXON_PROGRAM", format!("$(MYCELIUM_POD_IP):{}", node.spec.axon.port)));
+            env.push(set("MYCELIUM_AXON_PROGRAM", format!("$(MYCELIUM_POD_IP):{}", workload.spec.axon.port)));
         }
         None => {}
     }
-    let sockets: Vec<_> = node.spec.sidecar.containers.iter().flatten().skip(1).map(|name| own_socket(name)).collect();
+    let sockets: Vec<_> =
+        workload.spec.sidecar.containers.iter().flatten().skip(1).map(|name| own_socket(name)).collect();
     if !sockets.is_empty() {
         env.push(set("MYCELIUM_CONTAINER_SOCKETS", sockets.join(",")));
     }
-    env.extend(node.spec.sidecar.log.clone().map(|filter| set("MYCELIUM_LOG", filter)));
-    for variable in network.spec.sidecar.env.iter().chain(&node.spec.sidecar.env) {
+    env.extend(workload.spec.sidecar.log.clone().map(|filter| set("MYCELIUM_LOG", filter)));
+    for variable in network.spec.sidecar.env.iter().chain(&workload.spec.sidecar.env) {
         env.retain(|earlier| earlier.name != variable.name);
         env.push(variable.clone());
     }
     env
 }
 
-pub(crate) fn sidecar(node: &NodeObject, context: PodContext<'_>) -> Container {
-    let own_ports = SidecarPorts::of_spec(&node.spec);
+pub(crate) fn sidecar(workload: &Workload, context: PodContext<'_>) -> Container {
+    let own_ports = SidecarPorts::of_spec(&workload.spec);
     let probe = |path| probe(path, own_ports.http);
     let mut args = vec![
         "run".to_owned(),
-        format!("--kind={}", node.key.kind.as_str()),
+        format!("--kind={}", workload.key.kind.as_str()),
         format!("--config={CONFIG_DIR}/{}", config_map::FILE),
         format!("--socket={SOCKET_DIR}/sidecar.sock"),
         format!("--listen=[::]:{}", own_ports.http),
         format!("--peer-listen=[::]:{}", own_ports.peer),
         format!("--data-dir={STATE_DIR}"),
     ];
-    args.extend(optional_args(node, context.network));
+    args.extend(optional_args(workload, context.network));
     let mut mounts = vec![
         mount(CONFIG_VOLUME, CONFIG_DIR, true),
         mount(HOTKEY_VOLUME, HOTKEY_DIR, true),
@@ -337,15 +340,15 @@ pub(crate) fn sidecar(node: &NodeObject, context: PodContext<'_>) -> Container {
         mount(API_VOLUME, API_DIR, true),
         mount(SETTINGS_VOLUME, SETTINGS_DIR, true),
     ];
-    mounts.extend(node.spec.config_files(context.network).iter().map(|file| {
+    mounts.extend(workload.spec.config_files(context.network).iter().map(|file| {
         let (volume, folder) = place_of(file);
         mount(volume, folder, true)
     }));
-    mounts.extend(snapshot_claim(node, context.network).map(|_| mount(SNAPSHOTS_VOLUME, SNAPSHOTS_DIR, false)));
-    mounts.extend(store_tls_secret(node, context.network).map(|_| mount(STORE_TLS_VOLUME, STORE_TLS_DIR, true)));
-    mounts.extend(wallet::sidecar_mounts(&node.spec));
+    mounts.extend(snapshot_claim(workload, context.network).map(|_| mount(SNAPSHOTS_VOLUME, SNAPSHOTS_DIR, false)));
+    mounts.extend(store_tls_secret(workload, context.network).map(|_| mount(STORE_TLS_VOLUME, STORE_TLS_DIR, true)));
+    mounts.extend(wallet::sidecar_mounts(&workload.spec));
     let mut ports = own_ports.container_ports();
-    ports.extend(node.spec.axon.gate.as_ref().map(|gate| ContainerPort {
+    ports.extend(workload.spec.axon.gate.as_ref().map(|gate| ContainerPort {
         name: Some("mycelium-axon".into()),
         container_port: gate.port,
         ..ContainerPort::default()
@@ -353,23 +356,24 @@ pub(crate) fn sidecar(node: &NodeObject, context: PodContext<'_>) -> Container {
     let of_network = &context.network.spec.sidecar;
     Container {
         name: labels::SIDECAR.into(),
-        image: Some(sidecar_image(node, context.network, context.default_image)),
+        image: Some(sidecar_image(workload, context.network, context.default_image)),
         image_pull_policy: of_network.image_pull_policy.map(|policy| policy.as_str().into()),
         // A native sidecar: it starts before the user's containers, stops after them, and restarts alone.
         restart_policy: Some("Always".into()),
         args: Some(args),
-        env: Some(env(node, context.network)),
+        env: Some(env(workload, context.network)),
         ports: Some(ports),
         volume_mounts: Some(mounts),
         // Its last line says why it ended; the condition Ready quotes it.
         termination_message_policy: Some("FallbackToLogsOnError".into()),
         resources: Some(
-            node.spec
+            workload
+                .spec
                 .sidecar
                 .resources
                 .clone()
                 .or_else(|| of_network.resources.clone())
-                .unwrap_or_else(|| default_resources(node, context.network)),
+                .unwrap_or_else(|| default_resources(workload, context.network)),
         ),
         // The user's containers wait for the socket, not for the chain: a chain that is down must not keep them from starting.
         startup_probe: Some(Probe {
@@ -406,17 +410,17 @@ pub(crate) fn sidecar(node: &NodeObject, context: PodContext<'_>) -> Container {
 }
 
 /// Size of the store in MiB for which a node needs memory and a volume. Miners and smaller stores get those of the default size.
-pub(super) fn store_mib(node: &NodeObject, network: &Network) -> u32 {
-    let size = network.spec.store.size_mib.filter(|_| node.key.kind == Kind::Validator);
+pub(super) fn store_mib(workload: &Workload, network: &Network) -> u32 {
+    let size = network.spec.store.size_mib.filter(|_| workload.key.kind == Kind::Validator);
     size.unwrap_or_default().max(SIZE_MIB_DEFAULT)
 }
 
 /// Measured: a sidecar with 1,024 neurons stays far below both. The decryption of a hotkey file needs 512 MiB for a moment. During a
 /// restore, a validator has its store in memory twice.
-fn default_resources(node: &NodeObject, network: &Network) -> ResourceRequirements {
-    let decrypts = node.spec.secret.as_ref().is_some_and(|secret| secret.password_key.is_some());
-    let size = store_mib(node, network);
-    let largest_request = node.spec.axon.gate.as_ref().and_then(|gate| gate.max_body_mib).unwrap_or(0);
+fn default_resources(workload: &Workload, network: &Network) -> ResourceRequirements {
+    let decrypts = workload.spec.secret.as_ref().is_some_and(|secret| secret.password_key.is_some());
+    let size = store_mib(workload, network);
+    let largest_request = workload.spec.axon.gate.as_ref().and_then(|gate| gate.max_body_mib).unwrap_or(0);
     let mut limit = Quantity(format!("{}Mi", 4 * size + 16 * largest_request));
     let for_decryption = Quantity(DECRYPTION_MEMORY.into());
     if decrypts && quantity::value(&limit) < quantity::value(&for_decryption) {

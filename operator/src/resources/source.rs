@@ -23,7 +23,7 @@ use super::sidecar::mount;
 use super::wallet::empty_dir;
 use crate::model::feed::Followed;
 use crate::model::labels;
-use crate::model::node::{NodeObject, NodeSpec};
+use crate::model::workload::{Workload, WorkloadSpec};
 
 const FILES: [(&str, &str); 15] = [
     ("__main__.py", include_str!("../../installer/src/__main__.py")),
@@ -60,21 +60,25 @@ pub(crate) enum Origin {
 }
 
 /// Other code gets another ConfigMap, so an upgrade of the operator changes nothing under a running pod.
-fn config_map_name(node: &NodeObject) -> String {
+fn config_map_name(workload: &Workload) -> String {
     static VERSION: LazyLock<String> = LazyLock::new(|| hash(json!(FILES)));
-    format!("{}-installer-{}", node.key.object_name(), *VERSION)
+    format!("{}-installer-{}", workload.key.object_name(), *VERSION)
 }
 
-pub(crate) fn config_map(node: &NodeObject) -> Option<ConfigMap> {
-    node.spec.source.as_ref()?;
+pub(crate) fn config_map(workload: &Workload) -> Option<ConfigMap> {
+    workload.spec.source.as_ref()?;
     let data = BTreeMap::from(FILES.map(|(name, code)| (name.to_owned(), code.to_owned())));
-    Some(ConfigMap { metadata: owned_meta(node, config_map_name(node)), data: Some(data), ..ConfigMap::default() })
+    Some(ConfigMap {
+        metadata: owned_meta(workload, config_map_name(workload)),
+        data: Some(data),
+        ..ConfigMap::default()
+    })
 }
 
 /// Changes a template without a [`problem`]. It has neither socket nor wallet yet, so the init containers get none.
-pub(super) fn add(node: &NodeObject, spec: &mut PodSpec) {
-    let Some(source) = &node.spec.source else { return };
-    let (names, mut steps) = (node.spec.programs(spec), None);
+pub(super) fn add(workload: &Workload, spec: &mut PodSpec) {
+    let Some(source) = &workload.spec.source else { return };
+    let (names, mut steps) = (workload.spec.programs(spec), None);
     for program in named(spec, &names) {
         if home_variable(program).is_none() {
             set(program, "HOME", SOURCE_HOME);
@@ -88,12 +92,13 @@ pub(super) fn add(node: &NodeObject, spec: &mut PodSpec) {
         program.volume_mounts.get_or_insert_default().splice(0..0, mounts(ROOT, false));
     }
     spec.init_containers.get_or_insert_default().splice(0..0, steps.into_iter().flatten());
-    let volumes = [installer_volume(node), empty_dir(FETCHED_VOLUME, EmptyDirVolumeSource::default())];
+    let volumes = [installer_volume(workload), empty_dir(FETCHED_VOLUME, EmptyDirVolumeSource::default())];
     spec.volumes.get_or_insert_default().extend(volumes);
 }
 
-pub(super) fn installer_volume(node: &NodeObject) -> Volume {
-    let config_map = Some(ConfigMapVolumeSource { name: config_map_name(node), ..ConfigMapVolumeSource::default() });
+pub(super) fn installer_volume(workload: &Workload) -> Volume {
+    let config_map =
+        Some(ConfigMapVolumeSource { name: config_map_name(workload), ..ConfigMapVolumeSource::default() });
     Volume { name: INSTALLER_VOLUME.into(), config_map, ..Volume::default() }
 }
 
@@ -211,12 +216,12 @@ pub(crate) fn has_empty_environment(pod: &Pod) -> bool {
 }
 
 /// What is wrong with `spec.source`, or with the fields that it changes.
-pub(crate) fn problem(spec: &NodeSpec) -> Option<String> {
+pub(crate) fn problem(spec: &WorkloadSpec) -> Option<String> {
     let source = spec.source.as_ref()?;
     source.problem().or_else(|| field_problem(spec, source)).or_else(|| template_problem(spec))
 }
 
-fn field_problem(spec: &NodeSpec, source: &SourceSpec) -> Option<String> {
+fn field_problem(spec: &WorkloadSpec, source: &SourceSpec) -> Option<String> {
     let is_login = |name: &str| source.secret_ref.as_ref().is_some_and(|secret| secret.name == name);
     if let Some(file) = spec.key_files().iter().find(|file| is_login(&file.object)) {
         return Some(format!(
@@ -245,7 +250,7 @@ fn field_problem(spec: &NodeSpec, source: &SourceSpec) -> Option<String> {
     Followed::of(spec).err().or_else(|| Followed::source(spec)?.feed.err())
 }
 
-fn template_problem(spec: &NodeSpec) -> Option<String> {
+fn template_problem(spec: &WorkloadSpec) -> Option<String> {
     let mut template = spec.template.spec.read();
     let names = spec.programs(&template);
     let programs: Vec<&mut Container> = named(&mut template, &names).collect();

@@ -17,8 +17,8 @@ use super::mounts::DATA_VOLUME;
 use super::sidecar::{SNAPSHOTS_ENV, STATE_VOLUME};
 use super::{checkpoint, claim};
 use crate::model::labels;
-use crate::model::node::{NodeKey, NodeObject};
 use crate::model::replicas::{self, Replica};
+use crate::model::workload::{Workload, WorkloadKey};
 
 /// A variable and not a flag, which an earlier version of the sidecar would refuse.
 const REPLICA_ENV: &str = "MYCELIUM_REPLICA";
@@ -26,14 +26,14 @@ const REPLICA_ENV: &str = "MYCELIUM_REPLICA";
 const PULL_PREFIX: &str = "mycelium-pull-";
 
 /// Name of a replica's standby pod.
-pub(crate) fn name(key: &NodeKey, replica: u8) -> String {
+pub(crate) fn name(key: &WorkloadKey, replica: u8) -> String {
     format!("standby{replica}-{}", key.name)
 }
 
 /// Gives the claims, the number and the labels of a replica to a pod that is yet to be created.
-pub(crate) fn assign(mut pod: Pod, node: &NodeObject, replica: &Replica) -> Pod {
-    if node.spec.replicas > 1 || replica.number > 0 {
-        pod.labels_mut().extend(labels::of_replica(&node.key, replica.number));
+pub(crate) fn assign(mut pod: Pod, workload: &Workload, replica: &Replica) -> Pod {
+    if workload.spec.replicas > 1 || replica.number > 0 {
+        pod.labels_mut().extend(labels::of_replica(&workload.key, replica.number));
     }
     for volume in pod.spec.iter_mut().flat_map(|spec| spec.volumes.iter_mut().flatten()) {
         let own = match volume.name.as_str() {
@@ -67,12 +67,12 @@ pub(crate) fn is_assigned(pod: &Pod, replica: &Replica) -> bool {
 }
 
 /// The standby pod of a replica.
-pub(crate) fn standby(active: &Pod, node: &NodeObject, replica: &Replica) -> Pod {
+pub(crate) fn standby(active: &Pod, workload: &Workload, replica: &Replica) -> Pod {
     let mut pod = active.clone();
-    pod.metadata.name = Some(name(&node.key, replica.number));
+    pod.metadata.name = Some(name(&workload.key, replica.number));
     // Services select the program by the labels of the template, or by that of its node.
-    let mut own = labels::of_node(&node.key, &node.spec.network);
-    own.remove(labels::NODE);
+    let mut own = labels::of_workload(&workload.key, &workload.spec.network);
+    own.remove(labels::WORKLOAD);
     own.insert(labels::COMPONENT.into(), "standby".into());
     pod.metadata.labels = Some(own);
 
@@ -96,7 +96,7 @@ pub(crate) fn standby(active: &Pod, node: &NodeObject, replica: &Replica) -> Pod
     spec.readiness_gates = None;
 
     // The scheduler also applies this rule when it places the active pod.
-    let same_node = [(labels::REPLICA_OF.to_owned(), node.key.name.clone())];
+    let same_node = [(labels::REPLICA_OF.to_owned(), workload.key.name.clone())];
     let apart = PodAffinityTerm {
         topology_key: "kubernetes.io/hostname".into(),
         label_selector: Some(LabelSelector { match_labels: Some(same_node.into()), match_expressions: None }),
@@ -104,7 +104,7 @@ pub(crate) fn standby(active: &Pod, node: &NodeObject, replica: &Replica) -> Pod
     };
     let anti_affinity = spec.affinity.get_or_insert_default().pod_anti_affinity.get_or_insert_default();
     anti_affinity.required_during_scheduling_ignored_during_execution.get_or_insert_default().push(apart);
-    assign(pod, node, replica)
+    assign(pod, workload, replica)
 }
 
 /// The patch that makes the machine of a standby pull the program's images. Ephemeral containers do that: an image may lack the command,

@@ -18,7 +18,7 @@ use super::owned_meta;
 use super::pod::{hash, named};
 use super::ports::chain_port;
 use super::wallet::{HOOK_DIR, has_hook};
-use crate::model::node::NodeObject;
+use crate::model::workload::Workload;
 
 /// The hook gives this address to the SDK, which would ask services on the internet for it.
 const EXTERNAL_IP: &str = "MYCELIUM_EXTERNAL_IP";
@@ -36,41 +36,41 @@ const ENDPOINT: [&str; 7] = [
 ];
 
 /// The sources of a node's variables; none without a wallet.
-pub(crate) fn config_maps(node: &NodeObject, network: &Network) -> Vec<ConfigMap> {
-    let Some(wallet) = &node.spec.wallet else { return Vec::new() };
+pub(crate) fn config_maps(workload: &Workload, network: &Network) -> Vec<ConfigMap> {
+    let Some(wallet) = &workload.spec.wallet else { return Vec::new() };
     let config_map = |suffix: &str, data| ConfigMap {
-        metadata: owned_meta(node, format!("{}-{suffix}", node.key.object_name())),
+        metadata: owned_meta(workload, format!("{}-{suffix}", workload.key.object_name())),
         data: Some(data),
         ..ConfigMap::default()
     };
     // These variables must fit the mounts of their pod, also after a rollback. So other values get another ConfigMap.
-    let of_wallet = of_wallet(node, wallet);
+    let of_wallet = of_wallet(workload, wallet);
     vec![
-        config_map("chain", of_chain(node, network)),
+        config_map("chain", of_chain(workload, network)),
         config_map(&format!("wallet-{}", hash(json!(of_wallet))), of_wallet),
     ]
 }
 
 /// The address at which the program reaches the chain.
-pub(super) fn endpoint(node: &NodeObject, network: &Network) -> Option<String> {
-    let local = chain_port(&node.spec, network).map(|port| format!("ws://127.0.0.1:{port}"));
+pub(super) fn endpoint(workload: &Workload, network: &Network) -> Option<String> {
+    let local = chain_port(&workload.spec, network).map(|port| format!("ws://127.0.0.1:{port}"));
     // The SDKs refuse an address with a fragment.
     let plain = |url: &String| Endpoint::from(url.as_str()).with_key_id(None).url().to_owned();
     local.or_else(|| network.spec.chain.endpoints.first().map(plain))
 }
 
-fn of_chain(node: &NodeObject, network: &Network) -> BTreeMap<String, String> {
+fn of_chain(workload: &Workload, network: &Network) -> BTreeMap<String, String> {
     let endpoint =
-        endpoint(node, network).into_iter().flat_map(|url| ENDPOINT.map(|name| (name.to_owned(), url.clone())));
+        endpoint(workload, network).into_iter().flat_map(|url| ENDPOINT.map(|name| (name.to_owned(), url.clone())));
     endpoint.chain([("NETUID".to_owned(), network.spec.netuid.to_string())]).collect()
 }
 
-fn of_wallet(node: &NodeObject, wallet: &WalletSpec) -> BTreeMap<String, String> {
+fn of_wallet(workload: &Workload, wallet: &WalletSpec) -> BTreeMap<String, String> {
     let mut variables = vec![
         ("BT_WALLET_PATH", format!("{HOME_DIR}/{WALLETS}")),
         ("BT_WALLET_NAME", wallet.name.clone()),
         ("BT_WALLET_HOTKEY", wallet.hotkey.clone()),
-        ("BT_AXON_PORT", node.spec.axon.program_port().to_string()),
+        ("BT_AXON_PORT", workload.spec.axon.program_port().to_string()),
         // Otherwise bittensor 10.4 and 10.5 ignore the flags of the program.
         ("BT_NO_PARSE_CLI_ARGS", "false".into()),
         // The command line of bittensor 11.
@@ -80,7 +80,7 @@ fn of_wallet(node: &NodeObject, wallet: &WalletSpec) -> BTreeMap<String, String>
         ("HOTKEY_NAME", wallet.hotkey.clone()),
         ("MYCELIUM_HOME_DIR", HOME_DIR.into()),
     ];
-    if has_hook(&node.spec) {
+    if has_hook(&workload.spec) {
         // The interpreters that `uv run` installs have prefixes that are not known in advance.
         variables.push(("UV_ENV_FILE", format!("{HOOK_DIR}/uv.env")));
     }
@@ -88,20 +88,20 @@ fn of_wallet(node: &NodeObject, wallet: &WalletSpec) -> BTreeMap<String, String>
 }
 
 /// Gives the variables to the program's containers.
-pub(super) fn add(node: &NodeObject, network: &Network, spec: &mut PodSpec) {
-    if node.spec.wallet.is_none() {
+pub(super) fn add(workload: &Workload, network: &Network, spec: &mut PodSpec) {
+    if workload.spec.wallet.is_none() {
         return;
     }
     let source = |config_map: &ConfigMap| EnvFromSource {
         config_map_ref: Some(ConfigMapEnvSource { name: config_map.name_any(), optional: None }),
         ..EnvFromSource::default()
     };
-    let config_maps = config_maps(node, network);
-    let names = node.spec.programs(spec);
+    let config_maps = config_maps(workload, network);
+    let names = workload.spec.programs(spec);
     for container in named(spec, &names) {
         container.env_from.get_or_insert_default().splice(0..0, config_maps.iter().map(source));
         let env = container.env.get_or_insert_default();
-        if has_hook(&node.spec) {
+        if has_hook(&workload.spec) {
             add_hook_to_python_path(env);
         }
         if network.spec.allows_private_addresses() && !env.iter().any(|variable| variable.name == EXTERNAL_IP) {

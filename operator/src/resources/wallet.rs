@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, Pod, Volume, VolumeMount}
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use super::sidecar::mount;
-use crate::model::node::NodeSpec;
+use crate::model::workload::WorkloadSpec;
 
 pub(crate) const WALLET_VOLUME: &str = "mycelium-wallet";
 pub(crate) const HOOK_VOLUME: &str = "mycelium-hook";
@@ -16,7 +16,7 @@ const WALLET_DIR: &str = "/var/run/mycelium-wallet";
 pub(crate) const HOOK_DIR: &str = "/var/run/mycelium-hook";
 
 /// Whether the program gets the hook. A program with the hotkey needs none.
-pub(super) fn has_hook(spec: &NodeSpec) -> bool {
+pub(super) fn has_hook(spec: &WorkloadSpec) -> bool {
     spec.wallet_mode() == Some(WalletMode::Sidecar)
 }
 
@@ -27,7 +27,7 @@ pub(crate) fn mode_of(pod: &Pod) -> Option<WalletMode> {
     has(WALLET_VOLUME).then(|| if has(HOOK_VOLUME) { WalletMode::Sidecar } else { WalletMode::Mounted })
 }
 
-pub(super) fn volumes(spec: &NodeSpec) -> impl Iterator<Item = Volume> {
+pub(super) fn volumes(spec: &WorkloadSpec) -> impl Iterator<Item = Volume> {
     // A hotkey must not reach the disk of the Kubernetes node.
     let in_memory = EmptyDirVolumeSource { medium: Some("Memory".into()), size_limit: Some(Quantity("1Mi".into())) };
     let wallet = spec.wallet.as_ref().map(|_| empty_dir(WALLET_VOLUME, in_memory));
@@ -38,12 +38,12 @@ pub(super) fn empty_dir(name: &str, source: EmptyDirVolumeSource) -> Volume {
     Volume { name: name.into(), empty_dir: Some(source), ..Volume::default() }
 }
 
-pub(super) fn sidecar_mounts(spec: &NodeSpec) -> impl Iterator<Item = VolumeMount> {
+pub(super) fn sidecar_mounts(spec: &WorkloadSpec) -> impl Iterator<Item = VolumeMount> {
     let wallet = spec.wallet.as_ref().map(|_| mount(WALLET_VOLUME, WALLET_DIR, false));
     wallet.into_iter().chain(has_hook(spec).then(|| mount(HOOK_VOLUME, HOOK_DIR, false)))
 }
 
-pub(super) fn sidecar_args(spec: &NodeSpec) -> Vec<String> {
+pub(super) fn sidecar_args(spec: &WorkloadSpec) -> Vec<String> {
     let Some(wallet) = &spec.wallet else { return Vec::new() };
     let mut args = vec![format!("--wallet-dir={WALLET_DIR}"), format!("--wallet-hotkey={}", wallet.hotkey)];
     match wallet.mode {

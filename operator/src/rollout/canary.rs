@@ -14,8 +14,8 @@ use crds::v1alpha1::Proof;
 use crds::v1alpha1::conditions::reason;
 use jiff::Timestamp;
 
-use crate::model::node::{Kind, NodeKey};
 use crate::model::revision::SharedRevision;
+use crate::model::workload::{Kind, WorkloadKey};
 use crate::rollout::decide::{DisruptionReason, DisruptionRequest, PodState, Policy, WaitReason};
 use crate::rollout::disruptions::{EFFECT_MAX, Report};
 
@@ -77,7 +77,7 @@ pub(crate) struct Wanted {
 
 /// A node, as the choice of a canary sees it.
 pub(crate) struct Participant<'a> {
-    pub(crate) key: &'a NodeKey,
+    pub(crate) key: &'a WorkloadKey,
     pub(crate) report: &'a Report,
     pub(crate) canary_state: &'a CanaryState,
     pub(crate) request: Option<&'a DisruptionRequest>,
@@ -120,11 +120,11 @@ struct Results<'a> {
     proofs: usize,
     best_proof: Option<Proof>,
     /// Only the first of them retries a shared change.
-    failed_on: BTreeSet<&'a NodeKey>,
+    failed_on: BTreeSet<&'a WorkloadKey>,
     /// The nodes that try it, and what each must show.
-    canaries: Vec<(&'a NodeKey, Proof)>,
+    canaries: Vec<(&'a WorkloadKey, Proof)>,
     /// The miners that wait for it, the best one first: without a hindrance, and with the fewest failures.
-    waiting: BTreeSet<(bool, u32, &'a NodeKey)>,
+    waiting: BTreeSet<(bool, u32, &'a WorkloadKey)>,
 }
 
 /// What the nodes know of each change.
@@ -134,12 +134,12 @@ pub(crate) struct Canaries<'a> {
 }
 
 impl<'a> Canaries<'a> {
-    pub(crate) fn new(nodes: impl Iterator<Item = Participant<'a>>, now: Timestamp) -> Self {
+    pub(crate) fn new(workloads: impl Iterator<Item = Participant<'a>>, now: Timestamp) -> Self {
         let mut all = Self { results: HashMap::new(), now };
-        for node in nodes {
-            all.add_shared(&node);
-            if node.report.pod != PodState::Unwanted {
-                all.add_own(&node);
+        for workload in workloads {
+            all.add_shared(&workload);
+            if workload.report.pod != PodState::Unwanted {
+                all.add_own(&workload);
             }
         }
         all
@@ -181,22 +181,22 @@ impl<'a> Canaries<'a> {
         }
     }
 
-    fn add_own(&mut self, node: &Participant<'a>) {
-        let (changes, network) = (&node.canary_state.changes, &*node.report.network);
+    fn add_own(&mut self, workload: &Participant<'a>) {
+        let (changes, network) = (&workload.canary_state.changes, &*workload.report.network);
         if let Some(id) = &changes.proven {
             self.add_proof(Change::OfMiners { network, id }, Proof::Ready);
         }
-        for id in changes.failed.iter().filter(|id| node.excused != Some(id)) {
-            self.of(Change::OfMiners { network, id }).failed_on.insert(node.key);
+        for id in changes.failed.iter().filter(|id| workload.excused != Some(id)) {
+            self.of(Change::OfMiners { network, id }).failed_on.insert(workload.key);
         }
         let Some(Wanted { id, failures, is_on_trial }) = &changes.wanted else { return };
         // The pod does not show a permission at once.
-        let is_allowed = node.granted.is_some_and(|granted| self.now < granted.since + EFFECT_MAX);
+        let is_allowed = workload.granted.is_some_and(|granted| self.now < granted.since + EFFECT_MAX);
         let results = self.of(Change::OfMiners { network, id });
-        if node.is_waiting_miner() {
-            results.waiting.insert((changes.is_hindered, *failures, node.key));
-        } else if (*is_on_trial || is_allowed) && !changes.is_hindered && node.excused != Some(id) {
-            results.canaries.push((node.key, Proof::Ready));
+        if workload.is_waiting_miner() {
+            results.waiting.insert((changes.is_hindered, *failures, workload.key));
+        } else if (*is_on_trial || is_allowed) && !changes.is_hindered && workload.excused != Some(id) {
+            results.canaries.push((workload.key, Proof::Ready));
         }
     }
 
@@ -209,16 +209,16 @@ impl<'a> Canaries<'a> {
     }
 
     /// What speaks against the request of a node.
-    pub(crate) fn wait_reason(&self, node: &Participant<'a>, known: Known) -> Option<WaitReason> {
-        let (request, canary_state) = (node.request?, node.canary_state);
+    pub(crate) fn wait_reason(&self, workload: &Participant<'a>, known: Known) -> Option<WaitReason> {
+        let (request, canary_state) = (workload.request?, workload.canary_state);
         let mut changes = Vec::new();
-        if node.is_waiting_miner() {
+        if workload.is_waiting_miner() {
             if !known.network && self.now < request.since + Policy::DEFAULT.max_delay {
                 return Some((reason::ONE_AT_A_TIME, "the operator has not checked every miner yet".into()));
             }
             if !canary_state.changes.is_urgent {
                 changes.push(Change::OfMiners {
-                    network: &node.report.network,
+                    network: &workload.report.network,
                     id: &canary_state.changes.wanted.as_ref()?.id,
                 });
             }
@@ -242,7 +242,7 @@ impl<'a> Canaries<'a> {
             };
             if holds
                 && let Some(other) = results.failed_on.first()
-                && *other != node.key
+                && *other != workload.key
             {
                 return Some((reason::HELD_BACK, format!("the same change failed on {other}: {fix}")));
             }
@@ -256,8 +256,8 @@ impl<'a> Canaries<'a> {
 
         let may_go_first =
             (known.cluster && canary_state.health == Health::Works) || self.now >= request.since + UNFIT_WAIT;
-        let message = match open.iter().find_map(|results| results.first(node.key, needed)) {
-            Some(first) if first == node.key => return None,
+        let message = match open.iter().find_map(|results| results.first(workload.key, needed)) {
+            Some(first) if first == workload.key => return None,
             Some(first) => format!("{first} tries the change first, and this pod is updated once it works there"),
             None if !canary_state.is_judged => {
                 "the change cannot be verified on this pod without the chain: another validator or miner goes first"
@@ -272,7 +272,7 @@ impl<'a> Canaries<'a> {
 
 impl<'a> Results<'a> {
     /// Another node whose trial can bring the needed proof, or else the next miner.
-    fn first(&self, own: &NodeKey, needed: Proof) -> Option<&'a NodeKey> {
+    fn first(&self, own: &WorkloadKey, needed: Proof) -> Option<&'a WorkloadKey> {
         let useful = self.canaries.iter().filter(|(key, proof)| *key != own && (self.proofs == 0 || *proof >= needed));
         useful.map(|(key, _)| *key).min().or(self.waiting.first().map(|(.., key)| *key))
     }

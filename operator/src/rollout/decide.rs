@@ -13,8 +13,8 @@ use crds::v1alpha1::conditions::reason;
 use jiff::Timestamp;
 use sidecar_util::Tao;
 
-use crate::model::node::{Kind, NodeKey};
 use crate::model::revision::SharedRevision;
+use crate::model::workload::{Kind, WorkloadKey};
 
 /// The limits of [`decide`].
 #[derive(Debug, Clone, Copy)]
@@ -109,7 +109,7 @@ impl DisruptionReason {
     }
 
     /// Whether the node is not meant to come back.
-    fn stops_node(self) -> bool {
+    fn stops_workload(self) -> bool {
         matches!(self, Self::Delete | Self::Suspend)
     }
 
@@ -150,8 +150,8 @@ pub(crate) enum Vote {
 
 /// The state of a node that rollout decisions use.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct NodeView {
-    pub(crate) key: NodeKey,
+pub(crate) struct WorkloadView {
+    pub(crate) key: WorkloadKey,
     pub(crate) request: Option<DisruptionRequest>,
     pub(crate) pod: PodState,
     /// Time since which `pod` is as it is.
@@ -172,7 +172,7 @@ pub(crate) struct NodeView {
     pub(crate) canary: Option<WaitReason>,
 }
 
-impl NodeView {
+impl WorkloadView {
     fn votes(&self) -> bool {
         self.vote >= Vote::Voter
     }
@@ -199,21 +199,27 @@ pub(crate) enum Decision {
 
 /// Decides about every node that has a [`DisruptionRequest`]. The decisions are consistent: all nodes with
 /// [`Decision::Go`] can be disrupted at the same time.
-pub(crate) fn decide(policy: &Policy, group: Group, nodes: &[NodeView], now: Timestamp) -> BTreeMap<NodeKey, Decision> {
-    let mut waiting: Vec<(&NodeView, &DisruptionRequest)> =
-        nodes.iter().filter_map(|node| Some((node, node.request.as_ref()?))).collect();
-    waiting
-        .sort_by_key(|(node, request)| (node.pod == PodState::Ready, node.vote, request.reason, node.stake, &node.key));
-    let mut round = Round { policy, group, nodes, now, going: Vec::new() };
+pub(crate) fn decide(
+    policy: &Policy,
+    group: Group,
+    workloads: &[WorkloadView],
+    now: Timestamp,
+) -> BTreeMap<WorkloadKey, Decision> {
+    let mut waiting: Vec<(&WorkloadView, &DisruptionRequest)> =
+        workloads.iter().filter_map(|workload| Some((workload, workload.request.as_ref()?))).collect();
+    waiting.sort_by_key(|(workload, request)| {
+        (workload.pod == PodState::Ready, workload.vote, request.reason, workload.stake, &workload.key)
+    });
+    let mut round = Round { policy, group, workloads, now, going: Vec::new() };
     let mut decisions = BTreeMap::new();
-    for (node, request) in waiting {
-        let decision = if let Some((reason, message)) = round.wait_reason(node, request) {
+    for (workload, request) in waiting {
+        let decision = if let Some((reason, message)) = round.wait_reason(workload, request) {
             Decision::Wait { reason, message }
         } else {
-            round.going.push(node);
+            round.going.push(workload);
             Decision::Go
         };
-        decisions.insert(node.key.clone(), decision);
+        decisions.insert(workload.key.clone(), decision);
     }
     decisions
 }
@@ -222,9 +228,9 @@ pub(crate) fn decide(policy: &Policy, group: Group, nodes: &[NodeView], now: Tim
 struct Round<'a> {
     policy: &'a Policy,
     group: Group,
-    nodes: &'a [NodeView],
+    workloads: &'a [WorkloadView],
     now: Timestamp,
-    going: Vec<&'a NodeView>,
+    going: Vec<&'a WorkloadView>,
 }
 
 /// Reason and message.
@@ -232,65 +238,65 @@ pub(crate) type WaitReason = (&'static str, String);
 
 impl Round<'_> {
     /// What speaks against disrupting a node now.
-    fn wait_reason(&self, node: &NodeView, request: &DisruptionRequest) -> Option<WaitReason> {
+    fn wait_reason(&self, workload: &WorkloadView, request: &DisruptionRequest) -> Option<WaitReason> {
         if self.policy.paused && request.reason == DisruptionReason::Upgrade {
             let message = "the Network has spec.rollout.paused: set it to false to continue the rollout";
             return Some((reason::ROLLOUT_PAUSED, message.into()));
         }
-        if node.canary.is_some() {
-            return node.canary.clone();
+        if workload.canary.is_some() {
+            return workload.canary.clone();
         }
-        if request.reason.has_max_delay(node.key.kind) && self.age(request.since) >= self.policy.max_delay {
+        if request.reason.has_max_delay(workload.key.kind) && self.age(request.since) >= self.policy.max_delay {
             return None;
         }
-        if node.key.kind == Kind::Miner {
-            return self.too_many_miners(node, request);
+        if workload.key.kind == Kind::Miner {
+            return self.too_many_miners(workload, request);
         }
-        let majority = || self.quorum_at_risk(node, request);
-        if node.pod != PodState::Ready || request.reason.stops_node() {
+        let majority = || self.quorum_at_risk(workload, request);
+        if workload.pod != PodState::Ready || request.reason.stops_workload() {
             // There is nothing to disrupt but a vote: a sidecar can vote while the user's container fails.
-            return majority().or_else(|| self.not_its_turn(node, request));
+            return majority().or_else(|| self.not_its_turn(workload, request));
         }
-        self.other_disrupted(node)
-            .or_else(|| self.leader_too_early(node, request))
+        self.other_disrupted(workload)
+            .or_else(|| self.leader_too_early(workload, request))
             .or_else(majority)
-            .or_else(|| self.settling(node))
-            .or_else(|| self.not_its_turn(node, request))
+            .or_else(|| self.settling(workload))
+            .or_else(|| self.not_its_turn(workload, request))
     }
 
     fn age(&self, since: Timestamp) -> Duration {
         Duration::try_from(self.now.duration_since(since)).unwrap_or_default()
     }
 
-    fn others<'b>(&'b self, node: &'b NodeView) -> impl Iterator<Item = &'b NodeView> {
-        self.nodes.iter().filter(|other| other.key != node.key && other.key.kind == node.key.kind)
+    fn others<'b>(&'b self, workload: &'b WorkloadView) -> impl Iterator<Item = &'b WorkloadView> {
+        self.workloads.iter().filter(|other| other.key != workload.key && other.key.kind == workload.key.kind)
     }
 
-    fn is_going(&self, node: &NodeView) -> bool {
-        self.going.iter().any(|going| going.key == node.key)
+    fn is_going(&self, workload: &WorkloadView) -> bool {
+        self.going.iter().any(|going| going.key == workload.key)
     }
 
-    fn too_many_miners(&self, node: &NodeView, request: &DisruptionRequest) -> Option<WaitReason> {
-        if node.is_idle || request.reason.stops_node() {
+    fn too_many_miners(&self, workload: &WorkloadView, request: &DisruptionRequest) -> Option<WaitReason> {
+        if workload.is_idle || request.reason.stops_workload() {
             return None;
         }
-        let miners = self.others(node).filter(|other| other.pod != PodState::Unwanted).count() + 1;
-        let down = |other: &&NodeView| {
+        let miners = self.others(workload).filter(|other| other.pod != PodState::Unwanted).count() + 1;
+        let down = |other: &&WorkloadView| {
             let limit = if other.is_changing { self.policy.loading_max } else { self.policy.stuck };
             self.is_going(other) || (other.pod == PodState::Down && self.age(other.since) < limit)
         };
-        let down = self.others(node).filter(down).count();
+        let down = self.others(workload).filter(down).count();
         let allowed = self.policy.miners_max.unwrap_or(miners * self.policy.miners_at_once / 100).max(1);
         let message =
             || format!("other miners are restarting, and only {allowed} of {miners} may restart at the same time");
         (down >= allowed).then(|| (reason::ONE_AT_A_TIME, message()))
     }
 
-    fn other_disrupted(&self, node: &NodeView) -> Option<WaitReason> {
-        let interrupted = |other: &&NodeView| {
+    fn other_disrupted(&self, workload: &WorkloadView) -> Option<WaitReason> {
+        let interrupted = |other: &&WorkloadView| {
             self.is_going(other) || (other.pod == PodState::Down && self.age(other.since) < self.policy.stuck)
         };
-        let other = self.others(node).find(interrupted)?;
+        let other = self.others(workload).find(interrupted)?;
         Some((
             reason::ONE_AT_A_TIME,
             format!("the pod of {} is restarting, and this pod restarts afterwards", other.key),
@@ -298,23 +304,24 @@ impl Round<'_> {
     }
 
     /// Each hand-over costs the group a moment, so the leader goes when no other one is left to go.
-    fn leader_too_early(&self, node: &NodeView, request: &DisruptionRequest) -> Option<WaitReason> {
-        if node.vote != Vote::Leader || request.reason != DisruptionReason::Upgrade {
+    fn leader_too_early(&self, workload: &WorkloadView, request: &DisruptionRequest) -> Option<WaitReason> {
+        if workload.vote != Vote::Leader || request.reason != DisruptionReason::Upgrade {
             return None;
         }
-        let goes_first = |other: &&NodeView| {
+        let goes_first = |other: &&WorkloadView| {
             other.pod == PodState::Ready && other.votes() && other.canary.is_none() && other.request.is_some()
         };
-        let other = self.others(node).find(goes_first)?;
+        let other = self.others(workload).find(goes_first)?;
         Some((reason::ONE_AT_A_TIME, format!("{} restarts first, because this validator leads the group", other.key)))
     }
 
-    fn quorum_at_risk(&self, node: &NodeView, request: &DisruptionRequest) -> Option<WaitReason> {
-        let needs_group = |other: &NodeView| {
+    fn quorum_at_risk(&self, workload: &WorkloadView, request: &DisruptionRequest) -> Option<WaitReason> {
+        let needs_group = |other: &WorkloadView| {
             other.pod != PodState::Unwanted
-                && !other.request.as_ref().is_some_and(|request| request.reason.stops_node())
+                && !other.request.as_ref().is_some_and(|request| request.reason.stops_workload())
         };
-        if (request.reason.stops_node() || request.reason.leaves_group()) && !self.others(node).any(needs_group) {
+        if (request.reason.stops_workload() || request.reason.leaves_group()) && !self.others(workload).any(needs_group)
+        {
             return None;
         }
         if !self.group.known {
@@ -324,17 +331,17 @@ impl Round<'_> {
         if request.reason.leaves_group() {
             // The others may need its vote until the leader has removed it, and a leader has to hand over first.
             let message = "the pod keeps running until the other validators have removed this one from their group";
-            let is_member = self.group.led && node.vote != Vote::Outside;
+            let is_member = self.group.led && workload.vote != Vote::Outside;
             return is_member.then(|| (reason::LEAVING_GROUP, message.to_owned()));
         }
         // Without a leader there is nothing to lose, and with one or two voters each disruption stops the group.
         // The voters of other owners are not among the nodes, so the group itself counts them.
-        if !self.is_needed(node) || node.has_turn.is_some() {
+        if !self.is_needed(workload) || workload.has_turn.is_some() {
             return None;
         }
-        let stays = |other: &&NodeView| other.votes() && other.caught_up && !self.is_going(other);
-        let standbys: usize = self.nodes.iter().map(|node| node.standby_votes).sum();
-        let (staying, voters) = (self.others(node).filter(stays).count() + standbys, self.group.voters);
+        let stays = |other: &&WorkloadView| other.votes() && other.caught_up && !self.is_going(other);
+        let standbys: usize = self.workloads.iter().map(|workload| workload.standby_votes).sum();
+        let (staying, voters) = (self.others(workload).filter(stays).count() + standbys, self.group.voters);
         (staying * 2 <= voters).then(|| {
             let message =
                 format!("without this validator only {staying} of {voters} voters of the group would be left");
@@ -342,24 +349,24 @@ impl Round<'_> {
         })
     }
 
-    fn is_needed(&self, node: &NodeView) -> bool {
-        node.votes() && node.caught_up && self.group.led && self.group.voters >= 3
+    fn is_needed(&self, workload: &WorkloadView) -> bool {
+        workload.votes() && workload.caught_up && self.group.led && self.group.voters >= 3
     }
 
     /// This objection comes last, so that a validator does not keep the turn while it waits for something else.
-    fn not_its_turn(&self, node: &NodeView, request: &DisruptionRequest) -> Option<WaitReason> {
-        let waits = node.has_turn == Some(false) && self.is_needed(node) && !request.reason.leaves_group();
+    fn not_its_turn(&self, workload: &WorkloadView, request: &DisruptionRequest) -> Option<WaitReason> {
+        let waits = workload.has_turn == Some(false) && self.is_needed(workload) && !request.reason.leaves_group();
         let message = "the voters of all owners restart one after the other, and this validator waits for its turn";
         waits.then(|| (reason::AWAITING_TURN, message.to_owned()))
     }
 
-    fn settling(&self, node: &NodeView) -> Option<WaitReason> {
-        let settling = |other: &&NodeView| {
+    fn settling(&self, workload: &WorkloadView) -> Option<WaitReason> {
+        let settling = |other: &&WorkloadView| {
             let ready_for = self.age(other.since);
             let behind = other.votes() && !other.caught_up && ready_for < self.policy.stuck;
             other.pod == PodState::Ready && (ready_for < self.policy.settle || behind)
         };
-        let other = self.others(node).find(settling)?;
+        let other = self.others(workload).find(settling)?;
         Some((reason::SETTLING, format!("{} has just restarted, and this pod restarts afterwards", other.key)))
     }
 }

@@ -16,20 +16,21 @@ use sidecar_util::{Hotkey, Tao};
 
 use crate::cluster::stores::Stores;
 use crate::cluster::triggers::Triggers;
-use crate::model::node::{Kind, NodeKey};
 use crate::model::revision::SharedRevision;
+use crate::model::workload::{Kind, WorkloadKey};
 use crate::probes::chains::Chains;
 use crate::probes::sidecars::{PollResult, Sidecars};
 use crate::rollout::canary::{Canaries, CanaryState, Known, Participant};
 use crate::rollout::decide::{
-    Decision, DisruptionReason, DisruptionRequest, Evictable, Group, NodeView, PodState, Policy, Vote, budgets, decide,
+    Decision, DisruptionReason, DisruptionRequest, Evictable, Group, PodState, Policy, Vote, WorkloadView, budgets,
+    decide,
 };
 
 /// A member whose log is behind by fewer entries has caught up: sidecars are polled one after the other.
 const LAG_MAX: u64 = 1000;
 /// Requeue delay of a waiting node. It is longer if many nodes wait. A permission wakes the node immediately.
 const RECHECK: Duration = Duration::from_secs(5);
-const RECHECK_PER_NODE: Duration = Duration::from_millis(20);
+const RECHECK_PER_WORKLOAD: Duration = Duration::from_millis(20);
 
 /// A disruption shows in the pod after this time at the latest.
 pub(super) const EFFECT_MAX: Duration = Duration::from_secs(30);
@@ -50,7 +51,7 @@ pub(crate) struct Report {
     pub(crate) standbys: Vec<bool>,
 }
 
-struct NodeState {
+struct WorkloadState {
     report: Report,
     since: Timestamp,
     request: Option<DisruptionRequest>,
@@ -61,13 +62,13 @@ struct NodeState {
     canary_state: CanaryState,
     /// The last request that was granted, with the time of the decision.
     granted: Option<DisruptionRequest>,
-    /// See [`NodeView::is_changing`].
+    /// See [`WorkloadView::is_changing`].
     is_changing: bool,
     /// See [`Participant::excused`].
     excused: Option<String>,
 }
 
-impl NodeState {
+impl WorkloadState {
     fn allow(&mut self, now: Timestamp) {
         self.granted = self.request.take().map(|request| DisruptionRequest { since: now, ..request });
         if self.granted.as_ref().is_some_and(|granted| granted.reason.is_own_change()) {
@@ -83,7 +84,7 @@ impl NodeState {
         (self.report.pod, self.allowed_at) = (PodState::Down, Some(now));
     }
 
-    fn participant<'a>(&'a self, key: &'a NodeKey) -> Participant<'a> {
+    fn participant<'a>(&'a self, key: &'a WorkloadKey) -> Participant<'a> {
         Participant {
             key,
             report: &self.report,
@@ -97,13 +98,13 @@ impl NodeState {
 
 /// The nodes of all Networks.
 #[derive(Default)]
-pub(crate) struct Disruptions(Mutex<HashMap<NodeKey, NodeState>>);
+pub(crate) struct Disruptions(Mutex<HashMap<WorkloadKey, WorkloadState>>);
 
 impl Disruptions {
     /// Stores a node's report. Returns whether the Network must be reconciled.
-    pub(crate) fn report(&self, key: &NodeKey, mut report: Report, now: Timestamp) -> bool {
-        let mut nodes = self.0.lock();
-        let before = nodes.remove(key);
+    pub(crate) fn report(&self, key: &WorkloadKey, mut report: Report, now: Timestamp) -> bool {
+        let mut workloads = self.0.lock();
+        let before = workloads.remove(key);
         // The kubelet takes a moment to restart a sidecar. Until then the pod looks as if nothing had happened.
         let allowed_at = before.as_ref().and_then(|before| before.allowed_at).filter(|allowed_at| {
             let unchanged = report.ready_since.is_some_and(|since| since <= *allowed_at);
@@ -122,55 +123,64 @@ impl Disruptions {
         let kept = before
             .map(|before| (before.request, before.awaits_turn, before.canary_state, before.granted, before.excused));
         let (request, awaits_turn, canary_state, granted, excused) = kept.unwrap_or_default();
-        let state =
-            NodeState { report, since, request, allowed_at, awaits_turn, canary_state, granted, is_changing, excused };
-        nodes.insert(key.clone(), state);
+        let state = WorkloadState {
+            report,
+            since,
+            request,
+            allowed_at,
+            awaits_turn,
+            canary_state,
+            granted,
+            is_changing,
+            excused,
+        };
+        workloads.insert(key.clone(), state);
         changed
     }
 
     /// Stores the shared revisions of a node that has reported.
-    pub(crate) fn set_canary_state(&self, key: &NodeKey, canary_state: CanaryState) {
-        if let Some(node) = self.0.lock().get_mut(key) {
-            node.canary_state = canary_state;
+    pub(crate) fn set_canary_state(&self, key: &WorkloadKey, canary_state: CanaryState) {
+        if let Some(workload) = self.0.lock().get_mut(key) {
+            workload.canary_state = canary_state;
         }
     }
 
     /// The shared changes that a new pod of the node may have: the proven ones, and those for which its last pod was deleted.
-    pub(crate) fn cleared_changes(&self, key: &NodeKey, required: Proof, now: Timestamp) -> BTreeSet<String> {
-        let nodes = self.0.lock();
-        let mut cleared = canaries(&nodes, now).cleared_for(required);
-        let granted = nodes.get(key).and_then(|node| node.granted.as_ref());
+    pub(crate) fn cleared_changes(&self, key: &WorkloadKey, required: Proof, now: Timestamp) -> BTreeSet<String> {
+        let workloads = self.0.lock();
+        let mut cleared = canaries(&workloads, now).cleared_for(required);
+        let granted = workloads.get(key).and_then(|workload| workload.granted.as_ref());
         cleared.extend(granted.iter().flat_map(|granted| granted.revision.parts()).map(str::to_owned));
         cleared
     }
 
     /// Whether all these nodes have reported since the operator started.
-    pub(crate) fn know(&self, keys: &[NodeKey]) -> bool {
-        let nodes = self.0.lock();
-        keys.iter().all(|key| nodes.contains_key(key))
+    pub(crate) fn know(&self, keys: &[WorkloadKey]) -> bool {
+        let workloads = self.0.lock();
+        keys.iter().all(|key| workloads.contains_key(key))
     }
 
     /// Whether the node's sidecar should wait in line for a restart.
-    pub(crate) fn awaits_turn(&self, key: &NodeKey) -> bool {
-        self.0.lock().get(key).is_some_and(|node| node.awaits_turn && node.request.is_some())
+    pub(crate) fn awaits_turn(&self, key: &WorkloadKey) -> bool {
+        self.0.lock().get(key).is_some_and(|workload| workload.awaits_turn && workload.request.is_some())
     }
 
     /// Withdraws the node's request.
-    pub(crate) fn withdraw(&self, key: &NodeKey) {
-        if let Some(node) = self.0.lock().get_mut(key) {
-            node.request = None;
+    pub(crate) fn withdraw(&self, key: &WorkloadKey) {
+        if let Some(workload) = self.0.lock().get_mut(key) {
+            workload.request = None;
         }
     }
 
     /// The node is gone.
-    pub(crate) fn forget(&self, key: &NodeKey) {
+    pub(crate) fn forget(&self, key: &WorkloadKey) {
         self.0.lock().remove(key);
     }
 
     /// The requeue delay of a waiting node.
     pub(crate) fn recheck(&self) -> Duration {
-        let waiting = self.0.lock().values().filter(|node| node.request.is_some()).count();
-        RECHECK + RECHECK_PER_NODE * u32::try_from(waiting).unwrap_or(u32::MAX)
+        let waiting = self.0.lock().values().filter(|workload| workload.request.is_some()).count();
+        RECHECK + RECHECK_PER_WORKLOAD * u32::try_from(waiting).unwrap_or(u32::MAX)
     }
 }
 
@@ -188,53 +198,54 @@ impl Rollout<'_> {
     /// counts as down.
     pub(crate) fn request(
         &self,
-        key: &NodeKey,
+        key: &WorkloadKey,
         reason: DisruptionReason,
         revision: SharedRevision,
         now: Timestamp,
     ) -> Decision {
-        let mut nodes = self.disruptions.0.lock();
-        let Some(node) = nodes.get_mut(key) else { return Decision::Go };
-        let same = node.request.take().filter(|request| request.reason == reason && request.revision == revision);
-        node.request = Some(same.unwrap_or(DisruptionRequest { reason, revision, since: now }));
-        let network = node.report.network.clone();
-        let (group, mut views) = self.views(&nodes, &network);
-        let canaries = canaries(&nodes, now);
-        let have_reported = |keys: Vec<NodeKey>| keys.iter().all(|key| nodes.contains_key(key));
+        let mut workloads = self.disruptions.0.lock();
+        let Some(workload) = workloads.get_mut(key) else { return Decision::Go };
+        let same = workload.request.take().filter(|request| request.reason == reason && request.revision == revision);
+        workload.request = Some(same.unwrap_or(DisruptionRequest { reason, revision, since: now }));
+        let network = workload.report.network.clone();
+        let (group, mut views) = self.views(&workloads, &network);
+        let canaries = canaries(&workloads, now);
+        let have_reported = |keys: Vec<WorkloadKey>| keys.iter().all(|key| workloads.contains_key(key));
         let known = Known {
             cluster: have_reported(self.stores.all_keys()),
             network: have_reported(self.stores.keys_of(&network)),
         };
         for view in &mut views {
-            view.canary = canaries.wait_reason(&nodes[&view.key].participant(&view.key), known);
+            view.canary = canaries.wait_reason(&workloads[&view.key].participant(&view.key), known);
         }
         let mut decisions = decide(&Policy::of(self.stores.network(&network).as_deref()), group, &views, now);
         let decision = decisions.remove(key).unwrap_or(Decision::Go);
-        if let Some(node) = nodes.get_mut(key) {
-            node.awaits_turn = matches!(decision, Decision::Wait { reason: reason::AWAITING_TURN, .. });
+        if let Some(workload) = workloads.get_mut(key) {
+            workload.awaits_turn = matches!(decision, Decision::Wait { reason: reason::AWAITING_TURN, .. });
         }
         if decision == Decision::Go
-            && let Some(node) = nodes.get_mut(key)
+            && let Some(workload) = workloads.get_mut(key)
         {
-            node.allow(now);
+            workload.allow(now);
         } else {
             let others = decisions.iter().filter(|(_, decision)| **decision == Decision::Go);
-            others.for_each(|(other, _)| self.triggers.node(other));
+            others.for_each(|(other, _)| self.triggers.workload(other));
         }
         decision
     }
 
     /// How many validators evictions must leave running, by namespace; `None` while the operator does not know all of them.
     pub(crate) fn eviction_budgets(&self, network: &str, now: Timestamp) -> Option<BTreeMap<String, u32>> {
-        let nodes = self.disruptions.0.lock();
-        let (group, views) = self.views(&nodes, network);
-        let given_up = |view: &NodeView| {
+        let workloads = self.disruptions.0.lock();
+        let (group, views) = self.views(&workloads, network);
+        let given_up = |view: &WorkloadView| {
             let down_for = Duration::try_from(now.duration_since(view.since)).unwrap_or_default();
             view.pod == PodState::Down && view.vote < Vote::Voter && down_for >= Policy::DEFAULT.stuck
         };
-        let counts =
-            |view: &&NodeView| view.key.kind == Kind::Validator && view.pod != PodState::Unwanted && !given_up(view);
-        let pods = views.iter().filter(counts).filter_map(|view| Some((view, &nodes.get(&view.key)?.report)));
+        let counts = |view: &&WorkloadView| {
+            view.key.kind == Kind::Validator && view.pod != PodState::Unwanted && !given_up(view)
+        };
+        let pods = views.iter().filter(counts).filter_map(|view| Some((view, &workloads.get(&view.key)?.report)));
         let pods = pods.flat_map(|(view, report)| {
             let evictable =
                 |up: bool| Evictable { namespace: view.key.namespace.clone(), up, leaving: report.cordoned };
@@ -244,46 +255,47 @@ impl Rollout<'_> {
     }
 
     /// A Network as [`decide`] sees it.
-    fn views(&self, nodes: &HashMap<NodeKey, NodeState>, network: &str) -> (Group, Vec<NodeView>) {
-        let nodes: HashMap<_, _> = nodes.iter().filter(|(_, node)| node.report.network == network).collect();
-        let validators = || nodes.iter().filter(|(key, _)| key.kind == Kind::Validator);
-        let polls: HashMap<&NodeKey, PollResult> =
+    fn views(&self, workloads: &HashMap<WorkloadKey, WorkloadState>, network: &str) -> (Group, Vec<WorkloadView>) {
+        let workloads: HashMap<_, _> =
+            workloads.iter().filter(|(_, workload)| workload.report.network == network).collect();
+        let validators = || workloads.iter().filter(|(key, _)| key.kind == Kind::Validator);
+        let polls: HashMap<&WorkloadKey, PollResult> =
             validators().map(|(key, _)| (*key, self.sidecars.last_poll(key))).collect();
         let reports = polls.values().filter_map(|poll| poll.body()?.group.as_ref());
         let led = reports.filter(|group| group.leader.is_some());
         let newest = led.max_by_key(|group| (group.term, group.role == GroupRole::Leader));
-        let all_reported = self.stores.keys_of(network).iter().all(|key| nodes.contains_key(key));
+        let all_reported = self.stores.keys_of(network).iter().all(|key| workloads.contains_key(key));
         let group = Group {
             known: all_reported && !polls.values().any(|poll| matches!(poll, PollResult::NotPolled)),
             led: newest.is_some(),
             voters: newest.map_or(0, |group| group.voters.len()),
         };
         let chain = self.stores.network(network).map(|network| self.chains.state(&network)).unwrap_or_default();
-        let view = |(key, node): (&&NodeKey, &&NodeState)| {
-            let hotkey = node.report.hotkey;
+        let view = |(key, workload): (&&WorkloadKey, &&WorkloadState)| {
+            let hotkey = workload.report.hotkey;
             let neuron = hotkey.and_then(|hotkey| chain.metagraph.as_ref()?.by_hotkey(&hotkey));
             let own = polls.get(*key).and_then(|poll| poll.body()?.group.as_ref());
-            NodeView {
+            WorkloadView {
                 key: (*key).clone(),
-                request: node.request.clone(),
-                pod: node.report.pod,
-                since: node.since,
-                is_idle: node.report.is_idle,
-                is_changing: node.is_changing,
+                request: workload.request.clone(),
+                pod: workload.report.pod,
+                since: workload.since,
+                is_idle: workload.report.is_idle,
+                is_changing: workload.is_changing,
                 vote: newest.zip(hotkey).map_or(Vote::Outside, |(group, hotkey)| vote(group, &hotkey)),
                 caught_up: newest.zip(own).is_some_and(|(newest, own)| has_caught_up(newest, own)),
-                standby_votes: newest.map_or(0, |group| standby_votes(group, &node.report)),
+                standby_votes: newest.map_or(0, |group| standby_votes(group, &workload.report)),
                 has_turn: own.and_then(|own| own.restart_turn),
                 stake: neuron.map_or(Tao::ZERO, |neuron| neuron.total_stake),
                 canary: None,
             }
         };
-        (group, nodes.iter().map(view).collect())
+        (group, workloads.iter().map(view).collect())
     }
 }
 
-fn canaries(nodes: &HashMap<NodeKey, NodeState>, now: Timestamp) -> Canaries<'_> {
-    Canaries::new(nodes.iter().map(|(key, node)| node.participant(key)), now)
+fn canaries(workloads: &HashMap<WorkloadKey, WorkloadState>, now: Timestamp) -> Canaries<'_> {
+    Canaries::new(workloads.iter().map(|(key, workload)| workload.participant(key)), now)
 }
 
 fn vote(group: &GroupStatus, hotkey: &Hotkey) -> Vote {
@@ -314,9 +326,9 @@ mod tests {
     use crate::fixtures::key;
 
     #[test]
-    fn a_node_counts_as_down_from_the_decision_until_its_pod_is_back() {
+    fn a_workload_counts_as_down_from_the_decision_until_its_pod_is_back() {
         let at = |second: i64| Timestamp::from_second(1000 + second).unwrap();
-        let nodes = Disruptions::default();
+        let workloads = Disruptions::default();
         let state = |ready_since: Option<i64>, now: i64| {
             let pod = if ready_since.is_some() { PodState::Ready } else { PodState::Down };
             let ready_since = ready_since.map(at);
@@ -329,16 +341,16 @@ mod tests {
                 cordoned: false,
                 standbys: Vec::new(),
             };
-            nodes.report(&key(), report, at(now));
-            nodes.0.lock()[&key()].report.pod
+            workloads.report(&key(), report, at(now));
+            workloads.0.lock()[&key()].report.pod
         };
         assert_eq!(state(Some(-100), 0), PodState::Ready);
-        nodes.0.lock().get_mut(&key()).unwrap().allow(at(1));
+        workloads.0.lock().get_mut(&key()).unwrap().allow(at(1));
         assert_eq!(state(Some(-100), 2), PodState::Down, "the kubelet has not restarted the sidecar yet");
         assert_eq!(state(None, 3), PodState::Down);
         assert_eq!(state(Some(6), 6), PodState::Ready);
 
-        nodes.0.lock().get_mut(&key()).unwrap().allow(at(10));
+        workloads.0.lock().get_mut(&key()).unwrap().allow(at(10));
         assert_eq!(state(Some(6), 39), PodState::Down);
         assert_eq!(state(Some(6), 40), PodState::Ready, "the disruption did not happen");
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::model::node::NodeKey;
+use crate::model::workload::WorkloadKey;
 
 /// A pod that ended after a shorter life than this counts as a failure of the node's containers.
 const LIFE_MIN: Duration = Duration::from_mins(10);
@@ -16,7 +16,7 @@ const REPLACE_LAST: Duration = Duration::from_mins(5);
 
 /// The pods that ended last, by node.
 #[derive(Default)]
-pub(crate) struct EndedPods(Mutex<HashMap<NodeKey, Ended>>);
+pub(crate) struct EndedPods(Mutex<HashMap<WorkloadKey, Ended>>);
 
 struct Ended {
     uid: Option<String>,
@@ -26,9 +26,9 @@ struct Ended {
 
 impl EndedPods {
     /// How long to wait before a pod is replaced that has ended after `life`. The first one is replaced at once.
-    pub(crate) fn wait(&self, node: &NodeKey, uid: Option<String>, life: Duration, now: Instant) -> Duration {
-        let mut nodes = self.0.lock();
-        let known = nodes.get(node);
+    pub(crate) fn wait(&self, workload: &WorkloadKey, uid: Option<String>, life: Duration, now: Instant) -> Duration {
+        let mut workloads = self.0.lock();
+        let known = workloads.get(workload);
         if let Some(known) = known.filter(|known| known.uid == uid) {
             return known.replace_at.saturating_duration_since(now);
         }
@@ -38,12 +38,12 @@ impl EndedPods {
             0 => Duration::ZERO,
             count => REPLACE_FIRST.saturating_mul(1 << (count - 1).min(10)).min(REPLACE_LAST),
         };
-        nodes.insert(node.clone(), Ended { uid, failures, replace_at: now + wait });
+        workloads.insert(workload.clone(), Ended { uid, failures, replace_at: now + wait });
         wait
     }
 
     /// The node is gone.
-    pub(crate) fn forget(&self, node: &NodeKey) {
-        self.0.lock().remove(node);
+    pub(crate) fn forget(&self, workload: &WorkloadKey) {
+        self.0.lock().remove(workload);
     }
 }

@@ -20,7 +20,7 @@ use sidecar_util::http::{
 use sidecar_util::{Hotkey, NetUid};
 use tokio::time::Instant;
 
-use super::machines::{Holder, Machines, NODES as MACHINES};
+use super::kube_nodes::{Holder, KubeNodes, NODES as KUBE_NODES};
 use super::{LEASES, ROLES, miners};
 use crate::clock;
 use crate::fixtures::api_server::{ApiServer, now};
@@ -46,7 +46,7 @@ struct Pod {
     /// Time of the next step.
     due: Option<Instant>,
     ip: IpAddr,
-    machine: String,
+    kube_node: String,
     sidecar: Option<Sidecar>,
     /// Images that run.
     images: Vec<Value>,
@@ -59,7 +59,7 @@ struct Pod {
 #[derive(Clone, Debug)]
 struct Sidecar {
     /// Name of the pod and of its Role.
-    node: String,
+    workload: String,
     kind: NodeKind,
     hotkey: Hotkey,
     netuid: NetUid,
@@ -99,7 +99,7 @@ struct Group {
 
 #[derive(Default, Debug)]
 pub(super) struct Cluster {
-    pub(super) machines: Machines,
+    pub(super) kube_nodes: KubeNodes,
     pods: BTreeMap<String, Pod>,
     volumes: BTreeMap<String, Volume>,
     groups: BTreeMap<String, Group>,
@@ -121,7 +121,7 @@ pub(super) struct Cluster {
 impl Cluster {
     /// Time of the next step that needs no change on the API server.
     pub(super) fn due(&self) -> Option<Instant> {
-        self.machines
+        self.kube_nodes
             .has_local_volumes
             .then(Instant::now)
             .or_else(|| self.pods.values().filter_map(|pod| pod.due).min())
@@ -138,18 +138,18 @@ impl Cluster {
         }
         let pods = server.all_with_paths(&format!("{NAMESPACE}/pods/"));
         // A silent kubelet does not learn that a pod was removed by force.
-        let is_silent = |pod: &Pod| self.machines.failure(&pod.machine).is_some();
+        let is_silent = |pod: &Pod| self.kube_nodes.failure(&pod.kube_node).is_some();
         self.pods.retain(|uid, pod| is_silent(pod) || pods.iter().any(|(_, pod)| pod["metadata"]["uid"] == **uid));
-        let marked = self.machines.mark_silent(server);
+        let marked = self.kube_nodes.mark_silent(server);
         for (path, object) in pods {
-            let machine = object["spec"]["nodeName"].as_str().unwrap_or_default();
+            let kube_node = object["spec"]["nodeName"].as_str().unwrap_or_default();
             if is_download(&object) {
-                if self.machines.failure(machine).is_none() {
+                if self.kube_nodes.failure(kube_node).is_none() {
                     download(server, &path, &object);
                 }
-            } else if self.machines.failure(machine).is_none() {
+            } else if self.kube_nodes.failure(kube_node).is_none() {
                 self.step_pod(server, rng, &path, &object);
-            } else if marked.iter().any(|marked| marked == machine) && object["status"]["podIP"].is_string() {
+            } else if marked.iter().any(|marked| marked == kube_node) && object["status"]["podIP"].is_string() {
                 change(server, &path, |object| object["status"]["conditions"][1]["status"] = json!("False"));
             }
         }
@@ -189,7 +189,7 @@ impl Cluster {
                 stage: Stage::Scheduling,
                 due: wait(0..2),
                 ip: IpAddr::from([10, 0, high, low]),
-                machine: String::new(),
+                kube_node: String::new(),
                 sidecar: None,
                 images: Vec::new(),
                 ready: false,
@@ -226,22 +226,22 @@ impl Cluster {
                 self.pods.remove(uid);
             }
             Stage::Scheduling => {
-                let Some(machine) = self.machines.schedule(server, object) else {
+                let Some(kube_node) = self.kube_nodes.schedule(server, object) else {
                     let condition = json!({ "type": "PodScheduled", "status": "False" });
                     change(server, path, |object| object["status"]["conditions"] = json!([condition]));
                     pod.due = wait(1..5);
                     return;
                 };
                 change(server, path, |object| object["status"] = json!({}));
-                pod.machine = machine;
+                pod.kube_node = kube_node;
                 (pod.stage, pod.due) = (Stage::Starting, wait(2..12));
-                change(server, path, |object| object["spec"]["nodeName"] = json!(pod.machine));
+                change(server, path, |object| object["spec"]["nodeName"] = json!(pod.kube_node));
             }
             Stage::Starting => match sidecar(server, object) {
                 Some(sidecar) => {
                     self.volumes.entry(sidecar.volume.clone()).or_default();
                     pod.started = clock::now();
-                    let lacks_image = self.machines.has_image.as_ref().is_some_and(|only| *only != pod.machine);
+                    let lacks_image = self.kube_nodes.has_image.as_ref().is_some_and(|only| *only != pod.kube_node);
                     let images = if lacks_image { vec![json!("broken")] } else { images(object) };
                     (pod.sidecar, pod.stage, pod.images, pod.ready) =
                         (Some(sidecar), Stage::Running, images, works(object) && !lacks_image);
@@ -250,7 +250,7 @@ impl Cluster {
                 // A Secret or a ConfigMap is missing.
                 None => pod.due = wait(1..10),
             },
-            Stage::Running if self.machines.has_image.as_ref().is_some_and(|only| *only != pod.machine) => {}
+            Stage::Running if self.kube_nodes.has_image.as_ref().is_some_and(|only| *only != pod.kube_node) => {}
             Stage::Running => {
                 (pod.images, pod.ready) = (images(object), works(object));
                 set_status(server, path, pod);
@@ -259,22 +259,22 @@ impl Cluster {
     }
 
     /// A machine disappears with all that ran on it. Some time later nobody waits for its pods any more.
-    pub(super) fn lose(&mut self, server: &ApiServer, machine: &str) {
-        server.remove(&format!("{MACHINES}{machine}"));
-        for pod in self.pods.values_mut().filter(|pod| pod.machine == machine) {
+    pub(super) fn lose(&mut self, server: &ApiServer, kube_node: &str) {
+        server.remove(&format!("{KUBE_NODES}{kube_node}"));
+        for pod in self.pods.values_mut().filter(|pod| pod.kube_node == kube_node) {
             (pod.stage, pod.due, pod.sidecar) = (Stage::Ending, Some(Instant::now() + Duration::from_secs(20)), None);
         }
         for (path, pod) in server.all_with_paths("/pods/") {
-            if pod["spec"]["nodeName"] == machine {
+            if pod["spec"]["nodeName"] == kube_node {
                 server.delete(&path);
             }
         }
     }
 
     /// A machine returns, and its kubelet reports again.
-    pub(super) fn repair(&mut self, server: &ApiServer, machine: &str) {
-        self.machines.repair(server, machine);
-        self.pods.values_mut().filter(|pod| pod.machine == machine).for_each(|pod| pod.ready = false);
+    pub(super) fn repair(&mut self, server: &ApiServer, kube_node: &str) {
+        self.kube_nodes.repair(server, kube_node);
+        self.pods.values_mut().filter(|pod| pod.kube_node == kube_node).for_each(|pod| pod.ready = false);
     }
 
     fn check_signers(&mut self) {
@@ -285,12 +285,13 @@ impl Cluster {
             let collides = |other: &Sidecar| {
                 let both_sign = one.has_lease && other.has_lease;
                 // A pod that was removed by force runs on, and only its Lease stops it.
-                (other.netuid == one.netuid && (both_sign || !self.machines.has_local_volumes))
+                (other.netuid == one.netuid && (both_sign || !self.kube_nodes.has_local_volumes))
                     || (both_sign && (is_earlier || other.lease == one.lease))
             };
             let mut others = signers.clone().filter(|(other, _)| other.ip != pod.ip).map(|(_, other)| other);
             if let Some(other) = others.find(|other| other.hotkey == one.hotkey && collides(other)) {
-                let problem = format!("hotkey {} runs in the pods of {} and {}", one.hotkey, one.node, other.node);
+                let problem =
+                    format!("hotkey {} runs in the pods of {} and {}", one.hotkey, one.workload, other.workload);
                 self.problem.get_or_insert(problem);
             }
         }
@@ -308,14 +309,14 @@ impl Cluster {
     fn renew_leases(&mut self, server: &ApiServer) {
         for (uid, pod) in &mut self.pods {
             let Some(sidecar) = &mut pod.sidecar else { continue };
-            let role = server.get(&format!("{ROLES}/{}", sidecar.node)).unwrap_or_default();
+            let role = server.get(&format!("{ROLES}/{}", sidecar.workload)).unwrap_or_default();
             let right = &role["rules"][0];
             let may_update = right["resourceNames"][0] == sidecar.lease && right["verbs"][1] == "update";
             sidecar.has_lease =
                 sidecar.signs && may_update && server.get(&format!("{LEASES}/{}", sidecar.lease)).is_some();
             // Renewals make a schedule much slower, and matter only if machines fail.
-            if self.machines.has_local_volumes && sidecar.has_lease {
-                if self.machines.is_connected(&pod.machine) {
+            if self.kube_nodes.has_local_volumes && sidecar.has_lease {
+                if self.kube_nodes.is_connected(&pod.kube_node) {
                     sidecar.holder.step(server, &format!("{LEASES}/{}", sidecar.lease), uid);
                 }
                 sidecar.has_lease = sidecar.holder.holds();
@@ -335,23 +336,28 @@ impl Cluster {
     }
 
     /// The image of the program that works in a node's pod, beside a sidecar that signs.
-    pub(super) fn program(&self, node: &str) -> Option<String> {
-        let signs = |pod: &&Pod| pod.sidecar.as_ref().is_some_and(|sidecar| sidecar.node == node && sidecar.has_lease);
-        let mut connected = self.pods.values().filter(|pod| self.machines.is_connected(&pod.machine));
+    pub(super) fn program(&self, workload: &str) -> Option<String> {
+        let signs =
+            |pod: &&Pod| pod.sidecar.as_ref().is_some_and(|sidecar| sidecar.workload == workload && sidecar.has_lease);
+        let mut connected = self.pods.values().filter(|pod| self.kube_nodes.is_connected(&pod.kube_node));
         let pod = connected.find(signs).filter(|pod| pod.ready && !pod.hangs && pod.stage == Stage::Running)?;
         Some(pod.images.last()?.as_str()?.to_owned())
     }
 
     /// The program of a node's pod does nothing any more.
-    pub(super) fn hang(&mut self, node: &str) {
+    pub(super) fn hang(&mut self, workload: &str) {
         for pod in self.pods.values_mut() {
-            pod.hangs |= pod.sidecar.as_ref().is_some_and(|sidecar| sidecar.node == node);
+            pod.hangs |= pod.sidecar.as_ref().is_some_and(|sidecar| sidecar.workload == workload);
         }
     }
 
     /// The state of a node's program becomes too large for further checkpoints.
-    pub(super) fn outgrow(&mut self, node: &str, reason: &str) {
-        let own = self.pods.values_mut().filter_map(|pod| pod.sidecar.as_mut()).filter(|sidecar| sidecar.node == node);
+    pub(super) fn outgrow(&mut self, workload: &str, reason: &str) {
+        let own = self
+            .pods
+            .values_mut()
+            .filter_map(|pod| pod.sidecar.as_mut())
+            .filter(|sidecar| sidecar.workload == workload);
         for checkpoint in own.filter_map(|sidecar| sidecar.checkpoint.as_mut()) {
             (checkpoint.reason, checkpoint.problem) = (Some(reason.into()), Some("too large".into()));
         }
@@ -359,7 +365,7 @@ impl Cluster {
 
     /// What the sidecar at an address says.
     pub(super) fn poll(&self, ip: IpAddr) -> Option<StatusBody> {
-        let pod = self.pods.values().find(|pod| pod.ip == ip && self.machines.is_connected(&pod.machine))?;
+        let pod = self.pods.values().find(|pod| pod.ip == ip && self.kube_nodes.is_connected(&pod.kube_node))?;
         let sidecar = pod.sidecar.as_ref()?;
         let (state, reason) =
             if sidecar.has_lease { (SignerState::Held, "Held") } else { (SignerState::Unreachable, "Unreachable") };
@@ -384,7 +390,7 @@ impl Cluster {
     }
 
     fn axon(&self, pod: &Pod) -> Option<ServingStatus> {
-        let is_broken = pod.hangs || self.broken_gpus.contains(&pod.sidecar.as_ref()?.node);
+        let is_broken = pod.hangs || self.broken_gpus.contains(&pod.sidecar.as_ref()?.workload);
         miners::verdict(pod.images.last()?.as_str()?, pod.started, is_broken)
     }
 
@@ -392,7 +398,7 @@ impl Cluster {
     pub(super) fn axons(&self) -> BTreeMap<String, (String, ServingState)> {
         let running = self.pods.values().filter(|pod| pod.stage == Stage::Running);
         let of = |pod: &Pod| {
-            Some((pod.sidecar.clone()?.node, (pod.images.last()?.as_str()?.to_owned(), self.axon(pod)?.state)))
+            Some((pod.sidecar.clone()?.workload, (pod.images.last()?.as_str()?.to_owned(), self.axon(pod)?.state)))
         };
         running.filter_map(of).collect()
     }
@@ -432,7 +438,7 @@ impl Cluster {
             file.and_then(|file| serde_json::from_str::<NetworkConfig>(file["data"]["network.json"].as_str()?).ok());
         let Some(config) = file.and_then(|file| file.group) else { return };
         self.named_group = Some(config.cluster_id.clone());
-        let connected = self.pods.values().filter(|pod| self.machines.is_connected(&pod.machine));
+        let connected = self.pods.values().filter(|pod| self.kube_nodes.is_connected(&pod.kube_node));
         let sidecars = connected.filter_map(|pod| pod.sidecar.as_ref()).filter(|sidecar| sidecar.is_in_group());
         let running: Vec<(Hotkey, String)> = sidecars.map(|sidecar| (sidecar.hotkey, sidecar.volume.clone())).collect();
         let running = running.into_iter().filter(|(hotkey, volume)| self.takes_part(&config, *hotkey, volume));
@@ -538,7 +544,7 @@ fn sidecar(server: &ApiServer, pod: &Value) -> Option<Sidecar> {
     let netuid = NetUid(if labels["mycelium.network/network"] == "default" { 1 } else { 2 });
     let is_standby = labels["mycelium.network/node"].is_null();
     Some(Sidecar {
-        node: pod["metadata"]["name"].as_str()?.to_owned(),
+        workload: pod["metadata"]["name"].as_str()?.to_owned(),
         kind: if labels["mycelium.network/kind"] == "validator" { NodeKind::Validator } else { NodeKind::Miner },
         hotkey,
         netuid,

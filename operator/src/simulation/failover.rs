@@ -3,7 +3,7 @@
 //! After each failure, every subnet has a program that can set weights again in the time that its spec promises. No subnet has two
 //! signers, a pod that signs is never removed, and no claim is deleted.
 
-use super::machines::{self, Failure};
+use super::kube_nodes::{self, Failure};
 use super::*;
 
 /// Names of the Validators, and of their Networks.
@@ -60,7 +60,7 @@ impl Setup {
 impl World {
     /// Starts the fleet, and waits until it has settled.
     async fn start_fleet(self: &Arc<Self>, setups: [Setup; 2]) {
-        self.cluster.lock().machines.has_local_volumes = true;
+        self.cluster.lock().kube_nodes.has_local_volumes = true;
         self.apply_manifests();
         for (name, _, kind) in FLEET {
             self.server.remove(&path_of(name, kind));
@@ -80,53 +80,54 @@ impl World {
     /// The machine on which a Validator's program can set weights.
     pub(super) fn works_on(&self, name: &str) -> Option<String> {
         let (pod, cluster) = (self.pod(name), self.cluster.lock());
-        let machine = pod["spec"]["nodeName"].as_str().filter(|machine| cluster.machines.is_connected(machine))?;
+        let kube_node =
+            pod["spec"]["nodeName"].as_str().filter(|kube_node| cluster.kube_nodes.is_connected(kube_node))?;
         let signs = cluster.lease_holders().contains(pod["metadata"]["uid"].as_str()?);
-        (signs && pod["metadata"]["deletionTimestamp"].is_null()).then(|| machine.to_owned())
+        (signs && pod["metadata"]["deletionTimestamp"].is_null()).then(|| kube_node.to_owned())
     }
 
     fn condition(&self, name: &str, type_: &str) -> Value {
-        let node = self.server.get(&path_of(name, "Validator")).unwrap();
-        let mut conditions = node["status"]["conditions"].as_array().unwrap().iter();
+        let workload = self.server.get(&path_of(name, "Validator")).unwrap();
+        let mut conditions = workload["status"]["conditions"].as_array().unwrap().iter();
         conditions.find(|condition| condition["type"] == type_).cloned().unwrap_or_default()
     }
 
-    pub(super) fn strike(&self, machine: &str, event: Event) {
-        self.log(format!("machine {machine}: {event:?}"));
+    pub(super) fn strike(&self, kube_node: &str, event: Event) {
+        self.log(format!("machine {kube_node}: {event:?}"));
         if let Some(failure) = event {
-            return self.cluster.lock().machines.fail(machine, failure);
+            return self.cluster.lock().kube_nodes.fail(kube_node, failure);
         }
-        change(&self.server, &format!("{}{machine}", machines::NODES), |node| {
+        change(&self.server, &format!("{}{kube_node}", kube_nodes::NODES), |node| {
             node["spec"]["unschedulable"] = json!(true);
         });
         let pods = self.server.all_with_paths("/pods/");
         pods.iter()
-            .filter(|(_, pod)| pod["spec"]["nodeName"] == machine)
+            .filter(|(_, pod)| pod["spec"]["nodeName"] == kube_node)
             .for_each(|(path, _)| self.server.delete(path));
     }
 
-    async fn repair(&self, machine: &str) {
-        self.log(format!("machine {machine} returns"));
-        self.cluster.lock().repair(&self.server, machine);
+    async fn repair(&self, kube_node: &str) {
+        self.log(format!("machine {kube_node} returns"));
+        self.cluster.lock().repair(&self.server, kube_node);
         sleep(Duration::from_mins(3)).await;
     }
 
     /// Lets one machine fail and return.
-    async fn round(&self, setups: [Setup; 2], machine: &str, event: Event) -> Result<(), String> {
+    async fn round(&self, setups: [Setup; 2], kube_node: &str, event: Event) -> Result<(), String> {
         let before = VALIDATORS.map(|(name, _)| (self.works_on(name), self.pod(name)["metadata"]["uid"].clone()));
         let claims = self.server.all("/persistentvolumeclaims/").len();
-        self.strike(machine, event);
+        self.strike(kube_node, event);
         let mut moved = [None; 2];
         for second in 0..EMPTY_STATE_AFTER + 150 {
             sleep(Duration::from_secs(1)).await;
             self.check()?;
             for ((name, _), moved) in VALIDATORS.iter().zip(&mut moved) {
-                *moved = moved.or(self.works_on(name).filter(|other| other != machine).map(|_| second));
+                *moved = moved.or(self.works_on(name).filter(|other| other != kube_node).map(|_| second));
             }
         }
         for (index, (name, _)) in VALIDATORS.into_iter().enumerate() {
             let ((home, uid), moved) = (&before[index], moved[index]);
-            let is_hit = home.as_deref().ok_or(format!("{name} did not work before"))? == machine;
+            let is_hit = home.as_deref().ok_or(format!("{name} did not work before"))? == kube_node;
             let is_as_promised = match setups[index].moves_after(event).filter(|_| is_hit) {
                 Some(range) => moved.is_some_and(|seconds| range.contains(&seconds)),
                 None if is_hit && event.is_none() => moved.is_none(),
@@ -136,7 +137,7 @@ impl World {
                 return Err(format!("{name} with {:?} moved after {moved:?} s of {event:?}", setups[index]));
             }
         }
-        self.repair(machine).await;
+        self.repair(kube_node).await;
         for ((name, _), setup) in VALIDATORS.into_iter().zip(setups) {
             let has_standbys = self.condition(name, "StandbysReady")["status"] == "True";
             if self.works_on(name).is_none() || has_standbys != matches!(setup, Setup::Standbys | Setup::Uncopied) {
@@ -154,7 +155,7 @@ fn play(seed: u64, schedule: impl AsyncFnOnce(Arc<World>) -> Result<(), String>)
 }
 
 #[test]
-fn every_subnet_continues_when_machines_fail() {
+fn every_subnet_continues_when_kube_nodes_fail() {
     let first = number("SEED").or(number("TEST_SEED")).unwrap_or(0);
     let count = if number("SEED").is_some() { 1 } else { number("SEEDS").unwrap_or(3) };
     for seed in (0..count).map(|index| first.wrapping_add(index)) {
@@ -164,10 +165,10 @@ fn every_subnet_continues_when_machines_fail() {
             world.start_fleet(setups).await;
             *world.faults.lock() = Faults { refused: world.events.pick(&[0.0, 0.02]), ..Faults::default() };
             for _ in 0..3 {
-                let machine = world.works_on(world.events.pick(&VALIDATORS).0).ok_or("a validator does not work")?;
+                let kube_node = world.works_on(world.events.pick(&VALIDATORS).0).ok_or("a validator does not work")?;
                 let event =
                     world.events.pick(&[None, Some(Failure::Frozen), Some(Failure::CutOff), Some(Failure::Kubelet)]);
-                world.round(setups, &machine, event).await?;
+                world.round(setups, &kube_node, event).await?;
             }
             *world.faults.lock() = Faults::default();
             sleep(Duration::from_mins(1)).await;
@@ -177,7 +178,7 @@ fn every_subnet_continues_when_machines_fail() {
 }
 
 #[test]
-fn wait_for_a_drained_machine_does_not_begin_again_if_one_claim_cannot_be_left_behind() {
+fn wait_for_a_drained_kube_node_does_not_begin_again_if_one_claim_cannot_be_left_behind() {
     for claim in ["/state-validator-v1", "/data-validator-v1"] {
         play(0, async |world| {
             let setups = [Setup::State, Setup::Plain];
@@ -242,12 +243,12 @@ fn condition_names_the_data_left_behind_and_its_command_brings_it_back() {
 }
 
 #[test]
-fn volumes_return_if_no_other_machine_has_used_new_ones() {
+fn volumes_return_if_no_other_kube_node_has_used_new_ones() {
     play(0, async |world| {
         world.start_fleet([Setup::Plain; 2]).await;
         let (home, volumes) = (world.works_on("v1").unwrap(), world.pod("v1")["spec"]["volumes"].clone());
         // The operator cannot know that the other machines have no room.
-        world.cluster.lock().machines.full = MACHINES.into_iter().filter(|other| *other != home).collect();
+        world.cluster.lock().kube_nodes.full = KUBE_NODES.into_iter().filter(|other| *other != home).collect();
         world.strike(&home, Some(Failure::Frozen));
         sleep(Duration::from_mins(5)).await;
         assert_eq!(world.condition("v1", "DataLeftBehind")["status"], "True");
@@ -260,14 +261,14 @@ fn volumes_return_if_no_other_machine_has_used_new_ones() {
 }
 
 #[test]
-fn pod_whose_program_cannot_start_elsewhere_returns_to_its_machine() {
+fn pod_whose_program_cannot_start_elsewhere_returns_to_its_kube_node() {
     for has_local_volumes in [true, false] {
         play(0, async |world| {
             world.start_fleet([Setup::Plain; 2]).await;
             let (home, volumes) = (world.works_on("v1").unwrap(), world.pod("v1")["spec"]["volumes"].clone());
-            world.cluster.lock().machines.has_image = Some(home.clone());
+            world.cluster.lock().kube_nodes.has_image = Some(home.clone());
             if !has_local_volumes {
-                world.cluster.lock().machines.has_local_volumes = false;
+                world.cluster.lock().kube_nodes.has_local_volumes = false;
                 for (path, _) in world.server.all_with_paths("/persistentvolumes/") {
                     world.server.remove(&path);
                 }
@@ -301,19 +302,19 @@ fn released_lease_names_the_holder_that_is_cut_off() {
 }
 
 #[test]
-fn pods_stay_if_all_machines_fail() {
+fn pods_stay_if_all_kube_nodes_fail() {
     play(0, async |world| {
         world.start_fleet([Setup::Plain, Setup::Standbys]).await;
         let pod = world.pod("v1")["metadata"]["uid"].clone();
-        for machine in MACHINES {
-            world.strike(machine, Some(Failure::CutOff));
+        for kube_node in KUBE_NODES {
+            world.strike(kube_node, Some(Failure::CutOff));
         }
         sleep(Duration::from_mins(30)).await;
         assert_eq!(world.pod("v1")["metadata"]["uid"], pod);
         assert!(world.condition("v1", "Ready")["message"].as_str().unwrap().contains("no other Kubernetes node"));
 
-        for machine in MACHINES {
-            world.cluster.lock().repair(&world.server, machine);
+        for kube_node in KUBE_NODES {
+            world.cluster.lock().repair(&world.server, kube_node);
         }
         sleep(Duration::from_mins(3)).await;
         assert!(VALIDATORS.iter().all(|(name, _)| world.works_on(name).is_some()));
@@ -344,7 +345,7 @@ fn model_that_no_checkpoint_has_delays_no_failover() {
         let home = world.works_on("v1").unwrap();
         world.strike(&home, Some(Failure::Frozen));
         sleep(Duration::from_mins(2)).await;
-        assert!(world.works_on("v1").is_some_and(|machine| machine != home));
+        assert!(world.works_on("v1").is_some_and(|kube_node| kube_node != home));
         Ok(())
     });
 }
@@ -367,7 +368,7 @@ fn outdated_checkpoint_waits_for_the_better_volume_and_names_it_afterwards() {
             assert_eq!(world.works_on("v1"), None);
             assert!(world.condition("v1", "Ready").to_string().contains("keep failing"));
             sleep(Duration::from_mins(3)).await;
-            assert!(world.works_on("v1").is_some_and(|machine| machine != home));
+            assert!(world.works_on("v1").is_some_and(|kube_node| kube_node != home));
             let left = world.condition("v1", "DataLeftBehind").to_string();
             assert!(
                 left.contains("CheckpointOutdated") && left.contains(&format!("data-validator-v1 on `{home}`")),
@@ -385,7 +386,7 @@ fn full_disk_is_named() {
         let home = world.works_on("v1").unwrap();
         world.strike(&home, None);
         let taints = json!([{ "key": "node.kubernetes.io/disk-pressure", "effect": "NoSchedule" }]);
-        change(&world.server, &format!("/api/v1/nodes/{home}"), |machine| machine["spec"]["taints"] = taints);
+        change(&world.server, &format!("/api/v1/nodes/{home}"), |kube_node| kube_node["spec"]["taints"] = taints);
         sleep(Duration::from_mins(1)).await;
         let first = world.server.get(&path_of("v1", "Validator")).unwrap()["status"]["problems"][0].to_string();
         assert!(first.contains("has a full disk"), "{first}");
@@ -402,14 +403,14 @@ fn invalid_spec_does_not_stop_a_failover() {
             let home = world.works_on("v1").unwrap();
             world.strike(&home, Some(Failure::Frozen));
             sleep(Duration::from_mins(2)).await;
-            assert!(world.works_on("v1").is_some_and(|machine| machine != home), "{setup:?}");
+            assert!(world.works_on("v1").is_some_and(|kube_node| kube_node != home), "{setup:?}");
             world.check()
         });
     }
 }
 
 #[test]
-fn mounted_key_moves_when_its_machine_is_known_to_be_off() {
+fn mounted_key_moves_when_its_kube_node_is_known_to_be_off() {
     play(0, async |world| {
         world.start_fleet([Setup::Mounted; 2]).await;
         let home = world.works_on("v1").unwrap();
@@ -423,9 +424,11 @@ fn mounted_key_moves_when_its_machine_is_known_to_be_off() {
         );
 
         let taint = json!([{ "key": "node.kubernetes.io/out-of-service", "effect": "NoExecute" }]);
-        change(&world.server, &format!("{}{home}", machines::NODES), |node| node["spec"]["taints"] = taint);
+        change(&world.server, &format!("{}{home}", kube_nodes::NODES), |node| {
+            node["spec"]["taints"] = taint;
+        });
         sleep(Duration::from_mins(1)).await;
-        assert!(world.works_on("v1").is_some_and(|machine| machine != home));
+        assert!(world.works_on("v1").is_some_and(|kube_node| kube_node != home));
         world.check()
     });
 }
@@ -434,10 +437,10 @@ fn mounted_key_moves_when_its_machine_is_known_to_be_off() {
 fn standbys_follow_edits_moves_and_the_number_of_replicas() {
     play(0, async |world| {
         world.start_fleet([Setup::Standbys, Setup::Plain]).await;
-        let node = path_of("v1", "Validator");
+        let workload = path_of("v1", "Validator");
         let standbys = || world.server.all("/pods/standby");
         let after = async |edit: &dyn Fn(&mut Value)| {
-            world.edit(&node, edit);
+            world.edit(&workload, edit);
             sleep(Duration::from_mins(10)).await;
         };
         assert_eq!(world.server.all("/poddisruptionbudgets/mycelium-default")[0]["spec"]["minAvailable"], 2);
@@ -447,10 +450,12 @@ fn standbys_follow_edits_moves_and_the_number_of_replicas() {
             standbys().iter().map(|pod| pod["spec"]["ephemeralContainers"][0]["image"].clone()).collect();
         assert_eq!(images, ["example/node:3"; 2]);
 
-        let machine = standbys()[1]["spec"]["nodeName"].as_str().map(str::to_owned);
-        change(&world.server, &node, |node| node["metadata"]["annotations"][labels::ACTIVE_REPLICA] = json!("2"));
+        let kube_node = standbys()[1]["spec"]["nodeName"].as_str().map(str::to_owned);
+        change(&world.server, &workload, |workload| {
+            workload["metadata"]["annotations"][labels::ACTIVE_REPLICA] = json!("2");
+        });
         after(&|_| {}).await;
-        assert_eq!(world.works_on("v1"), machine);
+        assert_eq!(world.works_on("v1"), kube_node);
 
         after(&|spec| spec["replicas"] = json!(4)).await;
         assert!(world.condition("v1", "StandbysReady")["message"].as_str().unwrap().contains("lower spec.replicas"));
@@ -459,7 +464,7 @@ fn standbys_follow_edits_moves_and_the_number_of_replicas() {
         after(&|spec| spec["replicas"] = json!(1)).await;
         assert_eq!(
             (world.works_on("v1"), standbys().len(), world.server.all("/services/replica").len()),
-            (machine, 0, 0)
+            (kube_node, 0, 0)
         );
         world.check()
     });

@@ -223,7 +223,7 @@ fn a_new_sidecar_reaches_the_second_subnet_only_after_weights_on_the_first() {
 }
 
 #[test]
-fn a_failed_sidecar_is_tried_again_on_the_same_node_only() {
+fn a_failed_sidecar_is_tried_again_on_the_same_workload_only() {
     play(async |world| {
         let fleet = Fleet::start(world, |_| {}).await;
         fleet.upgrade_operator("example/broken-sidecar");
@@ -270,7 +270,7 @@ fn an_outage_of_the_api_server_rolls_nothing_back() {
 }
 
 #[test]
-fn a_mistyped_endpoint_reaches_no_node() {
+fn a_mistyped_endpoint_reaches_no_workload() {
     play(async |world| {
         let fleet = Fleet::start(world, |_| {}).await;
         let server = &fleet.world.server;
@@ -292,7 +292,7 @@ fn a_mistyped_endpoint_reaches_no_node() {
 }
 
 #[test]
-fn a_deleted_network_serves_its_nodes_until_they_are_gone() {
+fn a_deleted_network_serves_its_workloads_until_they_are_gone() {
     play(async |world| {
         let fleet = Fleet::start(world, |_| {}).await;
         let server = &fleet.world.server;
@@ -308,11 +308,11 @@ fn a_deleted_network_serves_its_nodes_until_they_are_gone() {
 }
 
 #[test]
-fn weights_continue_in_each_epoch_when_a_machine_dies() {
+fn weights_continue_in_each_epoch_when_a_kube_node_dies() {
     play(async |world| {
-        world.cluster.lock().machines.has_local_volumes = true;
+        world.cluster.lock().kube_nodes.has_local_volumes = true;
         let fleet = Fleet::start(world, |_| {}).await;
-        fleet.world.strike(&fleet.world.works_on("v1").unwrap(), Some(machines::Failure::Frozen));
+        fleet.world.strike(&fleet.world.works_on("v1").unwrap(), Some(kube_nodes::Failure::Frozen));
         fleet.pass(2).await;
         assert_eq!(fleet.missed(), [0, 0]);
         assert_eq!(reason_of(&fleet.status("v1"), "UpToDate"), "AsExpected", "a failover is no failed release");

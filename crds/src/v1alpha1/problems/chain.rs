@@ -5,7 +5,7 @@ use sidecar_util::{EpochConsensus, Metagraph, Neuron, Score};
 
 use super::{Health, Problem, VTRUST_LOW, close_to_pruning, late_at_age, miner};
 use crate::v1alpha1::conditions::reason;
-use crate::v1alpha1::{NodeStatus, neuron_status};
+use crate::v1alpha1::{WorkloadStatus, neuron_status};
 
 /// Vtrust is low below this part of the other validators' median.
 pub const VTRUST_LIMIT: f64 = 0.8;
@@ -57,18 +57,18 @@ pub fn is_validator(metagraph: &Metagraph, neuron: &Neuron) -> bool {
 pub fn at_block(metagraph: &Metagraph, neuron: &Neuron) -> Vec<Problem> {
     let status = neuron_status(neuron, metagraph);
     let late = status.weights_age_blocks.and_then(|age| late_at_age(&status, age));
-    let node = NodeStatus { neuron: Some(status), ..NodeStatus::default() };
+    let workload = WorkloadStatus { neuron: Some(status), ..WorkloadStatus::default() };
     let mut problems = Vec::new();
     if !is_validator(metagraph, neuron) {
         // The time only matters for requests, which the chain does not show.
-        problems.extend(miner::no_incentive(&node, Timestamp::UNIX_EPOCH));
+        problems.extend(miner::no_incentive(&workload, Timestamp::UNIX_EPOCH));
     } else if neuron.validator_permit {
         problems.extend(missing_weights(metagraph, neuron).or(late));
         problems.extend(low_vtrust(metagraph, neuron));
     } else if metagraph.epoch_consensus != EpochConsensus::Null {
         problems.push(Problem::new(Health::Failing, reason::NO_VALIDATOR_PERMIT, NO_PERMIT));
     }
-    problems.extend(close_to_pruning(&node));
+    problems.extend(close_to_pruning(&workload));
     problems
 }
 

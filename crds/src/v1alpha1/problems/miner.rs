@@ -7,7 +7,7 @@ use super::{AXON_UNREACHABLE, FULL_BURN, Health, NO_INCENTIVE, Problem, REQUESTS
 use crate::v1alpha1::conditions::{SERVING, reason};
 use crate::v1alpha1::requests::{Fate, explain_result};
 use crate::v1alpha1::week::FallCause;
-use crate::v1alpha1::{NeuronStatus, NodeStatus};
+use crate::v1alpha1::{NeuronStatus, WorkloadStatus};
 
 /// Validators ask at least once in this time, or the miner cannot expect weights from them. It has five epochs.
 const RECENT: SignedDuration = SignedDuration::from_hours(6);
@@ -23,27 +23,27 @@ pub(super) fn is_paid(neuron: &NeuronStatus) -> bool {
 }
 
 /// False for a miner that is paid without a server.
-pub(super) fn needs_axon(node: &NodeStatus) -> bool {
-    let has_no_server = node.condition(SERVING).is_some_and(|serving| serving.reason == reason::NEVER_LISTENED);
-    !(has_no_server && node.neuron.as_ref().is_some_and(is_paid))
+pub(super) fn needs_axon(workload: &WorkloadStatus) -> bool {
+    let has_no_server = workload.condition(SERVING).is_some_and(|serving| serving.reason == reason::NEVER_LISTENED);
+    !(has_no_server && workload.neuron.as_ref().is_some_and(is_paid))
 }
 
-pub(super) fn too_large(node: &NodeStatus, now: Timestamp) -> Option<Problem> {
+pub(super) fn too_large(workload: &WorkloadStatus, now: Timestamp) -> Option<Problem> {
     let message = "the axon gate rejected an oversized request that claimed to come from a validator: \
         if the subnet sends large requests, raise axon.gate.maxBodyMiB";
-    is_recent(node.requests.as_ref()?.last_too_large_time.as_ref(), now)
+    is_recent(workload.requests.as_ref()?.last_too_large_time.as_ref(), now)
         .then(|| Problem::new(Health::Warning, REQUESTS_TOO_LARGE, message))
 }
 
-fn listens(node: &NodeStatus) -> bool {
-    node.condition(SERVING).is_some_and(|serving| serving.status == "True")
+fn listens(workload: &WorkloadStatus) -> bool {
+    workload.condition(SERVING).is_some_and(|serving| serving.status == "True")
 }
 
-pub(super) fn lost_requests(node: &NodeStatus) -> Option<Problem> {
-    let loss = node.requests.as_ref()?.loss.as_ref()?;
+pub(super) fn lost_requests(workload: &WorkloadStatus) -> Option<Problem> {
+    let loss = workload.requests.as_ref()?.loss.as_ref()?;
     let state = match loss.usual {
         // `Ready` has that problem already.
-        _ if loss.answered.part == 0 && !listens(node) => return None,
+        _ if loss.answered.part == 0 && !listens(workload) => return None,
         _ if loss.answered.part == 0 => {
             format!("has answered none of the last {} requests from validators", loss.answered.total)
         }
@@ -61,25 +61,25 @@ pub(super) fn lost_requests(node: &NodeStatus) -> Option<Problem> {
     Some(Problem::new(Health::Warning, REQUESTS_LOST, message).with_cause(&loss.cause))
 }
 
-pub(super) fn unserved_stake(node: &NodeStatus) -> Option<Problem> {
-    let unserved = node.requests.as_ref()?.unserved_stake.as_ref()?;
+pub(super) fn unserved_stake(workload: &WorkloadStatus) -> Option<Problem> {
+    let unserved = workload.requests.as_ref()?.unserved_stake.as_ref()?;
     let message = format!(
         "the miner does not answer validators that hold {}% of the stake that queries it, because {}: check its blacklist and its log",
         unserved.percent,
         explain_result(&unserved.cause)
     );
     // Otherwise `Ready` has that problem already.
-    listens(node).then(|| Problem::new(Health::Warning, REQUESTS_LOST, message).with_cause(&unserved.cause))
+    listens(workload).then(|| Problem::new(Health::Warning, REQUESTS_LOST, message).with_cause(&unserved.cause))
 }
 
-pub(super) fn unreachable(node: &NodeStatus, now: Timestamp) -> Option<Problem> {
-    let (neuron, requests) = (node.neuron.as_ref()?, node.requests.as_ref()?);
+pub(super) fn unreachable(workload: &WorkloadStatus, now: Timestamp) -> Option<Problem> {
+    let (neuron, requests) = (workload.neuron.as_ref()?, workload.requests.as_ref()?);
     let is_asked = requests.since(now - RECENT).answered().total > 0
         || is_recent(requests.last_answer_time.as_ref(), now)
         || is_recent(requests.last_refusal_time.as_ref(), now);
     // Without the gate, pay is the only sign that requests arrive.
     let is_paid_unseen = is_paid(neuron) && !requests.counted;
-    if requests.reachable != Some(false) || !listens(node) || is_asked || is_paid_unseen {
+    if requests.reachable != Some(false) || !listens(workload) || is_asked || is_paid_unseen {
         return None;
     }
     let sign = if is_paid(neuron) { "receives no requests" } else { "earns nothing" };
@@ -92,12 +92,12 @@ pub(super) fn unreachable(node: &NodeStatus, now: Timestamp) -> Option<Problem> 
     Some(Problem::new(Health::Warning, AXON_UNREACHABLE, message))
 }
 
-pub(super) fn no_incentive(node: &NodeStatus, now: Timestamp) -> Option<Problem> {
-    let neuron = node.neuron.as_ref().filter(|neuron| !is_paid(neuron))?;
-    if unreachable(node, now).is_some() {
+pub(super) fn no_incentive(workload: &WorkloadStatus, now: Timestamp) -> Option<Problem> {
+    let neuron = workload.neuron.as_ref().filter(|neuron| !is_paid(neuron))?;
+    if unreachable(workload, now).is_some() {
         return None;
     }
-    let requests = node.requests.clone().unwrap_or_default();
+    let requests = workload.requests.clone().unwrap_or_default();
     let has_answered = is_recent(requests.last_answer_time.as_ref(), now);
     let has_refused = is_recent(requests.last_refusal_time.as_ref(), now);
     let recent = requests.since(now - RECENT);
@@ -142,7 +142,7 @@ pub(super) fn no_incentive(node: &NodeStatus, now: Timestamp) -> Option<Problem>
             let text = "it has not received a request from a validator recently: check its address on the chain, and the subnet's rules";
             ("NotAsked", text.into())
         }
-        _ if listens(node) => (
+        _ if listens(workload) => (
             "NoWeight",
             "validators give it no weight: to see whether requests reach it, check its log or enable axon.gate".into(),
         ),
@@ -162,11 +162,11 @@ mod tests {
 
     const NOW: Timestamp = Timestamp::UNIX_EPOCH;
 
-    fn miner(neuron: NeuronStatus, requests: &Value) -> NodeStatus {
+    fn miner(neuron: NeuronStatus, requests: &Value) -> WorkloadStatus {
         let serving =
             json!({ "type": SERVING, "status": "True", "reason": "", "message": "", "lastTransitionTime": NOW });
         let status = serde_json::from_value(json!({ "conditions": [serving], "requests": requests })).unwrap();
-        NodeStatus { neuron: Some(neuron), ..status }
+        WorkloadStatus { neuron: Some(neuron), ..status }
     }
 
     #[test]
@@ -199,10 +199,10 @@ mod tests {
             ("0.001", json!({ "reachable": false, "counted": true, "lastAnswerTime": NOW }), false),
             ("0.001", json!({ "reachable": true, "counted": true }), false),
         ] {
-            let node =
+            let workload =
                 miner(NeuronStatus { emission: emission.into(), axon: axon.clone(), ..<_>::default() }, &requests);
-            assert_eq!(unreachable(&node, NOW).is_some(), has_problem, "{emission} {requests}");
-            assert_eq!(no_incentive(&node, NOW), None);
+            assert_eq!(unreachable(&workload, NOW).is_some(), has_problem, "{emission} {requests}");
+            assert_eq!(no_incentive(&workload, NOW), None);
         }
     }
 }

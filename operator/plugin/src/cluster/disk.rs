@@ -26,9 +26,9 @@ pub(crate) struct Disk {
 
 impl Disk {
     /// `None` if the user may not ask the kubelet, or it does not answer.
-    pub(crate) fn of_machine(kubectl: &Kubectl, machine: &str) -> Option<Self> {
+    pub(crate) fn of_kube_node(kubectl: &Kubectl, kube_node: &str) -> Option<Self> {
         let get = |path: &str| {
-            let url = format!("--raw=/api/v1/nodes/{machine}/proxy/{path}");
+            let url = format!("--raw=/api/v1/nodes/{kube_node}/proxy/{path}");
             serde_json::from_str::<Value>(&kubectl.run(&["get", &url, "--request-timeout=10s"]).ok()?).ok()
         };
         Self::parse(&get("stats/summary")?, &get("configz")?)

@@ -11,7 +11,7 @@ use flate2::read::MultiGzDecoder;
 use serde_json::json;
 use sidecar_data::for_each_tar_entry;
 
-use super::target::{Target, machine};
+use super::target::{Target, kube_node};
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::state_gate;
 use crate::cluster::wait::{Progress, Timeout};
@@ -27,10 +27,10 @@ pub(crate) const COPIED: &str = "mycelium.network/copied";
 pub(crate) fn find_held(kubectl: &Kubectl, name: &str) -> Result<Target> {
     let target = Target::find(kubectl, name)?;
     ensure!(
-        state_gate::is_mounted(&target.node) && state_gate::is_closed(kubectl, &target.node)?,
+        state_gate::is_mounted(&target.workload) && state_gate::is_closed(kubectl, &target.workload)?,
         "{} is not waiting for its data: this command works between `import --with-data` and `start`. \
          Once it has started, use `restore state` or `kubectl cp`",
-        target.node.reference()
+        target.workload.reference()
     );
     Ok(target)
 }
@@ -67,7 +67,7 @@ pub(crate) fn until_scheduled(target: &Target, timeout: &Timeout) -> Result<Targ
         if let Err(error) = now.check_managed() {
             return Ok(Progress::Pending(error.to_string()));
         }
-        if now.pod.as_ref().is_some_and(|pod| !machine(pod).is_empty()) {
+        if now.pod.as_ref().is_some_and(|pod| !kube_node(pod).is_empty()) {
             return Ok(Progress::Done(now));
         }
         Ok(now.explain(READY))
@@ -82,7 +82,7 @@ pub(crate) fn allow(target: &Target) -> Result<()> {
 
 /// Removes the instructions for the first start from the spec, if that needs no restart.
 pub(crate) fn finish(target: &Target) -> Result<()> {
-    if target.node.annotation(FIRST_START).is_none() {
+    if target.workload.annotation(FIRST_START).is_none() {
         return Ok(());
     }
     target.rewrite(|spec, annotations| {

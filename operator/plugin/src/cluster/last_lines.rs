@@ -7,20 +7,25 @@ use crds::v1alpha1::files::{logs_key, logs_secret};
 use k8s_openapi::api::core::v1::Secret;
 
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::node::Node;
+use crate::cluster::workload::Workload;
 use crate::output::without_colours;
 
 /// Lines in the output for people.
 const SHOWN: usize = 10;
 
 /// The lines of each revision of the status that has some.
-pub(crate) fn read(kubectl: &Kubectl, node: &Node) -> Result<BTreeMap<u32, Vec<String>>> {
-    let name = logs_secret(&format!("{}-{}", node.kind.to_lowercase(), node.name()));
-    let text =
-        kubectl.in_namespace(node.namespace()).run(&["get", "secret", &name, "--ignore-not-found", "--output=json"])?;
+pub(crate) fn read(kubectl: &Kubectl, workload: &Workload) -> Result<BTreeMap<u32, Vec<String>>> {
+    let name = logs_secret(&format!("{}-{}", workload.kind.to_lowercase(), workload.name()));
+    let text = kubectl.in_namespace(workload.namespace()).run(&[
+        "get",
+        "secret",
+        &name,
+        "--ignore-not-found",
+        "--output=json",
+    ])?;
     let secret: Secret = if text.trim().is_empty() { Secret::default() } else { serde_json::from_str(&text)? };
     let mut all = BTreeMap::new();
-    for entry in &node.status.history {
+    for entry in &workload.status.history {
         if let Some(log) = secret.data.as_ref().and_then(|data| data.get(&logs_key(entry.revision))) {
             all.insert(entry.revision, String::from_utf8_lossy(&log.0).lines().map(without_colours).collect());
         }

@@ -7,10 +7,10 @@ use std::path::Path;
 use anyhow::{Result, anyhow, ensure};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 
-use super::target::{Target, machine};
+use super::target::{Target, kube_node};
 use crate::cluster::disk::{self, Disk, GIB, size};
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::node::Node;
+use crate::cluster::workload::Workload;
 
 /// What a copy leaves to logs and to the other programs.
 const RESERVE: u64 = GIB;
@@ -29,14 +29,14 @@ pub(crate) struct Space {
 /// The bytes that may be written to the disk of a machine.
 #[derive(Clone)]
 pub(crate) struct FreeSpace {
-    machine: String,
+    kube_node: String,
     disk: Disk,
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("the disk of {machine} is too full for {}: {state}. Free some space", size(*bytes))]
+#[error("the disk of {kube_node} is too full for {}: {state}. Free some space", size(*bytes))]
 pub(crate) struct DiskFull {
-    machine: String,
+    kube_node: String,
     bytes: u64,
     state: String,
 }
@@ -54,8 +54,8 @@ impl Space {
         if self.skip_disk_check {
             return None;
         }
-        let machine = machine(target.pod.as_ref()?);
-        Some(FreeSpace { machine: machine.into(), disk: Disk::of_machine(&target.kubectl, machine)? })
+        let kube_node = kube_node(target.pod.as_ref()?);
+        Some(FreeSpace { kube_node: kube_node.into(), disk: Disk::of_kube_node(&target.kubectl, kube_node)? })
     }
 
     /// The reserve for a backup of these validators and miners to a local path.
@@ -63,14 +63,14 @@ impl Space {
         self,
         kubectl: &Kubectl,
         path: &Path,
-        nodes: impl IntoIterator<Item = &'a Node>,
+        workloads: impl IntoIterator<Item = &'a Workload>,
     ) -> Result<Reserve> {
         if self.skip_disk_check {
             return Ok(Reserve(0));
         }
-        let machines: BTreeSet<_> =
-            nodes.into_iter().filter_map(|node| node.status.pod.as_ref()?.node.as_ref()).collect();
-        let disks = machines.into_iter().filter_map(|machine| Disk::of_machine(kubectl, machine));
+        let kube_nodes: BTreeSet<_> =
+            workloads.into_iter().filter_map(|workload| workload.status.pod.as_ref()?.node.as_ref()).collect();
+        let disks = kube_nodes.into_iter().filter_map(|kube_node| Disk::of_kube_node(kubectl, kube_node));
         Ok(Reserve::of(disk::capacity_at(path)?, disks))
     }
 
@@ -90,13 +90,13 @@ impl Space {
 impl FreeSpace {
     #[cfg(test)]
     pub(crate) fn of(bytes: u64) -> Self {
-        Self { machine: "server".into(), disk: Disk { free: bytes + RESERVE, ..Disk::default() } }
+        Self { kube_node: "server".into(), disk: Disk { free: bytes + RESERVE, ..Disk::default() } }
     }
 
     pub(crate) fn check(&self, bytes: u64) -> Result<()> {
         ensure!(
             bytes + RESERVE <= self.disk.free_space(),
-            DiskFull { machine: self.machine.clone(), bytes, state: self.disk.describe() }
+            DiskFull { kube_node: self.kube_node.clone(), bytes, state: self.disk.describe() }
         );
         Ok(())
     }

@@ -12,7 +12,7 @@ pub(crate) use crds::v1alpha1::first_start::gate as name;
 use serde_json::{Value, json};
 
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::node::Node;
+use crate::cluster::workload::Workload;
 
 /// The volume and its mount. The kubelet does not wait for a volume without one.
 pub(crate) fn volume(pod: &str) -> (Value, Value) {
@@ -21,23 +21,23 @@ pub(crate) fn volume(pod: &str) -> (Value, Value) {
 }
 
 /// Whether the node has the gate for its whole pod.
-pub(crate) fn is_mounted(node: &Node) -> bool {
-    let mut volumes = node.spec["template"]["spec"]["volumes"].as_array().into_iter().flatten();
+pub(crate) fn is_mounted(workload: &Workload) -> bool {
+    let mut volumes = workload.spec["template"]["spec"]["volumes"].as_array().into_iter().flatten();
     volumes.any(|volume| volume["name"] == VOLUME && volume["configMap"].is_object())
 }
 
 /// The ConfigMap, if the node's template refers to it.
-pub(crate) fn of(node: &Node) -> Option<String> {
-    let name = name(&format!("{}-{}", node.kind.to_lowercase(), node.name()));
-    let containers = node.spec["template"]["spec"]["containers"].as_array()?;
+pub(crate) fn of(workload: &Workload) -> Option<String> {
+    let name = name(&format!("{}-{}", workload.kind.to_lowercase(), workload.name()));
+    let containers = workload.spec["template"]["spec"]["containers"].as_array()?;
     let mut sources = containers.iter().filter_map(|container| container["envFrom"].as_array()).flatten();
-    (is_mounted(node) || sources.any(|source| source["configMapRef"]["name"] == name)).then_some(name)
+    (is_mounted(workload) || sources.any(|source| source["configMapRef"]["name"] == name)).then_some(name)
 }
 
 /// Whether the node has a gate that is still closed.
-pub(crate) fn is_closed(kubectl: &Kubectl, node: &Node) -> Result<bool> {
-    let Some(name) = of(node) else { return Ok(false) };
-    let found = kubectl.in_namespace(node.namespace()).run(&[
+pub(crate) fn is_closed(kubectl: &Kubectl, workload: &Workload) -> Result<bool> {
+    let Some(name) = of(workload) else { return Ok(false) };
+    let found = kubectl.in_namespace(workload.namespace()).run(&[
         "get",
         "configmap",
         &name,

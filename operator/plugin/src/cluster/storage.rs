@@ -15,10 +15,10 @@ use k8s_openapi::api::core::v1::{
 use serde_json::json;
 use sidecar_data::Settings;
 
-use super::target::{Target, machine};
+use super::target::{Target, kube_node};
 use super::volume_pod;
 use crate::cluster::kubectl::{Kubectl, List};
-use crate::cluster::node::Node;
+use crate::cluster::workload::Workload;
 use crate::output;
 
 const SIDECAR_IMAGE: &str = "MYCELIUM_SIDECAR_IMAGE";
@@ -35,8 +35,8 @@ pub(crate) fn mark_filled(target: &Target, claim: &str) {
     }
 }
 
-pub(crate) fn template(node: &Node) -> PodSpec {
-    serde_json::from_value(node.spec["template"]["spec"].clone()).unwrap_or_default()
+pub(crate) fn template(workload: &Workload) -> PodSpec {
+    serde_json::from_value(workload.spec["template"]["spec"].clone()).unwrap_or_default()
 }
 
 /// The PVCs of a pod, by the name of their volume.
@@ -48,21 +48,21 @@ pub(crate) fn claims(pod: PodSpec) -> BTreeMap<String, String> {
         .collect()
 }
 
-pub(crate) fn template_claims(node: &Node) -> BTreeMap<String, String> {
-    claims(template(node))
+pub(crate) fn template_claims(workload: &Workload) -> BTreeMap<String, String> {
+    claims(template(workload))
 }
 
 /// The images of the template, by the name of their container.
-pub(crate) fn template_images(node: &Node) -> BTreeMap<String, String> {
-    let pod = template(node);
+pub(crate) fn template_images(workload: &Workload) -> BTreeMap<String, String> {
+    let pod = template(workload);
     let containers = pod.containers.into_iter().chain(pod.init_containers.into_iter().flatten());
     containers.filter_map(|one| Some((one.name, one.image?))).collect()
 }
 
 /// The PVCs with a node's data, by the name of their volume.
 pub(crate) fn data_claims(target: &Target) -> Result<BTreeMap<String, String>> {
-    let mut all = template_claims(&target.node);
-    if target.node.has_state() {
+    let mut all = template_claims(&target.workload);
+    if target.workload.has_state() {
         all.insert(DATA_VOLUME.into(), state_claim(target)?);
     }
     Ok(all)
@@ -77,7 +77,7 @@ fn state_claim(target: &Target) -> Result<String> {
     if let Some(mounted) = target.pod.clone().and_then(|pod| claims(pod.spec?).remove(DATA_VOLUME)) {
         return Ok(mounted);
     }
-    let (first, replica) = (first_state_claim(target), target.node.annotation(ACTIVE_REPLICA).unwrap_or("0"));
+    let (first, replica) = (first_state_claim(target), target.workload.annotation(ACTIVE_REPLICA).unwrap_or("0"));
     let all = target.kubectl.get::<List<PersistentVolumeClaim>>(&["persistentvolumeclaims"])?.items;
     let in_use = all
         .into_iter()
@@ -88,10 +88,10 @@ fn state_claim(target: &Target) -> Result<String> {
     Ok(found.unwrap_or(first))
 }
 
-pub(crate) fn settings(node: &Node) -> Settings {
+pub(crate) fn settings(workload: &Workload) -> Settings {
     Settings {
-        exclude: serde_json::from_value(node.spec["state"]["exclude"].clone()).unwrap_or_default(),
-        new_revision: node.status.pod.as_ref().and_then(|pod| pod.image.clone()),
+        exclude: serde_json::from_value(workload.spec["state"]["exclude"].clone()).unwrap_or_default(),
+        new_revision: workload.status.pod.as_ref().and_then(|pod| pod.image.clone()),
         ..Settings::default()
     }
 }
@@ -108,18 +108,18 @@ pub(crate) fn network_resource(name: &str) -> String {
 
 /// The pod from which a temporary pod takes its volumes, users and sidecar image: the running one, or else one from the spec.
 pub(crate) fn model_pod(target: &Target) -> Result<PodSpec> {
-    if let Some(pod) = target.pod.as_ref().filter(|pod| !machine(pod).is_empty()) {
+    if let Some(pod) = target.pod.as_ref().filter(|pod| !kube_node(pod).is_empty()) {
         return volume_pod::spec(pod).cloned();
     }
-    let (node, mut pod) = (&target.node, template(&target.node));
+    let (workload, mut pod) = (&target.workload, template(&target.workload));
     let security = pod.security_context.get_or_insert_default();
     security.fs_group.get_or_insert(SIDECAR_ID);
     security.fs_group_change_policy.get_or_insert("OnRootMismatch".into());
-    if node.has_state() {
+    if workload.has_state() {
         let claim = PersistentVolumeClaimVolumeSource { claim_name: state_claim(target)?, read_only: None };
         let volume = Volume { name: DATA_VOLUME.into(), persistent_volume_claim: Some(claim), ..Volume::default() };
         pod.volumes.get_or_insert_default().push(volume);
-        let program = node.spec["sidecar"]["containers"][0].as_str();
+        let program = workload.spec["sidecar"]["containers"][0].as_str();
         if let Some(program) = pod.containers.iter_mut().find(|one| program.is_none_or(|name| name == one.name)) {
             let mount = VolumeMount { name: DATA_VOLUME.into(), ..VolumeMount::default() };
             program.volume_mounts.get_or_insert_default().push(mount);
@@ -141,11 +141,11 @@ pub(crate) fn default_sidecar_image(kubectl: &Kubectl) -> Result<Option<String>>
 }
 
 fn add_sidecar(target: &Target, pod: &mut PodSpec) -> Result<()> {
-    let network: Option<Network> = target.kubectl.find(&network_resource(target.node.network()))?;
+    let network: Option<Network> = target.kubectl.find(&network_resource(target.workload.network()))?;
     let of_network = network.map(|network| network.spec.sidecar).unwrap_or_default();
     let variables = operator_variables(&target.kubectl)?;
     let of_operator = |name: &str| variables.get(name).map(String::as_str);
-    let own = target.node.spec["sidecar"]["image"].as_str();
+    let own = target.workload.spec["sidecar"]["image"].as_str();
     let image = own.or(of_network.image.as_deref()).or(of_operator(SIDECAR_IMAGE));
     let security = json!({
         "runAsNonRoot": true, "allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true,

@@ -14,8 +14,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde_json::{Value, json};
 
 use crate::cluster::kubectl::{Kubectl, List};
-use crate::cluster::node::Node;
 use crate::cluster::wait::{Progress, Timeout};
+use crate::cluster::workload::Workload;
 use crate::output;
 
 /// A program may fail while its chain or its database starts. After this many restarts, the wait for it ends.
@@ -24,23 +24,23 @@ const RESTARTS_MAX: i32 = 3;
 #[derive(Clone)]
 pub(crate) struct Target {
     pub(crate) kubectl: Kubectl,
-    pub(crate) node: Node,
+    pub(crate) workload: Workload,
     pub(crate) pod: Option<Pod>,
 }
 
 impl Target {
     pub(crate) fn find(kubectl: &Kubectl, name: &str) -> Result<Self> {
-        Self::of(kubectl, Node::find(kubectl, name)?).now()
+        Self::of(kubectl, Workload::find(kubectl, name)?).now()
     }
 
     /// A node whose pod is not known yet. It need not exist in the cluster.
-    pub(crate) fn of(kubectl: &Kubectl, node: Node) -> Self {
-        Self { kubectl: kubectl.in_namespace(node.namespace()), node, pod: None }
+    pub(crate) fn of(kubectl: &Kubectl, workload: Workload) -> Self {
+        Self { kubectl: kubectl.in_namespace(workload.namespace()), workload, pod: None }
     }
 
     /// The node and its pod as they are now.
     pub(crate) fn now(&self) -> Result<Self> {
-        self.reload()?.with_context(|| format!("`{}` was deleted", self.node.reference()))
+        self.reload()?.with_context(|| format!("`{}` was deleted", self.workload.reference()))
     }
 
     /// Like [`Self::find`], for commands that need the operator to act.
@@ -51,10 +51,10 @@ impl Target {
     }
 
     pub(crate) fn check_managed(&self) -> Result<()> {
-        let name = self.node.reference();
-        ensure!(self.node.metadata.deletion_timestamp.is_none(), "{name} is being deleted");
-        ensure!(self.node.spec["paused"] != true, "{name} is paused: set spec.paused to false");
-        ensure!(self.node.spec["suspend"] != true, "{name} is suspended: set spec.suspend to false");
+        let name = self.workload.reference();
+        ensure!(self.workload.metadata.deletion_timestamp.is_none(), "{name} is being deleted");
+        ensure!(self.workload.spec["paused"] != true, "{name} is paused: set spec.paused to false");
+        ensure!(self.workload.spec["suspend"] != true, "{name} is suspended: set spec.suspend to false");
         match self.current(INVALID_SPEC).filter(|invalid| invalid.status == "True") {
             Some(invalid) => bail!("the spec of {name} is invalid: {}", invalid.message),
             None => Ok(()),
@@ -67,28 +67,30 @@ impl Target {
         let text = self.kubectl.run(&["get", &self.resource(), &pod, "--ignore-not-found", "--output=json"])?;
         let items = if text.trim().is_empty() { Vec::new() } else { serde_json::from_str::<List<Value>>(&text)?.items };
         let of_kind = |kind: &str| items.iter().find(|item| item["kind"] == kind).cloned();
-        let Some(node) = of_kind(&self.node.kind) else { return Ok(None) };
+        let Some(workload) = of_kind(&self.workload.kind) else { return Ok(None) };
         let pod = of_kind("Pod").map(serde_json::from_value).transpose()?;
-        Ok(Some(Self { kubectl: self.kubectl.clone(), node: serde_json::from_value(node)?, pod }))
+        Ok(Some(Self { kubectl: self.kubectl.clone(), workload: serde_json::from_value(workload)?, pod }))
     }
 
     pub(crate) fn resource(&self) -> String {
-        format!("{}s.{GROUP}/{}", self.node.kind.to_lowercase(), self.node.name())
+        format!("{}s.{GROUP}/{}", self.workload.kind.to_lowercase(), self.workload.name())
     }
 
     /// Name of the pod.
     pub(crate) fn object_name(&self) -> String {
-        format!("{}-{}", self.node.kind.to_lowercase(), self.node.name())
+        format!("{}-{}", self.workload.kind.to_lowercase(), self.workload.name())
     }
 
     pub(crate) fn pod(&self) -> Result<&Pod> {
-        let name = self.node.reference();
+        let name = self.workload.reference();
         self.pod.as_ref().with_context(|| format!("{name} has no pod: `kubectl mycelium why {name}` shows the cause"))
     }
 
     /// A condition, unless it describes an earlier spec.
     pub(crate) fn current(&self, type_: &str) -> Option<&Condition> {
-        self.node.condition(type_).filter(|_| self.node.status.observed_generation == self.node.metadata.generation)
+        self.workload
+            .condition(type_)
+            .filter(|_| self.workload.status.observed_generation == self.workload.metadata.generation)
     }
 
     pub(crate) fn has_reason(&self, type_: &str, reason: &str) -> bool {
@@ -101,17 +103,17 @@ impl Target {
         self.kubectl.run(&args).map(drop)
     }
 
-    pub(crate) fn patch_node(&self, patch: &Value) -> Result<()> {
+    pub(crate) fn patch_workload(&self, patch: &Value) -> Result<()> {
         self.patch(&self.resource(), patch)
     }
 
     /// Replaces the spec and the annotations in one step, unless somebody has edited the spec in the meantime.
     pub(crate) fn rewrite(&self, change: impl FnOnce(&mut Value, &mut BTreeMap<String, String>)) -> Result<()> {
         let (mut spec, mut annotations) =
-            (self.node.spec.clone(), self.node.metadata.annotations.clone().unwrap_or_default());
+            (self.workload.spec.clone(), self.workload.metadata.annotations.clone().unwrap_or_default());
         change(&mut spec, &mut annotations);
         let patch = json!([
-            { "op": "test", "path": "/metadata/generation", "value": self.node.metadata.generation },
+            { "op": "test", "path": "/metadata/generation", "value": self.workload.metadata.generation },
             { "op": "replace", "path": "/spec", "value": spec },
             { "op": "add", "path": "/metadata/annotations", "value": annotations },
         ]);
@@ -123,17 +125,21 @@ impl Target {
     /// Waits until a node that was just suspended has no pod, and gets none.
     pub(crate) fn until_stopped(&self, timeout: &Timeout) -> Result<()> {
         self.until(timeout, |now| {
-            ensure!(now.node.is_suspended(), "something has reset spec.suspend: pause your GitOps tool, and try again");
-            let is_stopped = now.pod.is_none() && now.node.status.observed_generation == now.node.metadata.generation;
+            ensure!(
+                now.workload.is_suspended(),
+                "something has reset spec.suspend: pause your GitOps tool, and try again"
+            );
+            let is_stopped =
+                now.pod.is_none() && now.workload.status.observed_generation == now.workload.metadata.generation;
             Ok(if is_stopped { Progress::Done(()) } else { Progress::Pending("the pod is stopping".into()) })
         })
     }
 
     /// Creates an object that is deleted together with the node, if that exists.
     pub(crate) fn create_owned(&self, mut manifest: Value) -> Result<()> {
-        let (node, version) = (&self.node, format!("{GROUP}/v1alpha1"));
-        let owner = json!({ "apiVersion": version, "kind": node.kind, "name": node.name(), "uid": node.metadata.uid });
-        if node.metadata.uid.is_some() {
+        let (workload, version) = (&self.workload, format!("{GROUP}/v1alpha1"));
+        let owner = json!({ "apiVersion": version, "kind": workload.kind, "name": workload.name(), "uid": workload.metadata.uid });
+        if workload.metadata.uid.is_some() {
             manifest["metadata"]["ownerReferences"] = json!([owner]);
         }
         let mut file = tempfile::NamedTempFile::new()?;
@@ -160,7 +166,7 @@ impl Target {
             if !stays || now.current(UP_TO_DATE).is_none_or(|condition| is_changing(&condition.reason)) {
                 return Ok(now.explain(UP_TO_DATE));
             }
-            match now.node.status.phase {
+            match now.workload.status.phase {
                 None => bail!(
                     "the operator is older than this plugin: upgrade the operator, \
                      or use the plugin from the same release"
@@ -177,12 +183,12 @@ impl Target {
 
     /// Prints the result of a command.
     pub(crate) fn say(&self, result: &str) -> Result<()> {
-        output::print(&(output::line(&format!("{} {result}", self.node.reference())) + "\n"))
+        output::print(&(output::line(&format!("{} {result}", self.workload.reference())) + "\n"))
     }
 
     /// Waits until `check` accepts the state of the node. An API server that fails for a moment does not end the wait.
     pub(crate) fn until<T>(&self, timeout: &Timeout, mut check: impl FnMut(Self) -> Result<Progress<T>>) -> Result<T> {
-        let name = self.node.reference();
+        let name = self.workload.reference();
         timeout.until(|| match self.reload() {
             Ok(now) => Ok(check(now.with_context(|| format!("{name} was deleted"))?)?.of(&name)),
             Err(error) => Ok(Progress::Pending(format!("{error:#}"))),
@@ -221,7 +227,7 @@ impl Target {
                 }
             })
         });
-        ready.with_context(|| format!("the request for {} was made, but has not succeeded", self.node.reference()))
+        ready.with_context(|| format!("the request for {} was made, but has not succeeded", self.workload.reference()))
     }
 
     /// What the operator waits for, by `UpToDate` or else by the condition `cause`.
@@ -277,7 +283,7 @@ pub(crate) fn annotation<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
     pod.metadata.annotations.as_ref()?.get(name).map(String::as_str)
 }
 
-pub(crate) fn machine(pod: &Pod) -> &str {
+pub(crate) fn kube_node(pod: &Pod) -> &str {
     pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default()
 }
 

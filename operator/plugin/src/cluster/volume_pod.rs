@@ -49,7 +49,7 @@ impl VolumePod {
         let pod = storage::model_pod(target)?;
         state_volume(&pod).context("the pod has no spec.state volume: add that field, or use `store` for the store")?;
         let manifest =
-            manifest(&pod, &[VOLUME], |_| storage::settings(&target.node), MEMORY_MIB.max(64 + 4 * max_mib))?;
+            manifest(&pod, &[VOLUME], |_| storage::settings(&target.workload), MEMORY_MIB.max(64 + 4 * max_mib))?;
         let started = Self::create(target, name, &manifest)?;
         started.until(timeout, |pod| {
             let pending = fault(&pod)?.map(|fault| format!("its volume is being mounted: {fault}"));
@@ -66,7 +66,7 @@ impl VolumePod {
         });
         let metadata = json!({ "name": name, "labels": labels });
         target.create_owned(json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec }))?;
-        Ok(Self { kubectl: target.kubectl.clone(), name, owner: target.node.reference() })
+        Ok(Self { kubectl: target.kubectl.clone(), name, owner: target.workload.reference() })
     }
 
     /// Waits until `check` accepts the pod.

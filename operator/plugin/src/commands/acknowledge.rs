@@ -38,7 +38,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     }
     target.until(&args.wait.timeout, |now| {
         let signer = signer(&now)?;
-        let is_shown = now.node.condition(SIGNING).is_some_and(|signing| signing.status == "True");
+        let is_shown = now.workload.condition(SIGNING).is_some_and(|signing| signing.status == "True");
         Ok(match signer.state {
             SignerState::ForeignSigner => {
                 bail!("the other process is still signing: {}", signer.detail.unwrap_or_default())

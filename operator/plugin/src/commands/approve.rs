@@ -37,9 +37,9 @@ pub(crate) struct Args {
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     let target = Target::find_managed(kubectl, &args.name)?;
-    let name = target.node.reference();
+    let name = target.workload.reference();
     ensure!(
-        target.node.spec["updates"]["requireApproval"] == true,
+        target.workload.spec["updates"]["requireApproval"] == true,
         "{name} does not need approval: spec.updates.requireApproval is not set"
     );
     let Release { images, digest } = target.until(&args.wait.timeout, |now| {
@@ -62,7 +62,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
         return target.say(&format!("is waiting for approval of {image}"));
     }
 
-    target.patch_node(&json!({ "spec": { "updates": { "approvedDigest": digest } } }))?;
+    target.patch_workload(&json!({ "spec": { "updates": { "approvedDigest": digest } } }))?;
     if !args.wait.is_on {
         return target.say(&format!("may update to {image}"));
     }
@@ -90,7 +90,7 @@ fn waiting(target: &Target) -> Option<Release> {
     if !target.has_reason(IMAGE_CURRENT, reason::AWAITING_APPROVAL) {
         return None;
     }
-    let updates = target.node.status.updates.clone()?;
+    let updates = target.workload.status.updates.clone()?;
     let first = updates.available?;
     // An operator of an earlier release follows one image, and names no digest.
     let digest = updates.available_digest.or_else(|| Some(first.split_once('@')?.1.to_owned()))?;

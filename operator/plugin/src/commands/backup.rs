@@ -91,8 +91,8 @@ pub(super) fn run(kubectl: &Kubectl, Args { transfer, file, force, space, fleet 
     drop(LocalFile::create(file, *force)?);
     let volume = (transfer.data == Data::State).then(|| VolumePod::start(&target, transfer.max_mib, &transfer.timeout));
     let (volume, backup) = (volume.transpose()?, LocalFile::create(file, *force)?);
-    let reserve = space.reserve_at(kubectl, file, [&target.node])?;
-    let activity = &format!("{}: saving to {}", target.node.reference(), file.display());
+    let reserve = space.reserve_at(kubectl, file, [&target.workload])?;
+    let activity = &format!("{}: saving to {}", target.workload.reference(), file.display());
     let download = Download { file: backup.file(), reserve, activity };
     let omissions = match volume {
         Some(volume) => save_state(&target, &volume, &transfer.limit(), download)?,
@@ -112,7 +112,7 @@ fn save_state(target: &Target, volume: &VolumePod, limit: &str, archive: Downloa
         Err(error) if error.is::<SidecarTooOld>() => {
             archive.receive(|output| volume.state(&["export", limit], None, output))?;
             Data::State.check_download(archive.file)?;
-            if target.node.spec["source"].is_object() {
+            if target.workload.spec["source"].is_object() {
                 omissions.push(
                     "the archive lacks /code/subnet and /code/home, because the sidecar is too old: upgrade it".into(),
                 );
@@ -129,7 +129,7 @@ fn save_state(target: &Target, volume: &VolumePod, limit: &str, archive: Downloa
             }
         }
     }
-    let claims = storage::template_claims(&target.node).into_values();
+    let claims = storage::template_claims(&target.workload).into_values();
     omissions.extend(claims.map(|claim| format!("the archive lacks the PVC `{claim}`: use `backup all`")));
     Ok(omissions)
 }
@@ -141,6 +141,6 @@ pub(super) fn save_store(target: &Target, snapshot: Download<'_>) -> Result<()> 
 }
 
 pub(super) fn store_pod(target: &Target) -> Result<String> {
-    ensure!(target.node.is_validator(), "a miner has no copy of the store: name a validator of its Network");
+    ensure!(target.workload.is_validator(), "a miner has no copy of the store: name a validator of its Network");
     target.pod().map(|_| target.object_name())
 }

@@ -178,7 +178,7 @@ pub(crate) fn copy(
     timeout: &Timeout,
 ) -> Result<Report, CopyError> {
     let key = format!("{COPYING}{:.16x}", Sha256::digest(&request.to));
-    let annotate = |annotations: Value| target.patch_node(&json!({ "metadata": { "annotations": annotations } }));
+    let annotate = |annotations: Value| target.patch_workload(&json!({ "metadata": { "annotations": annotations } }));
     // A script that ignores a failure must not pass `start`.
     annotate(json!({ &key: request.to }))?;
     let scheduled = first_start::until_scheduled(target, timeout)?;
@@ -226,7 +226,7 @@ fn send(
     if let Some(claim) = claim.filter(|_| !request.may_merge) {
         refuse_used_volume(target, claim)?;
     }
-    let mut rules = request.rules(target.node.has_source());
+    let mut rules = request.rules(target.workload.has_source());
     rules.volume_roots = volume_roots(pod, container);
     if let Some(clone) = from.filter(|from| is_clone(from, to)) {
         for path in rules.leave_commit(clone)? {
@@ -245,7 +245,7 @@ fn send(
     let steps = if request.is_prepared { Vec::new() } else { prepare::installation(pod) };
     let volumes =
         prepare::run_pod(target, &prepare::manifest(pod, &BTreeSet::new(), container.clone(), steps), timeout)?;
-    rules.progress = progress::copy(&format!("{}: copying {}", target.node.reference(), request.to), total_bytes);
+    rules.progress = progress::copy(&format!("{}: copying {}", target.workload.reference(), request.to), total_bytes);
     let (reader, writer) = io::pipe().context("cannot create a pipe")?;
     let (packed, unpacked) = thread::scope(|scope| {
         let unpacking = scope.spawn(|| volumes.state(&["unpack"], Some(reader.into()), Stdio::null()));
@@ -288,7 +288,7 @@ fn source(from: Option<&Path>, input: &mut impl BufRead) -> Result<Option<PathBu
 /// A node that was deleted and applied again waits again, although its volumes have newer data than the old machine.
 fn refuse_used_volume(target: &Target, name: &str) -> Result<(), CopyError> {
     let claim: PersistentVolumeClaim = target.kubectl.get(&["persistentvolumeclaim", name])?;
-    if claim.metadata.creation_timestamp < target.node.metadata.creation_timestamp {
+    if claim.metadata.creation_timestamp < target.workload.metadata.creation_timestamp {
         return Err(CopyError::UsedVolume(name.into()));
     }
     Ok(())

@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result};
 use tokio::net::TcpListener;
 
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::node::Node;
+use crate::cluster::workload::Workload;
 use crate::output;
 use cluster::Cluster;
 use sidecar_util::random;
@@ -50,7 +50,7 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
         format!("cannot listen on 127.0.0.1:{port}: choose another --port, or leave it out to get a free one")
     })?;
     // A wrong context or a login prompt belongs in the terminal, before a browser covers it.
-    Node::list(kubectl, args.all_namespaces)?;
+    Workload::list(kubectl, args.all_namespaces)?;
     let cluster = Cluster::new(kubectl.clone(), args.all_namespaces);
 
     let result = runtime.block_on(serve(listener, cluster, !args.no_browser));

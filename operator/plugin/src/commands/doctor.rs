@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use k8s_openapi::api::core::v1::{Container, Pod};
 
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::node::Node;
+use crate::cluster::workload::Workload;
 use crate::output;
 use crate::output::own_errors;
 
@@ -53,17 +53,17 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
-    let node = Node::find(kubectl, &args.name)?;
-    let name = node.reference();
+    let workload = Workload::find(kubectl, &args.name)?;
+    let name = workload.reference();
     let pod =
-        node.pod().with_context(|| format!("{name} has no pod: `kubectl mycelium why {name}` shows the cause"))?;
+        workload.pod().with_context(|| format!("{name} has no pod: `kubectl mycelium why {name}` shows the cause"))?;
     let pod = format!("pod/{pod}");
     let spec = kubectl.get::<Pod>(&[&pod])?.spec.unwrap_or_default();
     let sidecar = spec.init_containers.iter().flatten().find(|container| container.name == "sidecar");
     let flags = flags(sidecar.with_context(|| format!("{pod} has no sidecar"))?, args)?;
     let mut python = None;
     if let Some(path) = &args.python {
-        let wallet = &node.spec["wallet"];
+        let wallet = &workload.spec["wallet"];
         ensure!(wallet.is_object() && wallet["mode"] != "Mounted", "{name} does not use the hook: leave out --python");
         let container = format!("--container={}", program(&spec.containers, args)?);
         python = Some(kubectl.command(&["exec", &pod, &container, "--", path]));

@@ -139,24 +139,24 @@ pub(super) fn restore(kubectl: &Kubectl, path: &Path, request: &Request<'_>) -> 
     let (mut failures, mut restored) = (Failures::default(), Vec::new());
     failures.check(chart::SUBJECT, chart::restore(kubectl, &directory, request.flags.old_server_is_off));
     let mut filled = Vec::new();
-    for node in &plan.nodes {
-        if failures.check(&node.name, rebuild::run(&directory, node, request, &mut filled)).is_none() {
+    for workload in &plan.workloads {
+        if failures.check(&workload.name, rebuild::run(&directory, workload, request, &mut filled)).is_none() {
             continue;
         }
-        if node.step != Step::Keep {
-            say(&format!("{}: restored, and suspended", node.name));
+        if workload.step != Step::Keep {
+            say(&format!("{}: restored, and suspended", workload.name));
         }
-        failures.check(&node.name, hotkeys::check_present(&node.keys));
-        if node.step != Step::Keep || node.awaits_start() {
-            failures.check(&node.name, obstacles::check(&directory, node, request));
+        failures.check(&workload.name, hotkeys::check_present(&workload.keys));
+        if workload.step != Step::Keep || workload.awaits_start() {
+            failures.check(&workload.name, obstacles::check(&directory, workload, request));
         }
-        if !failures.0.contains(&node.name) {
-            restored.push(node);
+        if !failures.0.contains(&workload.name) {
+            restored.push(workload);
         }
     }
     if request.flags.old_server_is_off {
         start::run(&directory, &restored, request, &mut failures);
-    } else if restored.iter().any(|node| node.awaits_start()) {
+    } else if restored.iter().any(|workload| workload.awaits_start()) {
         say("Nothing was started. Once no other server runs them, repeat this command with --old-server-is-off.");
     }
     failures.finish("restore")

@@ -5,15 +5,15 @@ use std::fmt::Write as _;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use crds::v1alpha1::{NodeStatus, Outcome, RevisionStatus};
+use crds::v1alpha1::{Outcome, RevisionStatus, WorkloadStatus};
 use jiff::Timestamp;
 use serde::Serialize;
 use sidecar_data::{SetSummary, describe, format_size};
 
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::last_lines;
-use crate::cluster::node::Node;
 use crate::cluster::target::Target;
+use crate::cluster::workload::Workload;
 use crate::output::{self, Format};
 use crate::view::files::saved_sets;
 
@@ -57,23 +57,23 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
         }
         return Ok(ExitCode::SUCCESS);
     }
-    let node = Node::find(kubectl, &args.name)?;
-    let logs = last_lines::read(kubectl, &node).unwrap_or_else(|error| {
+    let workload = Workload::find(kubectl, &args.name)?;
+    let logs = last_lines::read(kubectl, &workload).unwrap_or_else(|error| {
         output::note(&format!("The last lines of failed pods are not available: {error:#}"));
         BTreeMap::new()
     });
     match args.output {
         Some(format) => {
-            let rows = node.status.history.iter().map(|entry| Row { entry, last_lines: logs.get(&entry.revision) });
+            let rows = workload.status.history.iter().map(|entry| Row { entry, last_lines: logs.get(&entry.revision) });
             format.print(&rows.collect::<Vec<_>>())?;
         }
-        None if node.status.phase.is_none() => {
+        None if workload.status.phase.is_none() => {
             output::note("The status has no history. Check that the operator runs, and upgrade it.");
         }
-        None if node.status.history.is_empty() => output::note("No pod of this validator or miner has worked yet."),
-        None => output::print(&text(&node.status, &logs, Timestamp::now())?)?,
+        None if workload.status.history.is_empty() => output::note("No pod of this validator or miner has worked yet."),
+        None => output::print(&text(&workload.status, &logs, Timestamp::now())?)?,
     }
-    if args.output.is_none() && node.has_state() && node.status.history.len() > 1 {
+    if args.output.is_none() && workload.has_state() && workload.status.history.len() > 1 {
         match sets() {
             Ok(sets) if sets.is_empty() => {}
             Ok(sets) => output::print(&format!("\n{}", sets_text(&args.name, &sets)?))?,
@@ -98,7 +98,7 @@ fn sets_text(name: &str, sets: &[SetSummary]) -> Result<String> {
     Ok(text)
 }
 
-fn text(status: &NodeStatus, logs: &BTreeMap<u32, Vec<String>>, now: Timestamp) -> Result<String> {
+fn text(status: &WorkloadStatus, logs: &BTreeMap<u32, Vec<String>>, now: Timestamp) -> Result<String> {
     let row = |entry: &RevisionStatus| {
         let star = if status.revision == Some(entry.revision) { " *" } else { "" };
         let age = entry.time.as_ref().map_or("-".into(), |time| output::duration(output::seconds_since(time.0, now)));

@@ -12,7 +12,7 @@ use jiff::Timestamp;
 
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::last_lines;
-use crate::cluster::node::Node;
+use crate::cluster::workload::Workload;
 use crate::output;
 use crate::output::own_errors;
 
@@ -61,21 +61,27 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
-    let nodes = match &args.name {
-        Some(name) => vec![Node::find(kubectl, name)?],
-        None => Node::list(kubectl, args.all_namespaces)?,
+    let workloads = match &args.name {
+        Some(name) => vec![Workload::find(kubectl, name)?],
+        None => Workload::list(kubectl, args.all_namespaces)?,
     };
-    ensure!(!nodes.is_empty(), "no validators or miners found: -n selects a namespace, and -A all of them");
-    let log = |node: Node| {
+    ensure!(!workloads.is_empty(), "no validators or miners found: -n selects a namespace, and -A all of them");
+    let log = |workload: Workload| {
         let prefix = match (&args.name, args.all_namespaces) {
             (Some(_), _) => String::new(),
-            (None, true) => format!("{}/{} | ", node.namespace(), node.reference()),
-            (None, false) => format!("{} | ", node.reference()),
+            (None, true) => format!("{}/{} | ", workload.namespace(), workload.reference()),
+            (None, false) => format!("{} | ", workload.reference()),
         };
         let tail = args.tail.unwrap_or(if args.name.is_some() { TAIL_ONE } else { TAIL_EACH });
-        Log { kubectl: kubectl.in_namespace(node.namespace()), node, prefix, tail, container: args.container.clone() }
+        Log {
+            kubectl: kubectl.in_namespace(workload.namespace()),
+            workload,
+            prefix,
+            tail,
+            container: args.container.clone(),
+        }
     };
-    let logs: Vec<Log> = nodes.into_iter().map(log).collect();
+    let logs: Vec<Log> = workloads.into_iter().map(log).collect();
     if args.follow {
         return follow_all(logs);
     }
@@ -110,9 +116,9 @@ fn follow_all(logs: Vec<Log>) -> Result<ExitCode> {
 }
 
 /// The last lines of a program, for the dashboard.
-pub(crate) fn last(kubectl: &Kubectl, node: &Node, tail: u32) -> Result<Vec<String>> {
+pub(crate) fn last(kubectl: &Kubectl, workload: &Workload, tail: u32) -> Result<Vec<String>> {
     let mut lines = Vec::new();
-    stream(kubectl, node, None, &[format!("--tail={tail}")], |line| {
+    stream(kubectl, workload, None, &[format!("--tail={tail}")], |line| {
         if lines.len() < tail as usize {
             lines.push(plain(line));
         }
@@ -123,7 +129,7 @@ pub(crate) fn last(kubectl: &Kubectl, node: &Node, tail: u32) -> Result<Vec<Stri
 
 struct Log {
     kubectl: Kubectl,
-    node: Node,
+    workload: Workload,
     prefix: String,
     tail: u32,
     container: Option<String>,
@@ -136,11 +142,11 @@ impl Log {
 
     fn print_last(&self, previous: bool) -> Result<()> {
         let flags = [format!("--tail={}", self.tail), format!("--previous={previous}")];
-        stream(&self.kubectl, &self.node, self.container.as_deref(), &flags, |line| self.print(line))
+        stream(&self.kubectl, &self.workload, self.container.as_deref(), &flags, |line| self.print(line))
     }
 
     fn print_failed(&self) -> Result<()> {
-        let last = last_lines::read(&self.kubectl, &self.node)?.pop_last();
+        let last = last_lines::read(&self.kubectl, &self.workload)?.pop_last();
         let (revision, lines) = last.context(
             "the operator has not removed any failed pod: --previous prints the log from before the last restart",
         )?;
@@ -156,7 +162,7 @@ impl Log {
             let start =
                 printed.map_or_else(|| format!("--tail={}", self.tail), |time| format!("--since-time={time:.0}"));
             let flags = [start, "--follow".into(), "--timestamps".into()];
-            let result = stream(&self.kubectl, &self.node, self.container.as_deref(), &flags, |line| {
+            let result = stream(&self.kubectl, &self.workload, self.container.as_deref(), &flags, |line| {
                 let stamped = line.split_once(' ').and_then(|(time, text)| Some((time.parse().ok()?, text)));
                 let Some((time, text)) = stamped else { return self.print(line) };
                 newest = newest.max(Some(time));
@@ -173,10 +179,10 @@ impl Log {
 
             thread::sleep(PAUSE);
             // A standby that takes over has another pod.
-            match self.kubectl.get::<Node>(&[&format!("{}.{GROUP}/{}", self.node.kind, self.node.name())]) {
-                Ok(node) => self.node = node,
+            match self.kubectl.get::<Workload>(&[&format!("{}.{GROUP}/{}", self.workload.kind, self.workload.name())]) {
+                Ok(workload) => self.workload = workload,
                 Err(error) if error.to_string().contains("(NotFound)") => {
-                    output::note(&format!("{} was deleted.", self.node.reference()));
+                    output::note(&format!("{} was deleted.", self.workload.reference()));
                     return Ok(());
                 }
                 Err(_) => {}
@@ -195,18 +201,18 @@ fn plain(line: &str) -> String {
 /// Passes each line of `kubectl logs` to `each`. Only an error of `each` is an [`io::Error`].
 fn stream(
     kubectl: &Kubectl,
-    node: &Node,
+    workload: &Workload,
     container: Option<&str>,
     flags: &[String],
     mut each: impl FnMut(&str) -> Result<()>,
 ) -> Result<()> {
-    let pod = node.pod().context(
+    let pod = workload.pod().context(
         "the validator or miner has no pod: `kubectl mycelium why` shows the cause, \
          and --failed prints the log of the last failed pod",
     )?;
-    let program = node.spec["sidecar"]["containers"][0]
+    let program = workload.spec["sidecar"]["containers"][0]
         .as_str()
-        .or(node.spec["template"]["spec"]["containers"][0]["name"].as_str());
+        .or(workload.spec["template"]["spec"]["containers"][0]["name"].as_str());
     let mut command = kubectl.command(&["logs", &format!("pod/{pod}")]);
     command.args(flags).args(container.or(program).map(|name| format!("--container={name}")));
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();

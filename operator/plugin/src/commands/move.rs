@@ -5,12 +5,12 @@ use crds::v1alpha1::ReplicaStatus;
 use crds::v1alpha1::annotations::{ACTIVE_REPLICA, PREFERRED_MACHINE, RESTART};
 use crds::v1alpha1::conditions::{STANDBYS_READY, STATE_COPIED, UP_TO_DATE};
 use k8s_openapi::api::core::v1::{
-    Node as Machine, NodeSelector, NodeSelectorRequirement, PersistentVolume, PersistentVolumeClaim, Pod,
+    Node, NodeSelector, NodeSelectorRequirement, PersistentVolume, PersistentVolumeClaim, Pod,
 };
 use serde_json::json;
 
 use crate::cluster::kubectl::{Kubectl, List};
-use crate::cluster::target::{Target, machine};
+use crate::cluster::target::{Target, kube_node};
 use crate::cluster::wait::Wait;
 
 /// Switch over to a standby or to another Kubernetes node.
@@ -43,19 +43,19 @@ pub(crate) struct Args {
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     let target = Target::find_managed(kubectl, &args.name)?;
-    let (from, to) = (machine(target.pod()?), args.to.as_deref());
-    let replicas = &target.node.status.replicas;
+    let (from, to) = (kube_node(target.pod()?), args.to.as_deref());
+    let replicas = &target.workload.status.replicas;
     let is_active = replicas.iter().any(|one| one.role == "active" && to == Some(&one.replica.to_string()));
     if to == Some(from) || is_active {
         return target.say(&format!("already runs on {from}"));
     }
-    let has_standbys = target.node.spec["replicas"].as_u64() > Some(1);
+    let has_standbys = target.workload.spec["replicas"].as_u64() > Some(1);
     let wanted = if has_standbys { switch(&target, to, args.force)? } else { reschedule(&target, to)? };
     if !args.wait.is_on {
         return target.say(&format!("is moving to {wanted}"));
     }
     let pod = target.until_ready(&args.wait.timeout, UP_TO_DATE, |_, pod| Ok(target.is_other(pod)))?;
-    let found = machine(&pod);
+    let found = kube_node(&pod);
     ensure!(
         found == wanted || (to.is_none() && found != from),
         "the new pod runs on {found}, not on {wanted}: check the free resources and the taints of {wanted}, and the template's affinity"
@@ -66,15 +66,19 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
 /// Promotes a standby, and returns its machine.
 fn switch(target: &Target, to: Option<&str>, force: bool) -> Result<String> {
     // The checkpoint has all other files then.
-    let lost = target.node.condition(STATE_COPIED).filter(|it| it.status == "False" && it.reason != "UnsupportedFiles");
+    let lost =
+        target.workload.condition(STATE_COPIED).filter(|it| it.status == "False" && it.reason != "UnsupportedFiles");
     if let (Some(lost), false) = (lost, force) {
         bail!("a standby would start without some files: {}. To switch anyway, pass --force", lost.message);
     }
-    let standby = standby(&target.node.status.replicas, to).with_context(|| {
-        target.node.condition(STANDBYS_READY).map_or("the status has no standbys yet".into(), |it| it.message.clone())
+    let standby = standby(&target.workload.status.replicas, to).with_context(|| {
+        target
+            .workload
+            .condition(STANDBYS_READY)
+            .map_or("the status has no standbys yet".into(), |it| it.message.clone())
     })?;
     let annotations = json!({ ACTIVE_REPLICA: standby.replica.to_string() });
-    target.patch_node(&json!({ "metadata": { "annotations": annotations } }))?;
+    target.patch_workload(&json!({ "metadata": { "annotations": annotations } }))?;
     Ok(standby.node.clone().unwrap_or_default())
 }
 
@@ -96,10 +100,10 @@ fn standby<'a>(replicas: &'a [ReplicaStatus], to: Option<&str>) -> Result<&'a Re
 /// Restarts the pod with a preference for another machine, and returns that one.
 fn reschedule(target: &Target, to: Option<&str>) -> Result<String> {
     let pod = target.pod()?;
-    let mut machines = target.kubectl.get::<List<Machine>>(&["nodes"])?.items;
-    machines.retain(|one| name(one) != machine(pod) && to.is_none_or(|to| to == name(one)) && takes(one, pod));
+    let mut kube_nodes = target.kubectl.get::<List<Node>>(&["nodes"])?.items;
+    kube_nodes.retain(|one| name(one) != kube_node(pod) && to.is_none_or(|to| to == name(one)) && takes(one, pod));
     ensure!(
-        !machines.is_empty(),
+        !kube_nodes.is_empty(),
         "{} ready, uncordoned and eligible for this pod: `kubectl get nodes` lists them",
         to.map_or("no other Kubernetes node is".into(), |to| format!("--to: `{to}` is not a Kubernetes node that is"))
     );
@@ -107,34 +111,37 @@ fn reschedule(target: &Target, to: Option<&str>) -> Result<String> {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     for claim in volumes.filter_map(|volume| Some(&volume.persistent_volume_claim.as_ref()?.claim_name)) {
         let Some(reach) = reach(&target.kubectl, claim)? else { continue };
-        machines.retain(|one| matches(one, &reach));
-        let standbys =
-            if target.node.is_validator() { "set spec.replicas to 3 and switch over to a standby, or " } else { "" };
+        kube_nodes.retain(|one| matches(one, &reach));
+        let standbys = if target.workload.is_validator() {
+            "set spec.replicas to 3 and switch over to a standby, or "
+        } else {
+            ""
+        };
         ensure!(
-            !machines.is_empty(),
+            !kube_nodes.is_empty(),
             "the PVC `{claim}` cannot follow the pod to another Kubernetes node: \
              {standbys}use a storage class that several Kubernetes nodes can mount. \
              `kubectl drain {}` moves the pod without its local volumes",
-            machine(pod)
+            kube_node(pod)
         );
     }
-    let wanted = name(&machines[0]);
-    target.patch_node(&json!({ "metadata": { "annotations": { PREFERRED_MACHINE: wanted } } }))?;
+    let wanted = name(&kube_nodes[0]);
+    target.patch_workload(&json!({ "metadata": { "annotations": { PREFERRED_MACHINE: wanted } } }))?;
     target.request(RESTART)?;
     Ok(wanted.into())
 }
 
-fn name(machine: &Machine) -> &str {
-    machine.metadata.name.as_deref().unwrap_or_default()
+fn name(kube_node: &Node) -> &str {
+    kube_node.metadata.name.as_deref().unwrap_or_default()
 }
 
 /// Whether a machine is worth a restart. The scheduler also checks resources and affinities.
-fn takes(machine: &Machine, pod: &Pod) -> bool {
-    let (spec, of_pod) = (machine.spec.clone().unwrap_or_default(), pod.spec.clone().unwrap_or_default());
-    let mut conditions = machine.status.iter().flat_map(|status| status.conditions.iter().flatten());
+fn takes(kube_node: &Node, pod: &Pod) -> bool {
+    let (spec, of_pod) = (kube_node.spec.clone().unwrap_or_default(), pod.spec.clone().unwrap_or_default());
+    let mut conditions = kube_node.status.iter().flat_map(|status| status.conditions.iter().flatten());
     let is_tolerated =
         |key: &str| of_pod.tolerations.iter().flatten().any(|it| it.key.as_ref().is_none_or(|own| own == key));
-    let labels = machine.metadata.labels.clone().unwrap_or_default();
+    let labels = kube_node.metadata.labels.clone().unwrap_or_default();
     conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
         && spec.unschedulable != Some(true)
         && spec.taints.iter().flatten().all(|taint| taint.effect == "PreferNoSchedule" || is_tolerated(&taint.key))
@@ -149,10 +156,10 @@ fn reach(kubectl: &Kubectl, claim: &str) -> Result<Option<NodeSelector>> {
     Ok(volume.spec.and_then(|spec| spec.node_affinity?.required))
 }
 
-pub(super) fn matches(machine: &Machine, selector: &NodeSelector) -> bool {
+pub(super) fn matches(kube_node: &Node, selector: &NodeSelector) -> bool {
     let holds = |rule: &NodeSelectorRequirement| {
-        let label = machine.metadata.labels.as_ref().and_then(|labels| labels.get(&rule.key));
-        let value = if rule.key == "metadata.name" { machine.metadata.name.as_ref() } else { label };
+        let label = kube_node.metadata.labels.as_ref().and_then(|labels| labels.get(&rule.key));
+        let value = if rule.key == "metadata.name" { kube_node.metadata.name.as_ref() } else { label };
         let is_listed = rule.values.iter().flatten().any(|listed| Some(listed) == value);
         match rule.operator.as_str() {
             "In" => is_listed,
@@ -184,16 +191,16 @@ mod tests {
     }
 
     #[test]
-    fn tainted_machines_and_other_zones_are_no_targets() {
-        let machine = |taints: serde_json::Value| -> Machine {
+    fn tainted_kube_nodes_and_other_zones_are_no_targets() {
+        let kube_node = |taints: serde_json::Value| -> Node {
             let status = json!({ "conditions": [{ "type": "Ready", "status": "True" }] });
             let metadata = json!({ "name": "m", "labels": { "zone": "a" } });
             serde_json::from_value(json!({ "metadata": metadata, "spec": { "taints": taints }, "status": status }))
                 .unwrap()
         };
         let (open, tainted) =
-            (machine(json!([])), machine(json!([{ "key": "control-plane", "effect": "NoSchedule" }])));
-        assert_eq!([&open, &tainted].map(|machine| takes(machine, &Pod::default())), [true, false]);
+            (kube_node(json!([])), kube_node(json!([{ "key": "control-plane", "effect": "NoSchedule" }])));
+        assert_eq!([&open, &tainted].map(|kube_node| takes(kube_node, &Pod::default())), [true, false]);
         let in_zone = |zone: &str| {
             let term = json!({ "matchExpressions": [{ "key": "zone", "operator": "In", "values": [zone] }] });
             matches(&open, &serde_json::from_value(json!({ "nodeSelectorTerms": [term] })).unwrap())

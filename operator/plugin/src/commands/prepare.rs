@@ -9,11 +9,11 @@ use crds::v1alpha1::source;
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, ResourceRequirements};
 
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::node::Node;
 use crate::cluster::space::{DiskFull, Space};
 use crate::cluster::target::Target;
 use crate::cluster::volume_pod::{self, VolumePod, containers, mounts};
 use crate::cluster::wait::{Progress, Timeout};
+use crate::cluster::workload::Workload;
 use crate::cluster::{first_start, state_gate};
 use crate::output;
 
@@ -78,7 +78,7 @@ pub(crate) fn prepare(target: &Target, check: &load_check::Flags, space: Space, 
     let prepared = run_pod(&target, &manifest(pod, &images, sidecar, steps), timeout)?;
     check.report(&prepared.get()?).inspect_err(|_| {
         // Only the installer's log says why a package is missing, and it is deleted with the pod.
-        let log = target.kubectl.run(&["logs", &pod_name(&target.node), "--container", source::INSTALL]);
+        let log = target.kubectl.run(&["logs", &pod_name(&target.workload), "--container", source::INSTALL]);
         for line in log.unwrap_or_default().lines().filter(|line| line.starts_with("warning: cannot install")) {
             output::note(line);
         }
@@ -86,13 +86,13 @@ pub(crate) fn prepare(target: &Target, check: &load_check::Flags, space: Space, 
 }
 
 /// The name of the temporary pod.
-pub(crate) fn pod_name(node: &Node) -> String {
-    format!("mycelium-files-{}", node.metadata.uid.as_deref().unwrap_or_default())
+pub(crate) fn pod_name(workload: &Workload) -> String {
+    format!("mycelium-files-{}", workload.metadata.uid.as_deref().unwrap_or_default())
 }
 
 /// Removes the pod of an earlier command, so that two never write the same files. Returns its name.
 pub(super) fn remove_pod(target: &Target) -> Result<String> {
-    let name = pod_name(&target.node);
+    let name = pod_name(&target.workload);
     target.kubectl.run(&["delete", "pod", &name, "--ignore-not-found"])?;
     Ok(name)
 }

@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::cluster::kubectl::{Kubectl, List};
-use crate::cluster::node::Node;
+use crate::cluster::workload::Workload;
 use crate::host::local_file::LocalFile;
 use crate::output;
 
@@ -68,18 +68,18 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     let root = Timestamp::now().strftime("mycelium-report-%Y%m%d-%H%M%S").to_string();
     let path = args.file.clone().unwrap_or_else(|| format!("{root}.tar.gz").into());
     drop(LocalFile::create(&path, args.force)?);
-    let nodes = match &args.name {
-        Some(name) => vec![Node::find(kubectl, name)?],
-        None => Node::list(kubectl, args.all_namespaces)?,
+    let workloads = match &args.name {
+        Some(name) => vec![Workload::find(kubectl, name)?],
+        None => Workload::list(kubectl, args.all_namespaces)?,
     };
-    if nodes.is_empty() {
+    if workloads.is_empty() {
         output::note("warning: no validators or miners found. -A reports all namespaces");
     }
 
-    let mut files = cluster(kubectl, args, &nodes);
-    for namespace in nodes.iter().map(Node::namespace).collect::<BTreeSet<_>>() {
+    let mut files = cluster(kubectl, args, &workloads);
+    for namespace in workloads.iter().map(Workload::namespace).collect::<BTreeSet<_>>() {
         output::note(&format!("reading the namespace {namespace}"));
-        let own: Vec<&Node> = nodes.iter().filter(|node| node.namespace() == namespace).collect();
+        let own: Vec<&Workload> = workloads.iter().filter(|workload| workload.namespace() == namespace).collect();
         files.extend(of_namespace(&kubectl.in_namespace(namespace), &own, args.program_logs));
     }
     let missing = files.iter().filter(|(_, content)| content.is_err()).count();
@@ -108,9 +108,10 @@ fn name_of(object: &Value) -> &str {
 }
 
 /// What belongs to no namespace of a node.
-fn cluster(kubectl: &Kubectl, args: &Args, nodes: &[Node]) -> Files {
+fn cluster(kubectl: &Kubectl, args: &Args, workloads: &[Workload]) -> Files {
     output::note("reading Networks, operator and gateway");
-    let is_used = |network: &Value| nodes.iter().any(|node| node.spec["networkRef"]["name"] == name_of(network));
+    let is_used =
+        |network: &Value| workloads.iter().any(|workload| workload.spec["networkRef"]["name"] == name_of(network));
     let networks = list(kubectl, &[&format!("networks.{GROUP}")], |network| args.all_namespaces || is_used(network));
     let mut files = vec![
         ("plugin-version.txt".into(), Ok(Content::Text(sidecar_util::version::text().into()))),
@@ -130,16 +131,19 @@ fn cluster(kubectl: &Kubectl, args: &Args, nodes: &[Node]) -> Files {
     files
 }
 
-fn of_namespace(kubectl: &Kubectl, nodes: &[&Node], program_logs: bool) -> Files {
-    let directory = format!("namespaces/{}", nodes[0].namespace());
-    let is_node =
-        |kind: &str, name: &str| nodes.iter().any(|node| node.kind.eq_ignore_ascii_case(kind) && node.name() == name);
+fn of_namespace(kubectl: &Kubectl, workloads: &[&Workload], program_logs: bool) -> Files {
+    let directory = format!("namespaces/{}", workloads[0].namespace());
+    let is_workload = |kind: &str, name: &str| {
+        workloads.iter().any(|workload| workload.kind.eq_ignore_ascii_case(kind) && workload.name() == name)
+    };
     let is_owned = |object: &Value| {
         let label = |name: &str| object["metadata"]["labels"][format!("{GROUP}/{name}")].as_str();
-        label("kind").zip(label("node").or(label("replica-of"))).is_some_and(|(kind, name)| is_node(kind, name))
+        label("kind").zip(label("node").or(label("replica-of"))).is_some_and(|(kind, name)| is_workload(kind, name))
     };
     let kinds = format!("validators.{GROUP},miners.{GROUP}");
-    let resources = list(kubectl, &[&kinds], |node| is_node(node["kind"].as_str().unwrap_or_default(), name_of(node)));
+    let resources = list(kubectl, &[&kinds], |workload| {
+        is_workload(workload["kind"].as_str().unwrap_or_default(), name_of(workload))
+    });
     let [pods, claims, services] =
         ["pods", "persistentvolumeclaims", "services"].map(|kind| list(kubectl, &[kind], is_owned));
     let objects: Vec<&Value> = [&resources, &pods, &claims, &services].into_iter().flatten().flatten().collect();

@@ -116,20 +116,20 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
 
 pub(super) fn store(target: &Target, snapshot: File, replace: bool) -> Result<()> {
     let command = with_replace(&["snapshot", "restore", "-"], replace);
-    let (pod, activity) = (store_pod(target)?, format!("restoring the store of {}", target.node.network()));
+    let (pod, activity) = (store_pod(target)?, format!("restoring the store of {}", target.workload.network()));
     upload(snapshot, &activity, |input| exec(&target.kubectl, &pod, &command, Some(input), Stdio::null()))
 }
 
 fn state(target: &Target, origin: Origin<'_>, args: &Args) -> Result<()> {
     let timeout = &args.transfer.timeout;
-    let is_first = state_gate::is_closed(&target.kubectl, &target.node)?;
+    let is_first = state_gate::is_closed(&target.kubectl, &target.workload)?;
     let mut target = target.clone();
     // A suspended node gets no pod.
-    if let (Origin::Archive(file), true, false) = (origin, is_first, target.node.is_suspended()) {
+    if let (Origin::Archive(file), true, false) = (origin, is_first, target.workload.is_suspended()) {
         first_start::refuse_keys(open(file)?, &args.not_a_key)?;
         target = first_start::until_scheduled(&target, timeout)?;
     }
-    if is_first || !target.node.is_suspended() {
+    if is_first || !target.workload.is_suspended() {
         target.check_managed()?;
     }
     let volume = VolumePod::start(&target, args.transfer.max_mib, timeout)?;
@@ -138,7 +138,7 @@ fn state(target: &Target, origin: Origin<'_>, args: &Args) -> Result<()> {
         Origin::Archive(file) => {
             let command = with_replace(&[&["import", &limit], flags].concat(), args.replace);
             let verb = if flags.is_empty() { "restoring" } else { "checking" };
-            let activity = format!("{}: {verb} {}", target.node.reference(), file.display());
+            let activity = format!("{}: {verb} {}", target.workload.reference(), file.display());
             upload(open(file)?, &activity, |input| volume.state(&command, Some(input), Stdio::null()))
         }
         Origin::Set(set) => volume.state(&[&["restore-set", "--set", set], flags].concat(), None, Stdio::null()),
@@ -155,18 +155,18 @@ fn state(target: &Target, origin: Origin<'_>, args: &Args) -> Result<()> {
         Ok(())
     };
 
-    let name = target.node.reference();
-    if target.node.is_suspended() {
+    let name = target.workload.reference();
+    if target.workload.is_suspended() {
         output::note(&format!("{name} stays suspended until you set spec.suspend to false"));
         return replace();
     }
     output::note(&format!("suspending {name}. If you interrupt this command, set spec.suspend to false again"));
-    target.patch_node(&json!({ "spec": { "suspend": true } }))?;
+    target.patch_workload(&json!({ "spec": { "suspend": true } }))?;
     let mut imported = replace();
     if is_first && imported.is_ok() {
         imported = first_start::allow(&target);
     }
-    let resumed = target.patch_node(&json!({ "spec": { "suspend": null } }));
+    let resumed = target.patch_workload(&json!({ "spec": { "suspend": null } }));
     drop(volume);
     resumed.with_context(|| format!("{name} is still suspended: set spec.suspend to false"))?;
     imported?;

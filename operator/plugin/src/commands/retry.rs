@@ -29,7 +29,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     ensure!(
         !is_update || target.has_reason(IMAGE_CURRENT, reason::UPDATE_FAILED),
         "{} has no rolled-back change, so there is nothing to retry",
-        target.node.reference()
+        target.workload.reference()
     );
     target.request(RETRY)?;
     if !args.wait.is_on {

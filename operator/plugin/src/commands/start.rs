@@ -11,7 +11,7 @@ use super::prepare;
 use crate::cluster::first_start::{self, COPIED, COPYING};
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::state_gate;
-use crate::cluster::target::{Target, machine};
+use crate::cluster::target::{Target, kube_node};
 use crate::cluster::volume_pod::containers;
 use crate::cluster::wait::Wait;
 
@@ -34,7 +34,7 @@ pub(crate) struct Args {
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     let target = Target::find_managed(kubectl, &args.name)?;
-    if !state_gate::is_closed(kubectl, &target.node)? {
+    if !state_gate::is_closed(kubectl, &target.workload)? {
         return target.say("is not waiting for this command");
     }
     if !args.force {
@@ -54,12 +54,12 @@ pub(crate) enum Refusal {
     IncompleteCopy(String),
     #[error("no data was copied: run `kubectl mycelium copy`")]
     NoData,
-    #[error("another process is listening on port {port} of {machine}, and would lose its connections: stop it")]
-    PortTaken { port: u16, machine: String },
+    #[error("another process is listening on port {port} of {kube_node}, and would lose its connections: stop it")]
+    PortTaken { port: u16, kube_node: String },
 }
 
 pub(crate) fn check(target: &Target, needs_data: bool) -> Result<(), Refusal> {
-    let annotations = target.node.metadata.annotations.clone().unwrap_or_default();
+    let annotations = target.workload.metadata.annotations.clone().unwrap_or_default();
     if let Some((_, path)) = annotations.iter().find(|(name, _)| name.starts_with(COPYING)) {
         return Err(Refusal::IncompleteCopy(path.clone()));
     }
@@ -78,14 +78,14 @@ pub(crate) fn open_gate(target: &Target) -> Result<()> {
 
 /// A host port would take the connections of the old program, without an error.
 fn refuse_taken_ports(target: &Target) -> Result<(), Refusal> {
-    let Some(pod) = target.pod.as_ref().filter(|_| state_gate::is_mounted(&target.node)) else { return Ok(()) };
+    let Some(pod) = target.pod.as_ref().filter(|_| state_gate::is_mounted(&target.workload)) else { return Ok(()) };
     let ip = pod.status.as_ref().and_then(|status| status.host_ip.as_ref()?.parse::<IpAddr>().ok());
     let Some(ip) = ip else { return Ok(()) };
     let ports = pod.spec.iter().flat_map(containers).flat_map(|container| container.ports.iter().flatten());
     for port in ports.filter(|port| port.protocol.as_deref() == Some("TCP") && is_on(port, ip)) {
         let Some(number) = port.host_port.and_then(|number| number.try_into().ok()) else { continue };
         if TcpStream::connect_timeout(&SocketAddr::new(ip, number), Duration::from_secs(1)).is_ok() {
-            return Err(Refusal::PortTaken { port: number, machine: machine(pod).into() });
+            return Err(Refusal::PortTaken { port: number, kube_node: kube_node(pod).into() });
         }
     }
     Ok(())

@@ -12,8 +12,8 @@ use jiff::Timestamp;
 
 use self::table::Width;
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::node::Node;
 use crate::cluster::operator;
+use crate::cluster::workload::Workload;
 use crate::output::{self, Format};
 use crate::view::summary::Summary;
 
@@ -45,11 +45,11 @@ enum Output {
 }
 
 pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
-    let nodes = Node::list(kubectl, args.all_namespaces)?;
+    let workloads = Workload::list(kubectl, args.all_namespaces)?;
     if let Some(outage) = operator::outage(kubectl) {
         output::note(&format!("warning: {outage}"));
     }
-    let rows = Summary::of_all(&nodes, Timestamp::now());
+    let rows = Summary::of_all(&workloads, Timestamp::now());
     match args.output {
         Some(Output::Json) => Format::Json.print(&rows)?,
         Some(Output::Yaml) => Format::Yaml.print(&rows)?,
@@ -75,7 +75,7 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
             if let Some(total) = total(&miners) {
                 output::note(&format!("Miner earnings a day: {total}"));
             }
-            if let Some(report) = limit::report(kubectl, &nodes) {
+            if let Some(report) = limit::report(kubectl, &workloads) {
                 report.lines().for_each(output::note);
             }
         }

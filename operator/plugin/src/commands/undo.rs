@@ -65,7 +65,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     target.say(&format!("rolled back to its last working pod, with {}", images(&pod)))?;
     files::report(&target, &pod, args.clean || args.restore_files)?;
     if !args.restore_files && !args.clean && files::result(&pod).is_some() {
-        let name = target.node.reference();
+        let name = target.workload.reference();
         output::note(&format!(
             "If the old code cannot read the newer files, restore those from before the update: kubectl mycelium restore state {name} --from copy"
         ));

@@ -27,9 +27,9 @@ pub(crate) struct Args {
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     let target = Target::find_managed(kubectl, &args.name)?;
-    let name = target.node.reference();
+    let name = target.workload.reference();
     ensure!(
-        target.node.spec["updates"].is_object(),
+        target.workload.spec["updates"].is_object(),
         "{name} does not have auto-updates enabled: add `updates: {{}}` to its spec"
     );
     let target = target.until_settled(&args.wait.timeout)?;

@@ -17,8 +17,8 @@ use sidecar_util::http::{SubmissionBody, SubmissionState};
 
 use self::evidence::Evidence;
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::node::Node;
 use crate::cluster::operator;
+use crate::cluster::workload::Workload;
 use crate::output::{self, Format};
 use crate::view::plot::{Difference, Plot};
 use crate::view::problems::{self, Health, Problem};
@@ -78,43 +78,43 @@ struct Answer {
 }
 
 pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
-    let node = Node::find(kubectl, &args.name)?;
-    let kubectl = kubectl.in_namespace(node.namespace());
+    let workload = Workload::find(kubectl, &args.name)?;
+    let kubectl = kubectl.in_namespace(workload.namespace());
     let limited = kubectl.until(Instant::now() + EVIDENCE_MAX);
-    let mut evidence = Evidence::collect(&limited, &node);
+    let mut evidence = Evidence::collect(&limited, &workload);
     let now = Timestamp::now();
-    let mut problems = evidence.explain(&node, problems::of(&node, now), now);
+    let mut problems = evidence.explain(&workload, problems::of(&workload, now), now);
     let health = problems::health(&problems);
     let (mut possible_causes, mut differences) = (Vec::new(), Vec::new());
     if problems.iter().any(|problem| problem.reason == problems::VTRUST_LOW) {
-        possible_causes = trust::causes(&node, now);
-        differences = Plot::differences(&evidence.keep("weights", Plot::read(&limited, &node)).unwrap_or_default());
+        possible_causes = trust::causes(&workload, now);
+        differences = Plot::differences(&evidence.keep("weights", Plot::read(&limited, &workload)).unwrap_or_default());
         differences.truncate(DIFFERENCES);
     }
     let problem = (!problems.is_empty()).then(|| problems.remove(0));
     let answer = Answer {
         operator_outage: operator::outage(&kubectl),
-        fix: problem.as_ref().map(|problem| fix::command(&kubectl, &node, &evidence, problem)),
-        log: problem.as_ref().map(|problem| evidence.log(&limited, &node, problem, now)).unwrap_or_default(),
-        summary: Summary { health, problem, ..Summary::of(&node, now) },
+        fix: problem.as_ref().map(|problem| fix::command(&kubectl, &workload, &evidence, problem)),
+        log: problem.as_ref().map(|problem| evidence.log(&limited, &workload, problem, now)).unwrap_or_default(),
+        summary: Summary { health, problem, ..Summary::of(&workload, now) },
         other_problems: problems,
-        deadline: deadline(&node),
+        deadline: deadline(&workload),
         submissions: evidence.submissions.split_off(evidence.submissions.len().saturating_sub(SUBMISSIONS)),
-        requests: Requests::of(&node, now),
+        requests: Requests::of(&workload, now),
         possible_causes,
         differences,
-        not_enabled: not_enabled(&node),
+        not_enabled: not_enabled(&workload),
         missing: evidence.missing,
     };
     match args.output {
         Some(format) => format.print(&answer)?,
-        None => output::print(&text(&node, &answer, now)?)?,
+        None => output::print(&text(&workload, &answer, now)?)?,
     }
     Ok(ExitCode::from(if health == Health::Failing { 2 } else { 0 }))
 }
 
-fn text(node: &Node, answer: &Answer, now: Timestamp) -> Result<String> {
-    let sentence = output::line(&format!("{} {}", node.reference(), verdict(&answer.summary)));
+fn text(workload: &Workload, answer: &Answer, now: Timestamp) -> Result<String> {
+    let sentence = output::line(&format!("{} {}", workload.reference(), verdict(&answer.summary)));
     let colour = match answer.summary.health {
         Health::Failing => 31,
         Health::Warning | Health::Suspended => 33,
@@ -124,27 +124,28 @@ fn text(node: &Node, answer: &Answer, now: Timestamp) -> Result<String> {
     let mut since_success = answer.submissions.iter().rev().take_while(|one| !has_worked(one));
     let newest_error = since_success.find_map(|one| one.detail.clone().or(one.reveal_problem.clone()));
     let others = answer.other_problems.iter().map(|problem| format!("{}: {}", problem.reason, problem.message));
-    let change =
-        node.condition(IMAGE_CURRENT).filter(|it| [reason::UPDATE_PENDING, reason::UPDATING].contains(&&*it.reason));
-    let has_mechanisms = node.status.neuron.as_ref().is_some_and(|neuron| !neuron.mechanisms.is_empty());
+    let change = workload
+        .condition(IMAGE_CURRENT)
+        .filter(|it| [reason::UPDATE_PENDING, reason::UPDATING].contains(&&*it.reason));
+    let has_mechanisms = workload.status.neuron.as_ref().is_some_and(|neuron| !neuron.mechanisms.is_empty());
     let sections = [
         ("Run", answer.fix.iter().cloned().collect()),
         ("Possible causes of the low vtrust", answer.possible_causes.clone()),
         ("Largest differences from the consensus", trust::table(&answer.differences, has_mechanisms)),
         (
-            if node.is_validator() {
+            if workload.is_validator() {
                 "Dividends, before they are shared with delegators and parents"
             } else {
                 "Earnings"
             },
-            figures(node, &answer.summary),
+            figures(workload, &answer.summary),
         ),
         ("Requests", answer.requests.as_ref().map(Requests::lines).unwrap_or_default()),
         ("Last submissions", submissions(&answer.submissions, now)),
         ("Last chain error", newest_error.into_iter().collect()),
         ("End of the log", answer.log.clone()),
         ("Update", change.map(|change| change.message.clone()).into_iter().collect()),
-        ("Files", node.status.pod.iter().filter_map(|pod| pod.files.clone()).collect()),
+        ("Files", workload.status.pod.iter().filter_map(|pod| pod.files.clone()).collect()),
         ("Deadline", answer.deadline.iter().cloned().collect()),
         ("Other problems", others.collect()),
         ("Not enabled", answer.not_enabled.clone()),
@@ -180,15 +181,15 @@ fn verdict(summary: &Summary) -> String {
 }
 
 /// The API server drops `state:` and `updates:` without a word if their `{}` is missing.
-fn not_enabled(node: &Node) -> Vec<String> {
+fn not_enabled(workload: &Workload) -> Vec<String> {
     let mut notes = Vec::new();
-    let mut volumes = node.spec["template"]["spec"]["volumes"].as_array().into_iter().flatten();
+    let mut volumes = workload.spec["template"]["spec"]["volumes"].as_array().into_iter().flatten();
     let has_own_volume =
         volumes.any(|volume| volume["persistentVolumeClaim"].is_object() || volume["hostPath"].is_object());
-    if node.is_validator() && !node.has_state() && !has_own_volume {
+    if workload.is_validator() && !workload.has_state() && !has_own_volume {
         notes.push("Score files are lost when the pod is replaced. To keep them, add `state: {}` to the spec, with the braces.".into());
     }
-    if node.spec["updates"].is_null() {
+    if workload.spec["updates"].is_null() {
         notes.push(
             "New releases are not installed. For auto-updates, add `updates: {}` to the spec, with the braces.".into(),
         );
@@ -196,8 +197,8 @@ fn not_enabled(node: &Node) -> Vec<String> {
     notes
 }
 
-fn deadline(node: &Node) -> Option<String> {
-    let watchdog = node.status.watchdog.as_ref()?;
+fn deadline(workload: &Workload) -> Option<String> {
+    let watchdog = workload.status.watchdog.as_ref()?;
     let when = match &watchdog.deadline_time {
         Some(time) => time.0.to_string(),
         None => format!("block {}", watchdog.deadline_block?),
@@ -206,7 +207,7 @@ fn deadline(node: &Node) -> Option<String> {
 }
 
 /// What the owner of a node asks first.
-fn figures(node: &Node, summary: &Summary) -> Vec<String> {
+fn figures(workload: &Workload, summary: &Summary) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some(alpha) = summary.alpha_per_day {
         let tao = summary.tao_per_day.map(|tao| format!(", or {tao:.4} TAO")).unwrap_or_default();
@@ -220,7 +221,7 @@ fn figures(node: &Node, summary: &Summary) -> Vec<String> {
         lines.push(format!("restarts since yesterday: {restarts}"));
     }
     if !summary.is_miner() {
-        let others = node.status.epochs().0.last().and_then(|epoch| epoch.others_vtrust);
+        let others = workload.status.epochs().0.last().and_then(|epoch| epoch.others_vtrust);
         lines.extend(others.map(|vtrust| format!("median vtrust of the other validators: {vtrust:.4}")));
         return lines;
     }
@@ -229,7 +230,7 @@ fn figures(node: &Node, summary: &Summary) -> Vec<String> {
         (None, Some(paid)) => lines.push(format!("rank: not among the {paid} paid miners")),
         (_, None) => {}
     }
-    if let Some(burn) = node.status.epochs().0.last().and_then(|epoch| epoch.burn).filter(|burn| *burn > 0.0) {
+    if let Some(burn) = workload.status.epochs().0.last().and_then(|epoch| epoch.burn).filter(|burn| *burn > 0.0) {
         lines.push(format!("burned by the subnet: {:.0}% of the miners' emission", burn * 100.0));
     }
     lines.extend(summary.immunity_seconds.map(|seconds| format!("immunity left: {}", output::duration(seconds))));
@@ -239,7 +240,7 @@ fn figures(node: &Node, summary: &Summary) -> Vec<String> {
     lines.extend(
         summary.answer_age_seconds.map(|age| format!("last answer to a validator: {} ago", output::duration(age))),
     );
-    lines.extend(node.condition(SERVING).map(|serving| format!("axon: {}", serving.message)));
+    lines.extend(workload.condition(SERVING).map(|serving| format!("axon: {}", serving.message)));
     lines
 }
 
@@ -277,7 +278,7 @@ mod tests {
             (json!({ "state": {}, "updates": {} }), [false, false]),
             (own_volume, [false, true]),
         ] {
-            let notes = not_enabled(&Node { spec, ..problems::tests::validator(1, &[]) }).concat();
+            let notes = not_enabled(&Workload { spec, ..problems::tests::validator(1, &[]) }).concat();
             assert_eq!(["`state: {}`", "`updates: {}`"].map(|fix| notes.contains(fix)), expected);
         }
     }

@@ -27,10 +27,10 @@ pub(crate) fn result(pod: &Pod) -> Option<&String> {
 
 pub(crate) fn check_clean(target: &Target, is_asked: bool) -> Result<()> {
     ensure!(
-        !is_asked || target.node.has_source(),
+        !is_asked || target.workload.has_source(),
         "--clean only applies to code from git, and {} has no source: remove the flag, \
          because every pod starts from a clean image",
-        target.node.reference()
+        target.workload.reference()
     );
     Ok(())
 }
@@ -42,7 +42,7 @@ pub(crate) fn report(target: &Target, pod: &Pod, is_asked: bool) -> Result<()> {
         None if is_asked => bail!(
             "the files of {} are unchanged: the code did not change, watchdog.copyFiles is false, \
              or the operator or the sidecar is too old for that",
-            target.node.reference()
+            target.workload.reference()
         ),
         None => Ok(()),
     }

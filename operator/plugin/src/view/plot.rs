@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::node::Node;
+use crate::cluster::workload::Workload;
 
 /// The chain rounds shares to 1/65535.
 const NOISE: f64 = 0.0001;
@@ -80,15 +80,15 @@ pub(crate) struct Difference {
 
 impl Plot {
     /// Reads the weights of each mechanism through the node's sidecar. That costs calls to the chain endpoint.
-    pub(crate) fn read(kubectl: &Kubectl, node: &Node) -> Result<Vec<Self>> {
-        let neuron = node.status.neuron.as_ref().context("the hotkey has no UID on the subnet")?;
-        let neurons: Neurons = node.ask_sidecar(kubectl, &["nodes"])?;
+    pub(crate) fn read(kubectl: &Kubectl, workload: &Workload) -> Result<Vec<Self>> {
+        let neuron = workload.status.neuron.as_ref().context("the hotkey has no UID on the subnet")?;
+        let neurons: Neurons = workload.ask_sidecar(kubectl, &["nodes"])?;
         if neuron.mechanisms.is_empty() {
-            let matrix: Matrix = node.ask_sidecar(kubectl, &["weights", &format!("--uid={}", neuron.uid)])?;
+            let matrix: Matrix = workload.ask_sidecar(kubectl, &["weights", &format!("--uid={}", neuron.uid)])?;
             return Ok(vec![Self::with_consensus(neuron.uid, &matrix, &neurons)]);
         }
         let plot = |mechanism: u8| {
-            let matrix: Matrix = node.ask_sidecar(kubectl, &["weights", &format!("--mechanism={mechanism}")])?;
+            let matrix: Matrix = workload.ask_sidecar(kubectl, &["weights", &format!("--mechanism={mechanism}")])?;
             Ok(Self::with_median(neuron.uid, &matrix, &neurons))
         };
         neuron.mechanisms.iter().map(|one| plot(one.mechanism)).collect()
@@ -185,8 +185,8 @@ mod tests {
 
     #[test]
     fn weights_become_shares_and_the_consensus_keeps_its_scale() {
-        let nodes = vec![neuron(0, "9", 0.0), neuron(1, "0", 0.25), neuron(2, "0", 0.0), neuron(3, "0", 0.5)];
-        let plot = Plot::with_consensus(0, &matrix(&[(0, &[(1, 65535), (2, 21845)])]), &Neurons { nodes });
+        let workloads = vec![neuron(0, "9", 0.0), neuron(1, "0", 0.25), neuron(2, "0", 0.0), neuron(3, "0", 0.5)];
+        let plot = Plot::with_consensus(0, &matrix(&[(0, &[(1, 65535), (2, 21845)])]), &Neurons { nodes: workloads });
         assert_eq!(values(&plot), [(3, 0.0, 0.5), (1, 0.75, 0.25), (2, 0.25, 0.0)]);
     }
 
@@ -200,7 +200,7 @@ mod tests {
 
     #[test]
     fn the_median_of_a_mechanism_follows_the_active_stake() {
-        let nodes = vec![
+        let workloads = vec![
             neuron(0, "40", 0.0),
             neuron(1, "35.5", 0.0),
             neuron(2, "25", 0.0),
@@ -211,7 +211,7 @@ mod tests {
         ];
         let all_to_5: &[_] = &[(5, 7)];
         let rows = [(0, all_to_5), (1, &[(5, 1), (6, 3)]), (2, &[(6, 9)]), (3, all_to_5), (4, all_to_5)];
-        let plot = Plot::with_median(0, &matrix(&rows), &Neurons { nodes });
+        let plot = Plot::with_median(0, &matrix(&rows), &Neurons { nodes: workloads });
         assert_eq!(values(&plot), [(6, 0.0, 0.75), (5, 1.0, 0.25)]);
     }
 }

@@ -4,7 +4,7 @@ use crds::v1alpha1::requests::{Fate, explain_result};
 use jiff::{SignedDuration, Timestamp};
 use serde::Serialize;
 
-use crate::cluster::node::Node;
+use crate::cluster::workload::Workload;
 use crate::output;
 
 #[derive(Serialize)]
@@ -25,8 +25,8 @@ struct Row {
 
 impl Requests {
     /// `None` without the gate.
-    pub(crate) fn of(node: &Node, now: Timestamp) -> Option<Self> {
-        let requests = node.status.requests.as_ref().filter(|requests| requests.counted)?;
+    pub(crate) fn of(workload: &Workload, now: Timestamp) -> Option<Self> {
+        let requests = workload.status.requests.as_ref().filter(|requests| requests.counted)?;
         let [hour, day] = [1, 24].map(|hours| requests.since(now - SignedDuration::from_hours(hours)));
         let fates = [
             (Fate::Answered, "answered"),

@@ -4,7 +4,7 @@ use crds::v1alpha1::Phase;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use crate::cluster::node::Node;
+use crate::cluster::workload::Workload;
 use crate::output;
 use crate::view::problems::{self, BLOCK_SECONDS, Health, Problem};
 
@@ -56,13 +56,13 @@ pub(crate) struct Summary {
 }
 
 impl Summary {
-    pub(crate) fn of(node: &Node, now: Timestamp) -> Self {
-        let status = &node.status;
-        let validator = status.neuron.as_ref().filter(|_| node.is_validator());
+    pub(crate) fn of(workload: &Workload, now: Timestamp) -> Self {
+        let status = &workload.status;
+        let validator = status.neuron.as_ref().filter(|_| workload.is_validator());
         let age = validator.and_then(|neuron| problems::weights_age(neuron, now));
         let seconds = |blocks: u64| i64::try_from(blocks.checked_mul(BLOCK_SECONDS)?).ok();
         let cutoff_seconds = || Some(seconds(validator?.activity_cutoff_blocks?)? - seconds(age?.1)?);
-        let problems = problems::of(node, now);
+        let problems = problems::of(workload, now);
         let running = status.history.iter().find(|entry| Some(entry.revision) == status.revision);
         // The first pod has no revision until it works.
         let recorded_image = running.and_then(|entry| entry.images.first().cloned());
@@ -93,9 +93,9 @@ impl Summary {
             revision: status.revision,
             image: recorded_image.or_else(|| status.pod.as_ref()?.image.clone()),
             update_waiting_seconds: waiting.map(|since| output::seconds_since(since.0, now)),
-            namespace: node.namespace().into(),
-            kind: node.kind.clone(),
-            name: node.name().into(),
+            namespace: workload.namespace().into(),
+            kind: workload.kind.clone(),
+            name: workload.name().into(),
             netuid: status.netuid,
             uid: status.neuron.as_ref().map(|neuron| neuron.uid),
             health: problems::health(&problems),
@@ -113,8 +113,8 @@ impl Summary {
     }
 
     /// The nodes with the worst one first.
-    pub(crate) fn of_all(nodes: &[Node], now: Timestamp) -> Vec<Self> {
-        let mut rows: Vec<Self> = nodes.iter().map(|node| Self::of(node, now)).collect();
+    pub(crate) fn of_all(workloads: &[Workload], now: Timestamp) -> Vec<Self> {
+        let mut rows: Vec<Self> = workloads.iter().map(|workload| Self::of(workload, now)).collect();
         rows.sort_by_cached_key(|row| {
             // Healthy rows keep their places, whichever has set weights last.
             let urgency = if row.health == Health::Ok { None } else { row.cutoff_seconds };

@@ -169,8 +169,8 @@ fn role_profile_or_name_chooses_the_program() {
     );
     for flag in ["--role=miner", "--service=miner", "--profile=miner", "--env=COMPOSE_PROFILES=miner"] {
         let imported = project.import(&["compose.yaml", flag, "--namespace=mining"]);
-        assert_eq!(imported.node()["kind"], "Miner");
-        assert_eq!(imported.node()["metadata"], json!({ "name": "sn3-cold-m1", "namespace": "mining" }));
+        assert_eq!(imported.workload()["kind"], "Miner");
+        assert_eq!(imported.workload()["metadata"], json!({ "name": "sn3-cold-m1", "namespace": "mining" }));
         assert_eq!(imported.names("containers"), ["miner"]);
         assert_eq!(imported.spec()["axon"], json!({ "exposure": "HostPort", "port": 8123 }));
         assert_eq!(imported.variable("miner", "HOME").unwrap(), "/home/app");
@@ -251,7 +251,7 @@ fn guessed_wallet_gets_no_command_and_keeps_its_names() {
     let guessed = project.compose();
     assert!(!guessed.notes.contains("--from-file") && guessed.notes.contains("--wallet WALLET/HOTKEY"));
     assert_eq!(
-        [&guessed.node()["metadata"]["name"], &guessed.spec()["hotkeySecretRef"]["name"]],
+        [&guessed.workload()["metadata"]["name"], &guessed.spec()["hotkeySecretRef"]["name"]],
         ["sn7", "hotkey-default-default"]
     );
     assert!(

@@ -10,7 +10,7 @@ fn host_paths(imported: &Imported) -> Vec<&str> {
 }
 
 #[test]
-fn program_gets_the_socket_and_the_paths_that_it_knows_on_one_machine() {
+fn program_gets_the_socket_and_the_paths_that_it_knows_on_one_host() {
     let project = Project::validator(
         "environment: [ON_HOST=/srv/s]\n\
          volumes: ['/var/run/docker.sock:/docker.sock', '/srv/s/jobs:/jobs', '/srv/same:/srv/same', './data:/data', '/srv/s/wallets:/w']",

@@ -21,7 +21,7 @@ fn process(name: &str, directory: &Path, interpreter: &str, script: &str, args: 
 }
 
 /// A clone with an updater and a stopped app, beside another subnet.
-fn machine(interpreter: &str, script: &str, args: &[&str]) -> Project {
+fn host(interpreter: &str, script: &str, args: &[&str]) -> Project {
     let project = clone_of("https://git.example/s");
     let (root, flags) = (project.0.path().canonicalize().unwrap(), FLAGS.split(' ').collect::<Vec<_>>());
     let mut list = json!([
@@ -40,7 +40,7 @@ fn machine(interpreter: &str, script: &str, args: &[&str]) -> Project {
 
 #[test]
 fn running_program_of_the_clone_is_chosen_with_its_own_variables() {
-    let project = machine("/home/me/venv/bin/python", "main.py", &FLAGS.split(' ').collect::<Vec<_>>());
+    let project = host("/home/me/venv/bin/python", "main.py", &FLAGS.split(' ').collect::<Vec<_>>());
     let imported = project.import(&["list", "--with-data"]);
     assert_eq!(imported.names("containers"), ["vali"]);
     assert_eq!(imported.command("vali").join(" "), format!("python main.py {FLAGS}"));
@@ -67,14 +67,14 @@ fn running_program_of_the_clone_is_chosen_with_its_own_variables() {
 }
 
 #[test]
-fn programs_of_the_machine_become_those_of_the_container() {
+fn programs_of_the_host_become_those_of_the_container() {
     for (interpreter, script, args, expected) in [
         ("none", "/usr/bin/bash", ["-c", "python main.py --a"], "python main.py --a"),
         ("none", "/home/me/.local/bin/uv", ["run", "main.py"], "uv run main.py"),
         ("python3", ".venv/bin/uvicorn", ["app", "--a"], "uvicorn app --a"),
         ("none", "bin/start", ["a", "b"], "./bin/start a b"),
     ] {
-        let imported = machine(interpreter, script, &args).import(&["list", "--netuid=7"]);
+        let imported = host(interpreter, script, &args).import(&["list", "--netuid=7"]);
         assert_eq!(imported.command("vali").join(" "), expected);
     }
 }

@@ -11,7 +11,7 @@ fn ecosystem_file_gives_the_app_with_the_wallet() {
     let project = Project::sample("pm2");
     let imported = project.import(&["ecosystem.config.js", "--image=subnet", "-v"]);
     imported.says("note", "ecosystem.config.js:12", "`min_uptime` is left out");
-    assert_eq!(imported.node()["metadata"]["name"], "sn21-owner-hot");
+    assert_eq!(imported.workload()["metadata"]["name"], "sn21-owner-hot");
     assert_eq!(imported.names("containers"), ["validator"]);
     assert_eq!(
         imported.command("validator").join("|"),

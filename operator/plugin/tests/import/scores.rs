@@ -42,14 +42,14 @@ fn restore(file: &str, content: &str, flags: &[&str]) -> (String, Option<String>
         let status = json!({ "conditions": [{ "type": "Ready", "status": "True" }] });
         json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "uid": uid }, "spec": spec, "status": status })
     };
-    let (node, mut suspended) = (imported.node(), imported.node().clone());
+    let (workload, mut suspended) = (imported.workload(), imported.workload().clone());
     suspended["spec"]["suspend"] = json!(true);
     project.write("pod.json", pod("files").to_string());
     for (name, items) in [
-        ("now.json", json!([node])),
-        ("first.json", json!([node, pod("first")])),
+        ("now.json", json!([workload])),
+        ("first.json", json!([workload, pod("first")])),
         ("suspended.json", json!([suspended])),
-        ("second.json", json!([node, pod("second")])),
+        ("second.json", json!([workload, pod("second")])),
     ] {
         project.write(name, json!({ "items": items }).to_string());
     }
@@ -175,7 +175,7 @@ fn rollback_keeps_the_files_beside_a_database_container() {
         let file = format!(
             "services:\n  validator: {{ image: subnet, depends_on: [db] }}\n  db: {{ image: postgres, {database} }}\n"
         );
-        Project::new(&[("compose.yaml", &file)]).compose().node()["spec"]["watchdog"].clone()
+        Project::new(&[("compose.yaml", &file)]).compose().workload()["spec"]["watchdog"].clone()
     };
     assert_eq!(
         watchdog("volumes: ['./db:/var/lib/postgresql/data']"),

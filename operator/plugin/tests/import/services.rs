@@ -166,14 +166,14 @@ fn flag_follows_an_image_without_watchtower() {
 }
 
 #[test]
-fn service_that_is_left_out_with_a_volume_of_the_program_is_no_node_of_its_own() {
+fn service_that_is_left_out_with_a_volume_of_the_program_is_no_workload_of_its_own() {
     let file = FILE.replace(r#"command: download, restart: "no""#, r#"command: --wallet w, volumes: ["./logs:/in"]"#);
     let imported = import(&Project::new(&[("compose.yaml", &file)]), &["--service=validator"]);
     imported.warns("compose.yaml:16", "`--service validator --service download`");
 }
 
 #[test]
-fn flag_gives_the_machine_an_address() {
+fn flag_gives_the_host_an_address() {
     let project = Project::validator("extra_hosts: ['host.docker.internal:host-gateway']");
     project.compose().warns("compose.yaml:4", "`--add-host host.docker.internal=ADDRESS`");
     let imported = import(&project, &["--add-host=host.docker.internal=192.0.2.7"]);

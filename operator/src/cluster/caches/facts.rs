@@ -16,8 +16,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{Cache, Cached, Caches};
+use crate::model::kube_node::KubeNode;
 use crate::model::labels;
-use crate::model::machine::Machine;
 use crate::resources::mounts::DATA_VOLUME;
 use crate::resources::record::{Data, Record};
 use crate::resources::service;
@@ -81,16 +81,16 @@ impl Cached for PersistentVolumeClaim {
 }
 
 impl Cached for Node {
-    type Facts = Machine;
+    type Facts = KubeNode;
 
     const IS_APPLIED: bool = false;
 
     fn facts(&self) -> Self::Facts {
-        Machine::of(self)
+        KubeNode::of(self)
     }
 
     fn cache(caches: &Caches) -> &Cache<Self> {
-        &caches.machines
+        &caches.kube_nodes
     }
 }
 

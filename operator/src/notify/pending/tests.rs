@@ -10,22 +10,24 @@ use crate::notify::{Notifier, sent};
 const SENT_V1: &str = include_str!("../../../../e2e/compatibility/b397633/sent.v1.json");
 const SENT_V2: &str = include_str!("sent.v2.json");
 
-fn failing(reason: &str) -> NodeStatus {
-    NodeStatus { problems: vec![Problem::new(Health::Failing, reason, "a\nb")], ..NodeStatus::default() }
+fn failing(reason: &str) -> WorkloadStatus {
+    WorkloadStatus { problems: vec![Problem::new(Health::Failing, reason, "a\nb")], ..WorkloadStatus::default() }
 }
 
 /// The messages of these seconds, each with its time. `status` gets the number of a node, and the time.
 fn play(
     pending: &mut PendingNotifications,
-    nodes: i64,
+    workloads: i64,
     seconds: std::ops::Range<i64>,
-    status: impl Fn(i64, i64) -> NodeStatus,
+    status: impl Fn(i64, i64) -> WorkloadStatus,
 ) -> Vec<(i64, String)> {
     let mut messages = Vec::new();
     for second in seconds.step_by(15) {
         let now = Timestamp::from_second(second).unwrap();
-        let of = |node| topics(&NodeKey { name: format!("v{node:02}"), ..key() }, &status(node, second), now);
-        if let Some(message) = pending.next(&(0..nodes).map(of).collect::<Vec<_>>(), now, |_| None) {
+        let of = |workload| {
+            topics(&WorkloadKey { name: format!("v{workload:02}"), ..key() }, &status(workload, second), now)
+        };
+        if let Some(message) = pending.next(&(0..workloads).map(of).collect::<Vec<_>>(), now, |_| None) {
             messages.push((second, message.text.clone()));
             pending.confirm(message);
         }
@@ -34,10 +36,10 @@ fn play(
 }
 
 #[test]
-fn outage_of_thirty_nodes_is_one_message_and_its_end_another() {
-    let status = |node: i64, second: i64| {
-        let reason = if node == 7 { "PodFailing" } else { "ChainUnreachable" };
-        if (node * 4..900 + node * 4).contains(&second) { failing(reason) } else { NodeStatus::default() }
+fn outage_of_thirty_workloads_is_one_message_and_its_end_another() {
+    let status = |workload: i64, second: i64| {
+        let reason = if workload == 7 { "PodFailing" } else { "ChainUnreachable" };
+        if (workload * 4..900 + workload * 4).contains(&second) { failing(reason) } else { WorkloadStatus::default() }
     };
     let [(begin, problem), (end, recovery)] =
         &play(&mut PendingNotifications::new(Sent::new()), 30, 0..3000, status)[..]
@@ -52,18 +54,18 @@ fn outage_of_thirty_nodes_is_one_message_and_its_end_another() {
 
 #[test]
 fn short_problem_is_no_news_but_one_that_changes_its_reason_is() {
-    let short = |_, second| if second % 300 < 170 { failing("PodFailing") } else { NodeStatus::default() };
+    let short = |_, second| if second % 300 < 170 { failing("PodFailing") } else { WorkloadStatus::default() };
     assert_eq!(play(&mut PendingNotifications::new(Sent::new()), 1, 0..3000, short), []);
     let changing = |_, second| failing(if second % 120 < 60 { "PodFailing" } else { "NotListening" });
     assert_eq!(play(&mut PendingNotifications::new(Sent::new()), 1, 0..3000, changing).len(), 1);
 }
 
-fn with(problems: &[(Health, &str, &str)]) -> NodeStatus {
+fn with(problems: &[(Health, &str, &str)]) -> WorkloadStatus {
     let problem = |(health, reason, cause): &(Health, &str, &str)| Problem {
         cause: Some((*cause).into()),
         ..Problem::new(*health, reason, *cause)
     };
-    NodeStatus { problems: problems.iter().map(problem).collect(), ..NodeStatus::default() }
+    WorkloadStatus { problems: problems.iter().map(problem).collect(), ..WorkloadStatus::default() }
 }
 
 fn texts(messages: Vec<(i64, String)>) -> Vec<String> {
@@ -89,11 +91,11 @@ fn second_problem_and_another_cause_are_news() {
 }
 
 #[test]
-fn nodes_share_a_paragraph_only_if_they_share_the_cause() {
-    let status = |node, _| {
-        let cause = if node == 1 { "it crashes" } else { "it is silent" };
+fn workloads_share_a_paragraph_only_if_they_share_the_cause() {
+    let status = |workload, _| {
+        let cause = if workload == 1 { "it crashes" } else { "it is silent" };
         let entry = json!({ "revision": 2, "change": "Release", "result": "RolledBack", "time": Timestamp::UNIX_EPOCH, "cause": cause, "images": ["a:2"] });
-        NodeStatus { history: vec![serde_json::from_value(entry).unwrap()], ..NodeStatus::default() }
+        WorkloadStatus { history: vec![serde_json::from_value(entry).unwrap()], ..WorkloadStatus::default() }
     };
     let expected = "v01 was rolled back from revision 2 (a:2): it crashes\n\nv00 was rolled back from revision 2 (a:2): it is silent\nAlso: v02";
     assert_eq!(texts(play(&mut PendingNotifications::new(Sent::new()), 3, 0..900, status)), [expected]);
@@ -101,7 +103,9 @@ fn nodes_share_a_paragraph_only_if_they_share_the_cause() {
 
 #[test]
 fn open_failures_are_repeated_together() {
-    let status = |node: i64, second| if second >= node * 1800 { failing("PodFailing") } else { NodeStatus::default() };
+    let status = |workload: i64, second| {
+        if second >= workload * 1800 { failing("PodFailing") } else { WorkloadStatus::default() }
+    };
     let messages = play(&mut PendingNotifications::new(Sent::new()), 2, 0..30_000, status);
     assert_eq!(messages.iter().map(|(second, _)| *second).collect::<Vec<_>>(), [180, 1980, 14_580, 28_980]);
     assert_eq!(texts(messages)[2], "v00 is still failing (PodFailing): a b\nAlso: v01");
@@ -126,8 +130,10 @@ async fn load_released() -> Sent {
 #[tokio::test]
 async fn stored_record_keeps_a_restart_from_repeating_a_message() {
     let entry = json!({ "revision": 2, "change": "Release", "result": "RolledBack", "time": Timestamp::UNIX_EPOCH, "cause": "it ends" });
-    let status =
-        |_, _| NodeStatus { history: vec![serde_json::from_value(entry.clone()).unwrap()], ..failing("PodFailing") };
+    let status = |_, _| WorkloadStatus {
+        history: vec![serde_json::from_value(entry.clone()).unwrap()],
+        ..failing("PodFailing")
+    };
     let mut pending = PendingNotifications::new(Sent::new());
     assert!(play(&mut pending, 1, 0..300, status)[0].1.contains("was rolled back from revision 2"));
     assert_eq!(json!(pending.sent()).to_string(), SENT_V2.trim_end());

@@ -8,7 +8,7 @@ fn at(second: i64) -> Timestamp {
     Timestamp::from_second(second).unwrap()
 }
 
-fn node(shared: &str, proof: Proof) -> CanaryState {
+fn workload(shared: &str, proof: Proof) -> CanaryState {
     let proven = Some((shared.into(), proof));
     CanaryState {
         running: shared.into(),
@@ -30,13 +30,13 @@ fn report() -> Report {
     Report { network, hotkey: None, pod, ready_since: None, is_idle: false, cordoned: false, standbys: Vec::new() }
 }
 
-fn participant<'a>(key: &'a NodeKey, report: &'a Report, canary_state: &'a CanaryState) -> Participant<'a> {
+fn participant<'a>(key: &'a WorkloadKey, report: &'a Report, canary_state: &'a CanaryState) -> Participant<'a> {
     Participant { key, report, canary_state, request: None, granted: None, excused: None }
 }
 
 /// The answer to `own` at a time, beside one other node.
 fn answer(own: &CanaryState, other: &CanaryState, granted: Option<&DisruptionRequest>, second: i64) -> &'static str {
-    let keys = [key(), NodeKey { name: "other".into(), ..key() }];
+    let keys = [key(), WorkloadKey { name: "other".into(), ..key() }];
     let (report, request) = (report(), upgrade());
     let own = Participant { request: Some(&request), ..participant(&keys[0], &report, own) };
     let other = Participant { granted, ..participant(&keys[1], &report, other) };
@@ -45,22 +45,22 @@ fn answer(own: &CanaryState, other: &CanaryState, granted: Option<&DisruptionReq
 }
 
 #[test]
-fn one_node_goes_first_and_the_others_follow_its_result() {
-    let old = node(OLD, Proof::Weights);
+fn one_workload_goes_first_and_the_others_follow_its_result() {
+    let old = workload(OLD, Proof::Weights);
     assert_eq!(answer(&old, &old, None, 0), "Go");
     assert_eq!(answer(&old, &old, Some(&upgrade()), 1), "AwaitingCanary", "its pod shows nothing yet");
     // The other Network has other settings.
-    let other = node("m7 sidecar:1", Proof::Weights);
+    let other = workload("m7 sidecar:1", Proof::Weights);
     let trying = CanaryState { running: "m7 sidecar:2".into(), ..other.clone() };
     assert_eq!(answer(&old, &trying, None, 9000), "AwaitingCanary");
     assert_eq!(answer(&old, &CanaryState { is_judged: false, ..trying }, None, 9000), "Go", "it would never finish");
     assert_eq!(answer(&old, &CanaryState { failed: Some("m7 sidecar:2".into()), ..other }, None, 9000), "HeldBack");
-    assert_eq!(answer(&old, &node("m7 sidecar:2", Proof::Weights), None, 9000), "Go");
+    assert_eq!(answer(&old, &workload("m7 sidecar:2", Proof::Weights), None, 9000), "Go");
 }
 
 #[test]
 fn only_weights_convince_a_validator_that_sets_weights() {
-    let (key, report, miner) = (key(), report(), node(NEW, Proof::Axon));
+    let (key, report, miner) = (key(), report(), workload(NEW, Proof::Axon));
     let canaries = Canaries::new([participant(&key, &report, &miner)].into_iter(), at(0));
     assert!(!canaries.cleared_for(Proof::Weights).contains("sidecar:2"));
     assert!(canaries.cleared_for(Proof::Axon).contains("sidecar:2"));
@@ -68,14 +68,14 @@ fn only_weights_convince_a_validator_that_sets_weights() {
 
 #[test]
 fn a_whole_revision_that_has_failed_holds_back_although_its_parts_are_proven() {
-    let (old, proven) = (node(OLD, Proof::Weights), node(NEW, Proof::Weights));
+    let (old, proven) = (workload(OLD, Proof::Weights), workload(NEW, Proof::Weights));
     assert_eq!(answer(&old, &CanaryState { failed: Some(NEW.into()), ..proven.clone() }, None, 0), "HeldBack");
     assert_eq!(answer(&old, &CanaryState { failed: Some("m1 sidecar:3".into()), ..proven }, None, 0), "Go");
 }
 
 #[test]
-fn a_node_that_does_not_work_is_the_last_choice_for_the_first_try() {
-    let old = node(OLD, Proof::Weights);
+fn a_workload_that_does_not_work_is_the_last_choice_for_the_first_try() {
+    let old = workload(OLD, Proof::Weights);
     let idle = CanaryState { health: Health::Idle, ..old.clone() };
     assert_eq!([answer(&idle, &old, None, 299), answer(&idle, &old, None, 300)], ["AwaitingCanary", "Go"]);
     assert_eq!(answer(&CanaryState { is_judged: false, ..old.clone() }, &old, None, 9000), "AwaitingCanary");

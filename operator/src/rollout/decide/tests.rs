@@ -13,9 +13,9 @@ fn request(reason: DisruptionReason) -> DisruptionRequest {
 }
 
 /// A validator that is well. Its number is its stake.
-fn validator(number: u64, vote: Vote) -> NodeView {
-    NodeView {
-        key: NodeKey { kind: Kind::Validator, namespace: "default".into(), name: format!("v{number}") },
+fn validator(number: u64, vote: Vote) -> WorkloadView {
+    WorkloadView {
+        key: WorkloadKey { kind: Kind::Validator, namespace: "default".into(), name: format!("v{number}") },
         request: None,
         pod: PodState::Ready,
         since: at(-1000),
@@ -30,39 +30,39 @@ fn validator(number: u64, vote: Vote) -> NodeView {
     }
 }
 
-fn miner(number: u64) -> NodeView {
-    let key = NodeKey { kind: Kind::Miner, namespace: "default".into(), name: format!("m{number}") };
-    NodeView { key, ..validator(number, Vote::Outside) }
+fn miner(number: u64) -> WorkloadView {
+    let key = WorkloadKey { kind: Kind::Miner, namespace: "default".into(), name: format!("m{number}") };
+    WorkloadView { key, ..validator(number, Vote::Outside) }
 }
 
 const GROUP: Group = Group { known: true, led: true, voters: 3 };
 
 /// Three voters, of which the heaviest leads.
-fn three() -> Vec<NodeView> {
+fn three() -> Vec<WorkloadView> {
     vec![validator(1, Vote::Voter), validator(2, Vote::Voter), validator(3, Vote::Leader)]
 }
 
 /// The answer to each node with a wish, in the order of names: `Go`, or the reason to wait.
-fn answers_at(now: Timestamp, group: Group, nodes: &[NodeView]) -> Vec<&'static str> {
+fn answers_at(now: Timestamp, group: Group, workloads: &[WorkloadView]) -> Vec<&'static str> {
     let word = |decision| match decision {
         Decision::Go => "Go",
         Decision::Wait { reason, .. } => reason,
     };
-    decide(&POLICY, group, nodes, now).into_values().map(word).collect()
+    decide(&POLICY, group, workloads, now).into_values().map(word).collect()
 }
 
-fn answers(nodes: &[NodeView]) -> Vec<&'static str> {
-    answers_at(at(0), GROUP, nodes)
+fn answers(workloads: &[WorkloadView]) -> Vec<&'static str> {
+    answers_at(at(0), GROUP, workloads)
 }
 
 /// Three voters that all want the same, changed by `change`.
-fn all_want(reason: DisruptionReason, change: impl FnOnce(&mut Vec<NodeView>)) -> Vec<NodeView> {
-    let mut nodes = three();
-    for node in &mut nodes {
-        node.request = Some(request(reason));
+fn all_want(reason: DisruptionReason, change: impl FnOnce(&mut Vec<WorkloadView>)) -> Vec<WorkloadView> {
+    let mut workloads = three();
+    for workload in &mut workloads {
+        workload.request = Some(request(reason));
     }
-    change(&mut nodes);
-    nodes
+    change(&mut workloads);
+    workloads
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn validators_restart_one_at_a_time_from_the_lightest() {
 #[test]
 fn with_voters_of_other_owners_the_group_decides_the_turn() {
     let alone = |has_turn, reason| {
-        answers(&[NodeView { has_turn, request: Some(request(reason)), ..validator(1, Vote::Voter) }])
+        answers(&[WorkloadView { has_turn, request: Some(request(reason)), ..validator(1, Vote::Voter) }])
     };
     assert_eq!(alone(None, DisruptionReason::Upgrade), ["QuorumAtRisk"]);
     assert_eq!(alone(Some(false), DisruptionReason::Upgrade), ["AwaitingTurn"]);
@@ -83,12 +83,12 @@ fn with_voters_of_other_owners_the_group_decides_the_turn() {
 
 #[test]
 fn the_next_validator_waits_until_the_last_one_is_back_and_has_caught_up() {
-    let after = |change: fn(&mut NodeView)| {
-        let nodes = all_want(DisruptionReason::Upgrade, |nodes| {
-            nodes[0].request = None;
-            change(&mut nodes[0]);
+    let after = |change: fn(&mut WorkloadView)| {
+        let workloads = all_want(DisruptionReason::Upgrade, |workloads| {
+            workloads[0].request = None;
+            change(&mut workloads[0]);
         });
-        answers(&nodes)[0]
+        answers(&workloads)[0]
     };
     assert_eq!(after(|_| {}), "Go");
     assert_eq!(after(|first| (first.pod, first.since, first.caught_up) = (PodState::Down, at(0), false)), "OneAtATime");
@@ -111,41 +111,41 @@ fn a_validator_that_stays_down_delays_the_others_for_five_minutes_only() {
 
 #[test]
 fn the_majority_outlasts_every_upgrade() {
-    let nodes = all_want(DisruptionReason::Upgrade, |nodes| {
-        (nodes[0].pod, nodes[0].since, nodes[0].caught_up) = (PodState::Down, at(-100_000), false);
+    let workloads = all_want(DisruptionReason::Upgrade, |workloads| {
+        (workloads[0].pod, workloads[0].since, workloads[0].caught_up) = (PodState::Down, at(-100_000), false);
     });
-    assert_eq!(answers(&nodes), ["Go", "OneAtATime", "OneAtATime"], "what is down goes first");
-    let without_wish = all_want(DisruptionReason::Upgrade, |nodes| {
-        (nodes[0].pod, nodes[0].since, nodes[0].caught_up, nodes[0].request) =
+    assert_eq!(answers(&workloads), ["Go", "OneAtATime", "OneAtATime"], "what is down goes first");
+    let without_wish = all_want(DisruptionReason::Upgrade, |workloads| {
+        (workloads[0].pod, workloads[0].since, workloads[0].caught_up, workloads[0].request) =
             (PodState::Down, at(-100_000), false, None);
     });
     assert_eq!(answers(&without_wish), ["QuorumAtRisk", "OneAtATime"]);
     let leaderless = Group { led: false, ..GROUP };
     assert_eq!(answers_at(at(0), leaderless, &without_wish)[0], "Go", "without a leader there is nothing to lose");
-    let alone = [NodeView { request: Some(request(DisruptionReason::Upgrade)), ..validator(1, Vote::Leader) }];
+    let alone = [WorkloadView { request: Some(request(DisruptionReason::Upgrade)), ..validator(1, Vote::Leader) }];
     assert_eq!(answers_at(at(0), Group { voters: 1, ..GROUP }, &alone), ["Go"]);
 }
 
 #[test]
 fn a_sidecar_that_votes_beside_a_failing_container_keeps_its_vote_while_it_is_needed() {
-    let nodes = all_want(DisruptionReason::Upgrade, |nodes| {
-        nodes[0].pod = PodState::Down;
-        (nodes[1].caught_up, nodes[1].request) = (false, None);
+    let workloads = all_want(DisruptionReason::Upgrade, |workloads| {
+        workloads[0].pod = PodState::Down;
+        (workloads[1].caught_up, workloads[1].request) = (false, None);
     });
-    assert_eq!(answers(&nodes)[0], "QuorumAtRisk");
+    assert_eq!(answers(&workloads)[0], "QuorumAtRisk");
 }
 
 #[test]
 fn the_leader_goes_last() {
-    let nodes = all_want(DisruptionReason::Upgrade, |nodes| {
-        nodes[0].request = None;
-        nodes[0].since = at(-1);
+    let workloads = all_want(DisruptionReason::Upgrade, |workloads| {
+        workloads[0].request = None;
+        workloads[0].since = at(-1);
     });
-    assert_eq!(answers(&nodes), ["Settling", "OneAtATime"]);
+    assert_eq!(answers(&workloads), ["Settling", "OneAtATime"]);
 }
 
 #[test]
-fn users_wait_for_a_change_of_their_own_node_for_a_minute_at_most() {
+fn users_wait_for_a_change_of_their_own_workload_for_a_minute_at_most() {
     let at_second = |reason: DisruptionReason, second: i64| answers_at(at(second), GROUP, &all_want(reason, |_| {}));
     assert_eq!(at_second(DisruptionReason::Edit, 59), ["Go", "OneAtATime", "OneAtATime"]);
     assert_eq!(at_second(DisruptionReason::Edit, 60), ["Go"; 3]);
@@ -155,15 +155,15 @@ fn users_wait_for_a_change_of_their_own_node_for_a_minute_at_most() {
 
 #[test]
 fn deleted_validators_leave_the_group_first_unless_all_are_deleted() {
-    let two_of_three = |change: fn(&mut Vec<NodeView>)| {
-        all_want(DisruptionReason::Delete, |nodes| {
-            nodes[0].request = None;
-            change(nodes);
+    let two_of_three = |change: fn(&mut Vec<WorkloadView>)| {
+        all_want(DisruptionReason::Delete, |workloads| {
+            workloads[0].request = None;
+            change(workloads);
         })
     };
     assert_eq!(answers(&two_of_three(|_| {})), ["LeavingGroup"; 2]);
-    assert_eq!(answers(&two_of_three(|nodes| nodes[1].vote = Vote::Learner)), ["LeavingGroup"; 2]);
-    assert_eq!(answers(&two_of_three(|nodes| nodes[1].vote = Vote::Outside)), ["Go", "LeavingGroup"]);
+    assert_eq!(answers(&two_of_three(|workloads| workloads[1].vote = Vote::Learner)), ["LeavingGroup"; 2]);
+    assert_eq!(answers(&two_of_three(|workloads| workloads[1].vote = Vote::Outside)), ["Go", "LeavingGroup"]);
     assert_eq!(answers_at(at(60), GROUP, &two_of_three(|_| {})), ["Go", "Go"]);
     assert_eq!(answers_at(at(0), Group { led: false, ..GROUP }, &two_of_three(|_| {})), ["Go", "Go"]);
     assert_eq!(answers(&all_want(DisruptionReason::Delete, |_| {})), ["Go"; 3]);
@@ -172,9 +172,9 @@ fn deleted_validators_leave_the_group_first_unless_all_are_deleted() {
 #[test]
 fn validator_that_gets_another_hotkey_leaves_the_group_first_unless_it_is_alone() {
     let leader = |vote: Vote| {
-        let mut nodes = three();
-        (nodes[2].request, nodes[2].vote) = (Some(request(DisruptionReason::Hotkey)), vote);
-        nodes
+        let mut workloads = three();
+        (workloads[2].request, workloads[2].vote) = (Some(request(DisruptionReason::Hotkey)), vote);
+        workloads
     };
     assert_eq!(answers(&leader(Vote::Leader)), ["LeavingGroup"]);
     assert_eq!(answers(&leader(Vote::Outside)), ["Go"]);
@@ -190,14 +190,14 @@ fn nobody_goes_before_the_operator_knows_the_group() {
 #[test]
 fn a_tenth_of_the_miners_restarts_at_the_same_time() {
     let going = |miners: u64, down: usize| {
-        let mut nodes: Vec<NodeView> = (0..miners).map(miner).collect();
-        for node in &mut nodes {
-            node.request = Some(request(DisruptionReason::Upgrade));
+        let mut workloads: Vec<WorkloadView> = (0..miners).map(miner).collect();
+        for workload in &mut workloads {
+            workload.request = Some(request(DisruptionReason::Upgrade));
         }
-        for node in nodes.iter_mut().take(down) {
-            (node.pod, node.since, node.request) = (PodState::Down, at(0), None);
+        for workload in workloads.iter_mut().take(down) {
+            (workload.pod, workload.since, workload.request) = (PodState::Down, at(0), None);
         }
-        answers(&nodes).into_iter().filter(|answer| *answer == "Go").count()
+        answers(&workloads).into_iter().filter(|answer| *answer == "Go").count()
     };
     assert_eq!(going(3, 0), 1);
     assert_eq!(going(30, 0), 3);
@@ -207,20 +207,23 @@ fn a_tenth_of_the_miners_restarts_at_the_same_time() {
 
 #[test]
 fn an_upgrade_reaches_every_validator_and_the_leader_last() {
-    let mut nodes = all_want(DisruptionReason::Upgrade, |_| {});
+    let mut workloads = all_want(DisruptionReason::Upgrade, |_| {});
     let mut order = Vec::new();
     for second in 0..200 {
-        for (key, decision) in decide(&POLICY, GROUP, &nodes, at(second)) {
+        for (key, decision) in decide(&POLICY, GROUP, &workloads, at(second)) {
             if decision == Decision::Go {
-                let node = nodes.iter_mut().find(|node| node.key == key).unwrap();
-                (node.request, node.pod, node.since, node.caught_up) = (None, PodState::Down, at(second), false);
+                let workload = workloads.iter_mut().find(|workload| workload.key == key).unwrap();
+                (workload.request, workload.pod, workload.since, workload.caught_up) =
+                    (None, PodState::Down, at(second), false);
                 order.push(key.name);
             }
         }
-        let down = nodes.iter().filter(|node| node.pod == PodState::Down).count();
+        let down = workloads.iter().filter(|workload| workload.pod == PodState::Down).count();
         assert!(down <= 1, "{down} validators are down");
-        for node in nodes.iter_mut().filter(|node| node.pod == PodState::Down && node.since <= at(second - 5)) {
-            (node.pod, node.since, node.caught_up) = (PodState::Ready, at(second), true);
+        for workload in
+            workloads.iter_mut().filter(|workload| workload.pod == PodState::Down && workload.since <= at(second - 5))
+        {
+            (workload.pod, workload.since, workload.caught_up) = (PodState::Ready, at(second), true);
         }
     }
     assert_eq!(order, ["v1", "v2", "v3"]);
@@ -260,8 +263,8 @@ prop_compose! {
         ready in prop::bool::weighted(0.8),
         since in -400_i64..0,
         caught_up in prop::bool::weighted(0.8),
-    ) -> NodeView {
-        NodeView {
+    ) -> WorkloadView {
+        WorkloadView {
             request: reason.map(request),
             pod: if ready { PodState::Ready } else { PodState::Down },
             since: at(since),
@@ -274,45 +277,45 @@ prop_compose! {
 prop_compose! {
     /// A group of three, five or seven voters in any state.
     fn any_group()(size in prop::sample::select(vec![3_usize, 5, 7]))(
-        nodes in prop::collection::vec(any_voter(), size),
-    ) -> Vec<NodeView> {
-        let mut nodes = nodes;
-        for (index, node) in nodes.iter_mut().enumerate() {
-            node.key.name = format!("v{index}");
+        workloads in prop::collection::vec(any_voter(), size),
+    ) -> Vec<WorkloadView> {
+        let mut workloads = workloads;
+        for (index, workload) in workloads.iter_mut().enumerate() {
+            workload.key.name = format!("v{index}");
         }
-        nodes[0].vote = Vote::Leader;
-        nodes
+        workloads[0].vote = Vote::Leader;
+        workloads
     }
 }
 
 proptest! {
     #[test]
-    fn no_majority_is_lost_before_the_users_patience_ends(nodes in any_group(), second in 0_i64..59) {
-        let group = Group { voters: nodes.len(), ..GROUP };
-        let decisions = decide(&POLICY, group, &nodes, at(second));
-        let goes = |node: &&NodeView| decisions.get(&node.key) == Some(&Decision::Go);
-        let stays = |node: &&NodeView| node.caught_up && !goes(node);
-        let takes_a_vote = nodes.iter().filter(goes).any(|node| node.caught_up);
-        let farewell = |node: &NodeView| node.request.as_ref().is_some_and(|request| request.reason.stops_node());
-        let leaves = |node: &NodeView| farewell(node) || node.request.as_ref().is_some_and(|request| request.reason.leaves_group());
-        if takes_a_vote && !nodes.iter().all(leaves) {
-            prop_assert!(nodes.iter().filter(stays).count() * 2 > nodes.len(), "{decisions:?}");
+    fn no_majority_is_lost_before_the_users_patience_ends(workloads in any_group(), second in 0_i64..59) {
+        let group = Group { voters: workloads.len(), ..GROUP };
+        let decisions = decide(&POLICY, group, &workloads, at(second));
+        let goes = |workload: &&WorkloadView| decisions.get(&workload.key) == Some(&Decision::Go);
+        let stays = |workload: &&WorkloadView| workload.caught_up && !goes(workload);
+        let takes_a_vote = workloads.iter().filter(goes).any(|workload| workload.caught_up);
+        let farewell = |workload: &WorkloadView| workload.request.as_ref().is_some_and(|request| request.reason.stops_workload());
+        let leaves = |workload: &WorkloadView| farewell(workload) || workload.request.as_ref().is_some_and(|request| request.reason.leaves_group());
+        if takes_a_vote && !workloads.iter().all(leaves) {
+            prop_assert!(workloads.iter().filter(stays).count() * 2 > workloads.len(), "{decisions:?}");
         }
-        let ready = |node: &&NodeView| node.pod == PodState::Ready && !farewell(node);
-        prop_assert!(nodes.iter().filter(goes).filter(ready).count() <= 1, "{decisions:?}");
+        let ready = |workload: &&WorkloadView| workload.pod == PodState::Ready && !farewell(workload);
+        prop_assert!(workloads.iter().filter(goes).filter(ready).count() <= 1, "{decisions:?}");
     }
 
     #[test]
-    fn somebody_goes_if_no_interruption_is_under_way(mut nodes in any_group(), wish in any_why(), first in 0_usize..3) {
-        for node in &mut nodes {
-            (node.pod, node.since, node.caught_up) = (PodState::Ready, at(-1000), true);
+    fn somebody_goes_if_no_interruption_is_under_way(mut workloads in any_group(), wish in any_why(), first in 0_usize..3) {
+        for workload in &mut workloads {
+            (workload.pod, workload.since, workload.caught_up) = (PodState::Ready, at(-1000), true);
         }
-        nodes[first].request = Some(request(wish));
+        workloads[first].request = Some(request(wish));
         // The leader has removed the validators that leave, which needs no interruption.
-        for node in nodes.iter_mut().filter(|node| node.request.as_ref().is_some_and(|request| request.reason.leaves_group())) {
-            node.vote = Vote::Outside;
+        for workload in workloads.iter_mut().filter(|workload| workload.request.as_ref().is_some_and(|request| request.reason.leaves_group())) {
+            workload.vote = Vote::Outside;
         }
-        let group = Group { voters: nodes.len(), ..GROUP };
-        prop_assert!(decide(&POLICY, group, &nodes, at(0)).values().any(|decision| *decision == Decision::Go));
+        let group = Group { voters: workloads.len(), ..GROUP };
+        prop_assert!(decide(&POLICY, group, &workloads, at(0)).values().any(|decision| *decision == Decision::Go));
     }
 }

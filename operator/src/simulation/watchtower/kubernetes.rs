@@ -16,7 +16,7 @@ use crate::fixtures::{metagraph, status_body, validator};
 use crate::lifecycle::history::History;
 use crate::lifecycle::{Action, Decision, DownloadStep, Facts, decide};
 use crate::model::feed::Release;
-use crate::model::node::NodeObject;
+use crate::model::workload::Workload;
 use crate::model::{images, labels};
 use crate::probes::chains::ChainState;
 use crate::probes::registries::Checks;
@@ -29,7 +29,7 @@ const RESYNC: u64 = 50;
 const POD_START: u64 = 3;
 
 pub(super) struct Kubernetes {
-    node: NodeObject,
+    workload: Workload,
     asked: Pod,
     history: History,
     program: Program,
@@ -62,13 +62,12 @@ fn releases(pod: &Pod) -> impl Iterator<Item = usize> {
 
 impl Kubernetes {
     pub(super) fn new(subnet: &Subnet) -> Self {
-        let node = validator(|value| value["spec"]["updates"] = json!({}));
-        let mut asked =
-            json!({ "metadata": { "annotations": { labels::SPEC_HASH: "spec" } }, "spec": node.spec.template.spec });
+        let workload = validator(|value| value["spec"]["updates"] = json!({}));
+        let mut asked = json!({ "metadata": { "annotations": { labels::SPEC_HASH: "spec" } }, "spec": workload.spec.template.spec });
         asked["spec"]["containers"][0]["volumeMounts"] = json!([{ "name": DATA_VOLUME, "mountPath": "/state" }]);
         asked["spec"]["initContainers"] = json!([{ "name": labels::SIDECAR }]);
         Self {
-            node,
+            workload,
             asked: serde_json::from_value(asked).unwrap(),
             history: History::default(),
             // The kubelet waits five minutes at most before a restart.
@@ -193,7 +192,7 @@ impl Kubernetes {
         let answers = [("main".into(), Ok(Release { tag: "1".into(), digest: digest(self.newest) }))].into();
         let (pod, download) = (self.pod(block), self.download(block));
         let facts = Facts {
-            node: &self.node,
+            workload: &self.workload,
             now: time(block),
             asked: Some(&self.asked),
             pod: pod.as_ref(),
@@ -226,7 +225,7 @@ impl Kubernetes {
         let deadline = report.watchdog.as_ref().and_then(|watchdog| watchdog.deadline_block);
         let delay = recheck.map_or(RESYNC, |delay| delay.as_secs().div_ceil(12).min(RESYNC));
         self.next_reconcile = (block + delay).min(deadline.unwrap_or(u64::MAX));
-        self.node.status.watchdog = report.watchdog;
+        self.workload.status.watchdog = report.watchdog;
         match (download, action) {
             (Some(DownloadStep::Remove), _) => self.download = None,
             (Some(DownloadStep::Start(pod)), _) => {

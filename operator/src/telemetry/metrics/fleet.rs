@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-use crds::v1alpha1::{Network, NodeStatus, conditions as c};
+use crds::v1alpha1::{Network, WorkloadStatus, conditions as c};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt as _;
 use prometheus_client::collector::Collector;
@@ -15,7 +15,7 @@ use sidecar_util::http::StatusBody;
 use sidecar_util::{EpochConsensus, Hotkey, Metagraph, Neuron, NeuronMechanism};
 
 use crate::cluster::stores::Stores;
-use crate::model::node::{Kind, NodeKey};
+use crate::model::workload::{Kind, WorkloadKey};
 use crate::probes::axons::Axons;
 use crate::probes::chains::{ChainState, Chains};
 use crate::probes::sidecars::Sidecars;
@@ -29,7 +29,7 @@ pub(crate) struct Fleet {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct NodeLabels {
+struct WorkloadLabels {
     network: String,
     kind: &'static str,
     namespace: String,
@@ -40,14 +40,14 @@ struct NodeLabels {
 struct MechanismLabels {
     mechanism: u8,
     #[prometheus(flatten)]
-    node: NodeLabels,
+    node: WorkloadLabels,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ProblemLabels {
     reason: String,
     #[prometheus(flatten)]
-    node: NodeLabels,
+    node: WorkloadLabels,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -56,9 +56,9 @@ struct NetworkLabels {
 }
 
 /// What is known of a node.
-struct NodeFacts<'a> {
+struct WorkloadFacts<'a> {
     kind: Kind,
-    status: &'a NodeStatus,
+    status: &'a WorkloadStatus,
     /// `None` until the chain was read. The neuron is `None` if the hotkey is not registered.
     chain: Option<(&'a Metagraph, Option<&'a Neuron>)>,
     /// The last response of the sidecar, if it responds.
@@ -67,7 +67,7 @@ struct NodeFacts<'a> {
     has_gate: bool,
 }
 
-impl NodeFacts<'_> {
+impl WorkloadFacts<'_> {
     fn neuron(&self) -> Option<&Neuron> {
         self.chain?.1
     }
@@ -95,47 +95,49 @@ impl NodeFacts<'_> {
 }
 
 /// Name, description and value of a metric. Without a value there is no series.
-type NodeGauge = (&'static str, &'static str, fn(&NodeFacts<'_>) -> Option<f64>);
-type MechanismGauge = (&'static str, &'static str, fn(&NodeFacts<'_>, NeuronMechanism) -> Option<f64>);
+type WorkloadGauge = (&'static str, &'static str, fn(&WorkloadFacts<'_>) -> Option<f64>);
+type MechanismGauge = (&'static str, &'static str, fn(&WorkloadFacts<'_>, NeuronMechanism) -> Option<f64>);
 type NetworkGauge = (&'static str, &'static str, fn(&Network, &ChainState) -> Option<f64>);
 
-const OF_NODES: [NodeGauge; 23] = [
-    ("ready", "1 if the condition Ready is true, otherwise 0. Absent while the node is suspended", |node| {
-        node.unless_suspended(is_true(&node.status.conditions, c::READY))
+const OF_WORKLOADS: [WorkloadGauge; 23] = [
+    ("ready", "1 if the condition Ready is true, otherwise 0. Absent while the node is suspended", |workload| {
+        workload.unless_suspended(is_true(&workload.status.conditions, c::READY))
     }),
-    ("signing", "1 if the sidecar signs with the hotkey, otherwise 0. Absent while the node is suspended", |node| {
-        node.unless_suspended(is_true(&node.status.conditions, c::SIGNING))
+    (
+        "signing",
+        "1 if the sidecar signs with the hotkey, otherwise 0. Absent while the node is suspended",
+        |workload| workload.unless_suspended(is_true(&workload.status.conditions, c::SIGNING)),
+    ),
+    ("leader", "1 if the validator leads its group, otherwise 0", |workload| {
+        let group = workload.status.group.as_ref();
+        (workload.kind == Kind::Validator).then(|| flag(group.is_some_and(|group| group.role == "leader")))
     }),
-    ("leader", "1 if the validator leads its group, otherwise 0", |node| {
-        let group = node.status.group.as_ref();
-        (node.kind == Kind::Validator).then(|| flag(group.is_some_and(|group| group.role == "leader")))
-    }),
-    ("registered", "1 if the hotkey is registered on the subnet, otherwise 0", |node| {
-        node.chain.map(|(_, neuron)| flag(neuron.is_some()))
+    ("registered", "1 if the hotkey is registered on the subnet, otherwise 0", |workload| {
+        workload.chain.map(|(_, neuron)| flag(neuron.is_some()))
     }),
     (
         "validator_permit",
         "1 if the validator has a validator permit, otherwise 0. Absent if another validator has the only permit of the subnet \
          (Null consensus)",
-        |node| {
-            let permit = node.validator()?.validator_permit;
-            let is_expected = node.chain?.0.epoch_consensus == EpochConsensus::Yuma;
+        |workload| {
+            let permit = workload.validator()?.validator_permit;
+            let is_expected = workload.chain?.0.epoch_consensus == EpochConsensus::Yuma;
             (permit || is_expected).then(|| flag(permit))
         },
     ),
     (
         "weights_age_blocks",
         "Blocks since the validator last set weights, in the mechanism with its oldest weights. Absent without a validator permit",
-        |node| {
-            let neuron = node.validator().filter(|neuron| neuron.validator_permit)?;
-            Some(number(node.chain?.0.weights_age(neuron)))
+        |workload| {
+            let neuron = workload.validator().filter(|neuron| neuron.validator_permit)?;
+            Some(number(workload.chain?.0.weights_age(neuron)))
         },
     ),
     (
         "weights_interval_blocks",
         "Usual number of blocks between two weights of the validator, and at least one epoch. Absent before its first weights",
-        |node| {
-            let (metagraph, watchdog) = (node.chain?.0, node.status.watchdog.as_ref()?);
+        |workload| {
+            let (metagraph, watchdog) = (workload.chain?.0, workload.status.watchdog.as_ref()?);
             watchdog.newest_weights_block?;
             let least = metagraph.limits.weights_rate_limit.max(metagraph.tempo.into());
             Some(number(watchdog.interval_blocks.unwrap_or(0).max(least)))
@@ -144,73 +146,81 @@ const OF_NODES: [NodeGauge; 23] = [
     (
         "weights_due_blocks",
         "Age of the weights after which the validator is late. Absent before its first weights",
-        |node| {
-            let neuron = node.status.neuron.as_ref()?;
+        |workload| {
+            let neuron = workload.status.neuron.as_ref()?;
             Some(number(neuron.weights_due_block?.saturating_sub(neuron.last_weights_block)))
         },
     ),
     (
         "weights_age_limit_blocks",
         "Age above which the weights are late for any validator: half of the activity cutoff, but at least two epochs",
-        |node| node.validator().and(node.chain).map(|(metagraph, _)| number(metagraph.weights_age_limit())),
+        |workload| workload.validator().and(workload.chain).map(|(metagraph, _)| number(metagraph.weights_age_limit())),
     ),
     (
         "activity_cutoff_blocks",
         "Blocks after which the weights of the validator no longer count without an update",
-        |node| node.validator().and(node.chain).map(|(metagraph, _)| number(metagraph.limits.activity_cutoff)),
+        |workload| {
+            workload.validator().and(workload.chain).map(|(metagraph, _)| number(metagraph.limits.activity_cutoff))
+        },
     ),
-    ("stake_weight", "Stake weight of the hotkey, in alpha: its alpha stake plus its weighted root stake", |node| {
-        Some(node.neuron()?.total_stake.as_f64())
+    (
+        "stake_weight",
+        "Stake weight of the hotkey, in alpha: its alpha stake plus its weighted root stake",
+        |workload| Some(workload.neuron()?.total_stake.as_f64()),
+    ),
+    ("dividends", "Share of the validators' emission, from 0 to 1", |workload| {
+        Some(workload.neuron()?.dividends.as_f64())
     }),
-    ("dividends", "Share of the validators' emission, from 0 to 1", |node| Some(node.neuron()?.dividends.as_f64())),
-    ("incentive", "Share of the miners' emission in mechanism 0, from 0 to 1", |node| {
-        Some(node.neuron()?.incentive.as_f64())
+    ("incentive", "Share of the miners' emission in mechanism 0, from 0 to 1", |workload| {
+        Some(workload.neuron()?.incentive.as_f64())
     }),
-    ("vtrust", "Validator trust, from 0 to 1. Always 0 on subnets with Null consensus", |node| {
-        Some(node.validator()?.vtrust.as_f64())
+    ("vtrust", "Validator trust, from 0 to 1. Always 0 on subnets with Null consensus", |workload| {
+        Some(workload.validator()?.vtrust.as_f64())
     }),
     (
         "replaced_after_registrations",
         "Registrations that replace other neurons of the subnet first. Absent while no registration can replace the \
          neuron",
-        |node| Some(number(node.chain?.0.replaced_after(node.neuron()?)? as u64)),
+        |workload| Some(number(workload.chain?.0.replaced_after(workload.neuron()?)? as u64)),
     ),
     (
         "axon_reachable",
         "1 if the operator can connect to the published axon, otherwise 0. Absent without an axon and while the node is suspended",
-        |node| node.unless_suspended(node.axon_reachable?),
+        |workload| workload.unless_suspended(workload.axon_reachable?),
     ),
-    ("axon_gate", "1 if the miner has an axon gate. Absent otherwise", |node| node.has_gate.then_some(1.0)),
-    ("rolled_back", "1 if the last working pod runs because a change has failed, otherwise 0", |node| {
+    ("axon_gate", "1 if the miner has an axon gate. Absent otherwise", |workload| workload.has_gate.then_some(1.0)),
+    ("rolled_back", "1 if the last working pod runs because a change has failed, otherwise 0", |workload| {
         let reasons = [c::reason::ROLLED_BACK, c::reason::UPDATE_FAILED];
-        Some(flag(node.status.conditions.iter().any(|condition| reasons.contains(&&*condition.reason))))
+        Some(flag(workload.status.conditions.iter().any(|condition| reasons.contains(&&*condition.reason))))
     }),
     (
         "reveal_overdue",
         "1 if the chain has not revealed the last committed weights in time, otherwise 0. Absent while the sidecar does not \
          respond",
-        |node| Some(flag(node.sidecar?.submissions.as_ref()?.overdue_reveal_block.is_some() && !node.stands_by())),
+        |workload| {
+            Some(flag(workload.sidecar?.submissions.as_ref()?.overdue_reveal_block.is_some() && !workload.stands_by()))
+        },
     ),
     (
         "fee_unpaid",
         "1 if the last submission failed because the account cannot pay the fee, otherwise 0. Absent while the sidecar does not \
          respond",
-        |node| Some(flag(node.sidecar?.submissions.as_ref()?.fee_unpaid)),
+        |workload| Some(flag(workload.sidecar?.submissions.as_ref()?.fee_unpaid)),
     ),
     (
         "fee_balance",
         "Free balance of the account that pays the fees, in TAO. Absent while the sidecar does not respond",
-        |node| Some(node.sidecar?.limits.as_ref()?.fee_balance?.as_f64()),
+        |workload| Some(workload.sidecar?.limits.as_ref()?.fee_balance?.as_f64()),
     ),
     (
         "wallet_hook_missing",
         "1 if the program runs without the hook of its wallet, otherwise 0. Only with a wallet in mode Sidecar",
-        |node| node.is_false(c::WALLET_HOOK),
+        |workload| workload.is_false(c::WALLET_HOOK),
     ),
     (
         "wallet_refused",
         "1 if a message or call of the program was refused in the last 90 minutes, otherwise 0. Only with a wallet in mode Sidecar",
-        |node| node.is_false(c::WALLET_REQUESTS),
+        |workload| workload.is_false(c::WALLET_REQUESTS),
     ),
 ];
 
@@ -218,9 +228,9 @@ const OF_MECHANISMS: [MechanismGauge; 3] = [
     (
         "mechanism_weights_age_blocks",
         "Blocks since the validator last set weights in a mechanism. Absent if it has set none there",
-        |node, values| {
-            node.validator().filter(|_| values.has_set_weights)?;
-            Some(number(node.chain?.0.block.saturating_sub(values.last_update)))
+        |workload, values| {
+            workload.validator().filter(|_| values.has_set_weights)?;
+            Some(number(workload.chain?.0.block.saturating_sub(values.last_update)))
         },
     ),
     ("mechanism_incentive", "Share of the miners' emission in a mechanism, from 0 to 1", |_, values| {
@@ -229,9 +239,9 @@ const OF_MECHANISMS: [MechanismGauge; 3] = [
     (
         "commit_lost",
         "1 if the chain has dropped committed weights of a mechanism and has applied no newer ones, otherwise 0",
-        |node, values| {
-            node.validator()?;
-            Some(flag(node.status.lost_commits.iter().any(|lost| lost.mechanism == values.mechanism)))
+        |workload, values| {
+            workload.validator()?;
+            Some(flag(workload.status.lost_commits.iter().any(|lost| lost.mechanism == values.mechanism)))
         },
     ),
 ];
@@ -283,7 +293,7 @@ type Sample<L, const N: usize> = (L, [Option<f64>; N]);
 #[derive(Default)]
 struct Samples {
     networks: Vec<Sample<NetworkLabels, 5>>,
-    nodes: Vec<Sample<NodeLabels, 23>>,
+    workloads: Vec<Sample<WorkloadLabels, 23>>,
     mechanisms: Vec<Sample<MechanismLabels, 3>>,
     problems: Vec<Sample<ProblemLabels, 1>>,
 }
@@ -303,16 +313,24 @@ impl Fleet {
                 chains.insert(name, Chain { metagraph, places });
             }
         }
-        self.stores
-            .visit_nodes(|key, network, status| self.node(key, network, status, chains.get(network), &mut samples));
+        self.stores.visit_workloads(|key, network, status| {
+            self.workload(key, network, status, chains.get(network), &mut samples);
+        });
         samples
     }
 
-    fn node(&self, key: &NodeKey, network: &str, status: &NodeStatus, chain: Option<&Chain>, samples: &mut Samples) {
+    fn workload(
+        &self,
+        key: &WorkloadKey,
+        network: &str,
+        status: &WorkloadStatus,
+        chain: Option<&Chain>,
+        samples: &mut Samples,
+    ) {
         let hotkey = status.hotkey.as_ref().and_then(|hotkey| hotkey.parse::<Hotkey>().ok());
         let neuron = |chain: &Chain, hotkey: &Hotkey| chain.places.get(hotkey).copied();
         let answer = self.sidecars.last_poll(key);
-        let facts = NodeFacts {
+        let facts = WorkloadFacts {
             kind: key.kind,
             status,
             chain: chain.zip(hotkey).map(|(chain, hotkey)| {
@@ -322,7 +340,7 @@ impl Fleet {
             axon_reachable: self.axons.is_reachable(key),
             has_gate: self.stores.is_gated_miner(key),
         };
-        let labels = NodeLabels {
+        let labels = WorkloadLabels {
             network: network.to_owned(),
             kind: key.kind.as_str(),
             namespace: key.namespace.clone(),
@@ -339,7 +357,7 @@ impl Fleet {
             let reason = problem.reason.replace(|letter: char| !letter.is_ascii_alphanumeric(), "");
             samples.problems.push((ProblemLabels { reason, node: labels.clone() }, [Some(1.0)]));
         }
-        samples.nodes.push((labels, OF_NODES.map(|(.., value)| value(&facts))));
+        samples.workloads.push((labels, OF_WORKLOADS.map(|(.., value)| value(&facts))));
     }
 }
 
@@ -355,9 +373,10 @@ impl fmt::Debug for FleetCollector {
 
 impl Collector for FleetCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let Samples { networks, nodes, mechanisms, problems } = self.0.get().map(Fleet::samples).unwrap_or_default();
+        let Samples { networks, workloads, mechanisms, problems } =
+            self.0.get().map(Fleet::samples).unwrap_or_default();
         encode(&mut encoder, "network", OF_NETWORKS.map(|(name, help, _)| (name, help)), &networks)?;
-        encode(&mut encoder, "node", OF_NODES.map(|(name, help, _)| (name, help)), &nodes)?;
+        encode(&mut encoder, "node", OF_WORKLOADS.map(|(name, help, _)| (name, help)), &workloads)?;
         encode(
             &mut encoder,
             "node",
@@ -443,10 +462,10 @@ mod tests {
         let mut metagraph = metagraph(&[(1, 1000)]);
         metagraph.other_mechanisms = vec![MechanismColumns { last_update: vec![40], ..MechanismColumns::default() }];
         let lost_commits = vec![LostCommitStatus { mechanism: 1, ..LostCommitStatus::default() }];
-        let status = NodeStatus { lost_commits, ..NodeStatus::default() };
+        let status = WorkloadStatus { lost_commits, ..WorkloadStatus::default() };
         let neuron = &metagraph.neurons[0];
         let chain = Some((&metagraph, Some(neuron)));
-        let facts = NodeFacts {
+        let facts = WorkloadFacts {
             kind: Kind::Validator,
             status: &status,
             chain,
@@ -462,13 +481,13 @@ mod tests {
     #[test]
     fn weights_and_permit_are_measured_where_the_subnet_expects_them() {
         let mut metagraph = metagraph(&[(1, 1000)]);
-        let status = NodeStatus::default();
+        let status = WorkloadStatus::default();
         let values = |metagraph: &Metagraph, kind: Kind| {
             let chain = Some((metagraph, metagraph.by_hotkey(&hotkey(1))));
             let facts =
-                NodeFacts { kind, status: &status, chain, sidecar: None, axon_reachable: None, has_gate: false };
+                WorkloadFacts { kind, status: &status, chain, sidecar: None, axon_reachable: None, has_gate: false };
             ["validator_permit", "weights_age_blocks"]
-                .map(|name| OF_NODES.iter().find(|(found, ..)| *found == name).unwrap().2(&facts))
+                .map(|name| OF_WORKLOADS.iter().find(|(found, ..)| *found == name).unwrap().2(&facts))
         };
         assert_eq!(values(&metagraph, Kind::Validator), [Some(1.0), Some(10.0)]);
         assert_eq!(values(&metagraph, Kind::Miner), [None, None]);

@@ -4,7 +4,7 @@ mod archive;
 mod changes;
 mod container;
 mod files;
-mod machine;
+mod host_files;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -23,8 +23,8 @@ use super::record::{self, Migration, Stage};
 use super::worker::say;
 use super::{Args, Check, compose, decide, follow, restart};
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::node::Node;
 use crate::cluster::target::{self, annotation};
+use crate::cluster::workload::Workload;
 use crate::commands::import::ImportedSpec;
 use crate::host;
 use crate::output::shell;
@@ -78,8 +78,8 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args, record: &Migration) -> Result<
 
 /// A node without a pod has the volumes of its first one, and its status has the last release.
 fn last_pod(kubectl: &Kubectl, record: &Migration, summary: &mut PlanSummary) -> Result<Pod> {
-    let node: Option<Node> = kubectl.find(&record.node)?;
-    if node.is_none() {
+    let workload: Option<Workload> = kubectl.find(&record.node)?;
+    if workload.is_none() {
         let question = format!(
             "{} was deleted, so its files cannot be copied back: apply `{}`",
             record.node,
@@ -88,12 +88,13 @@ fn last_pod(kubectl: &Kubectl, record: &Migration, summary: &mut PlanSummary) ->
         summary.check(Check::Files, &question, "To start with the files as they were before the migration");
     }
     if let Some(pod) =
-        kubectl.find(&format!("pod/{}", record.pod_name()))?.filter(|pod| !target::machine(pod).is_empty())
+        kubectl.find(&format!("pod/{}", record.pod_name()))?.filter(|pod| !target::kube_node(pod).is_empty())
     {
         return Ok(pod);
     }
     let mut pod = Pod::deserialize(&record.pod)?;
-    let release = node.and_then(|node| ImportedSpec::deserialize(node.spec).ok().zip(node.status.updates?.image));
+    let release =
+        workload.and_then(|workload| ImportedSpec::deserialize(workload.spec).ok().zip(workload.status.updates?.image));
     let Some((spec, release)) = release else { return Ok(pod) };
     if spec.source.is_some() {
         pod.metadata.annotations.get_or_insert_default().insert(SOURCE.into(), release);

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::chain::{Chain, SubnetWeights};
 use super::deadline::Deadline;
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::node::Node;
+use crate::cluster::workload::Workload;
 use crate::view::plot::{Shares, median};
 
 /// Whose weights to read, and where.
@@ -57,9 +57,9 @@ pub(super) struct Mechanism {
 
 impl Subject {
     /// For a migration that an earlier release has begun.
-    pub(super) fn of(node: &Node) -> Option<Self> {
-        let (netuid, hotkey) = node.status.netuid.zip(node.status.hotkey.clone())?;
-        Some(Self { network: node.network().into(), netuid, hotkey, is_validator: node.is_validator() })
+    pub(super) fn of(workload: &Workload) -> Option<Self> {
+        let (netuid, hotkey) = workload.status.netuid.zip(workload.status.hotkey.clone())?;
+        Some(Self { network: workload.network().into(), netuid, hotkey, is_validator: workload.is_validator() })
     }
 
     pub(super) fn read(&self, kubectl: &Kubectl) -> Result<HotkeyState> {

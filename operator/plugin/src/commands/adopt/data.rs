@@ -34,7 +34,7 @@ pub(super) fn check_copy_flags(app: &App, args: &Args) -> Result<()> {
 /// Applies `--copy` and `--leave-out`. Returns the pod's paths for the directories that are left out as a whole.
 pub(super) fn apply_flags(transfers: &mut Vec<Transfer>, app: &App, args: &Args) -> Result<Vec<String>> {
     for transfer in &mut *transfers {
-        if let DataOrigin::Machine(path) = &mut transfer.from {
+        if let DataOrigin::Host(path) = &mut transfer.from {
             *path = fs::canonicalize(&path).unwrap_or(path.clone());
         }
     }
@@ -67,7 +67,7 @@ fn add(transfers: &mut Vec<Transfer>, path: &Path) -> Result<()> {
     // Any other path is part of a directory that is copied anyway.
     let Some(to) = in_copy.or(in_home) else { return Ok(()) };
     let to = to.display().to_string();
-    transfers.push(Transfer { from: DataOrigin::Machine(from), to, excluded: Vec::new(), is_optional: false });
+    transfers.push(Transfer { from: DataOrigin::Host(from), to, excluded: Vec::new(), is_optional: false });
     Ok(())
 }
 
@@ -95,7 +95,7 @@ fn exclude_at(transfers: &mut [Transfer], path: &Path) -> Option<PathBuf> {
 
 fn origin(transfer: &Transfer) -> PathBuf {
     match &transfer.from {
-        DataOrigin::Machine(path) => path.clone(),
+        DataOrigin::Host(path) => path.clone(),
         DataOrigin::Container { service, path } => format!("{service}:{path}").into(),
     }
 }
@@ -158,7 +158,7 @@ pub(super) fn failed_checks(transfer: &Transfer, report: &Report) -> Vec<String>
 fn describe(transfer: &Transfer, Omission { path, cause, .. }: &Omission) -> String {
     let path = path.display().to_string();
     let name = match &transfer.from {
-        DataOrigin::Machine(_) => path.clone(),
+        DataOrigin::Host(_) => path.clone(),
         DataOrigin::Container { service, .. } => format!("{service}:{path}"),
     };
     let leave_out = shell(["--leave-out", &name]);

@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use crds::v1alpha1::NodeStatus;
+use crds::v1alpha1::WorkloadStatus;
 use crds::v1alpha1::problems::BLOCK_SECONDS;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,7 @@ use super::baseline::{Baseline, HotkeyState, Subject};
 use super::record::Migration;
 use super::worker::say;
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::node::Node;
+use crate::cluster::workload::Workload;
 
 /// The least time that a validator gets by default, even if its weights are about to expire.
 const VALIDATOR_MIN: Duration = Duration::from_mins(20);
@@ -60,7 +60,7 @@ impl Deadline {
 }
 
 /// Why a pod is not reverted although its time is up.
-fn excuse(baseline: &Baseline, now: &HotkeyState, status: &NodeStatus) -> Option<&'static str> {
+fn excuse(baseline: &Baseline, now: &HotkeyState, status: &WorkloadStatus) -> Option<&'static str> {
     if now.mechanisms.is_empty() {
         return Some("the hotkey has no UID");
     }
@@ -94,7 +94,12 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    pub(super) fn is_overdue(&mut self, kubectl: &Kubectl, record: &mut Migration, node: Option<&Node>) -> bool {
+    pub(super) fn is_overdue(
+        &mut self,
+        kubectl: &Kubectl,
+        record: &mut Migration,
+        workload: Option<&Workload>,
+    ) -> bool {
         if self.last_read.is_some_and(|time| time.elapsed() < READ_INTERVAL) {
             return false;
         }
@@ -102,7 +107,7 @@ impl Watch {
             // An earlier release has begun this migration. Its pod has no weights yet, so the chain has the old ones.
             self.last_read = Some(Instant::now());
             record.baseline =
-                node.and_then(Subject::of).and_then(|subject| Baseline::read(kubectl, subject, None).ok());
+                workload.and_then(Subject::of).and_then(|subject| Baseline::read(kubectl, subject, None).ok());
             return false;
         };
         if !baseline.deadline.is_some_and(Deadline::has_passed) {
@@ -115,11 +120,11 @@ impl Watch {
                 say(&format!("warning: the deadline has passed, and the chain cannot be read: {error:#}"));
                 self.failed_reads += 1;
                 // Without the API server, a revert would only stop a pod that may have worked all along.
-                return self.failed_reads >= FAILED_READS_MAX && node.is_some();
+                return self.failed_reads >= FAILED_READS_MAX && workload.is_some();
             }
         };
         self.failed_reads = 0;
-        let excuse = excuse(baseline, &now, &node.map(|node| node.status.clone()).unwrap_or_default());
+        let excuse = excuse(baseline, &now, &workload.map(|workload| workload.status.clone()).unwrap_or_default());
         if let Some(reason) = excuse
             && self.excuse.replace(reason) != excuse
         {

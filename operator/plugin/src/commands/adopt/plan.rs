@@ -22,7 +22,7 @@ use super::hotkey::{self, Hotkey};
 use super::record::{self, Migration, Stage};
 use super::{Args, Check, data};
 use crate::cluster::kubectl::{Kubectl, List};
-use crate::cluster::node::Node;
+use crate::cluster::workload::Workload;
 use crate::commands::import::{Imported, Running, is_own_node, is_testnet, normalised};
 use crate::output;
 
@@ -114,14 +114,14 @@ pub(super) fn make<'a>(kubectl: &Kubectl, args: &'a Args, app: &App) -> Result<P
     let of_context = config["contexts"][0]["context"]["namespace"].as_str();
     let namespace = kubectl.namespace.as_deref().or(of_context).unwrap_or("default");
     let kubectl = &kubectl.with_context(context).in_namespace(namespace);
-    let nodes = Node::list(kubectl, false)?;
+    let workloads = Workload::list(kubectl, false)?;
 
     data::check_copy_flags(app, args)?;
     let mut summary = PlanSummary::new(args, kubectl.clone());
     let (mut imported, chain, hotkey) = identify(&app.running(args)?, &mut summary)?;
     summary.warnings.append(&mut imported.warnings);
     summary.questions.append(&mut imported.questions);
-    describe_node(&imported, hotkey.as_ref(), &chain, &mut summary);
+    describe_workload(&imported, hotkey.as_ref(), &chain, &mut summary);
     let mut not_copied = data::apply_flags(&mut imported.transfers, app, args)?;
     let (old, pm2_updaters) = app.examine(&mut imported, &mut summary)?;
     if old.checkout().is_some() {
@@ -147,7 +147,7 @@ pub(super) fn make<'a>(kubectl: &Kubectl, args: &'a Args, app: &App) -> Result<P
         stage: Stage::Preparing,
         context: context.into(),
         namespace: namespace.into(),
-        node: imported.node,
+        node: imported.workload,
         old,
         transfers: imported.transfers,
         not_a_key: args.import.not_a_key.clone(),
@@ -173,7 +173,7 @@ pub(super) fn make<'a>(kubectl: &Kubectl, args: &'a Args, app: &App) -> Result<P
         describe_deadline(&record, &mut summary);
     }
     let resource = json!(imported.resource);
-    let leftovers = leftovers(&record, &resource, &nodes, &mut summary)?;
+    let leftovers = leftovers(&record, &resource, &workloads, &mut summary)?;
     objects.push(resource);
     summary.row("record", record::directory(app.name())?.display().to_string());
     Ok(Plan { summary, record, objects, hotkey, secret, chain, leftovers })
@@ -222,11 +222,11 @@ fn identify(running: &Running, summary: &mut PlanSummary) -> Result<(Imported, C
     Ok((running.import(&kubectl, &flags)?, chain, hotkey))
 }
 
-fn describe_node(imported: &Imported, hotkey: Option<&Hotkey>, chain: &Chain, summary: &mut PlanSummary) {
+fn describe_workload(imported: &Imported, hotkey: Option<&Hotkey>, chain: &Chain, summary: &mut PlanSummary) {
     let decided = &imported.decided;
     if let Some(netuid) = decided.netuid.filter(|_| decided.role.is_some()) {
         let namespace = summary.kubectl.namespace.clone().unwrap_or_default();
-        summary.row("resource", format!("{} on subnet {netuid}, in the namespace {namespace}", imported.node));
+        summary.row("resource", format!("{} on subnet {netuid}, in the namespace {namespace}", imported.workload));
     }
     if let Some(hotkey) = hotkey {
         let holder = if imported.resource.spec.has_hook() {
@@ -299,7 +299,12 @@ fn describe_deadline(record: &Migration, summary: &mut PlanSummary) {
 }
 
 /// An earlier attempt continues only if its volumes have none of the program's files. Otherwise these would mix with the new copy.
-fn leftovers(record: &Migration, resource: &Value, nodes: &[Node], summary: &mut PlanSummary) -> Result<Vec<String>> {
+fn leftovers(
+    record: &Migration,
+    resource: &Value,
+    workloads: &[Workload],
+    summary: &mut PlanSummary,
+) -> Result<Vec<String>> {
     let earlier = Migration::find(record.name())?;
     let earlier = earlier.filter(|one| (&one.context, &one.namespace) == (&record.context, &record.namespace));
     let mut leftovers = Vec::new();
@@ -309,22 +314,22 @@ fn leftovers(record: &Migration, resource: &Value, nodes: &[Node], summary: &mut
         }
         let saved = fs::read(earlier.path(record::RESOURCES)?).unwrap_or_default();
         let is_same = serde_json::from_slice(&saved).is_ok_and(|saved: List<Value>| saved.items.contains(resource));
-        let node = nodes.iter().find(|node| node.reference() == earlier.node);
-        if let Some(node) = node
-            && !node.is_suspended()
-            && !crate::cluster::state_gate::is_closed(&summary.kubectl, node)?
+        let workload = workloads.iter().find(|workload| workload.reference() == earlier.node);
+        if let Some(workload) = workload
+            && !workload.is_suspended()
+            && !crate::cluster::state_gate::is_closed(&summary.kubectl, workload)?
         {
             summary.ask(format!(
                 "{} from an earlier migration is running alongside the old process: suspend or delete it",
                 earlier.node
             ));
         }
-        if earlier.stage == Stage::Preparing && is_same && node.is_some() {
+        if earlier.stage == Stage::Preparing && is_same && workload.is_some() {
             return Ok(leftovers);
         }
-        leftovers.extend(node.map(Node::reference));
+        leftovers.extend(workload.map(Workload::reference));
         let claims = claims(&summary.kubectl, &earlier)?;
-        let has_returned = node.is_some_and(|node| node.metadata.generation == earlier.returned_generation);
+        let has_returned = workload.is_some_and(|workload| workload.metadata.generation == earlier.returned_generation);
         if earlier.copied_at.is_some() && !has_returned && !claims.is_empty() && !summary.args.delete_volumes {
             summary.ask(format!(
                 "the pod of the earlier attempt may have written data that is only on {}.\n\
@@ -334,8 +339,11 @@ fn leftovers(record: &Migration, resource: &Value, nodes: &[Node], summary: &mut
         }
         leftovers.extend(claims);
     }
-    let taken =
-        nodes.iter().map(Node::reference).filter(|name| *name == record.node).chain(claims(&summary.kubectl, record)?);
+    let taken = workloads
+        .iter()
+        .map(Workload::reference)
+        .filter(|name| *name == record.node)
+        .chain(claims(&summary.kubectl, record)?);
     for name in taken.filter(|name| !leftovers.contains(name)) {
         summary.ask(format!("{name} already exists: delete it, or choose another name with --name"));
     }

@@ -248,18 +248,18 @@ impl Migration {
     }
 
     pub(super) fn describe(&self) -> String {
-        let node = format!("{} in the namespace {}", self.node, self.namespace);
+        let workload = format!("{} in the namespace {}", self.node, self.namespace);
         match self.stage {
             Stage::Preparing | Stage::Reverted => match &self.failure {
                 Some(failure) => format!("runs on this machine. Its last migration was reverted: {failure}"),
                 None => "runs on this machine".into(),
             },
-            Stage::Switching => format!("is being stopped and copied to {node}"),
-            Stage::Starting | Stage::Resuming => format!("is starting as {node}"),
-            Stage::Started => format!("runs as {node}, but has not yet shown that it works"),
-            Stage::Migrated if self.has_succeeded() => format!("was migrated to {node}"),
-            Stage::Migrated => format!("runs as {node}, with weights that did not pass the comparison"),
-            Stage::Undoing | Stage::Returning | Stage::Restarting => format!("is being reverted from {node}"),
+            Stage::Switching => format!("is being stopped and copied to {workload}"),
+            Stage::Starting | Stage::Resuming => format!("is starting as {workload}"),
+            Stage::Started => format!("runs as {workload}, but has not yet shown that it works"),
+            Stage::Migrated if self.has_succeeded() => format!("was migrated to {workload}"),
+            Stage::Migrated => format!("runs as {workload}, with weights that did not pass the comparison"),
+            Stage::Undoing | Stage::Returning | Stage::Restarting => format!("is being reverted from {workload}"),
         }
     }
 }

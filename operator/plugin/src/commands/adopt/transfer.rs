@@ -36,7 +36,7 @@ pub(super) fn scan(record: &Migration, transfer: &Transfer) -> Result<Option<Rep
 pub(super) fn copy_downloads(kubectl: &Kubectl, record: &Migration) -> Result<()> {
     for (index, transfer) in record.transfers.iter().enumerate() {
         let is_cache =
-            matches!(&transfer.from, DataOrigin::Machine(path) if path.exists() && transfer.to.contains("/.cache"));
+            matches!(&transfer.from, DataOrigin::Host(path) if path.exists() && transfer.to.contains("/.cache"));
         let report = if is_cache { send(kubectl, record, transfer, Pass::Downloads)? } else { Report::default() };
         record.save_inventory(index, &report.copied)?;
     }

@@ -13,8 +13,8 @@ use super::baseline::{Baseline, HotkeyState, Mechanism, Subject};
 use super::record::Migration;
 use super::worker::say;
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::node::Node;
 use crate::cluster::wait::Timeout;
+use crate::cluster::workload::Workload;
 use crate::output::{self, shell};
 use crate::view::plot::{Shares, share};
 
@@ -54,7 +54,7 @@ pub(super) fn run(kubectl: &Kubectl, record: &Migration) -> Verdict {
     }
     let read = || match &record.baseline {
         Some(baseline) => baseline.subject.read(kubectl),
-        None => Subject::of(&Node::find(kubectl, &record.node)?).context("its status has no hotkey")?.read(kubectl),
+        None => Subject::of(&Workload::find(kubectl, &record.node)?).context("its status has no hotkey")?.read(kubectl),
     };
     let Ok(mut hotkey_state) = READ.retry(read) else { return Verdict::Unknown };
     let baseline = record.baseline.as_ref();
@@ -66,8 +66,8 @@ pub(super) fn run(kubectl: &Kubectl, record: &Migration) -> Verdict {
             Ok(())
         });
     }
-    let Ok(node) = READ.retry(|| Node::find(kubectl, &record.node)) else { return Verdict::Unknown };
-    compare(&hotkey_state, baseline, &node.status.watchdog.unwrap_or_default())
+    let Ok(workload) = READ.retry(|| Workload::find(kubectl, &record.node)) else { return Verdict::Unknown };
+    compare(&hotkey_state, baseline, &workload.status.watchdog.unwrap_or_default())
 }
 
 /// The paid mechanisms that still show the old validator's weights.
@@ -114,23 +114,23 @@ fn compare(hotkey_state: &HotkeyState, baseline: Option<&Baseline>, watchdog: &W
 
 /// Prints the last line of a migration, or fails with it.
 pub(super) fn conclude(record: &Migration) -> Result<()> {
-    let (name, node) = (record.name(), &record.node);
+    let (name, workload) = (record.name(), &record.node);
     let arguments = if name.starts_with('-') { shell(["--back", "--", name]) } else { shell([name, "--back"]) };
     let back = format!("To revert: kubectl mycelium adopt {arguments}");
     match record.verdict.unwrap_or(Verdict::Unknown) {
-        Verdict::Works => say(&format!("{name} was migrated, and {node} is working. {back}")),
+        Verdict::Works => say(&format!("{name} was migrated, and {workload} is working. {back}")),
         Verdict::NoReference => {
             say(&format!(
-                "{name} was migrated, and {node} is setting weights. \
+                "{name} was migrated, and {workload} is setting weights. \
                  There are no other weights to compare them with. {back}"
             ));
         }
         Verdict::Differs => {
             output::note(CAUSES);
-            bail!("{node} keeps running, but its weights match neither the old ones nor the consensus. {back}")
+            bail!("{workload} keeps running, but its weights match neither the old ones nor the consensus. {back}")
         }
         Verdict::Unknown => {
-            bail!("{node} has set weights, but not all could be compared: repeat the command later. {back}")
+            bail!("{workload} has set weights, but not all could be compared: repeat the command later. {back}")
         }
     }
     Ok(())

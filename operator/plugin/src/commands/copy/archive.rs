@@ -145,7 +145,7 @@ impl<W: Write> Packer<W> {
     /// Reports why an entry is left out, unless that is obvious.
     fn takes(&mut self, path: &Path, is_directory: bool, class: Class) -> bool {
         // The pod has its own links to the repositories of submodules.
-        if self.rules.is_excluded(path) || (self.rules.is_of_machine && path.ends_with(".git") && !is_directory) {
+        if self.rules.is_excluded(path) || (self.rules.is_of_host && path.ends_with(".git") && !is_directory) {
             return false;
         }
         let is_key_in = |side: &Path| Class::of_path(&side.join(path), is_directory) == Class::Key;
@@ -177,7 +177,7 @@ impl<W: Write> Packer<W> {
         link: Option<&Path>,
         content: impl Read,
     ) -> Result<()> {
-        if self.rules.is_of_machine {
+        if self.rules.is_of_host {
             header.set_uid(0);
             header.set_gid(0);
         }

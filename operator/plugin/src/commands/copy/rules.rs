@@ -36,7 +36,7 @@ pub(super) struct Rules {
     pub(super) walker: Rc<Walker>,
     not_a_key: Vec<PathBuf>,
     /// Whether the old program ran on the machine itself. Its user and its absolute paths then mean nothing in the pod.
-    pub(super) is_of_machine: bool,
+    pub(super) is_of_host: bool,
     /// Whether symlinks were resolved on the machine, and not in a container.
     pub(super) has_local_links: bool,
     pub(super) free_space: Option<FreeSpace>,
@@ -50,13 +50,13 @@ pub(super) struct Rules {
 }
 
 impl Rules {
-    pub(super) fn new(excluded: &[PathBuf], not_a_key: &[PathBuf], is_of_machine: bool) -> Self {
+    pub(super) fn new(excluded: &[PathBuf], not_a_key: &[PathBuf], is_of_host: bool) -> Self {
         Self {
             excluded: excluded.iter().map(plain).collect(),
             not_a_key: not_a_key.into(),
             walker: Rc::default(),
-            is_of_machine,
-            has_local_links: is_of_machine,
+            is_of_host,
+            has_local_links: is_of_host,
             free_space: None,
             progress: ProgressBar::hidden(),
             is_in_use: false,
@@ -115,7 +115,7 @@ impl Rules {
     }
 
     pub(super) fn is_excluded(&self, path: &Path) -> bool {
-        path.ancestors().any(|part| self.excluded.contains(part)) || (self.is_of_machine && is_package_metadata(path))
+        path.ancestors().any(|part| self.excluded.contains(part)) || (self.is_of_host && is_package_metadata(path))
     }
 
     /// `--not-a-key` takes a path in the directory `from`, or a whole path.

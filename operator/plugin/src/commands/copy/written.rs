@@ -59,7 +59,7 @@ pub(crate) fn fetch(
         args.push("--compare");
         input = Some(file.into());
     }
-    let activity = &format!("{}: copying {} back", target.node.reference(), request.path);
+    let activity = &format!("{}: copying {} back", target.workload.reference(), request.path);
     // A revert must not fail while there is any space left.
     Download { file: archive, reserve: Reserve(0), activity }.receive(|output| volumes.state(&args, input, output))?;
     Ok(path.into())

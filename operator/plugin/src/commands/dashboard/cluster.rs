@@ -11,8 +11,8 @@ use tokio::sync::Mutex;
 
 use super::cache::{Cache, Reading};
 use crate::cluster::kubectl::{Kubectl, List};
-use crate::cluster::node::Node;
 use crate::cluster::operator;
+use crate::cluster::workload::Workload;
 use crate::commands::logs;
 use crate::output::shell;
 use crate::view::plot::Plot;
@@ -33,7 +33,7 @@ pub(super) struct Cluster {
     context: String,
     /// Absent with all namespaces.
     namespace: Option<String>,
-    nodes: Arc<Cache<Arc<Vec<Node>>>>,
+    workloads: Arc<Cache<Arc<Vec<Workload>>>>,
     outage: Arc<Cache<Option<String>>>,
     /// By the uid of the resource.
     details: Mutex<BTreeMap<Option<String>, Details>>,
@@ -62,7 +62,7 @@ impl Cluster {
             all_namespaces,
             context,
             namespace: (!all_namespaces).then_some(namespace),
-            nodes: Cache::new(LIST_INTERVAL),
+            workloads: Cache::new(LIST_INTERVAL),
             outage: Cache::new(DETAIL_INTERVAL),
             details: Mutex::default(),
         }
@@ -71,15 +71,15 @@ impl Cluster {
     /// All nodes, and the details of the one that is `open`: `NAMESPACE/KIND/NAME`.
     pub(super) async fn view(&self, open: Option<&str>) -> Value {
         let (kubectl, all_namespaces) = (self.kubectl.clone(), self.all_namespaces);
-        let list = self.nodes.get(move || Node::list(&kubectl, all_namespaces).map(Arc::new));
+        let list = self.workloads.get(move || Workload::list(&kubectl, all_namespaces).map(Arc::new));
         let kubectl = self.kubectl.clone();
         let (list, outage) = tokio::join!(list, self.outage.get(move || Ok(operator::outage(&kubectl))));
-        let nodes = list.data.as_deref().map_or(&[][..], Vec::as_slice);
-        self.details.lock().await.retain(|uid, _| nodes.iter().any(|node| node.metadata.uid == *uid));
+        let workloads = list.data.as_deref().map_or(&[][..], Vec::as_slice);
+        self.details.lock().await.retain(|uid, _| workloads.iter().any(|workload| workload.metadata.uid == *uid));
 
         // The text of the request only selects a node. It never becomes an argument of kubectl.
-        let node = match nodes.iter().find(|node| open == Some(&path(node))) {
-            Some(node) => self.node(node, nodes).await,
+        let workload = match workloads.iter().find(|workload| open == Some(&path(workload))) {
+            Some(workload) => self.workload(workload, workloads).await,
             None => Value::Null,
         };
         let now = Timestamp::now();
@@ -88,12 +88,12 @@ impl Cluster {
             "context": self.context,
             "namespace": self.namespace,
             "operatorOutage": outage.data,
-            "fleet": list.map(|nodes| Summary::of_all(nodes, now)),
-            "node": node,
+            "fleet": list.map(|workloads| Summary::of_all(workloads, now)),
+            "node": workload,
         })
     }
 
-    async fn node(&self, node: &Node, nodes: &[Node]) -> Value {
+    async fn workload(&self, workload: &Workload, workloads: &[Workload]) -> Value {
         let new = || Details {
             events: Cache::new(DETAIL_INTERVAL),
             submissions: Cache::new(DETAIL_INTERVAL),
@@ -101,25 +101,28 @@ impl Cluster {
             plots: Cache::new(PLOT_INTERVAL),
             log: Cache::new(DETAIL_INTERVAL),
         };
-        let details = self.details.lock().await.entry(node.metadata.uid.clone()).or_insert_with(new).clone();
-        let source = Arc::new(Source { kubectl: self.kubectl.in_namespace(node.namespace()), node: node.clone() });
-        let is_validator = node.is_validator();
+        let details = self.details.lock().await.entry(workload.metadata.uid.clone()).or_insert_with(new).clone();
+        let source =
+            Arc::new(Source { kubectl: self.kubectl.in_namespace(workload.namespace()), workload: workload.clone() });
+        let is_validator = workload.is_validator();
         let (events, submissions, group, plots, log) = tokio::join!(
             source.read(true, &details.events, Source::events),
             source.read(true, &details.submissions, |source| source.sidecar("submissions")),
             source.read(is_validator, &details.group, |source| source.sidecar("consensus")),
-            source.read(is_validator, &details.plots, |source| Plot::read(&source.kubectl, &source.node)),
-            source.read(true, &details.log, |source| logs::last(&source.kubectl, &source.node, LOG_LINES)),
+            source.read(is_validator, &details.plots, |source| Plot::read(&source.kubectl, &source.workload)),
+            source.read(true, &details.log, |source| logs::last(&source.kubectl, &source.workload, LOG_LINES)),
         );
 
         // One hotkey runs on many subnets, so it names a validator only within a Network.
-        let is_peer = |other: &&Node| other.is_validator() && other.spec["networkRef"] == node.spec["networkRef"];
-        let peers = nodes.iter().filter(is_peer).filter_map(|peer| Some((peer.status.hotkey.as_ref()?, path(peer))));
-        let why = [vec!["why".into(), node.reference()], source.kubectl.flags()].concat();
+        let is_peer =
+            |other: &&Workload| other.is_validator() && other.spec["networkRef"] == workload.spec["networkRef"];
+        let peers =
+            workloads.iter().filter(is_peer).filter_map(|peer| Some((peer.status.hotkey.as_ref()?, path(peer))));
+        let why = [vec!["why".into(), workload.reference()], source.kubectl.flags()].concat();
         let why = shell(why.iter().map(String::as_str));
         // The spec stays here: its variables can hold secrets.
         json!({
-            "status": node.status,
+            "status": workload.status,
             "why": format!("kubectl mycelium {why}"),
             "peers": peers.collect::<BTreeMap<_, _>>(),
             "events": events,
@@ -127,20 +130,20 @@ impl Cluster {
             "group": group,
             "plots": plots,
             "log": log,
-            "epochs": node.status.epochs(),
-            "requests": Requests::of(node, Timestamp::now()),
+            "epochs": workload.status.epochs(),
+            "requests": Requests::of(workload, Timestamp::now()),
         })
     }
 }
 
-fn path(node: &Node) -> String {
-    format!("{}/{}", node.namespace(), node.reference())
+fn path(workload: &Workload) -> String {
+    format!("{}/{}", workload.namespace(), workload.reference())
 }
 
 /// The blocking reads for one node.
 struct Source {
     kubectl: Kubectl,
-    node: Node,
+    workload: Workload,
 }
 
 impl Source {
@@ -155,12 +158,12 @@ impl Source {
     }
 
     fn events(&self) -> Result<Vec<Value>> {
-        let uid = self.node.metadata.uid.as_deref().unwrap_or_default();
+        let uid = self.workload.metadata.uid.as_deref().unwrap_or_default();
         let selector = format!("--field-selector=involvedObject.uid={uid}");
         Ok(self.kubectl.get::<List<Value>>(&["events", &selector])?.items)
     }
 
     fn sidecar(&self, command: &str) -> Result<Value> {
-        self.node.ask_sidecar(&self.kubectl, &[command])
+        self.workload.ask_sidecar(&self.kubectl, &[command])
     }
 }

@@ -15,12 +15,12 @@ use super::index::{Backups, Saved};
 use super::save::Saver;
 use super::{BackupFlags, Failures, host_paths, objects, pause, say};
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::node::Node;
 use crate::cluster::space::{Reserve, Space};
 use crate::cluster::storage;
 use crate::cluster::target::Target;
 use crate::cluster::transfer::Download;
 use crate::cluster::wait::Timeout;
+use crate::cluster::workload::Workload;
 use crate::commands::backup::save_store;
 use crate::output;
 
@@ -32,17 +32,19 @@ pub(in crate::commands) fn back_up(
     space: Space,
     timeout: &Timeout,
 ) -> Result<()> {
-    let nodes = Node::list(kubectl, kubectl.namespace.is_none())?;
-    ensure!(!nodes.is_empty(), "there are no validators or miners, so nothing was saved: check --context and -n");
-    let nodes: BTreeMap<_, _> =
-        nodes.into_iter().map(|node| (format!("{}/{}", node.namespace(), node.reference()), node)).collect();
+    let workloads = Workload::list(kubectl, kubectl.namespace.is_none())?;
+    ensure!(!workloads.is_empty(), "there are no validators or miners, so nothing was saved: check --context and -n");
+    let workloads: BTreeMap<_, _> = workloads
+        .into_iter()
+        .map(|workload| (format!("{}/{}", workload.namespace(), workload.reference()), workload))
+        .collect();
     let (mut directory, mut failures) = (Directory::create(path)?, Failures::default());
     if flags.stop {
         pause::handle_signals()?;
     }
 
-    let reserve = space.reserve_at(kubectl, path, nodes.values())?;
-    let mut node_saver = Saver {
+    let reserve = space.reserve_at(kubectl, path, workloads.values())?;
+    let mut workload_saver = Saver {
         keys: KnownKeys::default(),
         pull_secrets: BTreeSet::new(),
         may_stop: flags.stop,
@@ -50,37 +52,37 @@ pub(in crate::commands) fn back_up(
         reserve,
         timeout,
     };
-    for (name, node) in &nodes {
-        if node.annotation(pause::PAUSED).is_some() {
-            failures.check(name, pause::resume(&Target::of(kubectl, node.clone())));
+    for (name, workload) in &workloads {
+        if workload.annotation(pause::PAUSED).is_some() {
+            failures.check(name, pause::resume(&Target::of(kubectl, workload.clone())));
         }
-        failures.check(name, node_saver.keys.add(kubectl, node));
+        failures.check(name, workload_saver.keys.add(kubectl, workload));
     }
     if let Some(release) = failures.check(chart::SUBJECT, Release::find(kubectl)) {
-        failures.check(chart::SUBJECT, release.save(&mut directory, &node_saver.keys));
+        failures.check(chart::SUBJECT, release.save(&mut directory, &workload_saver.keys));
         match &release.values {
             Some(values) => {
-                node_saver.pull_secrets = objects::references(&json!({ "secret": values["imagePullSecrets"] }));
+                workload_saver.pull_secrets = objects::references(&json!({ "secret": values["imagePullSecrets"] }));
             }
             None => say("note: Helm has no release of Mycelium, so the backup lacks the chart values"),
         }
     }
 
     // A store is not available for a moment after --stop.
-    for network in nodes.values().map(Node::network).collect::<BTreeSet<_>>() {
+    for network in workloads.values().map(Workload::network).collect::<BTreeSet<_>>() {
         let validators: Vec<_> =
-            nodes.values().filter(|node| node.is_validator() && node.network() == network).collect();
+            workloads.values().filter(|workload| workload.is_validator() && workload.network() == network).collect();
         let saved = back_up_store(kubectl, &mut directory, network, &validators, reserve);
         failures.check(&format!("the store of {network}"), saved);
     }
     let mut omitted_keys = BTreeMap::<_, BTreeSet<_>>::new();
-    for (name, node) in &nodes {
+    for (name, workload) in &workloads {
         if failures.0.contains(name) {
             continue;
         }
-        let saved = node_saver.save(&directory, name, &Target::of(kubectl, node.clone()), &mut failures);
+        let saved = workload_saver.save(&directory, name, &Target::of(kubectl, workload.clone()), &mut failures);
         for key in saved.iter().flat_map(|saved| &saved.omitted_keys) {
-            let place = format!("entry `{}` of the Secret `{}/{}`", key.key, node.namespace(), key.secret);
+            let place = format!("entry `{}` of the Secret `{}/{}`", key.key, workload.namespace(), key.secret);
             omitted_keys.entry(key.describe()).or_default().insert(place);
         }
         let recorded = saved.and_then(|saved| record(&mut directory, name, saved, &mut failures));
@@ -95,10 +97,10 @@ pub(in crate::commands) fn back_up(
         }
         // The index does not record this as a problem, because a restore would then prefer older scores.
         if !flags.skip_host_paths {
-            failures.check(name, host_paths::check(&storage::template(node)));
+            failures.check(name, host_paths::check(&storage::template(workload)));
         }
     }
-    mark_deleted(kubectl, &mut directory, &nodes, flags.prune)?;
+    mark_deleted(kubectl, &mut directory, &workloads, flags.prune)?;
 
     if !omitted_keys.is_empty() {
         say("The backup does not contain these keys. Keep your own copy of them:");
@@ -107,7 +109,7 @@ pub(in crate::commands) fn back_up(
         }
     }
     failures.finish("backup")?;
-    let mut saved = nodes.keys().filter_map(|name| directory.index.nodes.get(name)?.complete.as_ref());
+    let mut saved = workloads.keys().filter_map(|name| directory.index.nodes.get(name)?.complete.as_ref());
     let limit = if saved.any(|one| !one.notes.is_empty()) { ", apart from the notes above" } else { "" };
     say(&format!("The backup in {} is complete{limit}. It contains API tokens, and is not encrypted.", path.display()));
     Ok(())
@@ -134,7 +136,7 @@ fn back_up_store(
     kubectl: &Kubectl,
     directory: &mut Directory,
     name: &str,
-    validators: &[&Node],
+    validators: &[&Workload],
     reserve: Reserve,
 ) -> Result<()> {
     let network: Option<Network> = kubectl.find(&storage::network_resource(name))?;
@@ -147,8 +149,8 @@ fn back_up_store(
         return Ok(());
     }
     let (mut result, activity) = (Ok(()), &format!("saving the store of {name}"));
-    for node in validators {
-        let target = Target::of(kubectl, (*node).clone());
+    for workload in validators {
+        let target = Target::of(kubectl, (*workload).clone());
         let save = |file: &File| save_store(&target.now()?, Download { file, reserve, activity });
         match directory.add(&format!("store.{name}"), "db", save) {
             Ok((snapshot, ())) => {
@@ -156,7 +158,7 @@ fn back_up_store(
                 say(&format!("the store of {name}: saved"));
                 return Ok(());
             }
-            Err(error) if node.pod().is_some() => result = Err(error),
+            Err(error) if workload.pod().is_some() => result = Err(error),
             Err(error) => result = result.and(Err(error.context("only a running validator can save the store"))),
         }
     }
@@ -167,7 +169,7 @@ fn back_up_store(
 fn mark_deleted(
     kubectl: &Kubectl,
     directory: &mut Directory,
-    nodes: &BTreeMap<String, Node>,
+    workloads: &BTreeMap<String, Workload>,
     prune: bool,
 ) -> Result<()> {
     let prefix = kubectl.namespace.as_ref().map(|namespace| format!("{namespace}/")).unwrap_or_default();
@@ -176,7 +178,7 @@ fn mark_deleted(
             if !name.starts_with(&prefix) {
                 return true;
             }
-            backups.is_deleted = !nodes.contains_key(name);
+            backups.is_deleted = !workloads.contains_key(name);
             if backups.is_deleted {
                 let fate = if prune { "is deleted" } else { "is kept until you pass --prune" };
                 say(&format!("{name}: no longer in the cluster. Its backup {fate}"));
@@ -185,7 +187,7 @@ fn mark_deleted(
         });
         if prune {
             let saved = index.nodes.values().flat_map(Backups::all).map(|saved| &*saved.network);
-            let networks: BTreeSet<_> = saved.chain(nodes.values().map(Node::network)).collect();
+            let networks: BTreeSet<_> = saved.chain(workloads.values().map(Workload::network)).collect();
             index.stores.retain(|name, _| networks.contains(&**name));
         }
     })

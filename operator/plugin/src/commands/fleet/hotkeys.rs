@@ -19,7 +19,7 @@ use sidecar_util::without_bom;
 use super::index::OmittedKey;
 use super::objects::{self, Object};
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::node::Node;
+use crate::cluster::workload::Workload;
 use crate::host::keys::{self, Kind};
 
 /// A shorter secret, such as a password, could be part of another value by chance.
@@ -63,7 +63,7 @@ impl fmt::Display for OmittedKey {
 }
 
 /// The Secret entries that a node's spec uses as keys.
-fn declared(node: &Node) -> Result<Vec<OmittedKey>> {
+fn declared(workload: &Workload) -> Result<Vec<OmittedKey>> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct Keys {
@@ -79,9 +79,12 @@ fn declared(node: &Node) -> Result<Vec<OmittedKey>> {
         address: None,
         is_required: true,
     };
-    let (spec, mut all) = (Keys::deserialize(&node.spec)?, Vec::new());
+    let (spec, mut all) = (Keys::deserialize(&workload.spec)?, Vec::new());
     if let Some(SecretKeyRef { name, key, password_key }) = &spec.hotkey_secret_ref {
-        all.push(OmittedKey { address: spec.hotkey.or(node.status.hotkey.clone()), ..entry(name, key, "the hotkey") });
+        all.push(OmittedKey {
+            address: spec.hotkey.or(workload.status.hotkey.clone()),
+            ..entry(name, key, "the hotkey")
+        });
         all.extend(password_key.iter().map(|key| entry(name, key, "the hotkey's password")));
     }
     if let Some(file) = spec.signer.delegate.map(|delegate| delegate.secret_ref) {
@@ -107,9 +110,9 @@ fn normalize(content: &[u8]) -> String {
 pub(super) struct KnownKeys(BTreeSet<String>);
 
 impl KnownKeys {
-    pub(super) fn add(&mut self, kubectl: &Kubectl, node: &Node) -> Result<()> {
-        for key in declared(node)? {
-            self.learn(&read_entry(&kubectl.in_namespace(node.namespace()), &key)?.unwrap_or_default());
+    pub(super) fn add(&mut self, kubectl: &Kubectl, workload: &Workload) -> Result<()> {
+        for key in declared(workload)? {
+            self.learn(&read_entry(&kubectl.in_namespace(workload.namespace()), &key)?.unwrap_or_default());
         }
         Ok(())
     }
@@ -151,10 +154,11 @@ impl KnownKeys {
     }
 
     /// Removes the keys from a Secret that a node references, and describes them.
-    pub(super) fn remove_from(&self, secret: &mut Object, node: &Node) -> Result<Vec<OmittedKey>> {
-        let (name, mut declared) = (secret.name().to_owned(), declared(node)?);
+    pub(super) fn remove_from(&self, secret: &mut Object, workload: &Workload) -> Result<Vec<OmittedKey>> {
+        let (name, mut declared) = (secret.name().to_owned(), declared(workload)?);
         declared.retain(|key| key.secret == name);
-        let mut others = ["template", "sidecar"].into_iter().flat_map(|field| objects::references(&node.spec[field]));
+        let mut others =
+            ["template", "sidecar"].into_iter().flat_map(|field| objects::references(&workload.spec[field]));
         let is_only_for_keys = !declared.is_empty() && !others.any(|other| other == secret.resource());
 
         let mut omitted = Vec::new();
@@ -266,7 +270,7 @@ mod tests {
             "hotkeySecretRef": { "name": "keys", "passwordKey": "password" },
             "template": { "envFrom": [{ "secretRef": { "name": "env" } }] },
         });
-        let node = serde_json::from_value(json!({ "kind": "Validator", "metadata": {}, "spec": spec })).unwrap();
+        let workload = serde_json::from_value(json!({ "kind": "Validator", "metadata": {}, "spec": spec })).unwrap();
         let mut known = KnownKeys::default();
         known.learn(file.as_bytes());
         known.learn(b"hunter2\n");
@@ -275,7 +279,7 @@ mod tests {
             let annotations = json!({ "kubectl.kubernetes.io/last-applied-configuration": file });
             let secret = json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": name, "annotations": annotations }, "data": data });
             let mut secret = serde_json::from_value::<Object>(secret).unwrap().portable();
-            let omitted = known.remove_from(&mut secret, &node).unwrap();
+            let omitted = known.remove_from(&mut secret, &workload).unwrap();
             assert!(!json!([json!(secret), json!(omitted)]).to_string().contains(&seed));
             let kept: Vec<_> = secret.field("data").as_object().unwrap().keys().cloned().collect();
             assert_eq!(kept.len() + omitted.len(), entries.len());

@@ -113,12 +113,12 @@ pub(super) struct OmittedKey {
 
 impl Index {
     pub(super) fn files(&self) -> impl Iterator<Item = &StoredFile> {
-        let of_nodes = self.nodes.values().flat_map(Backups::all).flat_map(Saved::files);
+        let of_workloads = self.nodes.values().flat_map(Backups::all).flat_map(Saved::files);
         self.chart
             .iter()
             .flat_map(|chart| [&chart.values, &chart.resources])
             .chain(self.stores.values())
-            .chain(of_nodes)
+            .chain(of_workloads)
     }
 }
 

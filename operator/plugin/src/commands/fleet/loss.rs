@@ -15,8 +15,8 @@ use sidecar_data::{Area, Exclusions, ExportReport, Reason, SOURCE, for_each_tar_
 use super::directory::Directory;
 use super::index::{Backups, Cause, Loss, Saved, Volume};
 use super::{RESTORED_FROM, patterns};
-use crate::cluster::node::Node;
 use crate::cluster::storage::FILLED_AT;
+use crate::cluster::workload::Workload;
 use crate::output;
 
 /// What a backup has found on a volume.
@@ -45,7 +45,7 @@ impl Found {
 pub(super) fn keep_archives(
     directory: &Directory,
     earlier: &Backups,
-    node: &Node,
+    workload: &Workload,
     found: &BTreeMap<String, Found>,
     new: &mut Saved,
 ) {
@@ -56,12 +56,12 @@ pub(super) fn keep_archives(
     }
     for (name, (volume, saved_at)) in latest {
         let archive_time = volume.loss.as_ref().map_or(saved_at, |loss| loss.archive_time);
-        let is_restored = node.annotation(RESTORED_FROM) == Some(&saved_at.to_string());
+        let is_restored = workload.annotation(RESTORED_FROM) == Some(&saved_at.to_string());
         // The user may have renamed the volume in the template.
         let same_claim = || found.values().find(|now| now.claim_uid == volume.claim_uid);
         let now = found.get(name).or_else(same_claim);
         let Some(cause) = cause(volume, archive_time, is_restored, now) else { continue };
-        let exclude = patterns::of_volume(node, name);
+        let exclude = patterns::of_volume(workload, name);
         let mut versions = earlier.all().filter_map(|saved| saved.volumes.get(name));
         if !versions.any(|version| has_wanted_files(directory, version, &exclude)) {
             continue;

@@ -6,21 +6,21 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
 use crds::v1alpha1::files::DATA_VOLUME;
-use k8s_openapi::api::core::v1::Node as Machine;
+use k8s_openapi::api::core::v1::Node;
 
 use super::directory::Directory;
-use super::plan::NodePlan;
+use super::plan::WorkloadPlan;
 use super::rebuild::{self, MissingImage};
 use super::{Request, placement, save};
-use crate::cluster::target::{Target, machine};
+use crate::cluster::target::{Target, kube_node};
 use crate::cluster::{storage, volume_pod};
 use crate::commands::prepare;
 use crate::output::shell;
 
 /// Reads the spec from the cluster, because the user may have corrected it since an earlier run.
-pub(super) fn check(directory: &Directory, plan: &NodePlan, request: &Request<'_>) -> Result<()> {
+pub(super) fn check(directory: &Directory, plan: &WorkloadPlan, request: &Request<'_>) -> Result<()> {
     let target = Target { pod: None, ..plan.target.now()? };
-    if !target.node.is_suspended() {
+    if !target.workload.is_suspended() {
         return Ok(());
     }
     let (mut model, revisions) = (storage::model_pod(&target)?, save::read_revisions(&target)?);
@@ -35,7 +35,7 @@ pub(super) fn check(directory: &Directory, plan: &NodePlan, request: &Request<'_
     manifest.containers.extend(prepare::downloads(&model, &images, &like));
     let (pod, missing) = rebuild::start_pod(&target, &manifest, request)?;
 
-    let mut newest = target.node.clone();
+    let mut newest = target.workload.clone();
     rebuild::unpin_followed_images(&mut newest.spec);
     let unpinned = storage::template_images(&newest);
     let mut obstacles = Vec::new();
@@ -46,8 +46,8 @@ pub(super) fn check(directory: &Directory, plan: &NodePlan, request: &Request<'_
         obstacles.push(format!("The image `{image}` is not available ({cause}). {fix}"));
     }
     if is_unmatched {
-        let machine: Machine = target.kubectl.get(&["node", machine(&pod.get()?)])?;
-        let commands = placement::fix(&target, &storage::template(&target.node), &machine).join("\n  ");
+        let kube_node: Node = target.kubectl.get(&["node", kube_node(&pod.get()?)])?;
+        let commands = placement::fix(&target, &storage::template(&target.workload), &kube_node).join("\n  ");
         obstacles
             .push(format!("No Kubernetes node matches its placement. To run it where its data is now:\n  {commands}"));
     }
@@ -59,7 +59,7 @@ pub(super) fn check(directory: &Directory, plan: &NodePlan, request: &Request<'_
     Ok(())
 }
 
-fn image_fix(directory: &Directory, plan: &NodePlan, image: &str, is_pinned: bool) -> String {
+fn image_fix(directory: &Directory, plan: &WorkloadPlan, image: &str, is_pinned: bool) -> String {
     if image.starts_with("localhost/") {
         let (build, save) = (shell(["docker", "build", "--tag", image, "."]), shell(["docker", "save", image]));
         return format!(
@@ -71,7 +71,7 @@ fn image_fix(directory: &Directory, plan: &NodePlan, image: &str, is_pinned: boo
         let command = shell(["kubectl", "mycelium", "restore", "all", &path, &plan.name, "--newest"]);
         return format!("To start with the newest image instead:\n  {command}");
     }
-    let node = &plan.target.node;
-    let command = shell(["kubectl", "edit", &node.reference(), "-n", node.namespace()]);
+    let workload = &plan.target.workload;
+    let command = shell(["kubectl", "edit", &workload.reference(), "-n", workload.namespace()]);
     format!("Provide it, or correct the image or its imagePullSecrets:\n  {command}")
 }

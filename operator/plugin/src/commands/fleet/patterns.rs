@@ -10,22 +10,22 @@ use std::path::{Path, PathBuf};
 use crds::v1alpha1::files::DATA_VOLUME;
 use sidecar_data::{Class, caches_below};
 
-use crate::cluster::node::Node;
 use crate::cluster::storage;
 use crate::cluster::volume_pod::{containers, mounts};
+use crate::cluster::workload::Workload;
 
 /// The user's patterns come last, so that one with `!` can bring a cache back.
-pub(super) fn of_volume(node: &Node, volume: &str) -> Vec<String> {
-    let mounts = mounts_of(node, volume);
+pub(super) fn of_volume(workload: &Workload, volume: &str) -> Vec<String> {
+    let mounts = mounts_of(workload, volume);
     let wallets = mounts.iter().filter(|mount| mount.is_wallet()).map(|mount| pattern(&mount.sub_path));
     let mut patterns: Vec<_> = caches(&mounts).iter().map(|path| pattern(path)).chain(wallets).collect();
-    patterns.extend(storage::settings(node).exclude);
+    patterns.extend(storage::settings(workload).exclude);
     patterns
 }
 
 /// Whether [`of_volume`] leaves out a wallet, which the user must then be told.
-pub(super) fn has_wallet(node: &Node, volume: &str) -> bool {
-    mounts_of(node, volume).iter().any(Mount::is_wallet)
+pub(super) fn has_wallet(workload: &Workload, volume: &str) -> bool {
+    mounts_of(workload, volume).iter().any(Mount::is_wallet)
 }
 
 /// Where a directory of a volume appears in the pod.
@@ -40,12 +40,12 @@ impl Mount {
     }
 }
 
-fn mounts_of(node: &Node, volume: &str) -> Vec<Mount> {
+fn mounts_of(workload: &Workload, volume: &str) -> Vec<Mount> {
     // Patterns would also apply to the checkout and the home directory on this volume.
-    if volume == DATA_VOLUME && node.has_source() {
+    if volume == DATA_VOLUME && workload.has_source() {
         return Vec::new();
     }
-    let (template, mut found) = (storage::template(node), Vec::new());
+    let (template, mut found) = (storage::template(workload), Vec::new());
     for mount in containers(&template).flat_map(mounts) {
         if mount.name == volume && mount.sub_path_expr.is_none() {
             let sub_path = mount.sub_path.clone().unwrap_or_default().into();
@@ -53,7 +53,7 @@ fn mounts_of(node: &Node, volume: &str) -> Vec<Mount> {
         }
     }
     if volume == DATA_VOLUME
-        && let Some(path) = node.spec["state"]["path"].as_str()
+        && let Some(path) = workload.spec["state"]["path"].as_str()
     {
         found.push(Mount { sub_path: PathBuf::new(), in_pod: path.into() });
     }
@@ -100,8 +100,8 @@ mod tests {
             .map(|(path, sub_path)| json!({ "name": "a", "mountPath": path, "subPath": sub_path }))
             .collect();
         let template = json!({ "spec": { "containers": [{ "name": "main", "volumeMounts": mounts }] } });
-        let node = json!({ "kind": "Validator", "metadata": {}, "spec": { "template": template, "state": { "exclude": exclude } } });
-        let exclusions = Exclusions::new(&of_volume(&serde_json::from_value(node).unwrap(), "a")).unwrap();
+        let workload = json!({ "kind": "Validator", "metadata": {}, "spec": { "template": template, "state": { "exclude": exclude } } });
+        let exclusions = Exclusions::new(&of_volume(&serde_json::from_value(workload).unwrap(), "a")).unwrap();
         let files = ["hub/model", "token", "[1]/hub/model", "1/hub/model"];
         files.into_iter().filter(|file| !exclusions.matches(Path::new(file), false)).collect()
     }

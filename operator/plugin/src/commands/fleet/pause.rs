@@ -29,8 +29,8 @@ const EXIT_INTERRUPTED: i32 = 130;
 
 /// The node that is suspended now. The signal handler keeps the lock until the process ends, so no other one is suspended after it.
 fn paused() -> MutexGuard<'static, Option<Target>> {
-    static NODE: Mutex<Option<Target>> = Mutex::new(None);
-    NODE.lock().unwrap_or_else(PoisonError::into_inner)
+    static WORKLOAD: Mutex<Option<Target>> = Mutex::new(None);
+    WORKLOAD.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Must run before the first [`while_stopped`].
@@ -70,16 +70,16 @@ pub(super) fn while_stopped<T>(
         guard = Some(start_guard(target)?);
         let mut paused = paused();
         *paused = Some(target.clone());
-        output::note(&format!("stopping {} for its copy", target.node.reference()));
-        target.patch_node(
+        output::note(&format!("stopping {} for its copy", target.workload.reference()));
+        target.patch_workload(
             &json!({ "metadata": { "annotations": { PAUSED: Timestamp::now() } }, "spec": { "suspend": true } }),
         )?;
         drop(paused);
         target.until_stopped(timeout)?;
-        let generation = target.now()?.node.metadata.generation;
+        let generation = target.now()?.workload.metadata.generation;
         let copied = copy()?;
         ensure!(
-            target.now()?.node.metadata.generation == generation,
+            target.now()?.workload.metadata.generation == generation,
             "its spec was changed during the copy, so it may have run: pause your GitOps tool, and try again"
         );
         Ok(copied)
@@ -111,7 +111,7 @@ fn resume_command(target: &Target) -> Command {
 }
 
 pub(super) fn resume(target: &Target) -> Result<()> {
-    let name = target.node.reference();
+    let name = target.workload.reference();
     output::note(&format!("starting {name} again"));
     let resumed = RESUME_TIMEOUT.until(|| {
         // In its own process group, kubectl survives a second Ctrl-C.

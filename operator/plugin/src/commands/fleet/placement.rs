@@ -2,7 +2,7 @@
 //!
 //! Only labels and names count. A node that is cordoned or full is worth waiting for.
 
-use k8s_openapi::api::core::v1::{Node as Machine, NodeSelector, PodSpec};
+use k8s_openapi::api::core::v1::{Node, NodeSelector, PodSpec};
 use serde_json::{Map, Value, json};
 
 use crate::cluster::kubectl::{Kubectl, List};
@@ -16,8 +16,8 @@ const HOSTNAME: &str = "kubernetes.io/hostname";
 /// Removes a placement that no Kubernetes node matches, and returns whether it did.
 pub(super) fn remove_unmatched(kubectl: &Kubectl, pod: &mut PodSpec) -> bool {
     // A user who may not list the nodes leaves the decision to the scheduler.
-    let Ok(machines) = kubectl.get::<List<Machine>>(&["nodes"]) else { return false };
-    if machines.items.iter().any(|machine| Changes::for_machine(pod, machine).is_empty()) {
+    let Ok(kube_nodes) = kubectl.get::<List<Node>>(&["nodes"]) else { return false };
+    if kube_nodes.items.iter().any(|kube_node| Changes::for_kube_node(pod, kube_node).is_empty()) {
         return false;
     }
     (pod.node_name, pod.node_selector, pod.affinity) = (None, None, None);
@@ -25,12 +25,12 @@ pub(super) fn remove_unmatched(kubectl: &Kubectl, pod: &mut PodSpec) -> bool {
 }
 
 /// The commands after which a template matches this machine.
-pub(super) fn fix(target: &Target, template: &PodSpec, machine: &Machine) -> Vec<String> {
-    let Changes { spec, labels } = Changes::for_machine(template, machine);
-    let (name, mut commands) = (machine.metadata.name.as_deref().unwrap_or_default(), Vec::new());
+pub(super) fn fix(target: &Target, template: &PodSpec, kube_node: &Node) -> Vec<String> {
+    let Changes { spec, labels } = Changes::for_kube_node(template, kube_node);
+    let (name, mut commands) = (kube_node.metadata.name.as_deref().unwrap_or_default(), Vec::new());
     if !spec.is_empty() {
         let patch = json!({ "spec": { "template": { "spec": spec } } }).to_string();
-        let (resource, namespace) = (target.node.reference(), target.node.namespace());
+        let (resource, namespace) = (target.workload.reference(), target.workload.namespace());
         commands.push(shell(["kubectl", "patch", &resource, "-n", namespace, "--type=merge", "-p", &patch]));
     }
     if !labels.is_empty() {
@@ -50,10 +50,10 @@ struct Changes {
 }
 
 impl Changes {
-    fn for_machine(pod: &PodSpec, machine: &Machine) -> Self {
-        let (labels, mut changes) = (machine.metadata.labels.clone().unwrap_or_default(), Self::default());
-        if pod.node_name.is_some() && pod.node_name != machine.metadata.name {
-            changes.spec.insert("nodeName".into(), json!(machine.metadata.name));
+    fn for_kube_node(pod: &PodSpec, kube_node: &Node) -> Self {
+        let (labels, mut changes) = (kube_node.metadata.labels.clone().unwrap_or_default(), Self::default());
+        if pod.node_name.is_some() && pod.node_name != kube_node.metadata.name {
+            changes.spec.insert("nodeName".into(), json!(kube_node.metadata.name));
         }
         for (label, wanted) in
             pod.node_selector.iter().flatten().filter(|(label, wanted)| labels.get(*label) != Some(wanted))
@@ -64,7 +64,7 @@ impl Changes {
                 changes.labels.push(format!("{label}={wanted}"));
             }
         }
-        if required_affinity(pod).is_some_and(|selector| !r#move::matches(machine, selector)) {
+        if required_affinity(pod).is_some_and(|selector| !r#move::matches(kube_node, selector)) {
             let node_affinity = json!({ "requiredDuringSchedulingIgnoredDuringExecution": null });
             changes.spec.insert("affinity".into(), json!({ "nodeAffinity": node_affinity }));
         }
@@ -85,8 +85,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn host_name_and_affinity_change_in_the_spec_and_other_labels_on_the_machine() {
-        let machine = json!({ "metadata": { "name": "new", "labels": { HOSTNAME: "new", "zone": "a" } } });
+    fn host_name_and_affinity_change_in_the_spec_and_other_labels_on_the_kube_node() {
+        let kube_node = json!({ "metadata": { "name": "new", "labels": { HOSTNAME: "new", "zone": "a" } } });
         let changes = |host: &str, zone: &str, gpu: Option<&str>| {
             let term = json!({ "matchExpressions": [{ "key": "zone", "operator": "In", "values": [zone] }] });
             let required = json!({ "requiredDuringSchedulingIgnoredDuringExecution": { "nodeSelectorTerms": [term] } });
@@ -94,9 +94,9 @@ mod tests {
             if let Some(gpu) = gpu {
                 pod["nodeSelector"]["gpu"] = json!(gpu);
             }
-            Changes::for_machine(
+            Changes::for_kube_node(
                 &serde_json::from_value(pod).unwrap(),
-                &serde_json::from_value(machine.clone()).unwrap(),
+                &serde_json::from_value(kube_node.clone()).unwrap(),
             )
         };
         assert!(changes("new", "a", None).is_empty());

@@ -16,7 +16,7 @@ use crate::cluster::target::Target;
 use crate::{host, output};
 
 pub(super) struct Plan {
-    pub(super) nodes: Vec<NodePlan>,
+    pub(super) workloads: Vec<WorkloadPlan>,
     notes: BTreeSet<String>,
     /// Why the restore cannot begin.
     conflicts: Vec<String>,
@@ -30,7 +30,7 @@ pub(super) enum Step {
     Keep,
 }
 
-pub(super) struct NodePlan {
+pub(super) struct WorkloadPlan {
     /// `NAMESPACE/KIND/NAME`.
     pub(super) name: String,
     pub(super) saved: Saved,
@@ -46,19 +46,20 @@ pub(super) struct NodePlan {
     pub(super) keys: Vec<(OmittedKey, KeySource)>,
 }
 
-impl NodePlan {
+impl WorkloadPlan {
     pub(super) fn exists(&self) -> bool {
-        self.target.node.metadata.uid.is_some()
+        self.target.workload.metadata.uid.is_some()
     }
 
     /// Whether `--newest` applies. It also does if an earlier run has restored the node, as long as that has not started.
     pub(super) fn takes_newest(&self, request: &Request<'_>) -> bool {
-        request.flags.newest && (self.step != Step::Keep || (self.awaits_start() && self.target.node.is_suspended()))
+        request.flags.newest
+            && (self.step != Step::Keep || (self.awaits_start() && self.target.workload.is_suspended()))
     }
 
     pub(super) fn awaits_start(&self) -> bool {
         if self.step == Step::Keep {
-            self.target.node.annotation(AWAITS_START).is_some()
+            self.target.workload.annotation(AWAITS_START).is_some()
         } else {
             !self.saved.is_suspended
         }
@@ -85,14 +86,14 @@ impl Plan {
             );
         }
 
-        let mut plan = Self { nodes: Vec::new(), notes: BTreeSet::new(), conflicts: Vec::new() };
+        let mut plan = Self { workloads: Vec::new(), notes: BTreeSet::new(), conflicts: Vec::new() };
         plan.notes.extend(chart::compare(kubectl, directory)?);
         for (key, backups) in all() {
             if request.names.is_empty() && backups.is_deleted {
                 plan.notes.insert(format!("{key} was deleted before the last backup. Name it to restore it."));
             } else if request.names.is_empty() || request.names.iter().any(|name| is_named(key, name)) {
-                match plan.plan_node(kubectl, directory, (key, backups), request) {
-                    Ok(node) => plan.nodes.push(node),
+                match plan.plan_workload(kubectl, directory, (key, backups), request) {
+                    Ok(workload) => plan.workloads.push(workload),
                     Err(error) => plan.conflicts.push(format!("{key}: {error:#}")),
                 }
             }
@@ -100,13 +101,13 @@ impl Plan {
         Ok(plan)
     }
 
-    fn plan_node(
+    fn plan_workload(
         &mut self,
         kubectl: &Kubectl,
         directory: &Directory,
         (name, backups): (&str, &Backups),
         request: &Request<'_>,
-    ) -> Result<NodePlan> {
+    ) -> Result<WorkloadPlan> {
         let (saved, other) = self.choose(name, backups, request.flags.incomplete)?;
         saved.files().chain(directory.index.stores.get(&saved.network)).try_for_each(|file| directory.verify(file))?;
         self.notes.extend(saved.notes.iter().chain(&saved.problems).map(|note| format!("{name}: {note}")));
@@ -140,7 +141,7 @@ impl Plan {
             });
             keys.push((key.clone(), source));
         }
-        Ok(NodePlan { name: name.into(), saved, other, step, resource, objects, target, keys })
+        Ok(WorkloadPlan { name: name.into(), saved, other, step, resource, objects, target, keys })
     }
 
     /// Returns the backup to restore, and the other one.
@@ -184,35 +185,35 @@ impl Plan {
 
     pub(super) fn show(&self, request: &Request<'_>) {
         let mut rows = vec![["NAME", "SAVED", "DATA", "REVISION", "ACTION"].map(String::from).to_vec()];
-        for node in &self.nodes {
-            let revisions = &node.saved.revisions;
+        for workload in &self.workloads {
+            let revisions = &workload.saved.revisions;
             let pin = revisions.updates.iter().chain(&revisions.images).next();
             let revision = pin.map_or("as in the spec".into(), |pin| output::short_image(&pin.image));
-            let action = match node.step {
+            let action = match workload.step {
                 Step::Create => "restore",
                 Step::Replace => "REPLACE its data",
                 Step::Keep => "already restored",
             };
-            let start = match node.awaits_start() {
+            let start = match workload.awaits_start() {
                 true if request.flags.old_server_is_off => ", start",
-                false if node.step == Step::Keep => "",
+                false if workload.step == Step::Keep => "",
                 _ => ", keep suspended",
             };
-            let revision = if node.takes_newest(request) { "the newest".into() } else { revision };
+            let revision = if workload.takes_newest(request) { "the newest".into() } else { revision };
             rows.push(vec![
-                node.name.clone(),
-                output::time(node.saved.time),
-                node.saved.describe_data(),
+                workload.name.clone(),
+                output::time(workload.saved.time),
+                workload.saved.describe_data(),
                 revision,
                 format!("{action}{start}"),
             ]);
-            if let Some(other) = &node.other {
+            if let Some(other) = &workload.other {
                 let reason = if other.problems.is_empty() { "older, but complete" } else { "NEWER, but incomplete" };
                 let (time, data) = (output::time(other.time), other.describe_data());
-                rows.push(vec![node.name.clone(), time, data, String::new(), format!("not used: {reason}")]);
+                rows.push(vec![workload.name.clone(), time, data, String::new(), format!("not used: {reason}")]);
             }
         }
-        if !self.nodes.is_empty() {
+        if !self.workloads.is_empty() {
             output::table(&rows).iter().chain([&String::new()]).chain(&self.notes).for_each(|line| say(line));
         }
     }
@@ -228,13 +229,13 @@ impl Plan {
 }
 
 fn step(target: &Target, saved: &Saved, request: &Request<'_>) -> Result<Step> {
-    let node = &target.node;
-    if node.annotation(RESTORED_FROM) == Some(&saved.time.to_string()) {
+    let workload = &target.workload;
+    if workload.annotation(RESTORED_FROM) == Some(&saved.time.to_string()) {
         // An interrupted command is repeated with all its flags, and the command that starts the fleet may have --replace too.
-        let is_repeated = node.annotation(AWAITS_START).is_some() && !request.flags.newest;
+        let is_repeated = workload.annotation(AWAITS_START).is_some() && !request.flags.newest;
         return Ok(if request.replace && !is_repeated { Step::Replace } else { Step::Keep });
     }
-    let mut existing = node.metadata.uid.as_ref().map(|_| "it".to_owned());
+    let mut existing = workload.metadata.uid.as_ref().map(|_| "it".to_owned());
     for (_, name) in storage::data_claims(target)?.iter().filter(|(volume, _)| saved.volumes.contains_key(*volume)) {
         let claim: Option<Object> = target.kubectl.find(&format!("persistentvolumeclaim/{name}"))?;
         let has_volume = |claim: &Object| claim.field("spec")["volumeName"].is_string();

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::directory::Directory;
 use super::index::Cause;
 use super::objects::{CLAIM, MANAGED_BY, Object, SECRET};
-use super::plan::{NodePlan, Step};
+use super::plan::{Step, WorkloadPlan};
 use super::{AWAITS_START, IN_PROGRESS, RESTORED_FROM, Request, hotkeys, placement, save, say};
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::storage;
@@ -27,7 +27,7 @@ use crate::cluster::wait::Progress;
 /// `filled` has the namespace and the name of each PVC that this run has restored, because nodes can share one.
 pub(super) fn run(
     directory: &Directory,
-    plan: &NodePlan,
+    plan: &WorkloadPlan,
     request: &Request<'_>,
     filled: &mut Vec<(String, String)>,
 ) -> Result<()> {
@@ -44,9 +44,9 @@ pub(super) fn run(
         revisions = Revisions { undone: revisions.undone, ..Revisions::default() };
         unpin_followed_images(resource.spec_mut());
     }
-    target.node.spec = resource.field("spec").clone();
+    target.workload.spec = resource.field("spec").clone();
     let mut claims = restored_claims(&target, plan)?;
-    let key = |claim: &String| (target.node.namespace().to_owned(), claim.clone());
+    let key = |claim: &String| (target.workload.namespace().to_owned(), claim.clone());
     claims.retain(|_, claim| !filled.contains(&key(claim)));
 
     if plan.step != Step::Keep {
@@ -60,7 +60,7 @@ pub(super) fn run(
         if plan.exists() {
             say(&format!("{}: stopping it. It stays suspended if this command is interrupted", plan.name));
             let annotations = json!({ RESTORED_FROM: null, AWAITS_START: null });
-            target.patch_node(
+            target.patch_workload(
                 &json!({ "metadata": { "annotations": annotations }, "spec": { "suspend": true, "paused": null } }),
             )?;
             target.until_stopped(request.timeout)?;
@@ -78,7 +78,7 @@ pub(super) fn run(
             storage::mark_filled(&target, &claims[volume]);
         }
         write_history(&target, &revisions)?;
-        write_node(plan, resource)?;
+        write_workload(plan, resource)?;
     } else if plan.takes_newest(request) {
         write_history(&target, &revisions)?;
         plan.target.rewrite(|spec, _| unpin_followed_images(spec))?;
@@ -88,7 +88,7 @@ pub(super) fn run(
 }
 
 /// The PVCs for which the backup has an archive, by the name of their volume.
-pub(super) fn restored_claims(target: &Target, plan: &NodePlan) -> Result<BTreeMap<String, String>> {
+pub(super) fn restored_claims(target: &Target, plan: &WorkloadPlan) -> Result<BTreeMap<String, String>> {
     let mut claims = storage::data_claims(target)?;
     claims.retain(|volume, claim| {
         let Some(saved) = plan.saved.volumes.get(volume) else { return false };
@@ -133,7 +133,7 @@ fn mark(target: &Target, claims: &BTreeMap<String, String>, value: &Value) -> Re
 /// Starts the pod that writes the volumes.
 fn start_writer(
     target: &Target,
-    plan: &NodePlan,
+    plan: &WorkloadPlan,
     claims: &BTreeMap<String, String>,
     request: &Request<'_>,
 ) -> Result<VolumePod> {
@@ -215,7 +215,7 @@ fn write_history(target: &Target, revisions: &Revisions) -> Result<()> {
     target.create_owned(json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data }))
 }
 
-fn write_node(plan: &NodePlan, mut resource: Object) -> Result<()> {
+fn write_workload(plan: &WorkloadPlan, mut resource: Object) -> Result<()> {
     resource.spec_mut()["suspend"] = json!(true);
     resource.annotate(RESTORED_FROM, &plan.saved.time.to_string());
     if plan.awaits_start() {

@@ -20,12 +20,12 @@ use super::index::{OmittedKey, Saved, StoredFile, Volume};
 use super::loss::{self, Found};
 use super::objects::{self, Object, SECRET};
 use super::{AWAITS_START, Failures, patterns, pause, placement};
-use crate::cluster::node::Node;
 use crate::cluster::space::Reserve;
 use crate::cluster::target::Target;
 use crate::cluster::transfer::Download;
 use crate::cluster::volume_pod::{self, VolumePod};
 use crate::cluster::wait::{Progress, Timeout};
+use crate::cluster::workload::Workload;
 use crate::cluster::{state_gate, storage};
 use crate::commands::prepare;
 
@@ -58,15 +58,15 @@ impl Saver<'_> {
         let (resources, omitted_keys) = self.resources(target, claims.get(DATA_VOLUME))?;
         let mut saved = Saved {
             time,
-            network: target.node.network().into(),
+            network: target.workload.network().into(),
             // The old program of an unfinished migration may still run.
-            is_suspended: (target.node.is_suspended() || state_gate::is_closed(&target.kubectl, &target.node)?)
-                && target.node.annotation(AWAITS_START).is_none(),
+            is_suspended: (target.workload.is_suspended() || state_gate::is_closed(&target.kubectl, &target.workload)?)
+                && target.workload.annotation(AWAITS_START).is_none(),
             resources: directory.add_yaml(&file_stem(name), &objects::list(&resources))?,
             volumes: BTreeMap::new(),
             omitted_keys,
             problems: missing_objects(target, &resources)?,
-            notes: notes(&target.node, &revisions),
+            notes: notes(&target.workload, &revisions),
             revisions,
         };
 
@@ -91,10 +91,10 @@ impl Saver<'_> {
             omissions.push((volume, skipped));
         }
         if let Some(earlier) = directory.index.nodes.get(name).filter(|_| !self.accepts_losses) {
-            loss::keep_archives(directory, earlier, &target.node, &found, &mut saved);
+            loss::keep_archives(directory, earlier, &target.workload, &found, &mut saved);
         }
         for (volume, skipped) in omissions {
-            if patterns::has_wallet(&target.node, &volume) {
+            if patterns::has_wallet(&target.workload, &volume) {
                 saved.notes.push(format!("the backup leaves out the wallet on the volume `{volume}`"));
             }
             // The new archive of a lost volume was discarded.
@@ -135,7 +135,7 @@ impl Saver<'_> {
         ensure!(uid(&target.now()?) == uid(target), "its pod was replaced during the copy: try again");
         let mut skipped = archives.values().flat_map(|(_, report)| &report.skipped);
         if self.may_stop
-            && !target.node.is_suspended()
+            && !target.workload.is_suspended()
             && skipped.any(|one| matches!(one.reason, Reason::InUse | Reason::Busy))
         {
             target.check_managed().context("--stop cannot stop it")?;
@@ -167,13 +167,13 @@ impl Saver<'_> {
 
     /// The objects in the order of their creation, and the Secret entries that they lack.
     fn resources(&self, target: &Target, state_claim: Option<&String>) -> Result<(Vec<Object>, Vec<OmittedKey>)> {
-        let (kubectl, node) = (&target.kubectl, &target.node);
+        let (kubectl, workload) = (&target.kubectl, &target.workload);
         let mut own = kubectl.get::<Object>(&[&target.resource()])?.portable();
         remove_instructions(own.spec_mut());
         // Somebody who applies the file by hand must not start a second signer, or a validator without its data.
         own.spec_mut()["suspend"] = json!(true);
 
-        let shared = [format!("namespace/{}", node.namespace()), storage::network_resource(node.network())];
+        let shared = [format!("namespace/{}", workload.namespace()), storage::network_resource(workload.network())];
         let mut all = objects::fetch(kubectl, &shared.into())?;
         let mut references = self.pull_secrets.clone();
         references.extend(all.iter().chain([&own]).flat_map(|object| objects::references(object.field("spec"))));
@@ -186,7 +186,7 @@ impl Saver<'_> {
         }
         let mut omitted = Vec::new();
         for secret in all.iter_mut().filter(|object| object.kind == SECRET) {
-            omitted.extend(self.keys.remove_from(secret, node)?);
+            omitted.extend(self.keys.remove_from(secret, workload)?);
         }
         all.push(own);
         Ok((all, omitted))
@@ -217,11 +217,12 @@ fn until_settled(target: &Target, timeout: &Timeout) -> Result<Target> {
     target.until(timeout, |now| {
         let is_settled = match &now.pod {
             Some(pod) => {
-                let is_leaving = pod.metadata.deletion_timestamp.is_some() || now.node.is_suspended();
-                !is_leaving && has_its_files(pod) && now.node.status.phase != Some(Phase::RollingBack)
+                let is_leaving = pod.metadata.deletion_timestamp.is_some() || now.workload.is_suspended();
+                !is_leaving && has_its_files(pod) && now.workload.status.phase != Some(Phase::RollingBack)
             }
             None => {
-                now.node.status.observed_generation == now.node.metadata.generation && now.node.status.pod.is_none()
+                now.workload.status.observed_generation == now.workload.metadata.generation
+                    && now.workload.status.pod.is_none()
             }
         };
         Ok(if is_settled { Progress::Done(now) } else { Progress::Pending("its pod is being replaced".into()) })
@@ -235,7 +236,7 @@ pub(super) fn history_name(target: &Target) -> String {
 pub(super) fn read_revisions(target: &Target) -> Result<Revisions> {
     let history: Option<ConfigMap> = target.kubectl.find(&format!("configmap/{}", history_name(target)))?;
     let data = history.and_then(|history| history.data).unwrap_or_default();
-    Revisions::read(&data, &storage::template_images(&target.node)).context("cannot read its history")
+    Revisions::read(&data, &storage::template_images(&target.workload)).context("cannot read its history")
 }
 
 /// The PVCs by the name of their volume. One that was never bound has no data.
@@ -253,8 +254,8 @@ fn bound_claims(target: &Target, claims: &BTreeMap<String, String>) -> Result<BT
 /// The temporary pod for a copy of any length.
 pub(super) fn manifest(target: &Target, model: &PodSpec, volumes: &[&str]) -> Result<PodSpec> {
     let settings = |volume: &str| Settings {
-        exclude: patterns::of_volume(&target.node, volume),
-        ..storage::settings(&target.node)
+        exclude: patterns::of_volume(&target.workload, volume),
+        ..storage::settings(&target.workload)
     };
     let mut pod = volume_pod::manifest(model, volumes, settings, volume_pod::MEMORY_MIB)?;
     pod.active_deadline_seconds = Some(prepare::LIFETIME_SECONDS);
@@ -281,9 +282,9 @@ fn report_omissions(saved: &mut Saved, claim: &str, skipped: &[Skipped]) {
 }
 
 /// What a restore will need besides the backup and the keys.
-fn notes(node: &Node, revisions: &Revisions) -> Vec<String> {
-    let (template, mut notes) = (storage::template(node), Vec::new());
-    for image in storage::template_images(node).into_values().collect::<BTreeSet<_>>() {
+fn notes(workload: &Workload, revisions: &Revisions) -> Vec<String> {
+    let (template, mut notes) = (storage::template(workload), Vec::new());
+    for image in storage::template_images(workload).into_values().collect::<BTreeSet<_>>() {
         if image.starts_with("localhost/") || revisions.image_for(&image).is_none() {
             notes.push(format!(
                 "no registry is known to have the image `{image}`: keep a copy of it, or be able to rebuild it"
@@ -302,10 +303,10 @@ fn notes(node: &Node, revisions: &Revisions) -> Vec<String> {
     if let Some(name) = template.service_account_name {
         notes.push(format!("the permissions of its ServiceAccount `{name}` are not in the backup"));
     }
-    if let Some(address) = node.spec["axon"]["address"].as_str() {
+    if let Some(address) = workload.spec["axon"]["address"].as_str() {
         notes.push(format!("spec.axon.address is {address}: change it if the new server has another address"));
     }
-    if node.status.history.iter().any(|entry| entry.change.has_edit() && entry.result.is_barred()) {
+    if workload.status.history.iter().any(|entry| entry.change.has_edit() && entry.result.is_barred()) {
         notes.push(
             "its spec contains an edit that was rolled back, which a restore would apply: correct the spec".into(),
         );

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::directory::Directory;
 use super::index::StoredFile;
-use super::plan::NodePlan;
+use super::plan::WorkloadPlan;
 use super::{AWAITS_START, Failures, IN_PROGRESS, RESTORED_FROM, Request, say};
 use crate::cluster::target::Target;
 use crate::cluster::wait::Progress;
@@ -21,26 +21,29 @@ use crate::cluster::{first_start, state_gate, storage};
 use crate::commands::restore;
 use crate::output;
 
-pub(super) fn run(directory: &Directory, nodes: &[&NodePlan], request: &Request<'_>, failures: &mut Failures) {
+pub(super) fn run(directory: &Directory, workloads: &[&WorkloadPlan], request: &Request<'_>, failures: &mut Failures) {
     let mut networks = BTreeMap::<_, Vec<_>>::new();
-    for node in nodes.iter().filter(|node| node.awaits_start()) {
-        networks.entry(&node.saved.network).or_default().push(*node);
+    for workload in workloads.iter().filter(|workload| workload.awaits_start()) {
+        networks.entry(&workload.saved.network).or_default().push(*workload);
     }
     let mut started = Vec::new();
-    for (network, nodes) in networks {
+    for (network, workloads) in networks {
         let snapshot = directory.index.stores.get(network);
-        let stored = snapshot.map_or(Ok(()), |snapshot| restore_store(directory, snapshot, &nodes, request));
+        let stored = snapshot.map_or(Ok(()), |snapshot| restore_store(directory, snapshot, &workloads, request));
         if failures.check(&format!("the store of {network}"), stored).is_some() {
-            started
-                .extend(nodes.into_iter().filter(|node| failures.check(&node.name, release(&node.target)).is_some()));
+            started.extend(
+                workloads
+                    .into_iter()
+                    .filter(|workload| failures.check(&workload.name, release(&workload.target)).is_some()),
+            );
         }
     }
-    for NodePlan { name, target, .. } in started {
+    for WorkloadPlan { name, target, .. } in started {
         let ready = target.until_ready(request.timeout, READY, |_, _| Ok(true));
         // Updates wait for this step, and an update may be what repairs the node.
         failures.check(name, target.now().and_then(|now| first_start::finish(&now)));
         let done = json!({ "metadata": { "annotations": { AWAITS_START: null } } });
-        if failures.check(name, ready.and_then(|_| target.patch_node(&done))).is_some() {
+        if failures.check(name, ready.and_then(|_| target.patch_workload(&done))).is_some() {
             say(&format!("{name}: running"));
         }
     }
@@ -49,10 +52,12 @@ pub(super) fn run(directory: &Directory, nodes: &[&NodePlan], request: &Request<
 fn restore_store(
     directory: &Directory,
     snapshot: &StoredFile,
-    nodes: &[&NodePlan],
+    workloads: &[&WorkloadPlan],
     request: &Request<'_>,
 ) -> Result<()> {
-    let Some(NodePlan { target, saved, .. }) = nodes.iter().find(|node| node.target.node.is_validator()) else {
+    let Some(WorkloadPlan { target, saved, .. }) =
+        workloads.iter().find(|workload| workload.target.workload.is_validator())
+    else {
         return Ok(());
     };
     let (name, resource) = (&saved.network, storage::network_resource(&saved.network));
@@ -67,9 +72,9 @@ fn restore_store(
         say(&format!(
             "the store of {name}: not restored, because it already contains keys or has other owners. To overwrite it: \
              kubectl mycelium restore store {} {} --replace -n {}",
-            target.node.reference(),
+            target.workload.reference(),
             output::shell([&*directory.path_of(snapshot).to_string_lossy()]),
-            target.node.namespace()
+            target.workload.namespace()
         ));
         return Ok(());
     }
@@ -77,7 +82,7 @@ fn restore_store(
     let record =
         |value: &str| target.patch(&resource, &json!({ "metadata": { "annotations": { RESTORED_FROM: value } } }));
     record(IN_PROGRESS)?;
-    nodes.iter().try_for_each(|node| start_sidecar(&node.target.now()?))?;
+    workloads.iter().try_for_each(|workload| start_sidecar(&workload.target.now()?))?;
     let mut last_error = String::new();
     // The only keys that it can replace are the checkpoints of these pods.
     let restored = target.until(request.timeout, |now| match restore::store(&now, directory.read(snapshot)?, true) {
@@ -113,8 +118,8 @@ fn start_sidecar(target: &Target) -> Result<()> {
 
 fn release(target: &Target) -> Result<()> {
     let target = target.now()?;
-    if state_gate::is_closed(&target.kubectl, &target.node)? {
+    if state_gate::is_closed(&target.kubectl, &target.workload)? {
         first_start::allow(&target)?;
     }
-    target.patch_node(&json!({ "spec": { "suspend": null } }))
+    target.patch_workload(&json!({ "spec": { "suspend": null } }))
 }

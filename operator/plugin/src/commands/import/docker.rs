@@ -20,7 +20,7 @@ use crate::output::flag;
 const SOCKET: &str = "/var/run/docker.sock";
 
 pub(super) fn is_socket(mount: &Mount) -> bool {
-    matches!(&mount.source, Source::Bind(path) | Source::Machine(path) if path.ends_with("docker.sock"))
+    matches!(&mount.source, Source::Bind(path) | Source::Host(path) if path.ends_with("docker.sock"))
 }
 
 /// Returns the host name of the machine on which the pod must stay.
@@ -66,12 +66,7 @@ pub(super) fn connect(selection: &mut Selection, context: &mut Context) -> Resul
             }
         }
         for program in services[..selection.programs].iter_mut().filter(|one| !one.mounts.iter().any(is_mounted)) {
-            program.mounts.push(Mount::new(
-                &program.place,
-                Source::Machine(path.clone()),
-                &path.to_string_lossy(),
-                false,
-            ));
+            program.mounts.push(Mount::new(&program.place, Source::Host(path.clone()), &path.to_string_lossy(), false));
         }
     }
     for service in services.iter().filter(|service| service.mounts.iter().any(is_socket)) {
@@ -84,27 +79,27 @@ pub(super) fn connect(selection: &mut Selection, context: &mut Context) -> Resul
         if let Source::Bind(path) = &mount.source
             && shared.contains(&absolute(path)?)
         {
-            mount.source = Source::Machine(absolute(path)?);
+            mount.source = Source::Host(absolute(path)?);
         }
     }
 
     let mounts = services.iter().flat_map(|service| &service.mounts);
     let paths: BTreeSet<_> =
-        mounts.filter(|mount| matches!(mount.source, Source::Machine(_))).map(|mount| &*mount.target).collect();
+        mounts.filter(|mount| matches!(mount.source, Source::Host(_))).map(|mount| &*mount.target).collect();
     let paths = Vec::from_iter(paths).join(", ");
-    let machine = args.machine.clone().map_or_else(host_name, Ok)?;
+    let kube_node = args.machine.clone().map_or_else(host_name, Ok)?;
     for message in [
         "with Docker, the pod can read all keys on its machine: give this subnet its own hotkey on a machine without others (docs/child-hotkey.md), \
          or keep the hotkey in a remote signer (docs/hotkey.md)".into(),
         format!(
-            "the pod stays on the machine `{machine}` (--machine), whose files it uses for {paths} (--host-path). \
+            "the pod stays on the machine `{kube_node}` (--machine), whose files it uses for {paths} (--host-path). \
              It is not in any Docker network, so its containers cannot reach services by name, \
              and need a route to an opened port"
         ),
     ] {
         context.report.warn(&services[0].place, message);
     }
-    Ok(Some(machine))
+    Ok(Some(kube_node))
 }
 
 /// A service that knows the name of a network starts its containers there, so that they can call the services in it.

@@ -93,7 +93,7 @@ impl<'a> Guard<'a> {
         for mount in &service.mounts {
             fields.push(mount.target.clone());
             match &mount.source {
-                Source::Bind(path) | Source::Machine(path) | Source::Copied(path) => {
+                Source::Bind(path) | Source::Host(path) | Source::Copied(path) => {
                     fields.push(path.display().to_string());
                 }
                 Source::Volume(name) => fields.push(name.clone()),

@@ -7,7 +7,7 @@ use anyhow::Result;
 use serde_json::{Value, json};
 
 use super::args::{Args, Role};
-use super::machine;
+use super::host_services;
 use super::service::{Port, Service};
 use super::settings::AXON_PORT;
 use super::source::Place;
@@ -70,14 +70,14 @@ pub(super) fn open(services: &mut [Service], role: Role, args: &Args) -> Result<
     for number in &args.close_port {
         let is_published =
             services.iter().flat_map(|service| &service.ports).any(|port| port.published == Some(*number));
-        if !is_published && !machine::listens_on(services, *number) {
+        if !is_published && !host_services::listens_on(services, *number) {
             services[0].report.obstacle(&place, format!("--close-port has no effect on {number}, which is not open"));
         }
     }
     for service in &mut *services {
         tidy(service, args);
     }
-    machine::check(services, args);
+    host_services::check(services, args);
     warn_of_host_network(services);
 
     let (program, Some(axon)) = (&mut services[0], axon) else { return Ok(None) };

@@ -12,7 +12,7 @@ use super::summary::ImportSummary;
 use super::text::slug;
 use super::volumes::{self, State, Volumes};
 use super::wallet::{self, Wallet};
-use super::{Args, Context, chain, copied, docker, machine, pod, ports};
+use super::{Args, Context, chain, copied, docker, host_services, pod, ports};
 use crate::cluster::kubectl::Kubectl;
 
 const API_VERSION: &str = "mycelium.network/v1alpha1";
@@ -29,8 +29,8 @@ pub(super) struct Output {
 
 pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut Context) -> Result<Output> {
     let state = volumes::choose_state(&selection.services);
-    let machine = docker::connect(selection, context);
-    let machine = context.report.defer(machine).flatten();
+    let kube_node = docker::connect(selection, context);
+    let kube_node = context.report.defer(kube_node).flatten();
     let old = OldProgram::of(selection, context);
     let (args, services) = (context.args, &mut selection.services);
     let netuid = netuid(&services[0], args)?;
@@ -58,7 +58,7 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
         );
     }
     let mut pod = pod::build(services, &mut volumes, &prefix, selection.programs, args)?;
-    pod.template["spec"]["nodeSelector"] = json!(machine.map(|name| json!({ "kubernetes.io/hostname": name })));
+    pod.template["spec"]["nodeSelector"] = json!(kube_node.map(|name| json!({ "kubernetes.io/hostname": name })));
 
     let mode = args.mount_hotkey.is_some().then_some("Mounted");
     if mode.is_some() {
@@ -107,7 +107,7 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
     let resource = object(API_VERSION, kind, &name, "spec", spec);
 
     let steps = Steps {
-        node: format!("{}/{name}", kind.to_lowercase()),
+        workload: format!("{}/{name}", kind.to_lowercase()),
         hotkey: (hotkey_secret, wallet.file.clone()),
         ports: ports::opened(services),
         data: steps::data(&volumes, &services[0], context),
@@ -148,7 +148,7 @@ fn check_pinned_commit(program: &Service, context: &mut Context) {
 /// The chain endpoints that the Network replaces. `adopt` can read that Network, so it makes its own check.
 fn endpoints(program: &Service, context: &mut Context) -> Vec<String> {
     let mut endpoints = chain::endpoints(program);
-    endpoints.extend(machine::local_chain(program));
+    endpoints.extend(host_services::local_chain(program));
     if !context.is_running && endpoints.iter().any(|endpoint| chain::is_own_node(endpoint)) {
         let message = "your own subtensor node is replaced by the Network's endpoint, \
             which is the public one by default: to keep using yours, \

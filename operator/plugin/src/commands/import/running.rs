@@ -73,7 +73,7 @@ pub(crate) struct Imported {
     pub(crate) objects: Vec<Value>,
     pub(crate) decided: ImportSummary,
     /// `validator/NAME` or `miner/NAME`.
-    pub(crate) node: String,
+    pub(crate) workload: String,
     pub(crate) hotkey_secret: String,
     pub(crate) hotkey_file: Option<PathBuf>,
     /// Each other Secret of files, with its value for `--from-file`.
@@ -139,7 +139,7 @@ impl Running {
         let warnings = lines.map(|(level, text)| format!("{level}: {}", guard.redact(&text))).collect();
         let mut transfers = output.steps.transfers();
         for transfer in &mut transfers {
-            if let DataOrigin::Machine(path) = &mut transfer.from {
+            if let DataOrigin::Host(path) = &mut transfer.from {
                 *path = on_disk(path);
             }
         }
@@ -151,7 +151,7 @@ impl Running {
             network: output.network,
             objects: output.objects,
             decided: output.decided,
-            node: steps.node,
+            workload: steps.workload,
             hotkey_secret: steps.hotkey.0,
             hotkey_file: steps.hotkey.1.as_deref().map(on_disk),
             files: files.collect(),

@@ -187,7 +187,7 @@ pub(super) enum Source {
     /// A path on the user's machine.
     Bind(PathBuf),
     /// A path that stays on the machine, because its Docker uses it.
-    Machine(PathBuf),
+    Host(PathBuf),
     /// A directory in memory, with its size in bytes.
     Memory(Option<u64>),
 }

@@ -67,8 +67,8 @@ impl OldProgram {
 pub(super) fn data(volumes: &Volumes, program: &Service, context: &Context) -> Vec<(Origin, String)> {
     let mut data = volumes.data.clone();
     if let Some(repository) = &context.repository {
-        data.push((Origin::Machine(repository.clone.clone().unwrap_or("CLONE".into())), WORK_TREE.into()));
-        data.extend(["~/.bittensor", CACHE].map(|path| (Origin::Machine(path.into()), path.into())));
+        data.push((Origin::Host(repository.clone.clone().unwrap_or("CLONE".into())), WORK_TREE.into()));
+        data.extend(["~/.bittensor", CACHE].map(|path| (Origin::Host(path.into()), path.into())));
     } else if matches!(volumes.state, Some((_, None))) && !data.iter().any(|(_, to)| to.ends_with("/.bittensor")) {
         data.extend(volumes.old_state(program, context.is_compose).map(|origin| (origin, SCORES.into())));
     }
@@ -77,7 +77,7 @@ pub(super) fn data(volumes: &Volumes, program: &Service, context: &Context) -> V
 
 pub(super) struct Steps {
     /// `validator/NAME` or `miner/NAME`.
-    pub(super) node: String,
+    pub(super) workload: String,
     /// The Secret, and the file if import knows it.
     pub(super) hotkey: (String, Option<PathBuf>),
     /// Each other Secret with its argument for `--from-file`: the key, and the path.
@@ -102,7 +102,7 @@ impl Transfer {
     /// Its directory, unless that is in a container.
     pub(crate) fn local(&self) -> Option<&Path> {
         match &self.from {
-            Origin::Machine(path) => Some(path),
+            Origin::Host(path) => Some(path),
             Origin::Container { .. } => None,
         }
     }
@@ -112,19 +112,20 @@ impl Transfer {
 type Step = (&'static str, Vec<String>);
 
 /// The steps of all nodes together. Commands are indented.
-pub(super) fn lines(nodes: &[Steps], kubectl: &Kubectl, args: &Args) -> Vec<String> {
-    let mut lines: Vec<_> = nodes.iter().flat_map(|node| &node.ports).map(|port| format!("opens: {port}")).collect();
+pub(super) fn lines(workloads: &[Steps], kubectl: &Kubectl, args: &Args) -> Vec<String> {
+    let mut lines: Vec<_> =
+        workloads.iter().flat_map(|workload| &workload.ports).map(|port| format!("opens: {port}")).collect();
     if !args.with_data && !args.wait_for_state {
         lines.push(
             "The pod will start without the old files. If they include scores or other data, \
              import again with --with-data."
                 .into(),
         );
-    } else if nodes.len() > 1 {
+    } else if workloads.len() > 1 {
         lines.push("To keep the other miners serving, stop, copy and start one miner at a time.".into());
     }
     let mut steps: Vec<Step> = Vec::new();
-    for (title, commands) in nodes.iter().flat_map(|node| node.steps(kubectl, args)) {
+    for (title, commands) in workloads.iter().flat_map(|workload| workload.steps(kubectl, args)) {
         match steps.iter_mut().find(|(known, _)| *known == title) {
             Some((_, all)) => {
                 all.extend(commands.into_iter().filter(|command| !all.contains(command)).collect::<Vec<_>>());
@@ -141,7 +142,7 @@ pub(super) fn lines(nodes: &[Steps], kubectl: &Kubectl, args: &Args) -> Vec<Stri
 
 impl Steps {
     fn steps(&self, kubectl: &Kubectl, args: &Args) -> Vec<Step> {
-        let node = &self.node;
+        let workload = &self.workload;
         // kubectl finds a plugin only if its name precedes the flags.
         let flags = shell(kubectl.flags().iter().map(String::as_str));
         let run = |words: &str| format!("kubectl {words} {flags}").trim_end().to_owned();
@@ -164,13 +165,16 @@ impl Steps {
             _ if args.with_data => steps.extend([
                 (
                     "Apply the output, which starts nothing yet. Download and install:",
-                    vec![apply, run(&format!("mycelium prepare {node} --timeout=2h"))],
+                    vec![apply, run(&format!("mycelium prepare {workload} --timeout=2h"))],
                 ),
                 stop,
                 ("Copy its data:", self.copies(&run)),
                 (
                     "Start:",
-                    vec![run(&format!("mycelium start {node}{}", if self.data.is_empty() { " --force" } else { "" }))],
+                    vec![run(&format!(
+                        "mycelium start {workload}{}",
+                        if self.data.is_empty() { " --force" } else { "" }
+                    ))],
                 ),
             ]),
             Some(state) if args.wait_for_state => steps.extend([
@@ -181,19 +185,19 @@ impl Steps {
                 ),
                 (
                     "Apply the output. Copy the scores, and start:",
-                    vec![apply, run(&format!("mycelium restore state {node} {ARCHIVE}"))],
+                    vec![apply, run(&format!("mycelium restore state {workload} {ARCHIVE}"))],
                 ),
             ]),
             _ => steps.extend([stop, ("Apply the output:", vec![apply])]),
         }
-        if node.starts_with("validator/") {
-            let wait = run(&format!("wait {node} --for='jsonpath={{.status.watchdog.appliedBlock}}' --timeout=6h"));
+        if workload.starts_with("validator/") {
+            let wait = run(&format!("wait {workload} --for='jsonpath={{.status.watchdog.appliedBlock}}' --timeout=6h"));
             steps.push(("Wait for its own weights:", vec![wait]));
         }
-        steps.push(("Check that it works:", vec![run(&format!("mycelium why {node}"))]));
+        steps.push(("Check that it works:", vec![run(&format!("mycelium why {workload}"))]));
 
-        let suspend = run(&format!(r#"patch {node} --type=merge --patch='{{"spec":{{"suspend":true}}}}'"#));
-        let wait = run(&format!("wait pod/{} --for=delete --timeout=10m", node.replace('/', "-")));
+        let suspend = run(&format!(r#"patch {workload} --type=merge --patch='{{"spec":{{"suspend":true}}}}'"#));
+        let wait = run(&format!("wait pod/{} --for=delete --timeout=10m", workload.replace('/', "-")));
         let old_scores = "# This resumes with the scores from before the migration. \
             `kubectl cp` fetches newer ones from the running pod."
             .into();
@@ -220,7 +224,7 @@ impl Steps {
         let transfer = |(from, to): &(Origin, String)| {
             // The old container did not see the files below another mount.
             let nested = self.data.iter().filter_map(|(_, other)| other.strip_prefix(to)?.strip_prefix('/'));
-            let is_cache = matches!(from, Origin::Machine(path) if path == Path::new(CACHE));
+            let is_cache = matches!(from, Origin::Host(path) if path == Path::new(CACHE));
             let excluded = if is_cache { vec!["pip", "uv", "pypoetry"] } else { nested.collect() };
             let is_optional = is_cache || to.starts_with('~') || to.ends_with(&SCORES[1..]);
             Transfer {
@@ -238,9 +242,9 @@ impl Steps {
         for Transfer { from: origin, to, excluded, is_optional } in &self.transfers() {
             let rest = shell([to.as_str()].into_iter().chain(excluded.iter().flat_map(|path| ["--exclude", path])));
             let optional = if *is_optional { " --optional" } else { "" };
-            let copy = |from: &str| run(&format!("mycelium copy {} {from} {rest}{optional}", self.node));
+            let copy = |from: &str| run(&format!("mycelium copy {} {from} {rest}{optional}", self.workload));
             commands.push(match origin {
-                Origin::Machine(path) => copy(&local(path)),
+                Origin::Host(path) => copy(&local(path)),
                 Origin::Container { service, path } => format!("{} | {}", self.old.archive(service, path), copy("-")),
             });
         }
@@ -252,7 +256,7 @@ impl Steps {
 
     fn pack(&self, state: &Origin) -> String {
         match state {
-            Origin::Machine(directory) => format!("tar -czf {ARCHIVE} -C {} .", local(directory)),
+            Origin::Host(directory) => format!("tar -czf {ARCHIVE} -C {} .", local(directory)),
             Origin::Container { service, path } => format!("{} | gzip > {ARCHIVE}", self.old.archive(service, path)),
         }
     }

@@ -42,7 +42,7 @@ pub(super) fn line(output: &Output) -> String {
     let (decided, spec) = (&output.decided, &output.resource["spec"]);
     let image = spec["template"]["spec"]["containers"][0]["image"].as_str().unwrap_or_default();
     let mut parts = vec![
-        output.steps.node.clone(),
+        output.steps.workload.clone(),
         decided.netuid.map_or(format!("Network {}", decided.network), |netuid| format!("subnet {netuid}")),
         match output.steps.hotkey.1.as_deref().and_then(address) {
             Some(address) => format!("hotkey {} ({address})", decided.wallet),

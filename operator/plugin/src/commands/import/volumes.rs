@@ -29,15 +29,19 @@ pub(super) type State = (String, Option<Source>);
 /// Where the old program has a directory.
 #[derive(Clone, serde::Serialize, serde::Deserialize)]
 pub(crate) enum Origin {
-    Machine(PathBuf),
-    Container { service: String, path: String },
+    #[serde(rename = "Machine")]
+    Host(PathBuf),
+    Container {
+        service: String,
+        path: String,
+    },
 }
 
 impl Origin {
     fn of(source: &Source, service: &Service, path: &str) -> Self {
         match source {
-            Source::Bind(path) if !is_foreign(path) => Self::Machine(path.clone()),
-            Source::Copied(path) => Self::Machine(path.clone()),
+            Source::Bind(path) if !is_foreign(path) => Self::Host(path.clone()),
+            Source::Copied(path) => Self::Host(path.clone()),
             _ => Self::Container { service: service.name.clone(), path: path.into() },
         }
     }
@@ -107,7 +111,7 @@ impl Volumes {
             (path, None) if is_compose => {
                 Origin::Container { service: program.name.clone(), path: path.replacen('~', &home(program), 1) }
             }
-            (path, None) => Origin::Machine(path.into()),
+            (path, None) => Origin::Host(path.into()),
         })
     }
 
@@ -133,7 +137,7 @@ impl Volumes {
             name = format!("{name}-{}", self.of_pod.len());
         }
         let path =
-            if let Source::Bind(path) | Source::Machine(path) = &mount.source { path.clone() } else { PathBuf::new() };
+            if let Source::Bind(path) | Source::Host(path) = &mount.source { path.clone() } else { PathBuf::new() };
         let kind = match kind(mount, service) {
             Kind::Files { is_directory: false }
                 if self.copies_files && mount.is_written && on_disk(&path).is_file() =>
@@ -319,7 +323,7 @@ fn host_path(mount: &Mount, path: &Path) -> Value {
     let kind = match mount.source {
         // Without the type, a pod that starts before Docker would leave a directory in the socket's place.
         _ if docker::is_socket(mount) => Some("Socket"),
-        Source::Machine(_) if path.is_dir() || !path.exists() => Some("DirectoryOrCreate"),
+        Source::Host(_) if path.is_dir() || !path.exists() => Some("DirectoryOrCreate"),
         _ => None,
     };
     json!({ "hostPath": { "path": path, "type": kind } })
@@ -339,7 +343,7 @@ fn kind(mount: &Mount, service: &Service) -> Kind {
         Source::Memory(size) => return Kind::Empty(json!({ "medium": "Memory", "sizeLimit": size.map(quantity) })),
         _ if !mount.is_read_only && settings::is_bittensor_directory(mount) => return Kind::MoreData,
         _ if WalletMount::of(mount, service).is_some() => return Kind::Wallet,
-        Source::Machine(_) => return Kind::System,
+        Source::Host(_) => return Kind::System,
         Source::Volume(_) => return Kind::Data,
         Source::Bind(path) => path,
     };

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, ensure};
 use crds::v1alpha1::GROUP;
 use k8s_openapi::api::apps::v1::Deployment;
-use k8s_openapi::api::core::v1::{Node as Machine, NodeSystemInfo};
+use k8s_openapi::api::core::v1::{Node, NodeSystemInfo};
 use serde_json::Value;
 
 use super::check::Check;
@@ -33,7 +33,7 @@ pub(super) struct Cluster {
     /// Such as `v1.34.3+k3s1`.
     pub(super) version: String,
     server: String,
-    machines: Vec<Machine>,
+    kube_nodes: Vec<Node>,
 }
 
 impl Cluster {
@@ -72,14 +72,14 @@ impl Cluster {
         })?;
         let version = serde_json::from_str::<Value>(&version)?["gitVersion"].as_str().unwrap_or_default().to_owned();
         // A user without this right fails the check of the rights.
-        let machines = kubectl.get::<List<Machine>>(&["nodes"]).map(|list| list.items).unwrap_or_default();
-        Ok(Self { kubectl, context, kubeconfig, is_without_context: false, version, server, machines })
+        let kube_nodes = kubectl.get::<List<Node>>(&["nodes"]).map(|list| list.items).unwrap_or_default();
+        Ok(Self { kubectl, context, kubeconfig, is_without_context: false, version, server, kube_nodes })
     }
 
     pub(super) fn until_new_k3s(kubectl: &Kubectl, scratch: &Path, timeout: &Timeout) -> Result<Self> {
         timeout.until(|| {
             Ok(match Self::of_k3s(kubectl, scratch) {
-                Ok(Some(cluster)) if cluster.machines.iter().any(is_ready) => Progress::Done(cluster),
+                Ok(Some(cluster)) if cluster.kube_nodes.iter().any(is_ready) => Progress::Done(cluster),
                 Ok(_) => Progress::Pending("k3s is starting".into()),
                 Err(error) => Progress::Pending(format!("{error:#}")),
             })
@@ -91,12 +91,12 @@ impl Cluster {
     }
 
     pub(super) fn is_k3s(&self) -> bool {
-        self.version.contains("+k3s") || self.is_this_machine_alone()
+        self.version.contains("+k3s") || self.is_only_this_host()
     }
 
     /// Without a registry, only this machine gets the images.
-    pub(super) fn is_this_machine_alone(&self) -> bool {
-        self.machines.len() == 1 && self.includes_local_k3s()
+    pub(super) fn is_only_this_host(&self) -> bool {
+        self.kube_nodes.len() == 1 && self.includes_local_k3s()
     }
 
     pub(super) fn includes_local_k3s(&self) -> bool {
@@ -104,7 +104,7 @@ impl Cluster {
         let is_here = |info: &NodeSystemInfo| {
             has("/proc/sys/kernel/random/boot_id", &info.boot_id) && has("/etc/machine-id", &info.machine_id)
         };
-        self.machines.iter().filter_map(info).any(is_here) && k3s::program().is_some()
+        self.kube_nodes.iter().filter_map(info).any(is_here) && k3s::program().is_some()
     }
 
     pub(super) fn name_in_kind(&self) -> Option<&str> {
@@ -112,7 +112,7 @@ impl Cluster {
     }
 
     pub(super) fn architecture(&self) -> Option<&str> {
-        Some(&info(self.machines.first()?)?.architecture)
+        Some(&info(self.kube_nodes.first()?)?.architecture)
     }
 
     pub(super) fn checks(&self) -> Vec<Check> {
@@ -125,19 +125,19 @@ impl Cluster {
                 "you cannot create custom resource definitions: use the credentials of an administrator",
             ),
         });
-        let working = self.machines.iter().filter(|machine| is_ready(machine)).take(DISKS_MAX);
-        let disks =
-            working.filter_map(|machine| Some((name(machine), Disk::of_machine(&self.kubectl, name(machine))?)));
+        let working = self.kube_nodes.iter().filter(|kube_node| is_ready(kube_node)).take(DISKS_MAX);
+        let disks = working
+            .filter_map(|kube_node| Some((name(kube_node), Disk::of_kube_node(&self.kubectl, name(kube_node))?)));
         let fullest = disks.min_by_key(|(_, disk)| disk.free_space());
         checks.push(match fullest {
-            Some((name, disk)) => disk_check(name, disk, self.machines.len() == 1),
+            Some((name, disk)) => disk_check(name, disk, self.kube_nodes.len() == 1),
             None => Check::warning(
                 "disk",
                 "no kubelet reports its disk usage: check the free space on the Kubernetes nodes yourself",
             ),
         });
-        if self.is_this_machine_alone() {
-            checks.extend(k3s::advice(&self.machines[0], fullest.map(|(_, disk)| disk)));
+        if self.is_only_this_host() {
+            checks.extend(k3s::advice(&self.kube_nodes[0], fullest.map(|(_, disk)| disk)));
         }
         checks
     }
@@ -192,8 +192,8 @@ impl Cluster {
 }
 
 /// One full disk of several is no reason to refuse an upgrade.
-fn disk_check(machine: &str, disk: Disk, is_only: bool) -> Check {
-    let text = format!("{machine}: {}", disk.describe());
+fn disk_check(kube_node: &str, disk: Disk, is_only: bool) -> Check {
+    let text = format!("{kube_node}: {}", disk.describe());
     match disk.free_space() / GIB {
         0 if is_only => Check::failed("disk", format!("{text}: free some space")),
         0..10 => Check::warning("disk", format!("{text}: free some space")),
@@ -201,16 +201,16 @@ fn disk_check(machine: &str, disk: Disk, is_only: bool) -> Check {
     }
 }
 
-fn name(machine: &Machine) -> &str {
-    machine.metadata.name.as_deref().unwrap_or_default()
+fn name(kube_node: &Node) -> &str {
+    kube_node.metadata.name.as_deref().unwrap_or_default()
 }
 
-fn info(machine: &Machine) -> Option<&NodeSystemInfo> {
-    machine.status.as_ref()?.node_info.as_ref()
+fn info(kube_node: &Node) -> Option<&NodeSystemInfo> {
+    kube_node.status.as_ref()?.node_info.as_ref()
 }
 
-fn is_ready(machine: &Machine) -> bool {
-    let mut conditions = machine.status.iter().flat_map(|status| status.conditions.iter().flatten());
+fn is_ready(kube_node: &Node) -> bool {
+    let mut conditions = kube_node.status.iter().flat_map(|status| status.conditions.iter().flatten());
     conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }
 

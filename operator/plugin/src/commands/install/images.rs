@@ -144,7 +144,7 @@ fn local_way(cluster: &Cluster) -> Option<ImageDestination> {
     if let Some(name) = cluster.name_in_kind() {
         return Some(ImageDestination::Kind(name.into()));
     }
-    cluster.is_this_machine_alone().then_some(ImageDestination::K3s)
+    cluster.is_only_this_host().then_some(ImageDestination::K3s)
 }
 
 fn destination(args: &Args, cluster: Option<&Cluster>) -> Result<ImageDestination> {

@@ -14,7 +14,7 @@ use std::str::FromStr;
 use std::{env, fs};
 
 use anyhow::{Context as _, Result, ensure};
-use k8s_openapi::api::core::v1::Node as Machine;
+use k8s_openapi::api::core::v1::Node;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
@@ -168,15 +168,15 @@ pub(crate) fn command_for_name(name: &str) -> String {
 }
 
 /// What should change in a k3s that somebody else has installed. k3s records its settings in annotations.
-pub(super) fn advice(machine: &Machine, disk: Option<Disk>) -> Vec<Check> {
-    let annotations = machine.metadata.annotations.clone().unwrap_or_default();
+pub(super) fn advice(kube_node: &Node, disk: Option<Disk>) -> Vec<Check> {
+    let annotations = kube_node.metadata.annotations.clone().unwrap_or_default();
     let has = |name: &str, part: &str| annotations.get(name).is_some_and(|value| value.contains(part));
     let mut checks = Vec::new();
     if annotations.contains_key("k3s.io/node-args")
         && !has("k3s.io/node-args", "--node-name")
         && !has("k3s.io/node-env", "K3S_NODE_NAME")
     {
-        let fix = command_for_name(machine.metadata.name.as_deref().unwrap_or_default());
+        let fix = command_for_name(kube_node.metadata.name.as_deref().unwrap_or_default());
         checks.push(Check::warning(
             "node name",
             format!("changing the host name would make the volumes unusable: {fix}"),
@@ -316,9 +316,9 @@ mod tests {
     fn only_the_defaults_of_k3s_get_advice() {
         let names = |args: &str, backend: &str, is_share: bool| {
             let annotations = json!({ "k3s.io/node-args": args, "flannel.alpha.coreos.com/backend-type": backend });
-            let machine =
+            let kube_node =
                 serde_json::from_value(json!({ "metadata": { "name": "a", "annotations": annotations } })).unwrap();
-            let checks = advice(&machine, Some(Disk { capacity: 3, free: 2, limit: 1, is_share }));
+            let checks = advice(&kube_node, Some(Disk { capacity: 3, free: 2, limit: 1, is_share }));
             checks.iter().map(|check| check.name).collect::<Vec<_>>()
         };
         assert_eq!(names(r#"["server","--disable","traefik"]"#, "vxlan", true), ["node name", "eviction", "firewall"]);

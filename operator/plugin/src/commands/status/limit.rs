@@ -8,7 +8,7 @@ use crds::v1alpha1::conditions::ENDPOINT_SUFFICIENT;
 use serde_json::Value;
 
 use crate::cluster::kubectl::{Kubectl, List};
-use crate::cluster::node::Node;
+use crate::cluster::workload::Workload;
 use crate::output;
 
 /// Time for each request. A gateway on a frozen machine does not answer.
@@ -21,13 +21,13 @@ const USED_UP: f64 = 0.7;
 const ROWS_MAX: usize = 10;
 
 /// `None` if the limit is sufficient for these nodes, or the user may not read Networks.
-pub(super) fn report(kubectl: &Kubectl, nodes: &[Node]) -> Option<String> {
+pub(super) fn report(kubectl: &Kubectl, workloads: &[Workload]) -> Option<String> {
     let in_time = || kubectl.until(Instant::now() + TIMEOUT);
     let networks = in_time().get::<List<Value>>(&[&format!("networks.{GROUP}")]).ok()?.items;
     let is_used = |network: &&Value| {
-        nodes
-            .iter()
-            .any(|node| network["metadata"]["name"] == node.spec["networkRef"]["name"].as_str().unwrap_or("default"))
+        workloads.iter().any(|workload| {
+            network["metadata"]["name"] == workload.spec["networkRef"]["name"].as_str().unwrap_or("default")
+        })
     };
     let networks: Vec<_> = networks.iter().filter(is_used).collect();
     let mut conditions = networks.iter().filter_map(|network| network["status"]["conditions"].as_array()).flatten();

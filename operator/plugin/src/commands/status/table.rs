@@ -119,13 +119,13 @@ mod tests {
 
     #[test]
     fn pipe_keeps_its_columns_and_a_terminal_has_the_change() {
-        let mut node = validator(5, &[]);
-        node.status.neuron.as_mut().unwrap().alpha_per_day = Some("27".into());
-        node.status.neuron.as_mut().unwrap().tao_per_day = Some("0.27".into());
+        let mut workload = validator(5, &[]);
+        workload.status.neuron.as_mut().unwrap().alpha_per_day = Some("27".into());
+        workload.status.neuron.as_mut().unwrap().tao_per_day = Some("0.27".into());
         let [yesterday, today] = [86_400, 60].map(|age| NOW.as_second() - age);
         let epochs = format!("{},1,9,1;{yesterday},1,0,540;{today},1,2,27;", yesterday - 86_400);
-        node.status.week = Some(WeekStatus { epochs, ..WeekStatus::default() });
-        let row = Summary::of(&node, NOW);
+        workload.status.week = Some(WeekStatus { epochs, ..WeekStatus::default() });
+        let row = Summary::of(&workload, NOW);
         let piped = "NAMESPACE NAME NETUID WEIGHTS CUTOFF VTRUST ACTIVE PROBLEM PHASE IMAGE ALPHA/DAY TAO/DAY";
         assert_eq!(lines(&row, Width::Pipe)[0], piped);
         assert_eq!(lines(&row, Width::Wide)[0], format!("{piped} CHANGE RESTARTS UPTIME"));

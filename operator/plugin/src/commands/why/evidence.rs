@@ -10,7 +10,7 @@ use sidecar_util::http::{StatusBody, SubmissionBody, SubmissionState, Submission
 
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::last_lines;
-use crate::cluster::node::Node;
+use crate::cluster::workload::Workload;
 use crate::output::without_colours;
 use crate::view::problems::{self, Health, Problem};
 
@@ -34,14 +34,14 @@ pub(super) struct Evidence {
 }
 
 impl Evidence {
-    pub(super) fn collect(kubectl: &Kubectl, node: &Node) -> Self {
+    pub(super) fn collect(kubectl: &Kubectl, workload: &Workload) -> Self {
         let mut evidence = Self::default();
-        let Some(pod) = node.pod() else { return evidence };
+        let Some(pod) = workload.pod() else { return evidence };
         evidence.pod = evidence.keep("pod", kubectl.get(&[&format!("pod/{pod}")]));
-        evidence.sidecar = evidence.keep("sidecar", node.ask_sidecar(kubectl, &["status"]));
+        evidence.sidecar = evidence.keep("sidecar", workload.ask_sidecar(kubectl, &["status"]));
         if evidence.sidecar.is_some() {
             let list: Option<SubmissionsBody> =
-                evidence.keep("submissions", node.ask_sidecar(kubectl, &["submissions"]));
+                evidence.keep("submissions", workload.ask_sidecar(kubectl, &["submissions"]));
             evidence.submissions = list.map(|list| list.submissions).unwrap_or_default();
         }
         evidence
@@ -53,7 +53,7 @@ impl Evidence {
     }
 
     /// Adds the causes that the resource does not show to its problems.
-    pub(super) fn explain(&self, node: &Node, mut problems: Vec<Problem>, now: Timestamp) -> Vec<Problem> {
+    pub(super) fn explain(&self, workload: &Workload, mut problems: Vec<Problem>, now: Timestamp) -> Vec<Problem> {
         for problem in &mut problems {
             let detail = match problem.reason.as_str() {
                 problems::FEE_UNPAID => self.payer().map(|payer| {
@@ -64,18 +64,18 @@ impl Evidence {
             };
             problem.message = detail.unwrap_or_else(|| problem.message.clone());
         }
-        let rollback = problems::rollback(&node.status);
+        let rollback = problems::rollback(&workload.status);
         let is_rollback = |problem: &Problem| rollback.as_ref() == Some(problem);
-        let crash = self.crash(now).filter(|(container, _)| !is_beside_validator(node, &container.name));
+        let crash = self.crash(now).filter(|(container, _)| !is_beside_validator(workload, &container.name));
         if let Some(crash) = crash.map(|(container, end)| crash_problem(container, end)) {
             problems.retain(|problem| ![reason::POD_FAILING, reason::POD_STARTING].contains(&problem.reason.as_str()));
             let is_of_neuron = |problem: &&Problem| {
-                let mut conditions = OF_NEURON.iter().filter_map(|type_| node.condition(type_));
+                let mut conditions = OF_NEURON.iter().filter_map(|type_| workload.condition(type_));
                 conditions.any(|condition| condition.reason == problem.reason) || is_rollback(problem)
             };
             problems.insert(problems.iter().take_while(is_of_neuron).count(), crash);
         }
-        if let Some(cause) = self.refused_weights().or_else(|| self.outdated(node, &problems)) {
+        if let Some(cause) = self.refused_weights().or_else(|| self.outdated(workload, &problems)) {
             let is_cause = |problem: &&Problem| {
                 (problem.health != Health::Warning && !problem.is_symptom()) || is_rollback(problem)
             };
@@ -106,14 +106,14 @@ impl Evidence {
     }
 
     /// Weights look late in every status while the operator is down.
-    fn outdated(&self, node: &Node, problems: &[Problem]) -> Option<Problem> {
+    fn outdated(&self, workload: &Workload, problems: &[Problem]) -> Option<Problem> {
         let sidecar = self.sidecar.as_ref()?;
         let oldest = sidecar.mechanisms.iter().filter_map(|mechanism| mechanism.weights_age_blocks).max()?;
         let block = sidecar.chain.block?.checked_sub(oldest)?;
         let message = format!(
             "the status is out of date, because the sidecar sees newer weights from block {block}: check the operator"
         );
-        (problems.iter().any(Problem::is_symptom) && block > node.status.neuron.as_ref()?.last_weights_block)
+        (problems.iter().any(Problem::is_symptom) && block > workload.status.neuron.as_ref()?.last_weights_block)
             .then(|| Problem::new(Health::Warning, STATUS_OUTDATED, message))
     }
 
@@ -147,10 +147,17 @@ impl Evidence {
     }
 
     /// The end of the log, if the cause of the problem is in the program. After a rollback, it is that of the failed pod.
-    pub(super) fn log(&mut self, kubectl: &Kubectl, node: &Node, problem: &Problem, now: Timestamp) -> Vec<String> {
+    pub(super) fn log(
+        &mut self,
+        kubectl: &Kubectl,
+        workload: &Workload,
+        problem: &Problem,
+        now: Timestamp,
+    ) -> Vec<String> {
         if [reason::ROLLED_BACK, reason::UPDATE_FAILED].contains(&&*problem.reason) {
-            let all = self.keep("last lines of the failed pod", last_lines::read(kubectl, node)).unwrap_or_default();
-            let failed = node.status.history.iter().rfind(|entry| entry.result.is_barred());
+            let all =
+                self.keep("last lines of the failed pod", last_lines::read(kubectl, workload)).unwrap_or_default();
+            let failed = workload.status.history.iter().rfind(|entry| entry.result.is_barred());
             return failed
                 .and_then(|entry| all.get(&entry.revision))
                 .map_or(Vec::new(), |lines| last_lines::end_of(lines).into());
@@ -158,7 +165,7 @@ impl Evidence {
         let is_in_program = problem.is_symptom()
             || [reason::POD_FAILING, reason::HOOK_NOT_LOADED, reason::ROLLBACK_FAILED].contains(&&*problem.reason)
             || [reason::NOT_LISTENING, reason::REQUESTS_FAILING, problems::REQUESTS_LOST].contains(&&*problem.reason);
-        let Some(pod) = node.pod().filter(|_| is_in_program) else { return Vec::new() };
+        let Some(pod) = workload.pod().filter(|_| is_in_program) else { return Vec::new() };
         let args = self.log_args(pod, now);
         let args: Vec<&str> = args.iter().map(String::as_str).chain(["--tail=10", "--limit-bytes=8192"]).collect();
         self.keep("log", kubectl.run(&args)).iter().flat_map(|log| log.lines()).map(without_colours).collect()
@@ -166,10 +173,10 @@ impl Evidence {
 }
 
 /// The status tells whether such a container keeps the program from working.
-fn is_beside_validator(node: &Node, container: &str) -> bool {
-    let mut others = node.spec["template"]["spec"]["containers"].as_array().into_iter().flatten().skip(1);
-    let mut programs = node.spec["sidecar"]["containers"].as_array().into_iter().flatten();
-    node.kind == "Validator" && others.any(|one| one["name"] == container) && programs.all(|name| name != container)
+fn is_beside_validator(workload: &Workload, container: &str) -> bool {
+    let mut others = workload.spec["template"]["spec"]["containers"].as_array().into_iter().flatten().skip(1);
+    let mut programs = workload.spec["sidecar"]["containers"].as_array().into_iter().flatten();
+    workload.kind == "Validator" && others.any(|one| one["name"] == container) && programs.all(|name| name != container)
 }
 
 fn crash_problem(container: &ContainerStatus, end: &ContainerStateTerminated) -> Problem {
@@ -190,8 +197,8 @@ mod tests {
     use super::*;
     use crate::view::problems::tests::{NOW, validator};
 
-    fn reasons(evidence: &Evidence, node: &Node) -> Vec<String> {
-        evidence.explain(node, problems::of(node, NOW), NOW).into_iter().map(|problem| problem.reason).collect()
+    fn reasons(evidence: &Evidence, workload: &Workload) -> Vec<String> {
+        evidence.explain(workload, problems::of(workload, NOW), NOW).into_iter().map(|problem| problem.reason).collect()
     }
 
     fn with_weights(results: &[(&str, Option<&str>)]) -> Result<Evidence> {

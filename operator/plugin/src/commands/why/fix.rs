@@ -9,8 +9,8 @@ use serde_json::Value;
 
 use super::evidence::{Evidence, STATUS_OUTDATED};
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::node::Node;
 use crate::cluster::state_gate;
+use crate::cluster::workload::Workload;
 use crate::commands::install::k3s;
 use crate::output::shell;
 use crate::view::problems::{self, Problem};
@@ -21,8 +21,8 @@ const PROGRAM_OUTDATED: &str = "ProgramOutdated";
 const STAKE_LEFT: &str = "StakeLeft";
 
 /// The reason that selects the command. For a lost commit, it depends on the check that the commit has failed.
-fn cause<'a>(node: &'a Node, problem: &'a Problem) -> &'a str {
-    let check = node.status.lost_commits.first().and_then(|lost| lost.reason.as_deref());
+fn cause<'a>(workload: &'a Workload, problem: &'a Problem) -> &'a str {
+    let check = workload.status.lost_commits.first().and_then(|lost| lost.reason.as_deref());
     match (problem.reason.as_str(), check) {
         ("IncorrectWeightVersionKey" | "CommitRevealEnabled", _) => PROGRAM_OUTDATED,
         (reason::COMMIT_LOST, Some(check)) => match check {
@@ -38,21 +38,22 @@ fn cause<'a>(node: &'a Node, problem: &'a Problem) -> &'a str {
 }
 
 /// A line for a shell. Words in capitals are for the user to fill in.
-pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, problem: &Problem) -> String {
+pub(super) fn command(kubectl: &Kubectl, workload: &Workload, evidence: &Evidence, problem: &Problem) -> String {
     let flags = kubectl.flags();
     let with_flags =
         |words: &[&str]| shell(["kubectl"].iter().chain(words).copied().chain(flags.iter().map(String::as_str)));
-    let name = node.reference();
-    let netuid = node.status.netuid.map_or_else(|| "NETUID".into(), |netuid| netuid.to_string());
-    let has = |type_: &str, reason: &str| node.condition(type_).is_some_and(|condition| condition.reason == reason);
+    let name = workload.reference();
+    let netuid = workload.status.netuid.map_or_else(|| "NETUID".into(), |netuid| netuid.to_string());
+    let has = |type_: &str, reason: &str| workload.condition(type_).is_some_and(|condition| condition.reason == reason);
     let log = |pod: &str| {
         with_flags(&evidence.log_args(pod, Timestamp::now()).iter().map(String::as_str).collect::<Vec<_>>())
     };
 
-    if let Some(command) = for_data(kubectl, node, problem, with_flags).or_else(|| on_machine(node, problem)) {
+    if let Some(command) = for_data(kubectl, workload, problem, with_flags).or_else(|| on_kube_node(workload, problem))
+    {
         return command;
     }
-    match (cause(node, problem), node.pod()) {
+    match (cause(workload, problem), workload.pod()) {
         _ if problem.is_shared_loss() => format!("btcli query metagraph --netuid {netuid} # you have nothing to fix"),
         (reason::NOT_REGISTERED, _) => {
             format!("btcli subnet register --netuid {netuid} --wallet-name WALLET --hotkey HOTKEY")
@@ -65,7 +66,7 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
             | "NeuronNoValidatorPermit",
             _,
         ) => {
-            let hotkey = node.status.hotkey.as_deref().unwrap_or("HOTKEY");
+            let hotkey = workload.status.hotkey.as_deref().unwrap_or("HOTKEY");
             shell(["btcli", "stake", "add", "--netuid", &netuid, "--wallet-name", "WALLET", "--hotkey", hotkey])
         }
         (problems::FEE_UNPAID, _) => {
@@ -107,7 +108,7 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
         }
         (reason::METAGRAPH_UNREADABLE, _) => "kubectl mycelium install # after upgrading the plugin".into(),
         (cause, _) if has(c::CHAIN_SYNCED, cause) => {
-            let network = node.spec["networkRef"]["name"].as_str().unwrap_or("default");
+            let network = workload.spec["networkRef"]["name"].as_str().unwrap_or("default");
             other_endpoint(kubectl, network)
                 .unwrap_or_else(|| with_flags(&["edit", &format!("network.{GROUP}"), network]))
         }
@@ -133,7 +134,7 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
             | problems::NO_INCENTIVE,
             Some(pod),
         ) => log(pod),
-        (problems::WEIGHTS_LATE, _) if node.status.phase == Some(Phase::OnTrial) => {
+        (problems::WEIGHTS_LATE, _) if workload.status.phase == Some(Phase::OnTrial) => {
             format!("{} # unless the log shows that it is still warming up", with_flags(&["mycelium", "undo", &name]))
         }
         (_, Some(pod)) if problem.is_symptom() => log(pod),
@@ -142,10 +143,10 @@ pub(super) fn command(kubectl: &Kubectl, node: &Node, evidence: &Evidence, probl
 }
 
 /// The command for a problem that only the machine itself shows or repairs.
-fn on_machine(node: &Node, problem: &Problem) -> Option<String> {
+fn on_kube_node(workload: &Workload, problem: &Problem) -> Option<String> {
     match problem.reason.as_str() {
         reason::MACHINE_RENAMED => {
-            let old = node.status.pod.as_ref().and_then(|pod| pod.node.as_deref());
+            let old = workload.status.pod.as_ref().and_then(|pod| pod.node.as_deref());
             Some(format!("{} # on that server, for k3s", k3s::command_for_name(old.unwrap_or("OLD_NAME"))))
         }
         reason::PORT_IN_USE => Some("sudo ss --listening --tcp --numeric --processes # on that machine".into()),
@@ -157,20 +158,20 @@ fn on_machine(node: &Node, problem: &Problem) -> Option<String> {
 /// The command for a pod that waits for its data.
 fn for_data(
     kubectl: &Kubectl,
-    node: &Node,
+    workload: &Workload,
     problem: &Problem,
     with_flags: impl Fn(&[&str]) -> String,
 ) -> Option<String> {
-    let name = node.reference();
-    let is_starting = problem.reason == reason::POD_STARTING && state_gate::is_mounted(node);
-    if is_starting && state_gate::is_closed(kubectl, node).unwrap_or(false) {
+    let name = workload.reference();
+    let is_starting = problem.reason == reason::POD_STARTING && state_gate::is_mounted(workload);
+    if is_starting && state_gate::is_closed(kubectl, workload).unwrap_or(false) {
         let prepare = with_flags(&["mycelium", "prepare", &name]);
         return Some(format!(
             "{prepare} # the pod is waiting for its data: next, stop the old process, and run `copy` and `start`"
         ));
     }
     // The kubelet names the ConfigMap that is missing.
-    let lacks_state = state_gate::of(node).is_some_and(|gate| problem.message.contains(&gate));
+    let lacks_state = state_gate::of(workload).is_some_and(|gate| problem.message.contains(&gate));
     lacks_state.then(|| with_flags(&["mycelium", "restore", "state", &name, "ARCHIVE"]))
 }
 
@@ -209,10 +210,10 @@ mod tests {
     #[test]
     fn late_weights_in_a_trial_name_undo() {
         for (phase, names_undo) in [(Phase::OnTrial, true), (Phase::Working, false)] {
-            let mut node = validator(800, &[]);
-            node.status.phase = Some(phase);
-            let late = crds::v1alpha1::problems::rank(&node.status, true, NOW).remove(0);
-            let fix = command(&Kubectl::default(), &node, &Evidence::default(), &late);
+            let mut workload = validator(800, &[]);
+            workload.status.phase = Some(phase);
+            let late = crds::v1alpha1::problems::rank(&workload.status, true, NOW).remove(0);
+            let fix = command(&Kubectl::default(), &workload, &Evidence::default(), &late);
             assert_eq!([late.message.contains("undo"), fix.contains("undo")], [names_undo; 2], "{late:?}");
         }
     }
@@ -247,10 +248,10 @@ mod tests {
             (Some("UidVecContainInvalidOne"), &[], "kubectl mycelium restart"),
             (None, &[], "kubectl mycelium restart"),
         ] {
-            let mut node = validator(1, conditions);
-            node.status.lost_commits = vec![LostCommitStatus { reason: check.map(String::from), ..<_>::default() }];
+            let mut workload = validator(1, conditions);
+            workload.status.lost_commits = vec![LostCommitStatus { reason: check.map(String::from), ..<_>::default() }];
             let problem = Problem::new(Health::Failing, reason::COMMIT_LOST, "");
-            let fix = command(&Kubectl::default(), &node, &Evidence::default(), &problem);
+            let fix = command(&Kubectl::default(), &workload, &Evidence::default(), &problem);
             assert!(fix.starts_with(start), "{check:?}: {fix}");
         }
     }

@@ -5,7 +5,7 @@ use crds::v1alpha1::week::four_digits;
 use crds::v1alpha1::{Change, RevisionStatus};
 use jiff::{SignedDuration, Timestamp};
 
-use crate::cluster::node::Node;
+use crate::cluster::workload::Workload;
 use crate::output;
 use crate::view::plot::Difference;
 
@@ -14,8 +14,8 @@ const NEAR: SignedDuration = SignedDuration::from_secs(6 * 360 * BLOCK_SECONDS.c
 /// Miners serve validators with much stake first.
 const STAKE_LOW: f64 = 0.8;
 
-pub(super) fn causes(node: &Node, now: Timestamp) -> Vec<String> {
-    let status = &node.status;
+pub(super) fn causes(workload: &Workload, now: Timestamp) -> Vec<String> {
+    let status = &workload.status;
     let Some((week, low)) = status.week.as_ref().and_then(|week| Some((week, week.low_vtrust.as_ref()?))) else {
         return Vec::new();
     };
@@ -50,7 +50,7 @@ pub(super) fn causes(node: &Node, now: Timestamp) -> Vec<String> {
         ));
     }
 
-    let has_volume = !node.spec["state"].is_null() || !node.spec["source"].is_null();
+    let has_volume = !workload.spec["state"].is_null() || !workload.spec["source"].is_null();
     let is_first = status.revision.is_none_or(|revision| revision == 1);
     if let Some(started) = week.pod.as_ref().and_then(|pod| pod.started_time.as_ref()).filter(|time| time.0 >= near) {
         let scores = match status.outdated_start {

@@ -8,7 +8,7 @@ use crate::view::summary::Summary;
 pub(crate) const NOW: Timestamp = Timestamp::constant(1_800_000_000, 0);
 
 /// A validator with weights of this age, whose conditions are normal apart from the given ones.
-pub(crate) fn validator(age_blocks: u64, unusual: &[(&str, &str, &str)]) -> Node {
+pub(crate) fn validator(age_blocks: u64, unusual: &[(&str, &str, &str)]) -> Workload {
     let normal = [(c::READY, "True", reason::AS_EXPECTED), (c::WEIGHTS_CURRENT, "True", reason::AS_EXPECTED)];
     let condition = |(type_, status, reason): &(&str, &str, &str)| json!({ "type": type_, "status": status, "reason": reason, "message": "text", "lastTransitionTime": NOW });
     let neuron = NeuronStatus {
@@ -24,12 +24,12 @@ pub(crate) fn validator(age_blocks: u64, unusual: &[(&str, &str, &str)]) -> Node
         "conditions": unusual.iter().chain(&normal).map(condition).collect::<Value>(),
         "netuid": 7, "neuron": neuron, "pod": { "name": "validator-a" }, "watchdog": { "intervalBlocks": 360 },
     });
-    let node = json!({ "kind": "Validator", "metadata": { "name": "a", "namespace": "team" }, "status": status });
-    serde_json::from_value(node).expect("the node is valid")
+    let workload = json!({ "kind": "Validator", "metadata": { "name": "a", "namespace": "team" }, "status": status });
+    serde_json::from_value(workload).expect("the node is valid")
 }
 
-fn verdict(node: &Node) -> (Health, Vec<String>) {
-    let problems = of(node, NOW);
+fn verdict(workload: &Workload) -> (Health, Vec<String>) {
+    let problems = of(workload, NOW);
     (health(&problems), problems.into_iter().map(|problem| problem.reason).collect())
 }
 
@@ -42,23 +42,23 @@ fn weights_become_late_without_a_new_status() {
 
 #[test]
 fn first_pod_has_an_image_before_it_has_a_revision() {
-    let mut node = validator(1, &[]);
-    node.status.pod.as_mut().unwrap().image = Some("registry.example/subnet:1".into());
-    assert_eq!(Summary::of(&node, NOW).image.as_deref(), Some("registry.example/subnet:1"));
+    let mut workload = validator(1, &[]);
+    workload.status.pod.as_mut().unwrap().image = Some("registry.example/subnet:1".into());
+    assert_eq!(Summary::of(&workload, NOW).image.as_deref(), Some("registry.example/subnet:1"));
 }
 
 #[test]
 fn verdict_of_the_operator_holds_until_the_weights_are_due() {
-    let mut node = validator(720, &[]);
-    node.status.phase = Some(crds::v1alpha1::Phase::Working);
-    node.status.problems = vec![Problem::new(Health::Warning, "OfANewerOperator", "")];
-    node.status.neuron.as_mut().unwrap().weights_due_time = serde_json::from_value(json!(NOW)).unwrap();
-    assert_eq!(verdict(&node).1, ["OfANewerOperator"]);
-    assert_eq!(of(&node, NOW + START)[0].reason, WEIGHTS_LATE);
+    let mut workload = validator(720, &[]);
+    workload.status.phase = Some(crds::v1alpha1::Phase::Working);
+    workload.status.problems = vec![Problem::new(Health::Warning, "OfANewerOperator", "")];
+    workload.status.neuron.as_mut().unwrap().weights_due_time = serde_json::from_value(json!(NOW)).unwrap();
+    assert_eq!(verdict(&workload).1, ["OfANewerOperator"]);
+    assert_eq!(of(&workload, NOW + START)[0].reason, WEIGHTS_LATE);
 }
 
 #[test]
-fn node_that_has_not_worked_since_its_start_or_a_rollback_says_so_first() {
+fn workload_that_has_not_worked_since_its_start_or_a_rollback_says_so_first() {
     let first = |phase: &str, unusual: &[(&str, &str, &str)]| {
         let mut status = validator(1, unusual).status;
         status.phase = serde_json::from_value(json!(phase)).unwrap();
@@ -95,28 +95,28 @@ fn cause_comes_before_the_old_weights() {
         (c::WALLET_REQUESTS, "False", reason::SIGNATURE_REFUSED),
     ];
     for cause in causes {
-        let node = validator(6000, &[stale[0], stale[1], cause]);
-        assert_eq!(verdict(&node), (Health::Failing, vec![cause.2.into(), reason::WEIGHTS_STALE.into()]));
+        let workload = validator(6000, &[stale[0], stale[1], cause]);
+        assert_eq!(verdict(&workload), (Health::Failing, vec![cause.2.into(), reason::WEIGHTS_STALE.into()]));
     }
 }
 
 #[test]
-fn ready_node_can_have_a_problem() {
-    let node = validator(1, &[(c::WALLET_HOOK, "False", reason::HOOK_NOT_LOADED)]);
-    assert_eq!(verdict(&node).0, Health::Failing);
+fn ready_workload_can_have_a_problem() {
+    let workload = validator(1, &[(c::WALLET_HOOK, "False", reason::HOOK_NOT_LOADED)]);
+    assert_eq!(verdict(&workload).0, Health::Failing);
     assert_eq!(verdict(&validator(1, &[(c::UP_TO_DATE, "False", reason::ROLLED_BACK)])).0, Health::Warning);
     assert_eq!(verdict(&validator(1, &[(c::UP_TO_DATE, "False", reason::WEIGHTS_DUE)])).0, Health::Ok);
 }
 
 #[test]
 fn validator_that_stands_by_under_null_consensus_has_no_problem() {
-    let node = validator(9000, &[(c::WEIGHTS_CURRENT, "False", reason::NULL_CONSENSUS)]);
-    assert_eq!(verdict(&node), (Health::Ok, vec![]));
+    let workload = validator(9000, &[(c::WEIGHTS_CURRENT, "False", reason::NULL_CONSENSUS)]);
+    assert_eq!(verdict(&workload), (Health::Ok, vec![]));
 }
 
 #[test]
 fn worst_row_comes_first() {
-    let nodes = vec![
+    let workloads = vec![
         validator(1, &[]),
         validator(9000, &[(c::SUSPENDED, "True", reason::SUSPENDED)]),
         validator(800, &[]),
@@ -124,19 +124,20 @@ fn worst_row_comes_first() {
         validator(2, &[(c::READY, "False", reason::POD_FAILING)]),
         validator(6000, &[]),
     ];
-    let left: Vec<_> = Summary::of_all(&nodes, NOW).iter().filter_map(|row| Some(row.cutoff_seconds? / 12)).collect();
+    let left: Vec<_> =
+        Summary::of_all(&workloads, NOW).iter().filter_map(|row| Some(row.cutoff_seconds? / 12)).collect();
     assert_eq!(left, [-1000, 4998, 1000, 4200, -4000, 4999]);
 }
 
 #[test]
 fn pod_that_never_starts_is_failing() {
-    let node = validator(1, &[(c::READY, "False", reason::POD_STARTING)]);
-    assert_eq!([NOW, NOW + START].map(|now| health(&of(&node, now))), [Health::Warning, Health::Failing]);
+    let workload = validator(1, &[(c::READY, "False", reason::POD_STARTING)]);
+    assert_eq!([NOW, NOW + START].map(|now| health(&of(&workload, now))), [Health::Warning, Health::Failing]);
 }
 
 #[test]
-fn new_node_gets_the_reason_why_the_chain_cannot_be_read() {
-    let node =
+fn new_workload_gets_the_reason_why_the_chain_cannot_be_read() {
+    let workload =
         validator(1, &[(c::READY, "False", reason::WAITING_FOR_CHAIN), (c::CHAIN_SYNCED, "False", "EndpointDown")]);
-    assert_eq!(verdict(&node).1, ["EndpointDown"]);
+    assert_eq!(verdict(&workload).1, ["EndpointDown"]);
 }

@@ -12,7 +12,7 @@ use tempfile::NamedTempFile;
 
 use super::archive::{self, Archive, below};
 use super::changes::{Changes, Comparison, Existing};
-use super::{container, machine};
+use super::{container, host_files};
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::target::Target;
 use crate::commands::adopt::app::StoppedApps;
@@ -27,7 +27,7 @@ use crate::commands::import::{DataOrigin, Transfer};
 const LISTED_MAX: usize = 20;
 
 enum Destination<'a> {
-    Machine(&'a Path),
+    Host(&'a Path),
     Container(container::Directory<'a>),
     /// The directory was not copied.
     Nowhere,
@@ -71,7 +71,7 @@ pub(in crate::commands::adopt) fn return_files(kubectl: &Kubectl, record: &Migra
         download.divert(&changes, &place("new")?)?;
     }
     rustix::fs::sync();
-    Ok(if is_complete { target.node.metadata.generation } else { None })
+    Ok(if is_complete { target.workload.metadata.generation } else { None })
 }
 
 /// Also returns whether the directory is in a new container.
@@ -86,12 +86,12 @@ fn destination<'a>(record: &'a Migration, transfer: &'a Transfer) -> Result<(Des
             let old = compose::container_of(containers, service)?;
             Ok((inside(old, path), old.is_replaced()?))
         }
-        DataOrigin::Machine(path) => {
+        DataOrigin::Host(path) => {
             let (name, root) = split_container(&transfer.to).unwrap_or_default();
             match containers.iter().find(|old| old.moved.as_ref().is_some_and(|moved| moved.container == name)) {
                 Some(old) if !path.is_file() => Ok((inside(old, root), false)),
                 // The user may have deleted the directory since the migration.
-                _ => Ok((Destination::Machine(path), !path.exists())),
+                _ => Ok((Destination::Host(path), !path.exists())),
             }
         }
     }
@@ -114,7 +114,7 @@ fn download<'a>(
     });
     let request = written::Request {
         path,
-        is_file: matches!(destination, Destination::Machine(path) if path.is_file()),
+        is_file: matches!(destination, Destination::Host(path) if path.is_file()),
         since: if is_new { 0 } else { record.copied_at.context("the migration has copied nothing")? },
         compare: compare.as_ref(),
     };
@@ -128,7 +128,7 @@ fn download<'a>(
 impl Download<'_> {
     fn apply(&self, aside: &Path) -> Result<Changes> {
         let changes = match &self.destination {
-            Destination::Machine(root) => machine::put(&self.archive, &self.comparison, root, aside)?,
+            Destination::Host(root) => host_files::put(&self.archive, &self.comparison, root, aside)?,
             Destination::Container(directory) => directory.put(&self.archive, &self.comparison, aside)?,
             Destination::Nowhere => return Ok(self.comparison.changes(Path::new(self.path), &|_| Existing::Nothing)),
         };

@@ -141,10 +141,10 @@ fn check_neighbour(neighbour: &Container, in_pod: &[&Container], summary: &mut P
     let calls = |client: &Container, server: &Container| {
         let networks = server.0["NetworkSettings"]["Networks"].as_object().into_iter().flatten();
         let addresses: Vec<&str> = networks.map(|(_, network)| text(&network["IPAddress"])).collect();
-        let is_on_machine = client.0["HostConfig"]["NetworkMode"] == "host";
+        let is_on_host = client.0["HostConfig"]["NetworkMode"] == "host";
         let sockets = client
             .pid()
-            .map(|pid| if is_on_machine { Sockets::of(pid) } else { Sockets::beside(pid) })
+            .map(|pid| if is_on_host { Sockets::of(pid) } else { Sockets::beside(pid) })
             .unwrap_or_default();
         sockets
             .called()

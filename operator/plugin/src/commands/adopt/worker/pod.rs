@@ -12,10 +12,10 @@ use serde_json::json;
 
 use super::crashes::{self, Crashes};
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::node::Node;
 use crate::cluster::state_gate;
 use crate::cluster::target::{Target, keeps_failing, statuses, unready_reason};
 use crate::cluster::wait::{Progress, Timeout};
+use crate::cluster::workload::Workload;
 use crate::commands::adopt::decide::PodState;
 use crate::commands::adopt::record::{Migration, Stage};
 use crate::commands::{prepare, start};
@@ -43,7 +43,7 @@ pub(super) struct Pod {
     last_seen: Instant,
     crashes: Crashes,
     /// The Validator or Miner at the last observation.
-    pub(super) node: Option<Node>,
+    pub(super) workload: Option<Workload>,
     /// That observation, for people.
     pub(super) state: String,
 }
@@ -58,7 +58,7 @@ impl Pod {
             started: Instant::now(),
             last_seen: Instant::now(),
             crashes: Crashes::default(),
-            node: None,
+            workload: None,
             state: String::new(),
         }
     }
@@ -78,18 +78,23 @@ impl Pod {
 
     fn read(&mut self, stage: Stage) -> Result<(PodState, String)> {
         let kubectl = self.kubectl();
-        self.node = None;
-        self.node = kubectl.find(&self.reference)?;
+        self.workload = None;
+        self.workload = kubectl.find(&self.reference)?;
         let pod: Option<core::Pod> = kubectl.find(&self.object)?;
-        let active = self.node.clone().filter(|node| !node.is_suspended() || node.annotation(REVERTED).is_none());
+        let active = self
+            .workload
+            .clone()
+            .filter(|workload| !workload.is_suspended() || workload.annotation(REVERTED).is_none());
         if pod.is_some() || active.is_some() {
             self.last_seen = Instant::now();
         }
-        if let Some(node) = active {
-            return Ok(self.judge(&Target { kubectl, node, pod }, stage));
+        if let Some(workload) = active {
+            return Ok(self.judge(&Target { kubectl, workload, pod }, stage));
         }
-        let is_observed =
-            self.node.as_ref().is_none_or(|node| node.status.observed_generation == node.metadata.generation);
+        let is_observed = self
+            .workload
+            .as_ref()
+            .is_none_or(|workload| workload.status.observed_generation == workload.metadata.generation);
         let is_gone = pod.is_none() && (is_observed || self.last_seen.elapsed() > OPERATOR_DELAY);
         Ok((if is_gone { PodState::Stopped } else { PodState::Stopping }, "the pod is stopping".into()))
     }
@@ -104,7 +109,7 @@ impl Pod {
             return (PodState::Failing, keeps_failing(pod, container));
         }
         if has_started(pod) {
-            let why = format!("kubectl mycelium why {} --namespace {}", self.reference, target.node.namespace());
+            let why = format!("kubectl mycelium why {} --namespace {}", self.reference, target.workload.namespace());
             return (PodState::Running, format!("{}. `{why}` shows its progress", self.awaited()));
         }
         let text = unready_reason(pod).unwrap_or("the container is starting".into());
@@ -118,10 +123,10 @@ impl Pod {
     }
 
     fn works(&self, target: &Target) -> bool {
-        let Some(watchdog) = &target.node.status.watchdog else { return false };
-        if target.node.is_validator() {
+        let Some(watchdog) = &target.workload.status.watchdog else { return false };
+        if target.workload.is_validator() {
             // An update that has waited for the first weights resets the proof at once.
-            let has_worked = watchdog.applied_block.is_some() && target.node.status.history.len() > 1;
+            let has_worked = watchdog.applied_block.is_some() && target.workload.status.history.len() > 1;
             return watchdog.proof == Some(Proof::Weights) || has_worked;
         }
         watchdog.proof.is_some() && (!self.serves || target.current(SERVING).is_some_and(|one| one.status == "True"))
@@ -129,12 +134,12 @@ impl Pod {
 
     /// Such as `for the first weights`.
     pub(super) fn awaited(&self) -> String {
-        let awaited = match &self.node {
-            Some(node) if node.is_validator() => "for the first weights",
+        let awaited = match &self.workload {
+            Some(workload) if workload.is_validator() => "for the first weights",
             Some(_) if self.serves => "for the miner to serve",
             _ => "for the pod to keep running",
         };
-        let mut problems = self.node.iter().flat_map(|node| &node.status.problems);
+        let mut problems = self.workload.iter().flat_map(|workload| &workload.status.problems);
         match problems.find(|problem| problem.health == Health::Failing) {
             Some(problem) => format!("{awaited}, with the problem {}", problem.reason),
             None => awaited.into(),
@@ -144,7 +149,7 @@ impl Pod {
     pub(super) fn start(&mut self, has_data: bool) -> Result<()> {
         self.started = Instant::now();
         let target = Target::find(&self.kubectl.until(self.started + START), &self.reference)?;
-        if state_gate::is_closed(&target.kubectl, &target.node)? {
+        if state_gate::is_closed(&target.kubectl, &target.workload)? {
             start::check(&target, has_data)?;
             start::open_gate(&target)?;
         }
@@ -154,9 +159,9 @@ impl Pod {
     pub(super) fn stop(&self) -> Result<()> {
         let kubectl = self.kubectl();
         let mut pods = vec![self.object.clone()];
-        if let Some(node) = kubectl.find::<Node>(&self.reference)? {
+        if let Some(workload) = kubectl.find::<Workload>(&self.reference)? {
             self.suspend(true)?;
-            pods.push(format!("pod/{}", prepare::pod_name(&node)));
+            pods.push(format!("pod/{}", prepare::pod_name(&workload)));
         }
         // The operator may be down.
         let delete = ["delete", "--wait=false", "--ignore-not-found"].into_iter();
@@ -187,7 +192,7 @@ impl Pod {
 
     /// Whether the operator has ever seen the chain apply this validator's weights.
     pub(super) fn has_set_weights(&self) -> bool {
-        let watchdog = self.node.as_ref().and_then(|node| node.status.watchdog.as_ref());
+        let watchdog = self.workload.as_ref().and_then(|workload| workload.status.watchdog.as_ref());
         watchdog.is_some_and(|watchdog| watchdog.applied_block.is_some())
     }
 

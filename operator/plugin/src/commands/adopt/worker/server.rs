@@ -169,10 +169,10 @@ impl Server {
 
     /// Prints the last lines.
     pub(super) fn conclude(self, stage: Stage) -> Result<()> {
-        let (name, node) = (self.record.name(), &self.record.node);
+        let (name, workload) = (self.record.name(), &self.record.node);
         match (stage, self.error) {
             (Stage::Reverted, _) => {
-                say(&format!("{name} runs on this machine again. {node} is suspended, and keeps its volumes."));
+                say(&format!("{name} runs on this machine again. {workload} is suspended, and keeps its volumes."));
                 if let Some(failure) = &self.record.failure {
                     bail!("the migration was reverted: {failure}");
                 }
@@ -181,12 +181,12 @@ impl Server {
             (Stage::Migrated, _) if self.has_resumed => Ok(()),
             (Stage::Migrated, _) => verify::conclude(&self.record),
             (Stage::Starting | Stage::Started, _) if !self.missing.is_empty() => bail!(
-                "{node} does not work, but the migration is not reverted, because {name} cannot start: {}. \
+                "{workload} does not work, but the migration is not reverted, because {name} cannot start: {}. \
                  Put it back, and repeat the command",
                 self.missing.join(", and ")
             ),
             (_, Some(error)) if self.is_down => {
-                bail!("NEITHER {name} NOR {node} IS RUNNING: {error:#}. Correct the cause, and repeat the command")
+                bail!("NEITHER {name} NOR {workload} IS RUNNING: {error:#}. Correct the cause, and repeat the command")
             }
             (_, Some(error)) => {
                 bail!("{name} MAY NOT BE RUNNING: {error:#}. Correct the cause, and repeat the command")
@@ -201,7 +201,7 @@ impl Host for Server {
         let pod = self.pod.observe(stage);
         let mut is_overdue = false;
         if matches!(stage, Stage::Starting | Stage::Started) && pod != PodState::Working {
-            is_overdue = self.deadline.is_overdue(&self.kubectl, &mut self.record, self.pod.node.as_ref());
+            is_overdue = self.deadline.is_overdue(&self.kubectl, &mut self.record, self.pod.workload.as_ref());
         }
         self.missing.clear();
         if is_overdue || pod == PodState::Failing {

@@ -42,7 +42,7 @@ struct Model {
     /// What becomes of the pod: `Running` is a pod that stays silent.
     fate: PodState,
     old_fate: OldFate,
-    machine: Scores,
+    host: Scores,
     volume: Scores,
     /// The files that a return has replaced.
     saved: Scores,
@@ -72,7 +72,7 @@ impl Model {
             is_suspended: false,
             pod_age: None,
             old_fate: OldFate::Runs,
-            machine: [0].into(),
+            host: [0].into(),
             volume: Scores::new(),
             saved: Scores::new(),
             written: 1,
@@ -96,18 +96,18 @@ impl Model {
         let follows = self.random.random_bool(0.5);
         match self.pod_age {
             None if follows && self.is_gate_open && !self.is_suspended => {
-                self.check(self.has_pod_started || self.volume.is_superset(&self.machine), "the pod lacks scores");
+                self.check(self.has_pod_started || self.volume.is_superset(&self.host), "the pod lacks scores");
                 self.has_pod_started = true;
                 self.pod_age = Some(0);
             }
             Some(_) if follows && self.is_suspended => self.pod_age = None,
             age => self.pod_age = age.map(|age| age + 1),
         }
-        let places = [&self.machine, &self.volume, &self.saved];
+        let places = [&self.host, &self.volume, &self.saved];
         self.check((0..self.written).all(|score| places.iter().any(|place| place.contains(&score))), "data is lost");
         self.check(self.old != OldState::Running || self.pod_age.is_none(), "both copies run");
         if self.old == OldState::Running || self.pod_age.is_some() {
-            let files = if self.pod_age.is_some() { &mut self.volume } else { &mut self.machine };
+            let files = if self.pod_age.is_some() { &mut self.volume } else { &mut self.host };
             files.insert(self.written);
             self.written += 1;
         }
@@ -144,9 +144,9 @@ impl Model {
             }
             // `docker system prune` during the wait for weights.
             let is_waiting = worker.stage == Stage::Started && self.old == OldState::Stopped && !self.is_suspended;
-            if is_waiting && self.volume.is_superset(&self.machine) && self.has_fault() {
+            if is_waiting && self.volume.is_superset(&self.host) && self.has_fault() {
                 self.old = OldState::Removed;
-                self.machine.clear();
+                self.host.clear();
             }
         }
         self.check(false, "the worker does not end");
@@ -190,7 +190,7 @@ impl Host for Model {
             Action::StopOld if self.old == OldState::Removed => {}
             Action::StopOld => self.old = OldState::Stopped,
             Action::Copy => {
-                self.volume = self.machine.iter().copied().skip(fails.into()).collect();
+                self.volume = self.host.iter().copied().skip(fails.into()).collect();
                 self.in_memory.is_copied = !fails;
             }
             Action::StartPod => self.is_gate_open = true,
@@ -200,13 +200,12 @@ impl Host for Model {
                 self.wants_files = false;
             }
             Action::ReturnFiles => {
-                self.saved.append(&mut self.machine);
+                self.saved.append(&mut self.host);
                 // A return that fails has written all files but the newest.
-                self.machine = self.volume.iter().copied().rev().skip(fails.into()).chain([0]).collect();
+                self.host = self.volume.iter().copied().rev().skip(fails.into()).chain([0]).collect();
             }
             Action::StartOld => {
-                let has_files =
-                    self.machine.contains(&0) && (!self.wants_files || self.machine.is_superset(&self.volume));
+                let has_files = self.host.contains(&0) && (!self.wants_files || self.host.is_superset(&self.volume));
                 self.check(has_files, "the old validator lacks scores");
                 self.old = OldState::Running;
             }

@@ -11,7 +11,7 @@ use super::*;
 struct Nights {
     directory: Directory,
     backups: Backups,
-    node: Value,
+    workload: Value,
     count: i64,
     _root: TempDir,
 }
@@ -34,9 +34,9 @@ fn from_checkpoint(uid: &str) -> Found {
 impl Nights {
     fn after(first: &[Content]) -> Self {
         let root = tempfile::tempdir().unwrap();
-        let node = json!({ "kind": "Validator", "metadata": {}, "spec": {} });
+        let workload = json!({ "kind": "Validator", "metadata": {}, "spec": {} });
         let directory = Directory::create(root.path()).unwrap();
-        let mut nights = Self { directory, backups: Backups::default(), node, count: 0, _root: root };
+        let mut nights = Self { directory, backups: Backups::default(), workload, count: 0, _root: root };
         assert_eq!(nights.back_up(first), []);
         nights
     }
@@ -83,8 +83,8 @@ impl Nights {
         };
         let found =
             |(name, found, files): &Content| (name.to_string(), Found { has_data: !files.is_empty(), ..found.clone() });
-        let node = serde_json::from_value(self.node.clone()).unwrap();
-        keep_archives(&self.directory, &self.backups, &node, &volumes.iter().map(found).collect(), &mut saved);
+        let workload = serde_json::from_value(self.workload.clone()).unwrap();
+        keep_archives(&self.directory, &self.backups, &workload, &volumes.iter().map(found).collect(), &mut saved);
         let causes = saved.losses().map(|(_, loss)| loss.cause).collect();
         self.backups.add(saved);
         causes
@@ -132,7 +132,7 @@ fn takeover_restore_and_rename_are_no_losses() {
 fn excluded_files_are_no_loss_but_files_beside_them_are() {
     for (files, expected) in [(&["model/a", "model/b"][..], &[][..]), (&["model/a", "scores"], &[Cause::Emptied])] {
         let mut nights = Nights::after(&[("a", claim("old"), files)]);
-        nights.node["spec"]["state"] = json!({ "exclude": ["model/"] });
+        nights.workload["spec"]["state"] = json!({ "exclude": ["model/"] });
         assert_eq!(nights.back_up(&[("a", claim("old"), &[])]), expected);
     }
 }
@@ -151,7 +151,7 @@ fn archive_of_an_incomplete_backup_is_kept_but_never_replaces_the_complete_one()
 fn pvc_that_is_newer_than_a_backup_of_version_1_was_replaced_unless_that_backup_was_restored() {
     let after_version_1 = |created: i64, annotations: Value| {
         let mut nights = Nights::after(&[("a", Found::default(), SCORES)]);
-        nights.node["metadata"]["annotations"] = annotations;
+        nights.workload["metadata"]["annotations"] = annotations;
         nights.back_up(&[("a", Found { created: Timestamp::from_second(created).unwrap(), ..claim("uid") }, SCORES)])
     };
     assert_eq!(after_version_1(0, json!({})), []);

@@ -19,7 +19,7 @@ use crate::commands::import::{Args, Context, git};
 use crate::host::processes;
 
 /// Variables of the machine, of a login and of pm2. `*` stands for any text.
-const OF_MACHINE: &str = "_ _CE_* BASH* COLORTERM CONDA_* CUDA_HOME CUDA_VISIBLE_DEVICES DBUS_* DISPLAY DOCKER_HOST EDITOR HOME HOSTNAME \
+const OF_HOST: &str = "_ _CE_* BASH* COLORTERM CONDA_* CUDA_HOME CUDA_VISIBLE_DEVICES DBUS_* DISPLAY DOCKER_HOST EDITOR HOME HOSTNAME \
     INVOCATION_ID JOURNAL_STREAM KUBECONFIG LANG LANGUAGE LC_* LD_* LESS* LOGNAME LS_COLORS MAIL MOTD_SHOWN NODE_APP_INSTANCE NVM_* \
     OLDPWD PAGER PATH PM2_* PS1 PWD PYENV_* PYTHONHOME SHELL SHLVL SSH_AGENT_PID SSH_AUTH_SOCK SSH_CLIENT SSH_CONNECTION SSH_TTY STY \
     SUDO_* SYSTEMD_* TERM TERMCAP TERM_* TMPDIR TMUX* USER UV VIRTUAL_ENV* VSCODE_* XDG_* unique_id";
@@ -216,14 +216,14 @@ impl Process {
 
     fn add_variables(&self, service: &mut Service, context: &Context) {
         let (args, place) = (context.args, service.place.clone());
-        let (mut of_machine, mut of_shell) = (Vec::new(), Vec::new());
+        let (mut of_host, mut of_shell) = (Vec::new(), Vec::new());
         for (name, value) in &self.env {
             let is_set_by_flag = args.env.iter().any(|flag| flag.split('=').next() == Some(name));
             // pm2 adds an empty object with the name of the app.
             let Some(value) = scalar(value).filter(|_| *name != self.name && !is_set_by_flag) else { continue };
             let is_kept = args.keep_env.contains(name);
-            if !is_kept && (!is_name(name) || is_listed(OF_MACHINE, name) || is_listed(OF_PARENT, name)) {
-                of_machine.push(name.as_str());
+            if !is_kept && (!is_name(name) || is_listed(OF_HOST, name) || is_listed(OF_PARENT, name)) {
+                of_host.push(name.as_str());
             } else if !is_kept
                 && !context.is_running
                 && env::var(name).is_ok_and(|own| own == value)
@@ -236,7 +236,7 @@ impl Process {
             }
         }
         for (level, owner, names) in
-            [(Level::Notice, "the machine and pm2", of_machine), (Level::Warning, "your shell", of_shell)]
+            [(Level::Notice, "the machine and pm2", of_host), (Level::Warning, "your shell", of_shell)]
         {
             if !names.is_empty() {
                 let message = format!(

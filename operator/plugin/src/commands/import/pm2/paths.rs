@@ -24,7 +24,7 @@ pub(super) fn relocate(
     service: &mut Service,
     context: &Context,
 ) {
-    let is_on_machine = |path: &str| ["/home/", "/root/", "/Users/", "~"].iter().any(|home| path.starts_with(home));
+    let is_on_host = |path: &str| ["/home/", "/root/", "/Users/", "~"].iter().any(|home| path.starts_with(home));
     if let Some(program) = words.first_mut() {
         let path = program.reveal();
         if path.rsplit_once('/').is_some_and(|(_, name)| name.starts_with("python")) {
@@ -63,7 +63,7 @@ pub(super) fn relocate(
             *word = word.slice(prefix.chars().count()..word.0.len());
         }
         // A relative directory is one of the repository. An absolute one may exist in the image.
-        let is_kept = if context.repository.is_some() { !is_absolute } else { is_absolute && !is_on_machine(&prefix) };
+        let is_kept = if context.repository.is_some() { !is_absolute } else { is_absolute && !is_on_host(&prefix) };
         if is_kept {
             service.container["workingDir"] = json!(Path::new(WORK_TREE).join(directory.trim_start_matches("./")));
         } else {
@@ -73,7 +73,7 @@ pub(super) fn relocate(
     if words.iter().map(Text::reveal).any(|word| word.contains("bin/activate") || word.contains("conda activate")) {
         service.report.warn(&service.place, "the pod has its own environment: pass --command without `activate`");
     }
-    if words.iter().map(Text::reveal).any(|word| is_on_machine(&word) && !word.contains("wallets")) {
+    if words.iter().map(Text::reveal).any(|word| is_on_host(&word) && !word.contains("wallets")) {
         service
             .report
             .warn(&service.place, "the command has a path in a home directory: check that the container has it");

@@ -1,0 +1,114 @@
+//! Validators and Miners, as the commands read them.
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use crds::v1alpha1::{GROUP, WorkloadStatus};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::cluster::kubectl::{Kubectl, List};
+
+/// A Validator or a Miner.
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct Workload {
+    /// `Validator` or `Miner`.
+    pub(crate) kind: String,
+    pub(crate) metadata: ObjectMeta,
+    /// Untyped, so that the plugin also reads the specs of a newer release.
+    #[serde(default)]
+    pub(crate) spec: Value,
+    #[serde(default)]
+    pub(crate) status: WorkloadStatus,
+}
+
+impl Workload {
+    /// The nodes of the namespace, or of all namespaces. This takes two requests.
+    pub(crate) fn list(kubectl: &Kubectl, all_namespaces: bool) -> Result<Vec<Self>> {
+        let filter = format!("--all-namespaces={all_namespaces}");
+        match kubectl.get::<List<Self>>(&[&format!("validators.{GROUP},miners.{GROUP}"), &filter]) {
+            Ok(list) => Ok(list.items),
+            Err(error) if error.to_string().contains("doesn't have a resource type") => bail!(
+                "Mycelium is not installed in this cluster: install its charts, or select another cluster with --context"
+            ),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The node that the user has named: `NAME`, `validator/NAME` or `miner/NAME`.
+    pub(crate) fn find(kubectl: &Kubectl, text: &str) -> Result<Self> {
+        let (kind, name) = match text.split_once('/') {
+            None => (None, text),
+            Some(("validator" | "validators" | "val" | "validator.mycelium.network", name)) => {
+                (Some("Validator"), name)
+            }
+            Some(("miner" | "miners" | "miner.mycelium.network", name)) => (Some("Miner"), name),
+            Some((kind, _)) => {
+                bail!("`{kind}` in `{text}` is not a supported kind: use NAME, validator/NAME or miner/NAME")
+            }
+        };
+        let mut workloads = Self::list(kubectl, false)?;
+        workloads.retain(|workload| workload.name() == name && kind.is_none_or(|kind| kind == workload.kind));
+        if workloads.len() > 1 {
+            bail!("a Validator and a Miner have the name `{name}`: use validator/{name} or miner/{name}");
+        }
+        workloads.pop().ok_or_else(|| {
+            anyhow!("`{text}` is not in this namespace: `kubectl mycelium status -A` lists all validators and miners, and -n selects a namespace")
+        })
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        self.metadata.name.as_deref().unwrap_or_default()
+    }
+
+    pub(crate) fn namespace(&self) -> &str {
+        self.metadata.namespace.as_deref().unwrap_or_default()
+    }
+
+    /// `validator/NAME` or `miner/NAME`, which both kubectl and the plugin accept.
+    pub(crate) fn reference(&self) -> String {
+        format!("{}/{}", self.kind.to_lowercase(), self.name())
+    }
+
+    pub(crate) fn is_validator(&self) -> bool {
+        self.kind == "Validator"
+    }
+
+    /// Whether it has a volume for `spec.state`, which `spec.source` implies.
+    pub(crate) fn has_state(&self) -> bool {
+        self.spec["state"].is_object() || self.has_source()
+    }
+
+    pub(crate) fn has_source(&self) -> bool {
+        self.spec["source"].is_object()
+    }
+
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.spec["suspend"] == true
+    }
+
+    pub(crate) fn network(&self) -> &str {
+        self.spec["networkRef"]["name"].as_str().unwrap_or("default")
+    }
+
+    pub(crate) fn annotation(&self, name: &str) -> Option<&str> {
+        self.metadata.annotations.as_ref()?.get(name).map(String::as_str)
+    }
+
+    /// Name of the pod that runs the program.
+    pub(crate) fn pod(&self) -> Option<&str> {
+        self.status.pod.as_ref().map(|pod| pod.name.as_str())
+    }
+
+    /// Runs a command of `mycelium-sidecar` in that pod. `kubectl` has the node's namespace.
+    pub(crate) fn ask_sidecar<T: DeserializeOwned>(&self, kubectl: &Kubectl, args: &[&str]) -> Result<T> {
+        let pod = self.pod().context("the validator or miner has no pod, and only its sidecar has this data")?;
+        let text = kubectl.sidecar(pod, &[args, &["--output=json"]].concat())?;
+        serde_json::from_str(&text)
+            .with_context(|| format!("cannot read the output of `mycelium-sidecar {}`", args.join(" ")))
+    }
+
+    pub(crate) fn condition(&self, type_: &str) -> Option<&Condition> {
+        self.status.condition(type_)
+    }
+}

@@ -1,0 +1,393 @@
+//! Applies a plan, and writes the status.
+
+use std::fmt::Debug;
+use std::time::Duration;
+
+use crds::v1alpha1::conditions::reason;
+use crds::v1alpha1::{Validator, WorkloadStatus};
+use futures::future::join_all;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Pod, Service};
+use kube::ResourceExt as _;
+use kube::api::{Api, DeleteParams, Patch, PatchParams};
+use serde_json::json;
+use sidecar_util::http::SignerState;
+use tokio::time::Instant;
+
+use crate::clock;
+use crate::cluster::caches::Live;
+use crate::cluster::events::{EventMessage, POD_DELETED};
+use crate::cluster::stores::StoredWorkload;
+use crate::cluster::writes::{self, ignore_missing, refusal};
+use crate::context::Context;
+use crate::error::{ApiContext as _, Error};
+use crate::lifecycle::stored::{self, StoredState};
+use crate::lifecycle::{Report, Transition};
+use crate::model::replicas::Placement;
+use crate::model::workload::Workload;
+use crate::model::{kube_node, labels};
+use crate::probes::sidecars::PollResult;
+use crate::resources::record::Record;
+use crate::resources::service;
+use crate::rollout::decide::{Decision, DisruptionReason};
+use crate::workload::observe::Observed;
+use crate::workload::plan::Plan;
+use crate::workload::step::{ApplyPhase, Disruption, DisruptionMethod, Step};
+use crate::workload::{last_lines, taken_ports};
+
+/// The result of applying a plan.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Outcome {
+    /// The API server's message for an object that it refused as the spec asks for it.
+    pub(crate) rejected: Option<String>,
+    /// Why a pod or a Service waits for a port of the machine.
+    pub(crate) port_in_use: Option<String>,
+    /// Reason and message of why the running pod is not the one that the spec asks for.
+    pub(crate) behind: Option<(&'static str, String)>,
+    /// Reason and message of why the pod has not left a machine that is not available.
+    pub(crate) waits_for_kube_node: Option<(&'static str, String)>,
+    /// Whether the node waits for other nodes.
+    pub(crate) waits: bool,
+    /// Whether a write has outdated the observation, so that the node must be requeued at once.
+    pub(crate) requeue_now: bool,
+    /// Requeue delay for a step that has to wait.
+    pub(crate) requeue_after: Option<Duration>,
+    pub(crate) lifecycle: Box<Report>,
+    /// Events to publish.
+    pub(crate) messages: Vec<EventMessage>,
+}
+
+/// Applies the steps. A refused step does not stop the others: a volume that cannot grow must not cost the pod.
+pub(crate) async fn apply(
+    ctx: &Context,
+    workload: &Workload,
+    observed: &Observed,
+    plan: Plan,
+) -> Result<Outcome, Error> {
+    let Plan { requeue_after, lifecycle, waits_for_kube_node, .. } = plan;
+    let (rejected, behind) = (observed.config_problem.clone(), lifecycle.behind.clone());
+    let mut outcome = Outcome { rejected, behind, waits_for_kube_node, requeue_after, lifecycle, ..Outcome::default() };
+    if let StoredState::Unreadable(file) = &observed.history_state {
+        outcome.rejected = Some(format!(
+            "the operator cannot read `{file}` in the ConfigMap {}, so it neither updates nor rolls back: \
+             upgrade the operator, or remove that key",
+            Record::LastGood.name(&workload.key)
+        ));
+    }
+    if let Some((claim, hotkey)) = &plan.label_claim {
+        let patch = json!({ "metadata": { "labels": { labels::HOTKEY: hotkey.to_string() } } });
+        ctx.writer().patch_claim(&workload.key.namespace, claim, &patch).await?;
+    }
+
+    let mut steps = Vec::new();
+    for step in plan.steps {
+        match Box::pin(port_in_use(ctx, observed, &step)).await {
+            None => steps.push(step),
+            Some(message) => {
+                outcome.port_in_use = Some(message);
+                if let Step::CreatePod(_) = step
+                    && let Some(Step::Fallback(pod)) = steps.pop_if(|last| matches!(last, Step::Fallback(_)))
+                {
+                    steps.push(Step::CreatePod(pod));
+                }
+            }
+        }
+    }
+    for phase in [ApplyPhase::Objects, ApplyPhase::RoleBinding] {
+        let objects = steps.extract_if(.., |step| step.phase() == phase);
+        for written in join_all(objects.map(|step| apply_object(ctx, workload, observed, step))).await {
+            outcome.requeue_now |= unless_refused(written, &mut outcome)?.unwrap_or_default();
+        }
+    }
+    let mut fallback = None;
+    for step in steps {
+        match step {
+            Step::Fallback(pod) => fallback = Some(pod),
+            Step::Record(transition) => {
+                let written = record(ctx, workload, &transition).await;
+                if unless_refused(written, &mut outcome)? == Some(true) {
+                    outcome.messages.extend(transition.event);
+                    // A request for a disruption keeps its place until the next reconcile.
+                    return Ok(Outcome { requeue_now: true, waits: true, ..outcome });
+                }
+            }
+            step => {
+                let done = apply_step(ctx, workload, observed, step, &mut outcome).await;
+                if let (None, Some(pod)) = (unless_refused(done, &mut outcome)?, fallback.take()) {
+                    let done = apply_step(ctx, workload, observed, Step::CreatePod(pod), &mut outcome).await;
+                    unless_refused(done, &mut outcome)?;
+                }
+            }
+        }
+    }
+    Ok(outcome)
+}
+
+/// Why a step has to wait for a port. [`disrupt`] checks a pod that replaces another one.
+async fn port_in_use(ctx: &Context, observed: &Observed, step: &Step) -> Option<String> {
+    match step {
+        Step::CreatePod(pod) => taken_ports::of_pod(&ctx.caches, observed, pod).await,
+        Step::Service(desired) if service::is_of_axon(&desired.name_any()) => {
+            taken_ports::of_service(&ctx.caches, observed.axon_service.as_ref(), desired).await
+        }
+        _ => None,
+    }
+}
+
+/// Stores the history, and returns whether that needed a write.
+async fn record(ctx: &Context, workload: &Workload, transition: &Transition) -> Result<bool, Error> {
+    let mut is_written = false;
+    for config_map in stored::config_maps(workload, &transition.history) {
+        is_written |= ctx.writer().apply_if_needed(&workload.key.namespace, config_map).await?;
+    }
+    Ok(is_written)
+}
+
+/// A quota or a policy can refuse the download pod. That must not block all changes, so the next pod then pulls its own images.
+async fn start_download(ctx: &Context, workload: &Workload, pod: &Pod, outcome: &mut Outcome) -> Result<(), Error> {
+    let Err(error) = ctx.writer().create_pod(&workload.key.namespace, pod).await else { return Ok(()) };
+    let message = refusal(&error).ok_or(error)?;
+    let text = format!(
+        "the pod is stopped before the new images and git commit are downloaded, because the download pod was rejected: {message}"
+    );
+    outcome.messages.push(EventMessage::warning("DownloadRefused", text));
+    outcome.requeue_now = true;
+    let annotations = json!({ labels::DOWNLOAD_REFUSED: pod.annotations().get(labels::DOWNLOAD) });
+    ctx.writer().patch_pod(&workload.key, &json!({ "metadata": { "annotations": annotations } })).await
+}
+
+fn unless_refused<T>(result: Result<T, Error>, outcome: &mut Outcome) -> Result<Option<T>, Error> {
+    result.map(Some).or_else(|error| match refusal(&error) {
+        Some(message) => {
+            outcome.rejected.get_or_insert(message);
+            Ok(None)
+        }
+        None => Err(error),
+    })
+}
+
+/// Applies the object of a step, and returns whether that needed a write.
+async fn apply_object(ctx: &Context, workload: &Workload, observed: &Observed, step: Step) -> Result<bool, Error> {
+    let namespace = workload.key.namespace.as_str();
+    match step {
+        Step::ServiceAccount(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
+        Step::Role(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
+        Step::Service(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
+        Step::Claim(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
+        Step::Settings(desired) | Step::Variables(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
+        Step::RoleBinding(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
+        // Sidecars write into their Leases all the time, so Leases are not watched. One that is missing stops its sidecar.
+        Step::Lease(desired) if observed.pod.is_none() || misses_lease(&observed.sidecar) => {
+            // The hotkey may have been another node's. The reservation says whose it is now.
+            let adopt = |live: &mut Live| live.controller = None;
+            Ok(ctx.writer().apply_unseen(namespace, *desired, adopt).await?.is_some())
+        }
+        _ => Ok(false),
+    }
+}
+
+fn misses_lease(sidecar: &PollResult) -> bool {
+    let signer = sidecar.body().and_then(|body| body.signer.as_ref());
+    signer.is_some_and(|signer| signer.state == SignerState::Unreachable)
+}
+
+async fn apply_step(
+    ctx: &Context,
+    workload: &Workload,
+    observed: &Observed,
+    step: Step,
+    outcome: &mut Outcome,
+) -> Result<(), Error> {
+    let namespace = workload.key.namespace.as_str();
+    match step {
+        Step::Release { name, uid } => ctx.writer().delete_reservation(&name, uid).await?,
+        Step::Reserve(reservation) => {
+            ctx.writer().reserve(&reservation).await?;
+            outcome.requeue_now = true;
+        }
+        Step::CreatePod(desired) => {
+            ctx.writer().create_pod(namespace, &desired).await?;
+            outcome.requeue_now = true;
+            outcome.messages.push(EventMessage::normal("PodCreated", format!("created pod {}", desired.name_any())));
+        }
+        Step::PatchPod(patch) => ctx.writer().patch_pod(&workload.key, &patch).await?,
+        Step::PatchNamedPod(name, patch) => ctx.writer().patch_pod_named(namespace, &name, &patch).await?,
+        Step::PullImages(name, patch) => ctx.writer().add_ephemeral_containers(namespace, &name, &patch).await?,
+        Step::PatchClaim(name, patch) => {
+            ctx.writer().patch_claim(namespace, &name, &patch).await?;
+            outcome.requeue_now = true;
+        }
+        Step::FailOver { lease, successor } => fail_over(ctx, workload, observed, lease, successor, outcome).await?,
+        Step::Activate(replica) => activate(ctx, workload, replica, outcome).await?,
+        Step::RemovePod { pod, force, why } => {
+            ctx.writer().delete_pod_with(&pod, force.then_some(0)).await?;
+            outcome.messages.push(EventMessage::normal("PodRemoved", format!("deleted pod {}: {why}", pod.name_any())));
+        }
+        Step::DeletePod(why) => {
+            if let Some(live) = &observed.pod {
+                let life =
+                    clock::now().duration_since(live.creation_timestamp().map_or(Timestamp::UNIX_EPOCH, |time| time.0));
+                let life = Duration::try_from(life).unwrap_or_default();
+                let wait = ctx.ended_pods.wait(&workload.key, live.uid(), life, Instant::now());
+                if !wait.is_zero() {
+                    outcome.requeue_after = Some(wait);
+                    return Ok(());
+                }
+                Box::pin(last_lines::keep(ctx, workload, live, &outcome.lifecycle)).await;
+                ctx.writer().delete_pod(live).await?;
+                outcome
+                    .messages
+                    .push(EventMessage::normal(POD_DELETED, format!("deleted pod {}: {why}", live.name_any())));
+            }
+        }
+        Step::Disrupt(disruption) => disrupt(ctx, workload, observed, *disruption, outcome).await?,
+        Step::Download(pod) => start_download(ctx, workload, &pod, outcome).await?,
+        Step::DeleteService(name) => {
+            let api: Api<Service> = Api::namespaced(ctx.client.clone(), namespace);
+            ignore_missing(api.delete(&name, &DeleteParams::default()).await)
+                .during(|| format!("delete Service {namespace}/{name}"))?;
+        }
+        // `apply` handles these.
+        Step::ServiceAccount(_)
+        | Step::Role(_)
+        | Step::RoleBinding(_)
+        | Step::Service(_)
+        | Step::Claim(_)
+        | Step::Settings(_)
+        | Step::Record(_)
+        | Step::Fallback(_)
+        | Step::Variables(_)
+        | Step::Lease(_) => {}
+    }
+    Ok(())
+}
+
+async fn fail_over(
+    ctx: &Context,
+    workload: &Workload,
+    observed: &Observed,
+    lease: Option<(String, String)>,
+    successor: Option<u8>,
+    outcome: &mut Outcome,
+) -> Result<(), Error> {
+    let Some(live) = &observed.pod else { return Ok(()) };
+    // The deletion triggers the next reconcile. This one is for a Lease that has changed.
+    outcome.requeue_after = Some(Placement::LEASE_RECHECK);
+    if let Some((name, version)) = lease {
+        let released = ctx.writer().release_lease(&workload.key.namespace, &name, &version).await?;
+        let Some(version) = released else { return Ok(()) };
+        ctx.leases.note_release(&workload.key, version);
+    }
+    if let Some(replica) = successor {
+        activate(ctx, workload, replica, outcome).await?;
+    }
+    ctx.writer().delete_pod_with(live, Some(0)).await?;
+    let kube_node = kube_node::name_of(live).unwrap_or_default();
+    let text =
+        format!("removed pod {}: its signing Lease has expired, and `{kube_node}` does not respond", live.name_any());
+    outcome.messages.push(EventMessage::warning("FailedOver", text));
+    Ok(())
+}
+
+async fn activate(ctx: &Context, workload: &Workload, replica: u8, outcome: &mut Outcome) -> Result<(), Error> {
+    let api: Api<Validator> = Api::namespaced(ctx.client.clone(), &workload.key.namespace);
+    let patch =
+        json!({ "metadata": { "uid": workload.uid, "annotations": { labels::ACTIVE_REPLICA: replica.to_string() } } });
+    let patched = api.patch(&workload.key.name, &PatchParams::default(), &Patch::Merge(&patch)).await;
+    ctx.stores.validators.put(patched.during(|| format!("record the active replica of {}", workload.key))?);
+    ctx.triggers.network(&workload.spec.network);
+    outcome.messages.push(EventMessage::normal("Promoted", format!("replica {replica} is now active")));
+    outcome.requeue_now = true;
+    Ok(())
+}
+
+/// Takes a pod down, or its sidecar, when the API server accepts what follows and the other nodes can do without this one.
+async fn disrupt(
+    ctx: &Context,
+    workload: &Workload,
+    observed: &Observed,
+    disruption: Disruption,
+    outcome: &mut Outcome,
+) -> Result<(), Error> {
+    let Some(live) = &observed.pod else { return Ok(()) };
+    let Disruption { reason: cause, revision, method } = disruption;
+    if let DisruptionMethod::ReplacePod { pod, reserve } = &method {
+        if let Some(message) = Box::pin(taken_ports::of_pod(&ctx.caches, observed, pod)).await {
+            ctx.dry_runs.refuse(&workload.key, pod, message.clone());
+            outcome.port_in_use = Some(message);
+            return Ok(());
+        }
+        if let Some(message) = ctx.dry_runs.refusal(&ctx.client, live, pod).await? {
+            outcome.rejected.get_or_insert(message);
+            return Ok(());
+        }
+        // With the next hotkey reserved, the validator starts to leave the group. A refused pod must not cost it its vote.
+        if !reserve.is_empty() {
+            for step in reserve {
+                Box::pin(apply_step(ctx, workload, observed, step.clone(), outcome)).await?;
+            }
+            outcome.behind =
+                Some((reason::LEAVING_GROUP, "the pod keeps running until the new hotkey is reserved".into()));
+            return Ok(());
+        }
+    }
+    if let Decision::Wait { reason, message } = ctx.rollout().request(&workload.key, cause, revision, clock::now()) {
+        outcome.behind = Some((reason, message));
+        outcome.waits = true;
+        return Ok(());
+    }
+    if let DisruptionMethod::RestartSidecar(patch) = &method {
+        outcome.messages.push(EventMessage::normal("SidecarUpdated", "restarting the sidecar with a new image".into()));
+        return ctx.writer().patch_pod(&workload.key, patch).await;
+    }
+    if let DisruptionMethod::StopStandby(pod) = method {
+        let step = Step::RemovePod { pod, force: false, why: "the active pod has changed" };
+        return Box::pin(apply_step(ctx, workload, observed, step, outcome)).await;
+    }
+    if cause.follows_a_fault() {
+        Box::pin(last_lines::keep(ctx, workload, live, &outcome.lifecycle)).await;
+    }
+    ctx.writer().delete_pod(live).await?;
+    let why = match cause {
+        DisruptionReason::Replica => "switching over to another replica's volumes",
+        DisruptionReason::Suspend => "the resource is suspended",
+        DisruptionReason::Delete => "the resource is being deleted",
+        DisruptionReason::Repair => {
+            "the sidecar cannot sign, because its token, its hotkey or its Lease is out of date"
+        }
+        DisruptionReason::Hotkey => "the hotkey has changed",
+        DisruptionReason::Rollback => "it does not work, so the operator is rolling back to the last working pod",
+        DisruptionReason::Return => "the rollback did not help, so the operator is restoring the newest revision",
+        DisruptionReason::Reinstall => "its git commit crashed, and will be retried in a clean environment",
+        DisruptionReason::Stalled if workload.serves_axon() => "it has not served for watchdog.restartAfterSeconds",
+        DisruptionReason::Stalled => {
+            "it did not set weights by the deadline of watchdog.restartAfterEpochs or restartBeforeCutoff"
+        }
+        DisruptionReason::Registered => "its hotkey was registered again, which subnet code only detects at startup",
+        DisruptionReason::Release => "updating to a new release",
+        DisruptionReason::Edit => "the spec has changed",
+        DisruptionReason::Restart => "a user requested a restart",
+        DisruptionReason::Upgrade => "the Network's settings have changed",
+    };
+    outcome.messages.push(EventMessage::normal(POD_DELETED, format!("deleted pod {}: {why}", live.name_any())));
+    Ok(())
+}
+
+pub(crate) async fn write_status<N: StoredWorkload>(
+    ctx: &Context,
+    workload: &Workload,
+    status: &WorkloadStatus,
+) -> Result<(), Error> {
+    let api: Api<N> = Api::namespaced(ctx.client.clone(), &workload.key.namespace);
+    let patch = json!({
+        "apiVersion": N::api_version(&()),
+        "kind": N::kind(&()),
+        "status": status,
+    });
+    let params = writes::params(labels::FIELD_MANAGER);
+    let response = api.patch_status(&workload.key.name, &params, &Patch::Apply(&patch)).await;
+    let response = response.map(|workload| N::watched(&ctx.stores).put(workload));
+    // The status of the Network aggregates its nodes.
+    ctx.triggers.network(&workload.spec.network);
+    ignore_missing(response).during(|| format!("write status of {}", workload.key))
+}

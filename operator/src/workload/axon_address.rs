@@ -1,0 +1,198 @@
+//! The address at which peers reach the axon of a node. Pure.
+
+use std::net::{IpAddr, SocketAddr};
+
+use crds::v1alpha1::{AxonExposure, AxonSpec, Network, WalletMode};
+use k8s_openapi::api::core::v1::{Node, Pod, Service};
+use sidecar_util::check_public_ip;
+use sidecar_util::config::AxonCorrection;
+
+use crate::model::workload::WorkloadSpec;
+
+/// Whether the address is that of the machine that runs the pod.
+pub(crate) fn is_of_kube_node(axon: &AxonSpec) -> bool {
+    axon.publish && axon.address.is_none() && matches!(axon.exposure, AxonExposure::NodePort | AxonExposure::HostPort)
+}
+
+/// Finds and checks the address.
+///
+/// # Errors
+/// Why there is no such address yet.
+pub(crate) fn find(
+    axon: &AxonSpec,
+    network: &Network,
+    service: Option<&Service>,
+    pod: Option<&Pod>,
+    kube_node: Option<&Node>,
+) -> Result<SocketAddr, String> {
+    let allow_private = network.spec.allows_private_addresses();
+    let waits = |what: &str| format!("axon.publish: {what}");
+    let spec = service.and_then(|service| service.spec.as_ref());
+    let of_kube_node = || {
+        kube_node_ip(pod, kube_node, allow_private)
+            .ok_or_else(|| waits("the pod is not scheduled on a Kubernetes node yet"))
+    };
+    let ip = match axon.exposure {
+        AxonExposure::None => return Err(waits("the axon is not exposed")),
+        exposure if exposure == AxonExposure::Static || axon.address.is_some() => {
+            let address = axon.address.as_deref().and_then(|address| address.parse().ok());
+            address.ok_or_else(|| waits("axon.address is not an IP address"))?
+        }
+        AxonExposure::ClusterIP => {
+            let address = spec.and_then(|spec| spec.cluster_ip.as_ref()?.parse().ok());
+            address.ok_or_else(|| waits("the Service has no address yet"))?
+        }
+        AxonExposure::Static | AxonExposure::LoadBalancer => {
+            let status = service.and_then(|service| service.status.as_ref()?.load_balancer.as_ref()?.ingress.as_ref());
+            let entry = status.and_then(|entries| entries.first());
+            let entry = entry.ok_or_else(|| waits("the load balancer has no address yet"))?;
+            let address = entry.ip.as_ref().and_then(|ip| ip.parse().ok());
+            let name = entry.hostname.as_deref().unwrap_or_default();
+            let only_name = || {
+                waits(&format!(
+                    "the load balancer has only a name (`{name}`), but the chain stores IP addresses: \
+                     give the load balancer a fixed IP address with axon.serviceAnnotations, and enter it in axon.address"
+                ))
+            };
+            address.ok_or_else(only_name)?
+        }
+        AxonExposure::HostPort | AxonExposure::NodePort => of_kube_node()?,
+    };
+    let ip = check_public_ip("axon.publish", ip, allow_private).map_err(|error| error.to_string())?;
+    Ok(SocketAddr::new(ip, outer_port(axon, service).ok_or_else(|| waits("the Service has no port yet"))?))
+}
+
+/// The port that peers connect to.
+pub(crate) fn outer_port(axon: &AxonSpec, service: Option<&Service>) -> Option<u16> {
+    let port = match (axon.external_port, axon.exposure) {
+        (Some(port), _) => port,
+        (None, AxonExposure::NodePort) => {
+            service.and_then(|service| service.spec.as_ref()?.ports.as_ref()?.first()?.node_port).or(axon.node_port)?
+        }
+        (None, _) => axon.port,
+    };
+    port.try_into().ok()
+}
+
+/// What the sidecar changes in the address that a program publishes itself. The program knows only the port at which it listens.
+pub(crate) fn correction(
+    spec: &WorkloadSpec,
+    network: Option<&Network>,
+    service: Option<&Service>,
+    pod: Option<&Pod>,
+) -> AxonCorrection {
+    let axon = &spec.axon;
+    let submits = spec.wallet.as_ref().is_some_and(|wallet| wallet.mode == WalletMode::Sidecar);
+    if !submits || axon.publish || axon.exposure == AxonExposure::None {
+        return AxonCorrection::default();
+    }
+    // `Static` requires an address, also from a program that publishes a placeholder on purpose.
+    let is_chosen = !matches!(axon.exposure, AxonExposure::Static | AxonExposure::LoadBalancer);
+    let mut ip = axon.address.as_deref().and_then(|address| address.parse().ok());
+    // With private addresses, the hook gives a program the address of its pod, at which no node port is open.
+    let is_private = network.is_some_and(|network| network.spec.allows_private_addresses());
+    if ip.is_none() && axon.exposure == AxonExposure::NodePort && is_private {
+        ip = kube_node_ip(pod, None, true);
+    }
+    let ports = u16::try_from(axon.program_port()).ok().zip(outer_port(axon, service));
+    AxonCorrection { ip: if is_chosen { ip } else { None }, ports: ports.filter(|(inner, outer)| inner != outer) }
+}
+
+/// The public address of a machine. In a Network with private addresses, its internal address will do.
+fn kube_node_ip(pod: Option<&Pod>, kube_node: Option<&Node>, allow_private: bool) -> Option<IpAddr> {
+    let addresses = kube_node.and_then(|kube_node| kube_node.status.as_ref()?.addresses.as_ref());
+    let of_type = |wanted: &str| {
+        let mut addresses = addresses.into_iter().flatten().filter(|address| address.type_ == wanted);
+        addresses.find_map(|address| address.address.parse().ok())
+    };
+    // A machine with a public address of its own has no other one.
+    let internal = || of_type("InternalIP").or_else(|| pod?.status.as_ref()?.host_ip.as_ref()?.parse().ok());
+    if allow_private { internal() } else { of_type("ExternalIP").or_else(internal) }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::fixtures::{network, validator};
+
+    #[expect(clippy::unwrap_in_result, reason = "the result is that of the tested function")]
+    fn find_for(axon: Value, service: Value, public: bool) -> Result<SocketAddr, String> {
+        let mut network = network();
+        network.spec.allow_private_addresses = !public;
+        let kube_node = json!({ "metadata": {}, "status": { "addresses": [
+            { "type": "InternalIP", "address": "10.0.0.5" },
+            { "type": "ExternalIP", "address": "198.51.100.5" },
+            { "type": "ExternalIP", "address": "8.8.4.4" },
+        ] } });
+        let mut kube_node: Node = serde_json::from_value(kube_node).unwrap();
+        kube_node.status.as_mut().unwrap().addresses.as_mut().unwrap().remove(1);
+        let service: Service = serde_json::from_value(service).unwrap();
+        find(&serde_json::from_value(axon).unwrap(), &network, Some(&service), None, Some(&kube_node))
+    }
+
+    #[test]
+    fn each_exposure_has_its_address() {
+        let check = |axon: Value, service: Value, public: bool, expected: &str| {
+            assert_eq!(find_for(axon.clone(), service, public), Ok(expected.parse().unwrap()), "{axon}");
+        };
+        let service = json!({
+            "spec": { "clusterIP": "10.96.0.9", "ports": [{ "port": 8091, "nodePort": 30500 }] },
+            "status": { "loadBalancer": { "ingress": [{ "ip": "8.8.8.8" }] } },
+        });
+        let fixed = json!({ "exposure": "Static", "address": "8.8.8.9", "port": 80 });
+        check(fixed, json!({}), true, "8.8.8.9:80");
+        check(json!({ "exposure": "LoadBalancer" }), service.clone(), true, "8.8.8.8:8091");
+        let named = json!({ "status": { "loadBalancer": { "ingress": [{ "hostname": "lb.example" }] } } });
+        check(json!({ "exposure": "LoadBalancer", "address": "8.8.8.7" }), named, true, "8.8.8.7:8091");
+        check(json!({ "exposure": "NodePort" }), service.clone(), true, "8.8.4.4:30500");
+        check(json!({ "exposure": "NodePort", "address": "8.8.8.7" }), service.clone(), true, "8.8.8.7:30500");
+        check(
+            json!({ "exposure": "HostPort", "address": "8.8.8.7", "externalPort": 40123 }),
+            json!({}),
+            true,
+            "8.8.8.7:40123",
+        );
+        check(json!({ "exposure": "HostPort" }), json!({}), true, "8.8.4.4:8091");
+        check(json!({ "exposure": "HostPort" }), json!({}), false, "10.0.0.5:8091");
+        check(json!({ "exposure": "ClusterIP" }), service, false, "10.96.0.9:8091");
+    }
+
+    #[test]
+    fn a_program_gets_only_the_corrections_that_the_spec_asks_for() {
+        let service =
+            serde_json::from_value(json!({ "spec": { "ports": [{ "port": 8091, "nodePort": 30500 }] } })).unwrap();
+        for (axon, expected) in [
+            (json!({ "exposure": "NodePort" }), json!({ "ports": [8091, 30500] })),
+            (json!({ "exposure": "HostPort", "address": "8.8.8.7" }), json!({ "ip": "8.8.8.7" })),
+            (json!({ "exposure": "HostPort" }), json!({})),
+            (json!({ "exposure": "Static", "address": "8.8.8.7" }), json!({})),
+        ] {
+            let workload = validator(|value| (value["spec"]["axon"], value["spec"]["wallet"]) = (axon, json!({})));
+            assert_eq!(json!(correction(&workload.spec, None, Some(&service), None)), expected);
+        }
+
+        let mut network = network();
+        network.spec.allow_private_addresses = true;
+        let pod = json!({ "status": { "hostIP": "10.0.0.5" } });
+        let axon = json!({ "exposure": "NodePort" });
+        let workload = validator(|value| (value["spec"]["axon"], value["spec"]["wallet"]) = (axon, json!({})));
+        let found =
+            correction(&workload.spec, Some(&network), Some(&service), Some(&serde_json::from_value(pod).unwrap()));
+        assert_eq!(json!(found), json!({ "ip": "10.0.0.5", "ports": [8091, 30500] }));
+    }
+
+    #[test]
+    fn an_address_that_peers_cannot_use_is_not_published() {
+        let refused = |axon: Value, service: Value, part: &str| {
+            let error = find_for(axon, service, true).unwrap_err();
+            assert!(error.starts_with("axon.publish") && error.contains(part), "{error}");
+        };
+        let service = json!({ "spec": { "clusterIP": "10.96.0.9" } });
+        refused(json!({ "exposure": "ClusterIP" }), service, "`10.96.0.9` is not a public address");
+        let named = json!({ "status": { "loadBalancer": { "ingress": [{ "hostname": "lb.example" }] } } });
+        refused(json!({ "exposure": "LoadBalancer" }), named, "has only a name (`lb.example`)");
+        refused(json!({ "exposure": "LoadBalancer" }), json!({}), "no address yet");
+    }
+}

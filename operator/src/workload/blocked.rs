@@ -1,0 +1,52 @@
+//! Why the spec of a node cannot be applied. Pure.
+
+use crds::v1alpha1::ReservationHolder;
+use crds::v1alpha1::conditions::reason;
+
+use crate::model::workload::Workload;
+use crate::workload::observe::{Observed, Reservation};
+use crate::workload::spec_check::spec_problem;
+
+/// Why a node gets no pod, or keeps the one it has as it is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum BlockedReason {
+    /// The spec, or what it refers to, must be corrected.
+    Invalid { reason: &'static str, message: String },
+    /// The chain is not known yet, so the hotkey cannot be reserved on it.
+    WaitingForChain,
+    /// Another resource runs the hotkey.
+    Taken(ReservationHolder),
+    /// Asked for by `spec.suspend`.
+    Suspended,
+    /// Asked for by `spec.paused`.
+    Paused,
+}
+
+/// Why a node is blocked, if it is. The first reason found is the one to correct first.
+pub(crate) fn blocked_reason(workload: &Workload, observed: &Observed) -> Option<BlockedReason> {
+    let Some(network) = observed.network.as_deref() else {
+        let name = &workload.spec.network;
+        if let Some(problem) = &observed.network_problem {
+            let message = format!("networkRef.name: Network `{name}` cannot be read: {problem}: correct the Network");
+            return Some(BlockedReason::Invalid { reason: reason::NETWORK_UNREADABLE, message });
+        }
+        let message =
+            format!("networkRef.name: Network `{name}` does not exist: create the Network, or name an existing one");
+        return Some(BlockedReason::Invalid { reason: reason::NETWORK_NOT_FOUND, message });
+    };
+    if let Some(message) = spec_problem(workload, network) {
+        return Some(BlockedReason::Invalid { reason: reason::INVALID_FIELD, message });
+    }
+    if let Some(Err(problem)) = &observed.hotkey {
+        let (reason, message) = problem.explain(&workload.key.namespace);
+        return Some(BlockedReason::Invalid { reason, message });
+    }
+    match &observed.reservation {
+        Reservation::Unknown => Some(BlockedReason::WaitingForChain),
+        _ if workload.spec.paused => Some(BlockedReason::Paused),
+        // Two nodes can exchange their hotkeys: a suspended one releases its own.
+        _ if workload.spec.suspend => Some(BlockedReason::Suspended),
+        Reservation::Taken(holder) => Some(BlockedReason::Taken(holder.clone())),
+        Reservation::Free | Reservation::Abandoned { .. } | Reservation::Held => None,
+    }
+}

@@ -1,0 +1,223 @@
+//! The finalizer of a node: the pod is gone before the hotkey is released.
+
+use std::time::Duration;
+
+use crds::v1alpha1::{HotkeyReservation, StorageRetention};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kube::api::{Api, ListParams, Patch, PatchParams};
+use kube::{Resource as _, ResourceExt as _};
+use serde_json::json;
+use sidecar_util::{Hotkey, MemberId};
+
+use crate::clock;
+use crate::cluster::events::{self, EventMessage};
+use crate::cluster::stores::{Guarded, StoredWorkload};
+use crate::cluster::writes::{self, ignore_missing};
+use crate::context::Context;
+use crate::error::{ApiContext as _, Error, chain};
+use crate::model::revision::SharedRevision;
+use crate::model::workload::{Kind, Workload, WorkloadKey, WorkloadResource};
+use crate::model::{kube_node, labels, pod_health};
+use crate::resources::pod::config_version_of;
+use crate::resources::standby;
+use crate::rollout::decide::{Decision, DisruptionReason, PodState};
+use crate::rollout::disruptions::Report;
+use crate::workload::apply::write_status;
+use crate::workload::observe::{is_gone, sidecar_address};
+use crate::workload::status;
+
+/// Requeue delay while the pod terminates, in case the watch misses its deletion.
+const POD_GONE_RECHECK: Duration = Duration::from_secs(5);
+/// Interval of the search for reservations whose nodes are gone.
+const ABANDONED_INTERVAL: Duration = Duration::from_mins(10);
+/// Requeue delay while the group still needs the node.
+const LEAVE_RECHECK: Duration = Duration::from_secs(2);
+
+/// Holds the node back from deletion until [`finalize`] is through.
+pub(crate) async fn add_finalizer<N: StoredWorkload>(ctx: &Context, workload: &Workload) -> Result<(), Error> {
+    let api: Api<N> = Api::namespaced(ctx.client.clone(), &workload.key.namespace);
+    let patch = json!({
+        "apiVersion": N::api_version(&()),
+        "kind": N::kind(&()),
+        // With its uid the patch only matches this object, never a later one of the same name.
+        "metadata": { "uid": workload.uid, "finalizers": [labels::FINALIZER] },
+    });
+    // A manager of its own, so that the other patches of the operator do not take the finalizer back.
+    let params = writes::params(&format!("{}-finalizer", labels::FIELD_MANAGER));
+    let response = api.patch(&workload.key.name, &params, &Patch::Apply(&patch)).await;
+    // A node that is gone is an error here, so that it gets no pod.
+    response
+        .map(|workload| N::watched(&ctx.stores).put(workload))
+        .during(|| format!("add the finalizer of {}", workload.key))
+}
+
+/// Removes the pod, sees it gone, frees the hotkey, and lets the node go. The volume stays unless it is owned by the node.
+///
+/// All of this works from metadata, because a node whose spec cannot be read must still be deletable.
+#[tracing::instrument(skip_all, fields(node = workload.name_any()))]
+pub(crate) async fn finalize<N: StoredWorkload>(
+    ctx: &Context,
+    workload: &Guarded<N>,
+) -> Result<Option<Duration>, Error> {
+    let Some(position) = workload.finalizers().iter().position(|finalizer| finalizer == labels::FINALIZER) else {
+        return Ok(None);
+    };
+    if let Ok(workload) = &workload.0 {
+        // The status of the Network aggregates its nodes.
+        ctx.triggers.network(workload.network());
+    }
+    let key =
+        WorkloadKey { kind: N::KIND, namespace: workload.namespace().unwrap_or_default(), name: workload.name_any() };
+    let pods: Api<Pod> = Api::namespaced(ctx.client.clone(), &key.namespace);
+    let name = key.object_name();
+    if let Some(pod) = pods.get_opt(&name).await.during(|| format!("get Pod {}/{name}", key.namespace))? {
+        const TERMINATING: &str = "the pod is terminating";
+        if pod.metadata.deletion_timestamp.is_some() {
+            report(ctx, workload, TERMINATING).await?;
+            return Ok(Some(POD_GONE_RECHECK));
+        }
+        // The sidecar hands over and leaves the group as soon as it reads that it is no member any more.
+        ctx.sidecars.locate(&key, sidecar_address(&pod));
+        let file = workload.0.as_ref().ok().and_then(|workload| ctx.config_version(workload.network(), &key)?.ok());
+        let standbys = (0..=MemberId::REPLICA_MAX).filter(|_| N::KIND == Kind::Validator);
+        let standbys = standbys.filter_map(|number| ctx.caches.pods.get(&key.namespace, &standby::name(&key, number)));
+        for member in standbys.map(|standby| standby.read()).chain([pod.clone()]) {
+            if file.is_some() && file.as_deref() != config_version_of(&member) {
+                let patch = json!({ "metadata": { "annotations": { labels::CONFIG_VERSION: file } } });
+                ctx.writer().patch_pod_named(&key.namespace, &member.name_any(), &patch).await?;
+            }
+        }
+        if let Decision::Wait { reason, message } = request_deletion(ctx, &key, workload.0.as_ref().ok(), &pod) {
+            report(ctx, workload, &format!("the pod is still running: {message}")).await?;
+            events::publish(&ctx.recorder, &workload.object_ref(&()), &[EventMessage::normal(reason, message)]).await;
+            return Ok(Some(LEAVE_RECHECK));
+        }
+        report(ctx, workload, TERMINATING).await?;
+        ctx.writer().delete_pod(&pod).await?;
+        ctx.sidecars.locate(&key, None);
+        return Ok(Some(POD_GONE_RECHECK));
+    }
+    ctx.sidecars.locate(&key, None);
+    ctx.disruptions.forget(&key);
+    ctx.dry_runs.forget(&key);
+    ctx.hotkeys.forget(&key);
+    ctx.leases.forget(&key);
+    ctx.ended_pods.forget(&key);
+    if let Ok(workload) = &workload.0
+        && workload.workload_spec().storage.retention == StorageRetention::Retain
+    {
+        keep_claims(ctx, &key).await?;
+    }
+    release(ctx, &key, &workload.uid().unwrap_or_default()).await?;
+    remove_finalizer(ctx, workload, position).await?;
+    tracing::info!("hotkey released, node deleted");
+    Ok(None)
+}
+
+/// Writes into the status how far the deletion is.
+async fn report<N: StoredWorkload>(ctx: &Context, workload: &Guarded<N>, progress: &str) -> Result<(), Error> {
+    let Ok(workload) = &workload.0 else { return Ok(()) };
+    let workload = workload.to_object();
+    let status = status::deleting(&workload, progress, clock::now());
+    if status == workload.status { Ok(()) } else { write_status::<N>(ctx, &workload, &status).await }
+}
+
+/// A group may need the validator until another one has its vote.
+fn request_deletion<N: WorkloadResource>(
+    ctx: &Context,
+    key: &WorkloadKey,
+    workload: Option<&N>,
+    pod: &Pod,
+) -> Decision {
+    let now = clock::now();
+    let ready = pod_health::is_ready(pod);
+    let hotkey = workload.and_then(|workload| workload.workload_status()?.hotkey.as_ref()?.parse::<Hotkey>().ok());
+    let report = Report {
+        network: workload.map(WorkloadResource::network).unwrap_or_default().to_owned(),
+        hotkey,
+        pod: if ready { PodState::Ready } else { PodState::Down },
+        ready_since: pod_health::since(pod).filter(|_| ready),
+        is_idle: false,
+        cordoned: kube_node::name_of(pod).is_some_and(|name| ctx.caches.kube_node(name).is_cordoned),
+        standbys: Vec::new(),
+    };
+    ctx.disruptions.report(key, report, now);
+    ctx.rollout().request(key, DisruptionReason::Delete, SharedRevision::default(), now)
+}
+
+/// Keeps the volumes of earlier hotkeys, too. They still belong to the node if it had another `storage.retention` then.
+async fn keep_claims(ctx: &Context, key: &WorkloadKey) -> Result<(), Error> {
+    let api: Api<PersistentVolumeClaim> = Api::namespaced(ctx.client.clone(), &key.namespace);
+    let claims = api.list(&ListParams::default().labels(&selector(key))).await;
+    let claims = claims.during(|| format!("list the volumes of {key}"))?;
+    for claim in claims.iter().filter(|claim| !claim.owner_references().is_empty()) {
+        let patch = Patch::Merge(json!({ "metadata": { "ownerReferences": null } }));
+        let kept = api.patch(&claim.name_any(), &PatchParams::default(), &patch).await;
+        ignore_missing(kept).during(|| format!("keep the claim {}", claim.name_any()))?;
+    }
+    Ok(())
+}
+
+/// Selects what was made for a node.
+fn selector(key: &WorkloadKey) -> String {
+    format!("{}={},{}={}", labels::KIND, key.kind.as_str(), labels::WORKLOAD, key.name)
+}
+
+/// Frees every hotkey that a node holds, and none that another node holds.
+async fn release(ctx: &Context, key: &WorkloadKey, uid: &str) -> Result<(), Error> {
+    let api: Api<HotkeyReservation> = Api::all(ctx.client.clone());
+    let reservations = match api.list(&ListParams::default().labels(&selector(key))).await {
+        // Somebody deleted the CRD first, and with it all reservations.
+        Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
+        other => other.during(|| "list HotkeyReservations".into())?,
+    };
+    for reservation in reservations.into_iter().filter(|reservation| reservation.spec.holder.uid == uid) {
+        ctx.writer().delete_reservation(&reservation.name_any(), reservation.uid()).await?;
+    }
+    Ok(())
+}
+
+/// Frees the hotkeys of nodes that are gone: of one that was deleted before it had its finalizer, and of one whose finalizer
+/// somebody removed by hand.
+pub(crate) async fn release_abandoned(ctx: &Context) {
+    let mut rounds = tokio::time::interval(ABANDONED_INTERVAL);
+    loop {
+        rounds.tick().await;
+        for held in ctx.caches.reservations.select(|held| !ctx.stores.has_holder(&held.spec.holder)) {
+            let released = async {
+                if is_gone(ctx, &held.spec.holder).await? {
+                    ctx.writer().delete_reservation(&held.name, held.uid).await
+                } else {
+                    Ok(())
+                }
+            };
+            if let Err(error) = released.await {
+                tracing::warn!(
+                    reservation = held.name,
+                    error = chain(&error),
+                    "cannot release the hotkey of a deleted node"
+                );
+            }
+        }
+    }
+}
+
+/// Removes the finalizer by its position. Server-side apply removes only the operator's own fields, and the finalizer of a
+/// restored node belongs to another field manager.
+async fn remove_finalizer<N: StoredWorkload>(
+    ctx: &Context,
+    workload: &Guarded<N>,
+    position: usize,
+) -> Result<(), Error> {
+    let api: Api<N> = Api::namespaced(ctx.client.clone(), &workload.namespace().unwrap_or_default());
+    let entry = format!("/metadata/finalizers/{position}");
+    let patch = json!([
+        { "op": "test", "path": "/metadata/uid", "value": workload.uid() },
+        { "op": "test", "path": entry, "value": labels::FINALIZER },
+        { "op": "remove", "path": entry },
+    ]);
+    let patch = Patch::Json::<()>(serde_json::from_value(patch).expect("the operations have their fields"));
+    let name = workload.name_any();
+    ignore_missing(api.patch_metadata(&name, &PatchParams::default(), &patch).await)
+        .during(|| format!("remove the finalizer of {} {name}", N::KIND.name()))
+}

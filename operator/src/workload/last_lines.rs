@@ -1,0 +1,80 @@
+//! Keeps the end of the log of a pod that is removed because it does not work.
+//!
+//! A log can contain secrets, so it goes into a Secret and not into the status. The chart lets the operator write only Secrets of this type.
+
+use std::time::Duration;
+
+use crds::v1alpha1::files::{logs_key, logs_secret};
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod, Secret};
+use kube::ResourceExt as _;
+use kube::api::{Api, LogParams, Patch};
+use tokio::time::timeout;
+
+use crate::cluster::writes;
+use crate::context::Context;
+use crate::lifecycle::Report;
+use crate::model::workload::Workload;
+use crate::model::{labels, pod_health};
+use crate::resources::owned_meta;
+
+const TYPE: &str = "mycelium.network/last-lines";
+/// Enough for a traceback. The Secret has those of the revisions in the status.
+const LINES: i64 = 50;
+const BYTES_MAX: usize = 8192;
+/// The API server can only cut the end off, so more is read than kept.
+const READ_BYTES_MAX: i64 = 1 << 20;
+/// The pod's machine may be busy or frozen. A rollback waits this long for it.
+const TIME_MAX: Duration = Duration::from_secs(20);
+
+pub(super) async fn keep(ctx: &Context, workload: &Workload, pod: &Pod, report: &Report) {
+    let Some(revision) = report.revision else { return };
+    match timeout(TIME_MAX, store(ctx, workload, pod, report, revision)).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => tracing::warn!(%error, "cannot keep the last lines of the pod"),
+        Err(_) => tracing::warn!("the last lines of the pod have not arrived in time"),
+    }
+}
+
+async fn store(ctx: &Context, workload: &Workload, pod: &Pod, report: &Report, revision: u32) -> kube::Result<()> {
+    let (container, previous) = source(workload, pod);
+    let params =
+        LogParams { container, previous, tail_lines: Some(LINES), limit_bytes: Some(READ_BYTES_MAX), ..<_>::default() };
+    let pods: Api<Pod> = Api::namespaced(ctx.client.clone(), &workload.key.namespace);
+    // `logs` refuses bytes that are no UTF-8.
+    let mut log = Vec::new();
+    let mut stream = Box::pin(pods.log_stream(&pod.name_any(), &params).await?);
+    futures::AsyncReadExt::read_to_end(&mut stream, &mut log).await.map_err(kube::Error::ReadEvents)?;
+    log.drain(..log.len().saturating_sub(BYTES_MAX));
+    if log.is_empty() {
+        return Ok(());
+    }
+
+    let secrets: Api<Secret> = Api::namespaced(ctx.client.clone(), &workload.key.namespace);
+    let name = logs_secret(&workload.key.object_name());
+    let stored = secrets.get_opt(&name).await?.filter(|secret| secret.type_.as_deref() == Some(TYPE));
+    let mut data = stored.and_then(|secret| secret.data).unwrap_or_default();
+    data.retain(|key, _| report.history.iter().any(|entry| logs_key(entry.revision) == *key));
+    data.insert(logs_key(revision), ByteString(log));
+    let secret = Secret {
+        metadata: owned_meta(workload, name.clone()),
+        type_: Some(TYPE.into()),
+        data: Some(data),
+        ..<_>::default()
+    };
+    secrets.patch(&name, &writes::params(labels::FIELD_MANAGER), &Patch::Apply(secret)).await.map(drop)
+}
+
+/// The container that has failed, or else the program, and whether the run before its present one has the cause.
+fn source(workload: &Workload, pod: &Pod) -> (Option<String>, bool) {
+    let programs = workload.spec.programs(&workload.spec.template.spec.read());
+    let has_failed = |one: &&ContainerStatus| !one.ready && pod_health::last_end(one).is_some();
+    let is_program = |one: &&ContainerStatus| programs.contains(&one.name);
+    let all = || pod_health::all_containers(pod);
+    let chosen = all().filter(is_program).find(has_failed).or(all().find(has_failed)).or(all().find(is_program));
+    let has_just_restarted = |one: &ContainerStatus| {
+        let runs = one.state.as_ref().is_some_and(|state| state.running.is_some());
+        runs && one.restart_count > 0 && pod_health::is_in_crash_loop(pod, crate::clock::now())
+    };
+    (chosen.map(|one| one.name.clone()), chosen.is_some_and(has_just_restarted))
+}

@@ -1,0 +1,241 @@
+//! Collects the current state of a node: its objects, hotkey, reservations, chain and sidecar. It writes nothing to the
+//! cluster.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use crds::v1alpha1::Network;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod, Service};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kube::api::{Api, ListParams};
+use sidecar_util::{Hotkey, NetUid, Neuron};
+
+use crate::cluster::caches::Reserved;
+use crate::cluster::hotkeys::FoundHotkey;
+use crate::context::Context;
+use crate::error::{ApiContext as _, Error};
+use crate::lifecycle::history::History;
+use crate::lifecycle::stored::StoredState;
+use crate::model::replicas::Placement;
+use crate::model::revision::Refusal;
+use crate::model::workload::{Kind, Workload};
+use crate::probes::chains::ChainState;
+use crate::probes::registries::Checks;
+use crate::probes::sidecars::PollResult;
+use crate::resources::ports::SidecarPorts;
+use crate::resources::{service, settings};
+use crate::workload::axon_address;
+
+mod key_files;
+mod lifecycle;
+mod placement;
+mod previous_pod;
+mod reservations;
+mod updates;
+mod volumes;
+
+#[cfg(test)]
+pub(crate) use key_files::FileCause;
+pub(crate) use key_files::FileProblem;
+pub(crate) use reservations::{Reservation, is_gone};
+
+/// Everything a plan is made from.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Observed {
+    pub(crate) network: Option<Arc<Network>>,
+    /// Why the Network cannot be read although it exists.
+    pub(crate) network_problem: Option<String>,
+    pub(crate) chain: ChainState,
+    /// The hotkey that the spec asks for.
+    pub(crate) hotkey: Option<Result<Hotkey, FileProblem>>,
+    /// The hotkey of the pod, if the spec asks for another one.
+    pub(crate) old_hotkey: Option<Hotkey>,
+    /// The node that may run the hotkey on the subnet.
+    pub(crate) reservation: Reservation,
+    /// That reservation as an owner of other objects, if this node holds it.
+    pub(crate) reservation_owner: Option<OwnerReference>,
+    /// The node that an earlier release allowed to sign with the hotkey, as the only one on all subnets.
+    pub(crate) shared_reservation: Reservation,
+    /// Reservations of other hotkeys, which neither the spec nor the pod needs any more.
+    pub(crate) outdated: Vec<Reserved>,
+    /// When the node's ServiceAccount was created.
+    pub(crate) account_created: Option<Timestamp>,
+    pub(crate) axon_service: Option<Service>,
+    /// The claim that the pod mounts, or without a pod, the one that the next pod will mount.
+    pub(crate) claim: Option<PersistentVolumeClaim>,
+    /// Base name of the claims for the hotkey that the spec asks for.
+    pub(crate) claim_name: String,
+    /// Name and hotkey of a claim that lacks the hotkey label, if the spec asks for another hotkey now.
+    pub(crate) unlabelled_claim: Option<(String, Hotkey)>,
+    /// The replicas with their volumes and machines.
+    pub(crate) placement: Placement,
+    /// Whether there is a ConfigMap with settings that the sidecar applies while it runs.
+    pub(crate) has_settings: bool,
+    /// Whether the validator waits for its turn to restart. `None` unless its group has several owners.
+    pub(crate) restart: Option<bool>,
+    pub(crate) pod: Option<Pod>,
+    /// The address of the axon that the sidecar publishes, or why there is none yet; `None` if it publishes none.
+    pub(crate) axon: Option<Result<SocketAddr, String>>,
+    pub(crate) history: History,
+    pub(crate) history_state: StoredState,
+    /// The pod that pulls the next images.
+    pub(crate) download: Option<Box<Pod>>,
+    /// Whether the address on the chain accepts connections.
+    pub(crate) is_axon_reachable: Option<bool>,
+    /// The shared changes that the next pod may have. Only known while there is no pod.
+    pub(crate) cleared_changes: Option<BTreeSet<String>>,
+    /// The result of the last dry run of the next pod.
+    pub(crate) refusal: Option<Refusal>,
+    /// The newest images that `spec.updates` follows.
+    pub(crate) registry: Checks,
+    pub(crate) sidecar: PollResult,
+    /// Hash of the Network's file as it stands in the node's namespace; `None` while it is not known to stand there.
+    pub(crate) config_version: Option<String>,
+    /// Whether the node's Secret has the private key of its hotkey.
+    pub(crate) has_secret: bool,
+    /// Why that file could not be written.
+    pub(crate) config_problem: Option<String>,
+}
+
+/// The hotkey of the pod, or without a pod, of the next one.
+pub(super) fn hotkey(workload: &Workload, observed: &Observed) -> Option<Hotkey> {
+    let asked_for = || observed.hotkey.as_ref()?.as_ref().ok().copied();
+    observed.old_hotkey.or_else(asked_for).or_else(|| workload.recorded_hotkey())
+}
+
+/// Whether the node shows now that the owner of its hotkey has allowed it. Anybody can name an address.
+pub(super) fn proves_hotkey(workload: &Workload, observed: &Observed) -> bool {
+    // While the pod has an earlier hotkey, the Secret is that of the next one.
+    if observed.has_secret && observed.old_hotkey.is_none() {
+        return true;
+    }
+    let Some(sidecar) = observed.sidecar.body().filter(|body| Some(body.hotkey) == hotkey(workload, observed)) else {
+        return false;
+    };
+    let has_weights = sidecar.submissions.as_ref().is_some_and(|all| all.weights_block > Some(0));
+    has_weights || sidecar.signer.as_ref().is_some_and(|signer| signer.has_proved_hotkey)
+}
+
+/// The node's own neuron in the metagraph.
+pub(super) fn neuron<'a>(workload: &Workload, observed: &'a Observed) -> Option<&'a Neuron> {
+    observed.chain.metagraph.as_ref()?.by_hotkey(&hotkey(workload, observed)?)
+}
+
+/// Reads everything that belongs to a node.
+pub(crate) async fn observe(ctx: &Context, workload: &Workload) -> Result<Observed, Error> {
+    let namespace = &workload.key.namespace;
+    let name = workload.key.object_name();
+    let network = ctx.network_of_workloads(&workload.spec.network).await?;
+    let sidecar = ctx.sidecars.last_poll(&workload.key);
+    // A sidecar that has restarted runs the hotkey that the Secret has now.
+    let is_confirmed = |known: &FoundHotkey| sidecar.body().is_none_or(|body| body.hotkey == known.hotkey);
+    let known = ctx.hotkeys.get(workload).filter(is_confirmed);
+    let hotkey = match known {
+        Some(known) => Ok(known),
+        None => key_files::read_hotkey(ctx, workload, network.as_deref())
+            .await?
+            .inspect(|hotkey| ctx.hotkeys.put(workload, *hotkey)),
+    };
+    let has_secret = hotkey.as_ref().is_ok_and(|found| found.has_secret);
+    let hotkey = hotkey.map(|found| found.hotkey);
+    let axon_service = ctx.caches.services.get(namespace, &service::axon_service_name(&workload.key)).flatten();
+    let axon_service = axon_service.map(|service| service.read());
+    let pod = ctx.caches.pods.get(namespace, &name).map(|pod| pod.read());
+    // First of all: a sidecar that was not polled yet is not unreachable.
+    ctx.sidecars.locate(&workload.key, pod.as_ref().and_then(sidecar_address));
+    // A missing Secret takes nothing from a node.
+    let wanted = hotkey.as_ref().ok().copied().or_else(|| workload.recorded_hotkey());
+    // Only an edit, after which the Secret is read again, and the end of a pod can leave a reservation behind.
+    let outdated = match &wanted {
+        Some(hotkey) if known.is_none() || pod.is_none() => {
+            reservations::outdated(ctx, workload, hotkey, pod.as_ref()).await?
+        }
+        _ => Vec::new(),
+    };
+    let volumes::Volume { claim_name, old_claim, old_hotkey } =
+        volumes::volume(ctx, workload, wanted.as_ref(), pod.as_ref());
+    let placement = placement::placement(ctx, workload, &claim_name, pod.as_ref()).await?;
+    let kube_node = kube_node_of(ctx, workload, pod.as_ref()).await?;
+    let axon = network.as_deref().filter(|_| workload.spec.axon.publish).map(|network| {
+        axon_address::find(&workload.spec.axon, network, axon_service.as_ref(), pod.as_ref(), kube_node.as_ref())
+    });
+    let config = ctx.config_version(&workload.spec.network, &workload.key);
+    let found = wanted.map(|hotkey| FoundHotkey { hotkey, has_secret });
+    let (reservation, shared_reservation) = match network.as_deref().zip(found) {
+        Some((network, found)) => (
+            reservations::reservation_of(ctx, workload, network, Some(NetUid(network.spec.netuid)), found).await?,
+            reservations::reservation_of(ctx, workload, network, None, found).await?,
+        ),
+        None => Default::default(),
+    };
+    let observed = Observed {
+        unlabelled_claim: volumes::unlabelled_claim(ctx, workload, wanted.as_ref()),
+        chain: network.as_ref().map(|network| ctx.chains.state(network)).unwrap_or_default(),
+        hotkey: Some(hotkey),
+        has_secret,
+        old_hotkey,
+        reservation_owner: network
+            .as_deref()
+            .zip(old_hotkey.or(wanted))
+            .and_then(|(network, hotkey)| reservations::as_owner(ctx, workload, network, &hotkey)),
+        reservation,
+        shared_reservation,
+        outdated,
+        account_created: ctx.caches.service_accounts.get(namespace, &name).flatten(),
+        axon,
+        has_settings: ctx.caches.config_maps.get(namespace, &settings::name(&workload.key)).is_some(),
+        restart: (workload.key.kind == Kind::Validator && network.as_deref().is_some_and(Network::shares_group))
+            .then(|| ctx.disruptions.awaits_turn(&workload.key)),
+        axon_service,
+        is_axon_reachable: ctx.axons.is_reachable(&workload.key),
+        network_problem: ctx.stores.network_problem(&workload.spec.network),
+        sidecar: previous_pod::without_ended(ctx.sidecars.last_poll(&workload.key), |name| ctx.caches.kube_node(name)),
+        config_version: config.as_ref().and_then(|config| config.clone().ok()),
+        config_problem: config.and_then(Result::err),
+        claim: old_claim.or_else(|| placement.active.sidecar.claim.clone()),
+        claim_name,
+        placement,
+        pod,
+        network,
+        ..Observed::default()
+    };
+    Ok(updates::complete(ctx, workload, lifecycle::complete(ctx, workload, observed)))
+}
+
+/// Address of a pod's sidecar while the pod is there to stay.
+pub(crate) fn pod_ip(pod: &Pod) -> Option<IpAddr> {
+    if pod.metadata.deletion_timestamp.is_some() {
+        return None;
+    }
+    pod.status.as_ref()?.pod_ip.as_ref()?.parse().ok()
+}
+
+/// Address of the HTTP API of a pod's sidecar.
+pub(crate) fn sidecar_address(pod: &Pod) -> Option<SocketAddr> {
+    Some(SocketAddr::new(pod_ip(pod)?, SidecarPorts::of_pod(pod).http))
+}
+
+async fn get<K>(ctx: &Context, namespace: &str, name: &str) -> Result<Option<K>, Error>
+where
+    K: kube::Resource<DynamicType = (), Scope = k8s_openapi::NamespaceResourceScope>
+        + Clone
+        + std::fmt::Debug
+        + serde::de::DeserializeOwned,
+{
+    let api: Api<K> = Api::namespaced(ctx.client.clone(), namespace);
+    api.get_opt(name).await.during(|| format!("get {} {namespace}/{name}", K::kind(&())))
+}
+
+/// The machine that runs the pod, if its address matters.
+async fn kube_node_of(ctx: &Context, workload: &Workload, pod: Option<&Pod>) -> Result<Option<Node>, Error> {
+    let Some(name) = pod.and_then(|pod| pod.spec.as_ref()?.node_name.as_ref()) else { return Ok(None) };
+    if !axon_address::is_of_kube_node(&workload.spec.axon) {
+        return Ok(None);
+    }
+    // A list with one entry needs no other right than the watch of machines.
+    let params = ListParams::default().fields(&format!("metadata.name={name}"));
+    let found = Api::<Node>::all(ctx.client.clone()).list(&params).await;
+    Ok(found.during(|| format!("get Node {name}"))?.items.pop())
+}

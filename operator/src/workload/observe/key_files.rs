@@ -1,0 +1,132 @@
+//! Reads and checks the keys and configuration files that the sidecar mounts.
+
+use std::collections::BTreeMap;
+
+use crds::v1alpha1::Network;
+use crds::v1alpha1::conditions::reason;
+use k8s_openapi::api::core::v1::{ConfigMap, Secret};
+use sidecar_metagraph::keys::{self, KeyError};
+use sidecar_util::Hotkey;
+
+use crate::cluster::hotkeys::FoundHotkey;
+use crate::context::Context;
+use crate::error::Error;
+use crate::model::workload::{DELEGATE_FILE, File, HOTKEY_FILE, Workload};
+
+/// Why a file that the sidecar needs cannot be used.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct FileProblem {
+    pub(crate) file: File,
+    pub(crate) cause: FileCause,
+}
+
+impl FileProblem {
+    /// Reason and message of a condition.
+    pub(crate) fn explain(&self, namespace: &str) -> (&'static str, String) {
+        let File { field, kind, object, key, .. } = &self.file;
+        let path = format!("{kind} `{namespace}/{object}`");
+        let (missing, command) = match *kind {
+            "Secret" => (reason::SECRET_NOT_FOUND, "secret generic"),
+            _ => (reason::CONFIG_MAP_NOT_FOUND, "configmap"),
+        };
+        match &self.cause {
+            FileCause::Missing => {
+                let message = format!(
+                    "{field}: {path} does not exist: create the {kind} with \
+                     `kubectl -n {namespace} create {command} {object} --from-file={key}=PATH_OF_FILE`"
+                );
+                (missing, message)
+            }
+            FileCause::KeyMissing(found) => {
+                let found = if found.is_empty() { "none".to_owned() } else { found.join(", ") };
+                let message = format!(
+                    "{field}: {path} has no key `{key}` (existing keys: {found}): change the key in the spec, or add the key"
+                );
+                (missing, message)
+            }
+            FileCause::Malformed(why) => (reason::INVALID_SECRET, format!("{field}: key `{key}` of {path}: {why}")),
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum FileCause {
+    /// There is no such object.
+    Missing,
+    /// It has no such key; these it has.
+    KeyMissing(Vec<String>),
+    /// What stands there is no wallet file that can be used.
+    Malformed(String),
+}
+
+/// The address of the hotkey, if all files that the sidecar mounts can be used. Only public parts of keys leave this function.
+pub(super) async fn read_hotkey(
+    ctx: &Context,
+    workload: &Workload,
+    network: Option<&Network>,
+) -> Result<Result<FoundHotkey, FileProblem>, Error> {
+    let mut has_secret = false;
+    let mut hotkey = workload.spec.hotkey.as_ref().and_then(|hotkey| hotkey.parse().ok());
+    let from_config_maps = network.map(|network| workload.spec.config_files(network));
+    for file in workload.spec.key_files().into_iter().chain(from_config_maps.unwrap_or_default()) {
+        let used = match read_file(ctx, &workload.key.namespace, &file).await? {
+            Ok(content) => {
+                has_secret |= file.name == HOTKEY_FILE && keys::parse_hotkey(&content).is_ok();
+                check_file(workload, &file, &content, hotkey)
+            }
+            Err(cause) => Err(cause),
+        };
+        match used {
+            Ok(found) => hotkey = found,
+            Err(cause) => return Ok(Err(FileProblem { file, cause })),
+        }
+    }
+    Ok(hotkey.map(|hotkey| FoundHotkey { hotkey, has_secret }).ok_or_else(|| {
+        let file =
+            File { field: "hotkey", kind: "Secret", object: String::new(), key: String::new(), name: HOTKEY_FILE };
+        FileProblem { file, cause: FileCause::Malformed("enter the SS58 address of the hotkey".into()) }
+    }))
+}
+
+async fn read_file(ctx: &Context, namespace: &str, file: &File) -> Result<Result<Vec<u8>, FileCause>, Error> {
+    let mut data = if file.kind == "Secret" {
+        let Some(secret) = super::get::<Secret>(ctx, namespace, &file.object).await? else {
+            return Ok(Err(FileCause::Missing));
+        };
+        secret.data.unwrap_or_default().into_iter().map(|(key, content)| (key, content.0)).collect()
+    } else {
+        let Some(map) = super::get::<ConfigMap>(ctx, namespace, &file.object).await? else {
+            return Ok(Err(FileCause::Missing));
+        };
+        let data = map.data.unwrap_or_default().into_iter().map(|(key, content)| (key, content.into_bytes()));
+        data.collect::<BTreeMap<_, _>>()
+    };
+    let content = data.remove(&file.key);
+    Ok(content.ok_or_else(|| FileCause::KeyMissing(data.into_keys().collect())))
+}
+
+/// Checks a file, and returns the address of the hotkey as far as it is known then.
+fn check_file(
+    workload: &Workload,
+    file: &File,
+    content: &[u8],
+    hotkey: Option<Hotkey>,
+) -> Result<Option<Hotkey>, FileCause> {
+    if ![HOTKEY_FILE, DELEGATE_FILE].contains(&file.name) {
+        return Ok(hotkey);
+    }
+    let has_password = workload.spec.secret.as_ref().is_some_and(|secret| secret.password_key.is_some());
+    match (keys::public_hotkey(content), hotkey) {
+        (Ok(_), hotkey) if file.name == DELEGATE_FILE => Ok(hotkey),
+        (Ok(found), Some(entered)) if found != entered => Err(FileCause::Malformed(format!(
+            "the file contains hotkey {found}, but the field `hotkey` is {entered}: correct one of them"
+        ))),
+        (Ok(found), _) => Ok(Some(found)),
+        (Err(KeyError::Encrypted), entered) if file.name == HOTKEY_FILE && has_password => Ok(entered),
+        (Err(KeyError::Encrypted), _) if file.name == HOTKEY_FILE => Err(FileCause::Malformed(
+            "the file is encrypted: add its password to the Secret, and set hotkeySecretRef.passwordKey and hotkey"
+                .into(),
+        )),
+        (Err(error), _) => Err(FileCause::Malformed(error.to_string())),
+    }
+}

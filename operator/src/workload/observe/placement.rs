@@ -1,0 +1,130 @@
+//! Finds the replicas of a node, their volumes and their machines. It sends requests only while a machine seems to fail.
+
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::{NodeSelector, PersistentVolume, PersistentVolumeClaim, Pod};
+use kube::{Api, ResourceExt as _};
+use sidecar_util::MemberId;
+use sidecar_util::http::SignerState;
+
+use super::{get, volumes};
+use crate::clock;
+use crate::context::Context;
+use crate::error::{ApiContext as _, Error};
+use crate::model::kube_node::{self, KubeNode};
+use crate::model::replicas::{self, LeaseState, Placement, Reach, Replica, Volume};
+use crate::model::workload::{Kind, Workload};
+use crate::model::{labels, pod_health};
+use crate::probes::sidecars::PollResult;
+use crate::resources::{claim, service, standby};
+
+/// `claim_name` is the base name of the hotkey's claims.
+pub(super) async fn placement(
+    ctx: &Context,
+    workload: &Workload,
+    claim_name: &str,
+    pod: Option<&Pod>,
+) -> Result<Placement, Error> {
+    let (key, caches) = (&workload.key, &ctx.caches);
+    let of_sidecar = volumes::claims_named(ctx, workload, claim_name);
+    let of_program =
+        workload.spec.state.as_ref().map(|_| volumes::claims_named(ctx, workload, &claim::program_name(key)));
+    let possible = || (0..=MemberId::REPLICA_MAX).filter(|_| key.kind == Kind::Validator);
+    let standby_pods: Vec<Pod> = possible()
+        .filter_map(|number| Some(caches.pods.get(&key.namespace, &standby::name(key, number))?.read()))
+        .collect();
+
+    let active = workload.active_replica.or(pod.map(replicas::of_pod)).unwrap_or_default();
+    let numbers = replicas::numbers(active, workload.spec.replicas);
+    let replica = |number: u8| {
+        let standby = standby_pods.iter().find(|pod| replicas::of_pod(pod) == number);
+        let own = pod.filter(|pod| replicas::of_pod(pod) == number).or(standby);
+        let choose = |claims: &[PersistentVolumeClaim], mounted: fn(&Pod) -> Option<&str>| {
+            Volume::choose(number, claims, own.and_then(mounted), |name| caches.kube_node(name))
+        };
+        Replica {
+            number,
+            sidecar: choose(&of_sidecar, claim::mounted),
+            program: of_program.as_deref().map(|claims| choose(claims, claim::mounted_by_program)),
+            standby: standby.cloned(),
+        }
+    };
+    let is_surplus = |number: &u8| numbers.len() == 1 || !numbers.contains(number);
+    let services = possible().filter(is_surplus).map(|number| service::replica_service_name(key, number));
+    let kube_nodes = pod.into_iter().chain(&standby_pods).filter_map(kube_node::name_of);
+    let all_claims = of_sidecar.iter().chain(of_program.iter().flatten());
+    let mut placement = Placement {
+        active: replica(active),
+        standbys: numbers.iter().filter(|number| **number != active).map(|number| replica(*number)).collect(),
+        surplus_pods: standby_pods.iter().filter(|pod| !numbers.contains(&replicas::of_pod(pod))).cloned().collect(),
+        surplus_services: services.filter(|name| caches.services.get(&key.namespace, name).is_some()).collect(),
+        left_behind: all_claims.filter(|claim| replicas::is_left_behind(claim)).cloned().collect(),
+        kube_nodes: kube_nodes.map(|name| caches.kube_node(name)).collect(),
+        has_spare_kube_node: false,
+        lease: None,
+    };
+    if workload.spec.failover.enabled {
+        placement.lease = lease(ctx, workload, pod, &placement).await?;
+        add_alternatives(ctx, &mut placement, pod).await?;
+    }
+    Ok(placement)
+}
+
+/// Reads the Lease of the active pod if the pod may be lost.
+async fn lease(
+    ctx: &Context,
+    workload: &Workload,
+    pod: Option<&Pod>,
+    placement: &Placement,
+) -> Result<Option<LeaseState>, Error> {
+    let sidecar = ctx.sidecars.last_poll(&workload.key);
+    // A kubelet can be silent while its containers work.
+    let signs = sidecar.body().and_then(|body| body.signer.as_ref()).is_some_and(|it| it.state == SignerState::Held);
+    let is_suspect = |pod: &&Pod| {
+        // Kubernetes needs 50 seconds to notice a dead machine. A machine that works would have reported a failed sidecar.
+        let has_vanished = matches!(sidecar, PollResult::Unreachable) && pod_health::sidecar_runs(pod);
+        let is_down = placement.kube_node_of(pod).is_some_and(KubeNode::is_down);
+        !signs && (is_down || (has_vanished && !placement.standbys.is_empty()))
+    };
+    let Some(pod) = pod.filter(is_suspect) else {
+        ctx.leases.forget(&workload.key);
+        return Ok(None);
+    };
+    let lease = match pod.annotations().get(labels::LEASE) {
+        Some(name) => get::<Lease>(ctx, &workload.key.namespace, name).await?,
+        None => None,
+    };
+    Ok(Some(ctx.leases.observe(&workload.key, lease.as_ref(), clock::now())))
+}
+
+/// Finds out where the replicas could go whose machines are not available.
+async fn add_alternatives(ctx: &Context, placement: &mut Placement, pod: Option<&Pod>) -> Result<(), Error> {
+    let is_stranded = placement.replicas().flat_map(Replica::volumes).any(|volume| volume.stranded_on().is_some());
+    if !is_stranded && placement.kube_nodes.iter().all(KubeNode::is_available) {
+        return Ok(());
+    }
+    let available = ctx.caches.kube_nodes.select(KubeNode::is_available);
+    // A pod that waits for its volume does not use its machine yet.
+    let pods = pod.into_iter().chain(placement.replicas().filter_map(|replica| replica.standby.as_ref()));
+    let used: Vec<&str> = pods.filter(|pod| pod_health::has_started(pod)).filter_map(kube_node::name_of).collect();
+    placement.has_spare_kube_node = available.iter().any(|kube_node| !used.contains(&kube_node.name.as_str()));
+
+    let replicas = [&mut placement.active].into_iter().chain(&mut placement.standbys);
+    let volumes = replicas.flat_map(|replica| [&mut replica.sidecar].into_iter().chain(&mut replica.program));
+    for volume in volumes.filter(|volume| volume.stranded_on().is_some()).collect::<Vec<_>>() {
+        volume.reach = match node_affinity(ctx, volume).await? {
+            None => Reach::Any,
+            Some(selector) if available.iter().any(|kube_node| kube_node.matches(&selector)) => Reach::Some,
+            Some(_) => Reach::Pinned,
+        };
+    }
+    Ok(())
+}
+
+async fn node_affinity(ctx: &Context, volume: &Volume) -> Result<Option<NodeSelector>, Error> {
+    let Some(name) = volume.claim.as_ref().and_then(|claim| claim.spec.as_ref()?.volume_name.as_ref()) else {
+        return Ok(None);
+    };
+    let found = Api::<PersistentVolume>::all(ctx.client.clone()).get_opt(name).await;
+    let found = found.during(|| format!("get PersistentVolume {name}"))?;
+    Ok(found.and_then(|volume| volume.spec?.node_affinity?.required))
+}

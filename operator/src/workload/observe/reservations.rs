@@ -1,0 +1,137 @@
+//! Finds out which node holds a hotkey.
+
+use crds::v1alpha1::{
+    HotkeyReservation, Miner, Network, ReservationHolder, Validator, WorkloadStatus, conditions as c,
+};
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kube::api::Api;
+use kube::{Resource as _, ResourceExt as _};
+use sidecar_util::{Hotkey, NetUid};
+
+use super::volumes::claim_of;
+use crate::cluster::caches::Reserved;
+use crate::cluster::hotkeys::FoundHotkey;
+use crate::context::Context;
+use crate::error::{ApiContext as _, Error};
+use crate::model::genesis::{confirmed_genesis, genesis};
+use crate::model::workload::{Kind, Workload, WorkloadKey, WorkloadResource};
+use crate::resources::{claim, reservation};
+
+/// The node that may run the hotkey.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) enum Reservation {
+    /// Hotkey or chain are not known, so the name of the reservation is not known.
+    #[default]
+    Unknown,
+    /// Nobody yet.
+    Free,
+    /// This node.
+    Held,
+    /// A node that is gone, as after a restore of manifests. Or one that has proved nothing, while this node has the key.
+    Abandoned { name: String, uid: Option<String> },
+    /// Another one.
+    Taken(ReservationHolder),
+}
+
+/// Reason of a chain problem: the endpoints serve another chain than the spec names.
+const GENESIS_MISMATCH: &str = "GenesisMismatch";
+
+/// The reservations of other hotkeys that a node does not need any more. The one of its pod stays until the pod is gone.
+pub(super) async fn outdated(
+    ctx: &Context,
+    workload: &Workload,
+    wanted: &Hotkey,
+    pod: Option<&Pod>,
+) -> Result<Vec<Reserved>, Error> {
+    let wanted = wanted.to_string();
+    let is_other = |held: &Reserved| held.spec.holder.uid == workload.uid && held.spec.hotkey != wanted;
+    let mut others = ctx.caches.reservations.select(is_other);
+    let mounted = pod.and_then(claim::mounted);
+    let runs = |hotkey: Hotkey| mounted == Some(claim_of(ctx, workload, &hotkey).0.as_str());
+    others.retain(|held| !held.spec.hotkey.parse().is_ok_and(runs));
+    // A hotkey must not change hands because a watch is late.
+    let is_hidden = !others.is_empty()
+        && pod.is_none()
+        && super::get::<Pod>(ctx, &workload.key.namespace, &workload.key.object_name()).await?.is_some();
+    Ok(if is_hidden { Vec::new() } else { others })
+}
+
+/// Whether the holder of a reservation does not exist, and neither does its pod. A hotkey must not change hands because a watch
+/// is late, so the API server confirms both.
+pub(crate) async fn is_gone(ctx: &Context, holder: &ReservationHolder) -> Result<bool, Error> {
+    async fn uid<N: WorkloadResource>(ctx: &Context, holder: &ReservationHolder) -> Result<Option<String>, Error> {
+        let api: Api<N> = Api::namespaced(ctx.client.clone(), &holder.namespace);
+        let found = api.get_metadata_opt(&holder.name).await;
+        let found = found.during(|| format!("get {} {}/{}", holder.kind, holder.namespace, holder.name))?;
+        Ok(found.and_then(|found| found.metadata.uid))
+    }
+    let key = WorkloadKey::of_holder(holder);
+    if ctx.stores.has_holder(holder) {
+        return Ok(false);
+    }
+    let uid = match key.kind {
+        Kind::Miner => uid::<Miner>(ctx, holder).await,
+        Kind::Validator => uid::<Validator>(ctx, holder).await,
+    };
+    let uid = match uid {
+        // A namespace of another operator.
+        Err(Error::Api { source: kube::Error::Api(status), .. }) if status.code == 403 => return Ok(false),
+        uid => uid?,
+    };
+    if uid.as_ref() == Some(&holder.uid) {
+        return Ok(false);
+    }
+    let pod = super::get::<Pod>(ctx, &key.namespace, &key.object_name()).await?;
+    Ok(!pod.is_some_and(|pod| pod.owner_references().iter().any(|owner| owner.uid == holder.uid)))
+}
+
+/// A holder keeps a reservation for which it has no verdict, such as one from an earlier release.
+fn is_unproved(ctx: &Context, holder: &ReservationHolder, hotkey: &Hotkey) -> bool {
+    let is_unproved = |status: &WorkloadStatus| {
+        let reserved = status.condition(c::HOTKEY_RESERVED);
+        reserved.is_some_and(|reserved| reserved.reason == c::reason::HOTKEY_UNPROVED)
+            && status.hotkey == Some(hotkey.to_string())
+    };
+    ctx.stores.has_holder(holder) && ctx.stores.keys_with(is_unproved).contains(&WorkloadKey::of_holder(holder))
+}
+
+pub(super) async fn reservation_of(
+    ctx: &Context,
+    workload: &Workload,
+    network: &Network,
+    netuid: Option<NetUid>,
+    FoundHotkey { hotkey, has_secret }: FoundHotkey,
+) -> Result<Reservation, Error> {
+    let wrong = ctx.chains.state(network).problem.is_some_and(|problem| problem.reason == GENESIS_MISMATCH);
+    let known = genesis(network).filter(|_| !wrong || confirmed_genesis(network).is_some());
+    let Some(genesis) = known else { return Ok(Reservation::Unknown) };
+    let name = reservation::name(genesis, netuid, &hotkey);
+    Ok(match ctx.caches.reservations.get("", &name) {
+        None => Reservation::Free,
+        Some(found) if found.spec.holder.uid == workload.uid => Reservation::Held,
+        Some(found) if has_secret && netuid.is_some() && is_unproved(ctx, &found.spec.holder, &hotkey) => {
+            Reservation::Abandoned { name, uid: found.uid }
+        }
+        Some(found) if is_gone(ctx, &found.spec.holder).await? => Reservation::Abandoned { name, uid: found.uid },
+        Some(found) => Reservation::Taken(found.spec.holder),
+    })
+}
+
+/// The reservation of a hotkey on the subnet as an owner, if the node holds it.
+pub(super) fn as_owner(
+    ctx: &Context,
+    workload: &Workload,
+    network: &Network,
+    hotkey: &Hotkey,
+) -> Option<OwnerReference> {
+    let name = reservation::name(genesis(network)?, Some(NetUid(network.spec.netuid)), hotkey);
+    let held = ctx.caches.reservations.get("", &name).filter(|held| held.spec.holder.uid == workload.uid)?;
+    Some(OwnerReference {
+        api_version: HotkeyReservation::api_version(&()).into(),
+        kind: HotkeyReservation::kind(&()).into(),
+        name,
+        uid: held.uid?,
+        ..OwnerReference::default()
+    })
+}

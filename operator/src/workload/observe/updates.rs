@@ -1,0 +1,100 @@
+//! The last answers of the registries that a node follows.
+
+use std::time::Duration;
+
+use crds::v1alpha1::SourceSpec;
+use kube::ResourceExt as _;
+
+use super::Observed;
+use crate::context::Context;
+use crate::model::feed::{Feed, Followed, HEAD, Protocol, Release, Selector};
+use crate::model::workload::Workload;
+use crate::model::{images, labels};
+use crate::probes::registries::{Checked, Checks, Follower, PullSecrets};
+use crate::resources;
+
+/// Default of `updates.intervalSeconds`.
+const INTERVAL: Duration = Duration::from_mins(5);
+/// The first pause after a failed search for the first commit of `spec.source`, for which a pod waits. It doubles.
+const UNRESOLVED_INTERVAL: Duration = Duration::from_secs(5);
+/// The content of a digest never changes.
+const INDEX_INTERVAL: Duration = Duration::from_hours(24);
+
+pub(super) fn complete(ctx: &Context, workload: &Workload, mut observed: Observed) -> Observed {
+    let source = workload.spec.source.as_ref();
+    let is_unresolved = source.is_some_and(|source| observed.history.commit_of(source).is_none());
+    let interval = match &workload.spec.updates {
+        _ if workload.spec.suspend || workload.spec.paused || resources::source::problem(&workload.spec).is_some() => {
+            return observed;
+        }
+        Some(spec) => spec.interval_seconds.map_or(INTERVAL, |seconds| Duration::from_secs(seconds.into())),
+        None if is_unresolved => INTERVAL,
+        None => return observed,
+    };
+    let request = observed.pod.as_ref().and_then(|pod| pod.annotations().get(labels::UPDATE_NOW));
+    let follower = Follower { key: &workload.key, network: &workload.spec.network, interval, request };
+    let mut checks = Checks { version_key: ctx.registries.version_key(&workload.spec.network), ..Checks::default() };
+    for Followed { container, feed, template } in Followed::of(&workload.spec).unwrap_or_default() {
+        let Ok(feed) = feed else { continue };
+        let checked = if feed.protocol != Protocol::Git {
+            let secrets = pull_secrets(ctx, workload, &observed);
+            let mut checked = ctx.registries.newest(&feed, secrets.clone(), &follower);
+            if let Some(Ok(newest)) = &mut checked.answer
+                && let Some((known, architecture)) = known_image(&observed, &container, &template)
+                && known != newest.digest
+            {
+                let of_platform = |index: &str| {
+                    let selector = Selector::Platform { index: index.into(), architecture: architecture.into() };
+                    let follower = Follower { interval: INDEX_INTERVAL, request: None, ..follower };
+                    ctx.registries.newest(&Feed { selector, ..feed.clone() }, secrets.clone(), &follower).answer
+                };
+                match (of_platform(known), of_platform(&newest.digest)) {
+                    (Some(Ok(old)), Some(Ok(new))) if old == new => newest.digest = known.into(),
+                    // The registry may have deleted the old one.
+                    (Some(_), Some(_)) => {}
+                    _ => checked.answer = None,
+                }
+            }
+            checked
+        } else if let Some(digest) = source.and_then(SourceSpec::commit) {
+            Checked { answer: Some(Ok(Release { tag: HEAD.into(), digest })), next_in: None }
+        } else {
+            let interval = if is_unresolved { UNRESOLVED_INTERVAL } else { interval };
+            ctx.registries.newest(&feed, git_secret(workload), &Follower { interval, ..follower })
+        };
+        checks.next_in = checks.next_in.into_iter().chain(checked.next_in).min();
+        if let Some(answer) = checked.answer {
+            checks.answers.insert(container, answer);
+        }
+    }
+    observed.registry = checks;
+    observed
+}
+
+/// The digest of the newest image on record for a container, and the architecture of the pod's machine.
+fn known_image<'a>(observed: &'a Observed, container: &str, template: &str) -> Option<(&'a str, &'a str)> {
+    let history = &observed.history;
+    let update = history.updates.iter().find(|update| update.template == template).map(|update| &update.image);
+    let image = update.or_else(|| history.working.as_ref()?.images.get(container))?;
+    let kube_node = observed.placement.kube_node_of(observed.pod.as_ref()?)?;
+    Some((images::digest(image)?, kube_node.labels.get("kubernetes.io/arch")?))
+}
+
+fn git_secret(workload: &Workload) -> Option<PullSecrets> {
+    let name = workload.spec.source.as_ref()?.secret_ref.as_ref()?.name.clone();
+    Some(PullSecrets { namespace: workload.key.namespace.clone(), names: vec![name], account: None })
+}
+
+/// `None` if the pod has none, so that the nodes of all namespaces share a check.
+fn pull_secrets(ctx: &Context, workload: &Workload, observed: &Observed) -> Option<PullSecrets> {
+    let template = workload.spec.template.spec.read();
+    let of_network = observed.network.iter().flat_map(|network| &network.spec.sidecar.image_pull_secrets);
+    let mut names: Vec<String> = template.image_pull_secrets.into_iter().flatten().map(|secret| secret.name).collect();
+    names.extend(ctx.default_image.pull_secrets.iter().cloned().chain(of_network.map(|secret| secret.name.clone())));
+    let account = template.service_account_name;
+    (!names.is_empty() || account.is_some()).then(|| PullSecrets {
+        namespace: workload.key.namespace.clone(),
+        names,
+        account,
+    })
+}

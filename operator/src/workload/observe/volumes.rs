@@ -1,0 +1,62 @@
+//! Finds the claim of a hotkey. One hotkey, one volume: a node that gets another hotkey gets another claim.
+
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kube::ResourceExt as _;
+use sidecar_util::Hotkey;
+
+use crate::context::Context;
+use crate::model::labels;
+use crate::model::replicas::base_name;
+use crate::model::workload::Workload;
+use crate::resources::claim;
+
+/// The claims of all replicas and generations with a base name.
+pub(super) fn claims_named(ctx: &Context, workload: &Workload, base: &str) -> Vec<PersistentVolumeClaim> {
+    let (claims, namespace) = (&ctx.caches.claims, &workload.key.namespace);
+    let all = claims.get(namespace, base).into_iter().chain(claims.with_prefix(namespace, &format!("{base}.")));
+    all.map(|claim| claim.read()).collect()
+}
+
+/// Base name of the claims of a node's hotkey, and one of them if there is any.
+pub(super) fn claim_of(ctx: &Context, workload: &Workload, hotkey: &Hotkey) -> (String, Option<PersistentVolumeClaim>) {
+    let get = |name: &str| claims_named(ctx, workload, name).into_iter().next();
+    let (first, later) = (workload.key.claim_name(), claim::later_name(&workload.key, hotkey));
+    if let Some(claim) = get(&later) {
+        return (later, Some(claim));
+    }
+    let is_of_another = |claim: &PersistentVolumeClaim| {
+        claim::hotkey(claim).or_else(|| workload.recorded_hotkey()).is_some_and(|of| of != *hotkey)
+    };
+    match get(&first) {
+        Some(claim) if is_of_another(&claim) => (later, None),
+        claim => (first, claim),
+    }
+}
+
+/// Earlier versions of the operator created claims without the hotkey label. Only the status names their hotkey.
+pub(super) fn unlabelled_claim(
+    ctx: &Context,
+    workload: &Workload,
+    wanted: Option<&Hotkey>,
+) -> Option<(String, Hotkey)> {
+    let recorded = workload.recorded_hotkey().filter(|recorded| Some(recorded) != wanted)?;
+    let (name, claim) = claim_of(ctx, workload, &recorded);
+    (!claim?.labels().contains_key(labels::HOTKEY)).then_some((name, recorded))
+}
+
+/// Base name of the claims for the wanted hotkey, and the claim and hotkey of a pod that has another one.
+pub(super) struct Volume {
+    pub(super) claim_name: String,
+    pub(super) old_claim: Option<PersistentVolumeClaim>,
+    pub(super) old_hotkey: Option<Hotkey>,
+}
+
+pub(super) fn volume(ctx: &Context, workload: &Workload, wanted: Option<&Hotkey>, pod: Option<&Pod>) -> Volume {
+    let claim_name = wanted.map_or_else(|| workload.key.claim_name(), |hotkey| claim_of(ctx, workload, hotkey).0);
+    let Some(mounted) = pod.and_then(claim::mounted).filter(|mounted| base_name(mounted) != claim_name) else {
+        return Volume { claim_name, old_claim: None, old_hotkey: None };
+    };
+    let old_claim = ctx.caches.claims.get(&workload.key.namespace, mounted).map(|claim| claim.read());
+    let old_hotkey = old_claim.as_ref().and_then(claim::hotkey).or_else(|| workload.recorded_hotkey());
+    Volume { claim_name, old_claim, old_hotkey }
+}

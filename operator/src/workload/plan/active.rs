@@ -1,0 +1,191 @@
+//! Connects the active pod with its lifecycle: gives it the facts, and turns its decision into steps. Pure.
+
+use std::time::Duration;
+
+use crds::v1alpha1::conditions as c;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use serde_json::json;
+
+use super::{objects, pods};
+use crate::lifecycle::stored::StoredState;
+use crate::lifecycle::{Action, Decision, DownloadStep, Facts};
+use crate::model::kube_node::KubeNode;
+use crate::model::revision::Revision;
+use crate::model::workload::Workload;
+use crate::model::{labels, pod_health, replicas};
+use crate::resources::settings::ObservedSettings;
+use crate::resources::sidecar::TOKEN_LIFETIME;
+use crate::resources::{lease, service_account, settings, standby};
+use crate::rollout::decide::DisruptionReason;
+use crate::workload::observe::{Observed, neuron};
+use crate::workload::signing_lease::SigningLeases;
+use crate::workload::step::{Disruption, DisruptionMethod, Step};
+
+/// The facts of a node whose pod must stay as it is.
+pub(super) fn facts<'a>(workload: &'a Workload, observed: &'a Observed, now: Timestamp) -> Facts<'a> {
+    let mut of_network =
+        observed.network.iter().flat_map(|network| &network.status).flat_map(|status| &status.conditions);
+    Facts {
+        workload,
+        now,
+        asked: None,
+        pod: observed.pod.as_ref(),
+        may_replace: false,
+        repair: None,
+        is_lost: false,
+        moved_from: observed.placement.active.sidecar.moved_from.as_ref().map(|kube_node| &kube_node.name),
+        needs_settings: settings::config_map(workload, ObservedSettings::default()).is_some()
+            || observed.axon.as_ref().is_some_and(Result::is_ok),
+        download: observed.download.as_deref(),
+        refusal: observed.refusal.as_ref(),
+        chain: &observed.chain,
+        neuron: neuron(workload, observed),
+        is_endpoint_slow: of_network
+            .any(|condition| condition.type_ == c::ENDPOINT_SUFFICIENT && condition.status == "False"),
+        sidecar: &observed.sidecar,
+        registry: &observed.registry,
+        retried: if let StoredState::Edited(entries) = &observed.history_state { entries } else { &[] },
+        cleared_changes: observed.cleared_changes.as_ref(),
+    }
+}
+
+/// Why the pod must be replaced, whatever its revision is.
+pub(super) fn repair(
+    workload: &Workload,
+    observed: &Observed,
+    leases: &SigningLeases<'_>,
+    now: Timestamp,
+) -> Option<DisruptionReason> {
+    let live = observed.pod.as_ref()?;
+    if observed.old_hotkey.is_some() {
+        return Some(DisruptionReason::Hotkey);
+    }
+    let cannot_sign =
+        leases.needs_new_pod() || has_rejected_token(workload, observed, live, now) || has_outdated_hotkey(observed);
+    cannot_sign.then_some(DisruptionReason::Repair)
+}
+
+/// Whether the API server rejects the token of the pod, because its ServiceAccount was deleted and created again. The sidecar cannot
+/// renew its signing lease then, and the kubelet keeps the token for most of its lifetime, also if the sidecar restarts.
+fn has_rejected_token(workload: &Workload, observed: &Observed, live: &Pod, now: Timestamp) -> bool {
+    let own = observed.account_created.filter(|_| service_account::of_pod(workload) == workload.key.object_name());
+    let times = own.zip(live.creation_timestamp().map(|time| time.0));
+    times.is_some_and(|(account, pod)| {
+        account > pod && Duration::try_from(now.duration_since(account)).is_ok_and(|age| age < TOKEN_LIFETIME)
+    })
+}
+
+/// Whether the sidecar started while the Secret had another hotkey. It reads the file only once, and cannot sign with the Lease of
+/// the pod.
+fn has_outdated_hotkey(observed: &Observed) -> bool {
+    let wanted = observed.hotkey.as_ref().and_then(|hotkey| hotkey.as_ref().ok());
+    observed.sidecar.body().zip(wanted).is_some_and(|(sidecar, wanted)| sidecar.hotkey != *wanted)
+}
+
+/// The steps for the history, the download and the user's requests.
+pub(super) fn bookkeeping(observed: &Observed, decision: &Decision) -> Vec<Step> {
+    let mut steps = Vec::new();
+    if let Some(transition) = &decision.transition
+        && !matches!(observed.history_state, StoredState::Unreadable(_))
+    {
+        steps.push(Step::Record(Box::new(transition.clone())));
+    }
+    match &decision.download {
+        Some(DownloadStep::Start(pod)) => steps.push(Step::Download(pod.clone())),
+        Some(DownloadStep::Remove) => steps.extend(remove_download(observed)),
+        None => {}
+    }
+    if let Some(annotations) = &decision.answer {
+        steps.push(Step::PatchPod(json!({ "metadata": { "annotations": annotations } })));
+    }
+    steps
+}
+
+/// A kubelet confirms no deletion during a pull, and its machine may be down.
+pub(super) fn remove_download(observed: &Observed) -> Option<Step> {
+    Some(Step::RemovePod { pod: observed.download.clone()?, force: true, why: "the download is not needed any more" })
+}
+
+/// Gives a pod of the lifecycle the Lease and the Network's file that the node has now.
+pub(super) fn complete(pod: &Pod, observed: &Observed, leases: &SigningLeases<'_>) -> Pod {
+    let mut pod = pod.clone();
+    lease::assign(&mut pod, leases.next());
+    if let Some(version) = &observed.config_version {
+        pod.annotations_mut().insert(labels::CONFIG_VERSION.into(), version.clone());
+    }
+    pod
+}
+
+/// The steps for the pod of the active replica.
+pub(super) fn steps(
+    facts: &Facts<'_>,
+    observed: &Observed,
+    leases: &SigningLeases<'_>,
+    decision: &Decision,
+) -> Vec<Step> {
+    let (workload, placement) = (facts.workload, &observed.placement);
+    let assign = |pod: &Pod| Box::new(standby::assign(complete(pod, observed, leases), workload, &placement.active));
+    if let Action::Create { pod, fallback } = &decision.action {
+        // A pod that is made before the file it mounts waits for the kubelet's next try.
+        if observed.config_version.is_none() || placement.active.standby.is_some() {
+            return Vec::new();
+        }
+        let fallback = fallback.as_deref().map(|pod| Step::Fallback(assign(pod)));
+        return fallback.into_iter().chain([Step::CreatePod(assign(pod))]).collect();
+    }
+    let (Some(live), Some(target)) = (facts.pod, decision.target.as_ref().map(assign)) else { return Vec::new() };
+    if pod_health::has_ended(live) {
+        return Vec::from_iter(remove_ended(observed, live));
+    }
+    if live.metadata.deletion_timestamp.is_some() {
+        return Vec::new();
+    }
+
+    let (mut steps, is_valid) = (Vec::new(), facts.asked.is_some());
+    if is_valid && workload.active_replica.is_none() && replicas::of_pod(live) > 0 {
+        steps.push(Step::Activate(placement.active.number));
+    }
+    if observed.old_hotkey.is_none() && !standby::is_assigned(live, &placement.active) {
+        if !pod_health::has_started(live) {
+            steps.extend(pods::remove(placement, live, "it is switching to other volumes"));
+            return steps;
+        }
+        if is_valid {
+            steps.push(Step::disrupt(DisruptionReason::Replica, DisruptionMethod::StopPod));
+            return steps;
+        }
+    }
+    let revision = Revision::of(&target);
+    if is_valid {
+        let is_replaced =
+            Revision::of(live).needs_new_pod(&revision) || matches!(decision.action, Action::Replace { .. });
+        steps.extend(pods::patch(live, &target, is_replaced).map(Step::PatchPod));
+    }
+
+    match &decision.action {
+        Action::Keep | Action::Create { .. } | Action::Download { .. } | Action::FinishTrial => {}
+        Action::Stop(reason) => steps.push(Step::disrupt(*reason, DisruptionMethod::StopPod)),
+        Action::Replace { reason, cleared, .. } => {
+            let method = DisruptionMethod::ReplacePod { pod: target, reserve: objects::reserve(workload, observed) };
+            steps.push(Step::Disrupt(Box::new(Disruption { reason: *reason, revision: cleared.clone(), method })));
+        }
+        Action::RestartSidecar(reason) => {
+            let image = &revision.shared.sidecar;
+            let method = DisruptionMethod::RestartSidecar(json!({
+                "metadata": { "annotations": { labels::SIDECAR_IMAGE: image, labels::SIDECAR_CHANGED: facts.now.to_string() } },
+                "spec": { "initContainers": [{ "name": labels::SIDECAR, "image": image }] },
+            }));
+            steps.push(Step::Disrupt(Box::new(Disruption { reason: *reason, revision: revision.shared, method })));
+        }
+    }
+    steps
+}
+
+fn remove_ended(observed: &Observed, live: &Pod) -> Option<Step> {
+    const WHY: &str = "the pod has ended";
+    // The kubelet of a machine that was shut down would never confirm the deletion.
+    let is_down = observed.placement.kube_node_of(live).is_some_and(KubeNode::is_down);
+    pods::remove(&observed.placement, live, WHY).map(|forced| if is_down { forced } else { Step::DeletePod(WHY) })
+}

@@ -1,0 +1,101 @@
+//! A change whose pod cannot start keeps neither a release, nor a rollback, nor a restart away.
+
+use super::trial::{DIGEST, OTHER_DIGEST, Run};
+use super::updates::following;
+use super::*;
+use crate::model::revision::Refusal;
+
+impl Run {
+    /// Lets the API server refuse each pod with this text, and returns what happens to the running pod then.
+    fn refuse(&mut self, text: &str, block: u64) -> String {
+        for _ in 0..3 {
+            self.at(block);
+            if let Some(pod) = self.next_pod().filter(|pod| json!(pod).to_string().contains(text)) {
+                self.observed.refusal = Some(Refusal { revision: Revision::of(&pod), message: "forbidden".into() });
+            }
+        }
+        self.observed.refusal = None;
+        self.at(block)
+    }
+
+    fn next_has(&self, text: &str) -> bool {
+        json!(self.next_pod()).to_string().contains(text)
+    }
+}
+
+fn with_refused_edit() -> Run {
+    let mut run = following(json!({}), "1.5.0");
+    run.publish("1.5.0", DIGEST);
+    run.workload.spec.sidecar.log = Some("debug".into());
+    run.refuse("debug", 100);
+    assert!(run.next_has("debug"), "alone, the edit runs as soon as it is accepted");
+    run.publish("1.5.0", OTHER_DIGEST);
+    assert_eq!(run.refuse("debug", 101), "Release");
+    assert!(run.next_has(OTHER_DIGEST) && !run.next_has("debug"));
+    run
+}
+
+#[test]
+fn a_release_passes_a_refused_edit_which_is_tried_again_later() {
+    let mut run = with_refused_edit();
+    run.prove_next_pod(140);
+    assert!(run.settle(0).lifecycle.behind.unwrap().1.contains("forbidden"));
+    assert_eq!(run.works_until_retry(140), Some(340));
+    assert!(run.next_has(OTHER_DIGEST) && run.next_has("debug"));
+}
+
+#[test]
+fn a_release_behind_a_refused_edit_gets_its_next_try() {
+    let mut run = with_refused_edit();
+    run.crash_next_pod(102);
+    run.prove_next_pod(140);
+    run.works_until_retry(140);
+    assert_eq!(run.refuse("debug", 340), "Release");
+    assert!(run.next_has(OTHER_DIGEST) && !run.next_has("debug"));
+}
+
+#[test]
+fn a_failed_rollback_does_not_return_to_a_refused_edit() {
+    let mut run = with_refused_edit();
+    run.crash_next_pod(102);
+    run.crash_next_pod(110);
+    assert!(run.next_has(OTHER_DIGEST) && !run.next_has("debug"));
+}
+
+#[test]
+fn a_rollback_passes_a_refused_edit() {
+    let mut run = Run::changed();
+    run.at(100);
+    run.workload.spec.sidecar.log = Some("debug".into());
+    assert_eq!(run.refuse("debug", 160), "Rollback");
+    assert_eq!(run.next_image().unwrap(), "example/validator:1");
+}
+
+#[test]
+fn a_restart_does_not_start_an_image_whose_download_has_failed() {
+    let mut run = Run::changed();
+    let mut pod = aged(running(&validator(|_| {}), &observed()), 600, true, None);
+    pod.spec.as_mut().unwrap().node_name = Some("a".into());
+    pod.status.as_mut().unwrap().pod_ip = Some("10.0.0.1".into());
+    run.observed.pod = Some(pod);
+    let started = |step| if let Step::Download(pod) = step { Some(pod) } else { None };
+    let mut download = run.settle(0).steps.into_iter().find_map(started).unwrap();
+    let container = json!({ "name": "image-0", "state": { "waiting": { "reason": "ErrImagePull" } } });
+    download.status = serde_json::from_value(json!({ "containerStatuses": [container] })).unwrap();
+    run.observed.download = Some(download);
+    assert_eq!(run.at(100), "");
+
+    run.request(labels::RESTART);
+    run.at(101);
+    assert_eq!((run.at(102), run.next_image().unwrap()), ("Restart".into(), "example/validator:1".into()));
+}
+
+#[test]
+fn a_request_and_an_obstacle_do_not_rewrite_the_history_without_end() {
+    for (request, result) in [(labels::UPDATE_NOW, "Restart"), (labels::RETRY, "Release")] {
+        let mut run = following(json!({}), "1.5.0");
+        run.request(request);
+        run.request(labels::RESTART);
+        assert_eq!(run.refuse(OTHER_DIGEST, 100), result);
+    }
+}

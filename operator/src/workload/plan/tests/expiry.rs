@@ -1,0 +1,183 @@
+//! A program that runs is not stopped for silence until its last weights are about to expire.
+
+use crds::v1alpha1::{DeadlineRule, Proof};
+
+use super::trial::{IDLE, OTHER_DIGEST, Run};
+use super::updates::following;
+use super::*;
+use crate::probes::chains::Problem;
+
+/// 14 epochs. The old program needs an epoch for weights, and one more is spare.
+const CUTOFF: u64 = 560;
+
+impl Run {
+    fn with_cutoff(mut self, blocks: u64) -> Self {
+        self.chain().limits.activity_cutoff = blocks;
+        self
+    }
+
+    fn rule(&self) -> (u64, DeadlineRule) {
+        (self.deadline().unwrap(), self.workload.status.watchdog.as_ref().unwrap().deadline_rule.unwrap())
+    }
+
+    /// Lets the pod stay silent until its deadline, and the old one work until the retry. Returns the length of that retry.
+    fn next_trial(&mut self) -> (u64, DeadlineRule) {
+        let end = self.deadline().unwrap();
+        assert_eq!([self.at(end - 1), self.at(end)], ["", IDLE]);
+        self.start_next_pod();
+        self.at(end);
+        self.weights_at(end + 6);
+        let start = self.works_until_retry(end + 6).unwrap();
+        self.start_next_pod();
+        self.at(start);
+        (self.rule().0 - start, self.rule().1)
+    }
+}
+
+#[test]
+fn a_trial_ends_in_time_for_the_old_program_to_replace_its_weights() {
+    for (warm_up, end) in [(0, 570), (120, 470)] {
+        let mut run = Run::changed().with_cutoff(CUTOFF);
+        run.workload.status.watchdog.as_mut().unwrap().warm_up_blocks = Some(warm_up);
+        run.slow_endpoint();
+        run.at(100);
+        assert_eq!(run.rule(), (end, DeadlineRule::WeightsExpire));
+        assert_eq!([run.at(end - 1), run.at(end)], ["", IDLE]);
+    }
+}
+
+#[test]
+fn a_release_with_a_warm_up_of_half_the_cutoff_passes_its_first_trial() {
+    let mut run = Run::changed().with_cutoff(CUTOFF);
+    assert_eq!([run.at(100), run.at(379), run.weights_at(380)], ["", "", "Weights"]);
+}
+
+#[test]
+fn a_second_silent_pod_does_not_move_the_expiry() {
+    let mut run = Run::changed().with_cutoff(CUTOFF);
+    run.at(100);
+    run.workload.spec.sidecar.log = Some("debug".into());
+    assert_eq!(run.at(400), "Edit");
+    run.start_next_pod();
+    run.at(401);
+    assert_eq!(run.rule(), (570, DeadlineRule::WeightsExpire));
+}
+
+#[test]
+fn the_trial_counts_from_its_start_if_the_old_program_had_stopped() {
+    let mut run = Run::new("example/validator:1", Proof::Weights, &json!({})).with_cutoff(CUTOFF);
+    run.at(100);
+    run.at(400);
+    // A restart does not make it work.
+    run.start_next_pod();
+    run.at(401);
+    run.workload.spec.sidecar.log = Some("debug".into());
+    run.start_next_pod();
+    run.at(410);
+    assert_eq!(run.rule(), (410 + 480, DeadlineRule::OldPodStopped));
+
+    let mut expired = Run::changed().with_cutoff(CUTOFF);
+    expired.at(9000);
+    assert_eq!(expired.rule(), (9000 + 480, DeadlineRule::OldPodStopped));
+}
+
+#[test]
+fn the_program_gets_its_usual_time_after_an_outage() {
+    let mut run = Run::changed().with_cutoff(CUTOFF);
+    run.at(100);
+    run.observed.chain.problem = Some(Problem { reason: "EndpointDown", message: String::new() });
+    assert_eq!([run.at(500), run.at(600)], ["", ""]);
+    run.observed.chain.problem = None;
+    run.at(601);
+    assert_eq!(run.rule(), (661, DeadlineRule::WarmUp));
+}
+
+#[test]
+fn only_the_retries_of_a_short_trial_are_longer() {
+    let retries = |cutoff: u64, watchdog: Value| {
+        let mut run = Run::new("example/validator:2", Proof::Weights, &watchdog).with_cutoff(cutoff);
+        run.at(100);
+        [(); 3].map(|()| run.next_trial())
+    };
+    assert_eq!(retries(CUTOFF, json!({})), [(480, DeadlineRule::WeightsExpire); 3]);
+    assert_eq!(retries(180, json!({})), [200, 400, 560].map(|blocks| (blocks, DeadlineRule::LongerRetry)));
+    assert_eq!(retries(180, json!({ "trialEpochs": 2 })), [(100, DeadlineRule::TrialEpochs); 3]);
+}
+
+#[test]
+fn a_crash_is_judged_at_once_and_names_its_rule() {
+    let mut run = Run::changed().with_cutoff(CUTOFF);
+    run.observed.pod = Some(aged(run.next_pod().unwrap(), 59, false, Some("CrashLoopBackOff")));
+    assert_eq!(run.at(100), "");
+    let status = run.workload.status.watchdog.clone().unwrap();
+    assert_eq!(status.deadline_rule, Some(DeadlineRule::Failing));
+    assert_eq!(status.deadline_time.unwrap().0, now() + Duration::from_secs(1));
+    run.crash_next_pod(101);
+}
+
+#[test]
+fn a_release_waits_for_a_rollback_only_if_the_weights_are_about_to_expire() {
+    let next_release = |failed_at: u64| {
+        let mut run = following(json!({}), "1.5.0").with_cutoff(CUTOFF);
+        run.at(101);
+        run.crash_next_pod(failed_at);
+        run.start_next_pod();
+        run.at(failed_at + 1);
+        run.publish("1.5.0", &OTHER_DIGEST.replace("22", "33"));
+        [run.at(failed_at + 2), run.weights_at(failed_at + 10)]
+    };
+    assert_eq!([next_release(110), next_release(590)], [["Release", "Release"], ["", "Release"]]);
+}
+
+fn guarded(watchdog: &Value) -> Run {
+    let mut run = Run::new("example/validator:1", Proof::Weights, watchdog).with_cutoff(CUTOFF);
+    run.workload.spec.watchdog.restart_before_cutoff = Some(true);
+    run.at(100);
+    run
+}
+
+#[test]
+fn a_hung_validator_is_restarted_once_before_its_weights_expire() {
+    let mut run = guarded(&json!({}));
+    assert_eq!([run.at(569), run.at(570)], ["", "Stalled"]);
+    run.start_next_pod();
+    assert_eq!([run.at(571), run.at(570 + CUTOFF), run.at(571 + CUTOFF)], ["", "", "Stalled"]);
+    run.start_next_pod();
+    run.at(1140);
+    run.weights_at(1150);
+    assert_eq!(run.rule(), (1150 + 480, DeadlineRule::RestartBeforeCutoff));
+    assert_eq!(guarded(&json!({ "restartAfterEpochs": 2 })).rule(), (200, DeadlineRule::RestartAfterEpochs));
+}
+
+#[test]
+fn a_slow_validator_is_not_taken_for_a_hung_one() {
+    let mut run = guarded(&json!({}));
+    run.workload.status.watchdog.as_mut().unwrap().interval_blocks = None;
+    for block in [500, 900, 1300] {
+        assert_eq!([run.at(block - 1), run.weights_at(block)], ["", ""], "{block}");
+    }
+    run.observed.chain.problem = Some(Problem { reason: "EndpointDown", message: String::new() });
+    assert_eq!(run.at(2500), "");
+    run.observed.chain.problem = None;
+    assert_eq!([run.at(2600), run.at(3000)], ["", ""]);
+}
+
+#[test]
+fn a_release_that_crashed_is_retried_once_the_old_one_has_set_weights() {
+    let mut run = following(json!({}), "1.5.0").with_cutoff(CUTOFF);
+    run.at(101);
+    run.crash_next_pod(110);
+    run.start_next_pod();
+    assert_eq!([run.at(111), run.at(199), run.weights_at(200)], ["", "", "Release"]);
+}
+
+#[test]
+fn an_unreadable_metagraph_neither_rolls_back_nor_holds_up_a_release() {
+    let is_disrupted = |mut run: Run| {
+        run.observed.chain.metagraph = None;
+        run.observed.chain.problem = Some(Problem { reason: "MetagraphUnreadable", message: String::new() });
+        matches!(run.settle(100_000).steps.pop(), Some(Step::Disrupt(_)))
+    };
+    assert!(!is_disrupted(Run::changed()));
+    assert!(is_disrupted(following(json!({}), "1.5.0")));
+}

@@ -1,0 +1,124 @@
+//! Old code never gets the only copy of what newer code has written.
+
+use crds::v1alpha1::Proof;
+use crds::v1alpha1::files::CONTAINER;
+
+use super::trial::Run;
+use super::*;
+use crate::resources::files::COMMAND_ENV;
+
+/// A validator with `state` whose image 1 has set weights.
+fn working(watchdog: &Value) -> Run {
+    let mut run = Run::new("example/validator:1", Proof::Weights, watchdog);
+    run.workload.spec.state = serde_json::from_value(json!({ "path": "/state" })).unwrap();
+    run.prove_next_pod(100);
+    run
+}
+
+impl Run {
+    fn edit_image(&mut self, tag: u8) {
+        let containers = json!({ "containers": [{ "name": "main", "image": format!("example/validator:{tag}") }] });
+        self.workload.spec.template.spec = serde_json::from_value(containers).unwrap();
+    }
+
+    /// The code and the id that the next pod gives to `state switch`.
+    fn switch(&mut self, seconds: u64) -> Option<(String, String)> {
+        self.settle(seconds);
+        let command = self.next_variable(CONTAINER, COMMAND_ENV)?;
+        let (code, id) = command.split_once("--to=")?.1.split_once(' ')?;
+        Some((code.into(), id.into()))
+    }
+}
+
+#[test]
+fn one_copy_serves_a_trial_its_hotfix_its_rollback_and_its_return() {
+    let mut run = working(&json!({}));
+    assert_eq!(run.switch(0), None);
+    run.edit_image(2);
+    let (code, id) = run.switch(0).unwrap();
+    assert_eq!(code, "new");
+    run.start_next_pod();
+    run.edit_image(3);
+    assert_eq!(run.switch(1), Some(("new".into(), id.clone())));
+    run.crash_next_pod(110);
+    assert_eq!(run.switch(2), Some(("old".into(), id.clone())));
+    run.crash_next_pod(120);
+    assert_eq!(run.switch(3), Some(("returning".into(), id)));
+}
+
+#[test]
+fn a_retry_gets_a_new_copy() {
+    let mut run = working(&json!({}));
+    run.edit_image(2);
+    let (_, first) = run.switch(9).unwrap();
+    run.crash_next_pod(110);
+    run.prove_next_pod(140);
+    assert_eq!(run.switch(0), None);
+    run.works_until_retry(140);
+    assert!(run.switch(0).is_some_and(|(code, id)| code == "new" && id != first));
+}
+
+#[test]
+fn undo_restores_files_only_on_request() {
+    for (setting, restores, code) in [(true, false, "undone"), (true, true, "old"), (false, true, "old")] {
+        let mut run = working(&json!({ "restoreFiles": setting }));
+        run.edit_image(2);
+        let (_, id) = run.switch(0).unwrap();
+        run.prove_next_pod(140);
+        assert_eq!(run.switch(0), None);
+        run.request(labels::UNDO);
+        if restores {
+            run.request(labels::RESTORE_FILES);
+        }
+        assert_eq!(run.switch(1), Some((code.into(), id)));
+    }
+}
+
+#[test]
+fn the_same_code_and_the_field_copy_and_restore_nothing() {
+    let (mut edited, mut off) = (working(&json!({})), working(&json!({ "copyFiles": false })));
+    edited.workload.spec.sidecar.log = Some("debug".into());
+    off.edit_image(2);
+    for run in [&mut edited, &mut off] {
+        assert_eq!(run.switch(0), None);
+        run.crash_next_pod(110);
+        assert_eq!(run.switch(0), None);
+    }
+}
+
+#[test]
+fn a_trial_that_an_earlier_operator_has_begun_continues_without_a_restart() {
+    let mut run = working(&json!({}));
+    run.edit_image(2);
+    // It has neither the container nor a copy on record.
+    run.observed.pod = Some(super::trial::ready_pod(&run.workload));
+    assert_eq!([run.at(101), run.weights_at(140), run.at(141)], ["", "Weights", ""]);
+}
+
+#[test]
+fn files_that_must_match_a_database_are_copied_and_never_exchanged() {
+    let mut run = working(&json!({ "restoreFiles": false }));
+    run.edit_image(2);
+    let (_, id) = run.switch(0).unwrap();
+    run.crash_next_pod(110);
+    assert_eq!(run.switch(2), Some(("undone".into(), id.clone())));
+    run.crash_next_pod(120);
+    assert_eq!(run.switch(3), Some(("new".into(), id)));
+}
+
+#[test]
+fn standby_gets_its_checkpoint_before_its_files_are_copied() {
+    let mut run = working(&json!({}));
+    run.workload.spec.replicas = 3;
+    run.edit_image(2);
+    let (_, id) = run.switch(0).unwrap();
+    let containers = run.next_pod().unwrap().spec.unwrap().init_containers.unwrap();
+    assert!(containers.iter().map(|one| &one.name).eq([
+        "sidecar",
+        "mycelium-restore",
+        CONTAINER,
+        "mycelium-checkpoint"
+    ]));
+    let settings = run.next_variable("mycelium-checkpoint", sidecar_data::Settings::VARIABLE).unwrap();
+    assert!(settings.contains(id.trim_start_matches("--id=")), "{settings}");
+}

@@ -1,0 +1,154 @@
+//! The stored history, and the records of earlier releases.
+
+use crds::v1alpha1::Proof;
+
+use super::trial::{DIGEST, IDLE, OTHER_DIGEST, Run};
+use super::updates::following;
+use super::*;
+use crate::lifecycle::stored::StoredState;
+
+const RELEASED: &str = include_str!("../../../../../e2e/compatibility/328bdb4/operator.json");
+const HISTORY_V1: &str = include_str!("../../../../../e2e/compatibility/b397633/history.v1.json");
+const ROLLBACK: &str = include_str!("../../../../../e2e/compatibility/2f496c57/rollback.json");
+const STATUS: &str = include_str!("../../../../../e2e/compatibility/2f496c57/status.json");
+const HISTORY_V2: &str = include_str!("history.v2.json");
+
+/// A node as the operator of 328bdb4 has left it.
+fn upgraded(case: &str) -> Run {
+    let sample = serde_json::from_str::<Value>(RELEASED).unwrap()[case].take();
+    let mut run = Run::new(sample["image"].as_str().unwrap(), Proof::Ready, &json!({}));
+    run.workload.spec.updates = serde_json::from_value(sample["updates"].clone()).unwrap();
+    run.workload.status.watchdog = serde_json::from_value(sample["watchdog"].clone()).unwrap();
+    run.observed.pod = serde_json::from_value(sample["pod"].clone()).unwrap();
+    let weights = sample["watchdog"]["newestWeightsBlock"].as_u64().unwrap();
+    (run.chain().block, run.chain().neurons[0].last_update) = (weights + 15, weights);
+    run.records = sample["configMaps"].clone();
+    run.load();
+    run.publish("1.5.0", OTHER_DIGEST);
+    run
+}
+
+#[test]
+fn an_upgrade_from_328bdb4_restarts_no_program() {
+    for (case, phase, results) in [
+        ("release on trial", Phase::OnTrial, "Proven Proven Trial"),
+        ("release proven", Phase::Working, "Proven Proven"),
+        ("release rolled back", Phase::Working, "Proven Final"),
+        ("edit on trial", Phase::OnTrial, "Proven Trial"),
+        ("edit rolled back", Phase::Working, "Proven Final"),
+    ] {
+        let mut run = upgraded(case);
+        let settled = run.settle(0);
+        let found: Vec<_> = settled.lifecycle.history.iter().map(|entry| format!("{:?}", entry.result)).collect();
+        assert_eq!((settled.lifecycle.phase, &*found.join(" ")), (Some(phase), results), "{case}");
+        assert_eq!(kinds(&settled.steps), LASTING, "{case}");
+        let with_sidecar = kinds(&plan(&run.workload, &run.observed, &image("example/sidecar:2"), now()).steps);
+        assert!(matches!(with_sidecar[LASTING.len()..], [] | ["restart sidecar"]), "{case}: {with_sidecar:?}");
+    }
+}
+
+#[test]
+fn trials_of_328bdb4_continue_and_its_failures_are_final() {
+    assert_eq!(upgraded("release on trial").weights_at(140), "Weights");
+    assert_eq!(upgraded("edit on trial").at(9000), IDLE);
+
+    let mut proven = upgraded("release proven");
+    proven.request(labels::UNDO);
+    for mut run in std::iter::once(proven)
+        .chain(["release undone, pod still runs", "release rolled back"].into_iter().map(upgraded))
+    {
+        run.expect(0, "UpdateFailed", "undo");
+        run.prove_next_pod(300);
+        assert_eq!([run.weights_at(9000), run.at(90_000)], ["", ""]);
+        assert!(run.next_image().unwrap().ends_with(DIGEST));
+    }
+    assert_eq!(upgraded("edit rolled back").weights_at(9000), "");
+}
+
+#[test]
+fn the_commands_of_328bdb4_still_retry() {
+    let mut edit = Run::changed();
+    edit.crash_next_pod(100);
+    edit.prove_next_pod(140);
+    edit.records["last-good"].as_object_mut().unwrap().remove("failed").unwrap();
+
+    let mut release = following(json!({}), "1.5.0");
+    release.expect(0, "Updating", "");
+    release.crash_next_pod(110);
+    release.prove_next_pod(140);
+    release.records["updates"].take();
+
+    for (run, reason) in [(&mut edit, "Edit"), (&mut release, "Release")] {
+        assert_eq!(run.at(141), "");
+        run.load();
+        assert_eq!(run.at(142), reason);
+        assert_eq!(run.observed.history_state, StoredState::Current);
+    }
+}
+
+#[test]
+fn version_2_opens_whole() {
+    let mut run = Run::changed();
+    let pod = json!(run.observed.pod).to_string();
+    let last_good = json!({ "history.v2.json": HISTORY_V2, "pod.json": pod, "previous.json": pod, "failed": "" });
+    run.records = json!({ "last-good": last_good, "updates": {} });
+    run.load();
+    assert_eq!(json!(run.observed.history), serde_json::from_str::<Value>(HISTORY_V2).unwrap());
+}
+
+#[test]
+fn version_1_opens_whole_and_a_newer_version_stays_untouched() {
+    let mut sample: Value = serde_json::from_str(HISTORY_V1).unwrap();
+    let mut released = Run::changed();
+    let pod = json!(released.observed.pod).to_string();
+    // The sample has no pods. Without `failed` and the second ConfigMap, its rollbacks would be retried.
+    let last_good = json!({ "history.v1.json": HISTORY_V1, "pod.json": pod, "previous.json": pod, "failed": "" });
+    released.records = json!({ "last-good": last_good, "updates": {} });
+    released.load();
+    assert_eq!(released.observed.history_state, StoredState::Current);
+    for working in ["working", "previous"] {
+        (sample[working]["has_stopped"], sample[working]["copy"]) = (json!(false), Value::Null);
+    }
+    for entry in sample["entries"].as_array_mut().unwrap() {
+        entry["needs_empty_environment"] = json!(false);
+    }
+    sample["clean"] = Value::Null;
+    // Releases no longer wait for weights.
+    sample["waiting"].as_object_mut().unwrap().remove("ready");
+    assert_eq!(json!(released.observed.history), sample);
+
+    let mut run = upgraded("edit on trial");
+    run.records["last-good"]["history.v3.json"] = json!("{}");
+    run.load();
+    assert_eq!(kinds(&steps(&run.workload, &run.observed)), LASTING);
+}
+
+#[test]
+fn history_and_status_of_2f496c57_open_whole() {
+    let objects = serde_json::from_str::<Value>(ROLLBACK).unwrap()["items"].take();
+    let data = |suffix: &str| {
+        let is_named = |object: &&Value| object["metadata"]["name"].as_str().unwrap().ends_with(suffix);
+        &objects.as_array().unwrap().iter().find(is_named).unwrap()["data"]
+    };
+    let mut run = Run::changed();
+    run.records = json!({ "last-good": data("-last-good"), "updates": data("-updates") });
+    run.load();
+    let history: Value = serde_json::from_str(data("-last-good")["history.v2.json"].as_str().unwrap()).unwrap();
+    assert_eq!((json!(run.observed.history), run.observed.history_state), (history, StoredState::Current));
+
+    let others: serde_json::Map<_, _> = serde_json::from_str(STATUS).unwrap();
+    for stored in others.values().chain([&objects[0]["status"]]) {
+        let read = json!(serde_json::from_value::<crds::v1alpha1::WorkloadStatus>(stored.clone()).unwrap());
+        assert_eq!([&read["week"], &read["requests"]], [&stored["week"], &stored["requests"]]);
+    }
+}
+
+#[test]
+fn weeks_with_peers_and_burn_open_whole() {
+    let text = include_str!("../../../../../e2e/compatibility/70e15b6f/status.json");
+    for stored in serde_json::from_str::<serde_json::Map<_, _>>(text).unwrap().values() {
+        let status: crds::v1alpha1::WorkloadStatus = serde_json::from_value(stored.clone()).unwrap();
+        assert_eq!(json!([status.week, status.requests]), json!([stored["week"], stored["requests"]]));
+        assert_eq!(status.epochs().print(), stored["week"]["epochs"]);
+    }
+}

@@ -1,0 +1,430 @@
+//! A commit is a digest.
+
+use crds::v1alpha1::Proof;
+
+use super::trial::Run;
+use super::*;
+use crate::fixtures::condition;
+use crate::model::feed::{FeedProblem, Release};
+use crate::resources::source::problem;
+
+const URL: &str = "https://git.example/subnet.git";
+
+pub(super) fn with_source(change: impl FnOnce(&mut Value)) -> Workload {
+    validator(|value| {
+        value["spec"]["source"] = json!({ "repository": URL, "secretRef": { "name": "login" } });
+        value["spec"]["wallet"] = json!({});
+        value["spec"]["template"]["spec"]["containers"][0]["command"] = json!(["python", "validator.py"]);
+        change(&mut value["spec"]);
+    })
+}
+
+/// A node that has moved from an image to the commit `a`.
+pub(super) fn proven(updates: Value) -> Run {
+    let mut run = Run::new("example/validator:1", Proof::Weights, &json!({}));
+    run.workload.spec = with_source(|spec| spec["updates"] = updates).spec;
+    assert_eq!(run.at(70), "", "the commit is not known yet");
+    run.push("a");
+    run.prove_next_pod(100);
+    run
+}
+
+impl Run {
+    pub(super) fn push(&mut self, commit: &str) {
+        self.observed
+            .registry
+            .answers
+            .insert(labels::FETCH.into(), Ok(Release { tag: "main".into(), digest: commit.into() }));
+        self.settle(0);
+    }
+
+    /// The commit of the next pod, and those that it keeps.
+    pub(super) fn next_commits(&self) -> [String; 2] {
+        let steps = self.next_pod().unwrap().spec.unwrap().init_containers.unwrap();
+        let env = steps.into_iter().find(|step| step.name == labels::INSTALL).unwrap().env.unwrap();
+        ["SOURCE_RELEASE", "SOURCE_KEPT"]
+            .map(|name| env.iter().find(|one| one.name == name).unwrap().value.clone().unwrap())
+    }
+}
+
+#[test]
+fn commits_get_trial_rollback_and_undo_and_the_volume_keeps_those_to_go_back_to() {
+    let mut run = proven(json!({}));
+    run.push("b");
+    run.prove_next_pod(140);
+    run.push("c");
+    assert_eq!(run.next_commits(), ["main@c", "b a"]);
+    run.crash_next_pod(141);
+    run.expect(0, "UpdateFailed", &format!("{URL}:main@c was rolled back"));
+    run.observed.registry.answers.clear();
+    assert_eq!(run.next_commits(), ["main@b", "b a"]);
+
+    run.push("d");
+    run.prove_next_pod(180);
+    run.request(labels::UNDO);
+    assert!(run.at(181).contains("undo"));
+    assert_eq!(run.next_commits()[0], "main@b");
+}
+
+/// A first pod with the commit `a`, whose branch has `b`. It starts at block 100.
+fn adopted() -> Run {
+    let mut run = Run::new("example/validator:1", Proof::Weights, &json!({}));
+    let change = |spec: &mut Value| {
+        spec["source"]["initialCommit"] = json!("a");
+        spec["updates"] = json!({ "waitForFirstPod": true });
+    };
+    run.workload.spec = with_source(change).spec;
+    run.observed.history = History::default();
+    let old = run.observed.pod.take();
+    run.push("b");
+    assert_eq!(run.next_commits()[0], "HEAD@a");
+    run.observed.pod = old;
+    run.start_next_pod();
+    run.at(100);
+    run
+}
+
+#[test]
+fn first_pod_keeps_its_commit_until_it_has_worked_or_cannot() {
+    let ends: [fn(&mut Run) -> String; 4] = [
+        |run| run.weights_at(150),
+        |run| run.at(310),
+        |run| {
+            run.observed.pod = Some(aged(run.observed.pod.take().unwrap(), 120, false, Some("CrashLoopBackOff")));
+            run.at(150)
+        },
+        |run| {
+            run.observed.registry.version_key = Some(2);
+            run.at(150)
+        },
+    ];
+    for (index, end) in ends.into_iter().enumerate() {
+        let mut run = adopted();
+        run.observed.registry.version_key = Some(1);
+        assert_eq!(run.at(145), "");
+        run.expect(0, "UpdatePending", "until the first pod is working");
+        end(&mut run);
+        assert_eq!(run.next_commits()[0], "main@b", "case {index}");
+    }
+}
+
+#[test]
+fn weights_of_the_old_program_do_not_prove_one_that_has_just_started() {
+    let mut run = adopted();
+    run.observed.history.working = None;
+    run.observed.pod = Some(aged(run.observed.pod.take().unwrap(), 5, true, None));
+    assert_eq!(run.weights_at(110), "");
+    run.settle(60);
+    assert_eq!(run.observed.history.working.as_ref().map(|working| working.proof), Some(Proof::Weights));
+}
+
+#[test]
+fn a_busy_branch_ends_only_every_other_trial() {
+    let mut run = proven(json!({}));
+    for commit in ["b", "c"] {
+        run.push(commit);
+        run.start_next_pod();
+        run.at(101);
+    }
+    run.push("d");
+    assert_eq!(run.next_commits()[0], "main@c");
+    run.weights_at(120);
+    assert_eq!(run.next_commits(), ["main@d", "c a"]);
+
+    for commit in ["e", "f"] {
+        run.start_next_pod();
+        run.at(121);
+        run.push(commit);
+    }
+    run.chain().limits.activity_cutoff = 5000;
+    assert_eq!([run.at(180), run.at(181)], ["", "Release"], "a hotfix does not wait for the end of a silent trial");
+}
+
+impl Run {
+    /// The variable of an init container of the next pod.
+    pub(super) fn next_variable(&self, container: &str, name: &str) -> Option<String> {
+        let steps = self.next_pod()?.spec?.init_containers?;
+        steps.into_iter().find(|step| step.name == container)?.env?.into_iter().find(|one| one.name == name)?.value
+    }
+
+    /// Starts the next pod, and lets its program or an init container end with a code.
+    fn end_next_pod(&mut self, container: &str, code: i32, block: u64) -> String {
+        self.start_next_pod();
+        let mut pod = json!(aged(self.observed.pod.take().unwrap(), 600, false, Some("PodInitializing")));
+        let list = if container == "main" { "containerStatuses" } else { "initContainerStatuses" };
+        let (state, end) =
+            (json!({ "waiting": { "reason": "CrashLoopBackOff" } }), json!({ "exitCode": code, "message": "cause" }));
+        pod["status"][list] =
+            json!([{ "name": container, "restartCount": 3, "state": state, "lastState": { "terminated": end } }]);
+        self.observed.pod = serde_json::from_value(pod).unwrap();
+        self.at(block)
+    }
+
+    /// Puts the pod on a machine, and returns the download pod that the operator then creates.
+    fn start_download(&mut self) -> Pod {
+        let pod = self.observed.pod.as_mut().unwrap();
+        pod.spec.as_mut().unwrap().node_name = Some("a".into());
+        pod.status.as_mut().unwrap().pod_ip = Some("10.0.0.1".into());
+        self.observed.download = None;
+        let started = |step| if let Step::Download(pod) = step { Some(*pod) } else { None };
+        let mut pod = self.settle(0).steps.into_iter().find_map(started).unwrap();
+        pod.metadata.creation_timestamp = serde_json::from_value(json!(now())).unwrap();
+        pod
+    }
+
+    fn end_download(&mut self, mut pod: Pod, container: &str, code: i32, message: &str) {
+        let list = if container == labels::FETCH { "initContainerStatuses" } else { "containerStatuses" };
+        let state = json!({ "terminated": { "exitCode": code, "message": message } });
+        pod.status = serde_json::from_value(json!({ list: [{ "name": container, "state": state }] })).unwrap();
+        self.observed.download = Some(Box::new(pod));
+    }
+
+    /// Pushes a commit while the pod is on a machine.
+    fn push_and_download(&mut self, commit: &str) -> Pod {
+        let release = Release { tag: "main".into(), digest: commit.into() };
+        self.observed.registry.answers.insert(labels::FETCH.into(), Ok(release));
+        self.start_download()
+    }
+}
+
+#[test]
+fn a_commit_is_fetched_and_installed_before_the_stop() {
+    let mut run = proven(json!({}));
+    let download = run.push_and_download("b");
+    let spec = json!(download.spec).to_string();
+    assert!(
+        spec.contains(r#""prepare""#) && spec.contains("source/next") && !spec.contains("mycelium-wallet"),
+        "{spec}"
+    );
+    for container in [labels::FETCH, "image-0"] {
+        run.end_download(download.clone(), container, 75, "log\nHTTP 503");
+        run.expect(7000, "DownloadFailed", "HTTP 503");
+        assert_eq!(run.at(101), "");
+    }
+    run.end_download(download, "image-0", 0, "");
+    assert_eq!(run.at(102), "Release");
+    assert!(run.observed.history.entries.iter().all(|entry| entry.cause.is_none()));
+}
+
+#[test]
+fn a_pod_that_cannot_install_its_own_commit_prepares_no_other() {
+    let mut run = proven(json!({}));
+    run.push("b");
+    run.end_next_pod(labels::FETCH, 75, 101);
+    let pod = run.observed.pod.as_mut().unwrap();
+    pod.spec.as_mut().unwrap().node_name = Some("a".into());
+    pod.status.as_mut().unwrap().pod_ip = Some("10.0.0.1".into());
+    run.push("c");
+    assert_eq!(run.next_commits()[0], "main@c");
+}
+
+#[test]
+fn a_download_that_keeps_failing_gives_way_unless_the_server_is_down_for_the_operator_too() {
+    for is_down in [false, true] {
+        let mut run = proven(json!({}));
+        let download = run.push_and_download("b");
+        run.end_download(download, labels::FETCH, 75, "no route");
+        if is_down {
+            let down = FeedProblem { reason: reason::REGISTRY_UNREACHABLE, message: String::new() };
+            run.observed.registry.answers.insert(labels::FETCH.into(), Err(down));
+        }
+        run.settle(7200);
+        assert_eq!(run.next_commits()[0] == "main@b", !is_down);
+    }
+}
+
+#[test]
+fn a_commit_that_changes_none_of_the_paths_waits_until_the_version_key_rises() {
+    let mut run = proven(json!({ "paths": ["version.py"] }));
+    run.observed.registry.version_key = Some(1);
+    let download = run.push_and_download("b");
+    assert!(json!(download).to_string().contains("version.py"));
+    run.end_download(download, "image-0", 0, "unchanged");
+    run.expect(90_000, "AsExpected", "main@b does not change any file in updates.paths");
+    assert_eq!(run.at(101), "");
+
+    run.observed.registry.version_key = Some(2);
+    assert!(kinds(&run.settle(0).steps).contains(&"remove pod"));
+    let download = run.start_download();
+    assert!(!json!(download).to_string().contains("version.py"));
+    run.end_download(download, "image-0", 0, "");
+    assert_eq!(run.at(102), "Release");
+}
+
+#[test]
+fn a_commit_that_crashes_is_tried_in_an_empty_environment_before_its_rollback() {
+    let origin = |run: &Run| run.next_variable(labels::INSTALL, "SOURCE_ORIGIN").unwrap_or_default();
+    let mut run = proven(json!({}));
+    run.push("b");
+    assert_eq!(origin(&run), "copy");
+    assert!(run.end_next_pod("main", 1, 101).starts_with("with the packages"));
+    assert_eq!([run.at(102), origin(&run), run.next_commits()[0].clone()], ["Reinstall", "empty", "main@b"]);
+    run.end_next_pod("main", 1, 103);
+    assert_eq!([run.at(104), origin(&run), run.next_commits()[0].clone()], ["Rollback", "", "main@a"]);
+
+    // The cause may have been an outage, and the program may need a package that the user has added.
+    run.prove_next_pod(140);
+    run.works_until_retry(140);
+    assert_eq!(origin(&run), "copy");
+    run.end_next_pod("main", 1, 341);
+    run.prove_next_pod(380);
+    assert_eq!([origin(&run), run.next_commits()[0].clone()], ["", "main@b"]);
+}
+
+#[test]
+fn a_fault_of_a_server_after_the_stop_counts_against_no_release() {
+    for (code, pauses) in [(75, [false, false]), (1, [false, true])] {
+        let mut run = proven(json!({}));
+        run.push("b");
+        let mut block = 101;
+        let are_long = [(); 2].map(|()| {
+            run.end_next_pod(labels::INSTALL, code, block);
+            run.prove_next_pod(block + 21);
+            let start = block;
+            block = run.works_until_retry(start + 21).unwrap();
+            block - start >= 200
+        });
+        assert_eq!(are_long, pauses);
+    }
+}
+
+#[test]
+fn an_installation_that_has_failed_after_an_outage_gets_no_further_start() {
+    let is_given_up = |container: &str, started_before: u64| {
+        let mut run = proven(json!({}));
+        run.push("b");
+        run.start_next_pod();
+        let mut pod = json!(aged(run.observed.pod.take().unwrap(), 590, false, Some("PodInitializing")));
+        let end = json!({ "exitCode": 75, "startedAt": now() - Duration::from_secs(started_before) });
+        pod["status"]["initContainerStatuses"] = json!([{
+            "name": container,
+            "restartCount": 3,
+            "state": { "waiting": { "reason": "CrashLoopBackOff" } },
+            "lastState": { "terminated": end },
+        }]);
+        run.observed.pod = serde_json::from_value(pod).unwrap();
+        let mut synced = condition("ChainSynced", "True", "AsExpected");
+        synced.last_transition_time.0 = now() - Duration::from_secs(100);
+        run.workload.status.conditions.push(synced);
+        run.at(101).contains("CrashLoopBackOff")
+    };
+    for container in [labels::FETCH, labels::INSTALL] {
+        assert_eq!([101, 99].map(|seconds| is_given_up(container, seconds)), [false, true], "{container}");
+    }
+    assert!(!is_given_up(labels::SIDECAR, 99), "the program has not had its start");
+}
+
+#[test]
+fn clean_follows_an_undo_and_also_a_rollback_which_it_makes_final() {
+    let command =
+        |run: &Run| run.next_variable("mycelium-files", crate::resources::files::COMMAND_ENV).unwrap_or_default();
+    for is_rolled_back in [false, true] {
+        let mut run = proven(json!({}));
+        run.push("b");
+        if is_rolled_back {
+            run.crash_next_pod(101);
+        }
+        run.prove_next_pod(140);
+        run.request(labels::UNDO);
+        run.request(labels::CLEAN);
+        run.at(141);
+        assert_eq!(run.at(142), if is_rolled_back { "Restart" } else { "Rollback" });
+        assert!(command(&run).contains("--clean=") && run.next_commits()[0] == "main@a");
+
+        run.start_next_pod();
+        let ended =
+            json!([{ "name": "mycelium-files", "state": { "terminated": { "exitCode": 0, "message": "done" } } }]);
+        let status = run.observed.pod.as_mut().unwrap().status.as_mut().unwrap();
+        status.init_container_statuses = serde_json::from_value(ended).unwrap();
+        assert_eq!((run.works_until_retry(150), command(&run)), (None, String::new()));
+    }
+}
+
+#[test]
+fn the_first_commit_needs_no_approval_and_stays_without_updates() {
+    let mut run = proven(Value::Null);
+    run.push("b");
+    assert_eq!((run.at(101), &*run.next_commits()[0]), (String::new(), "main@a"));
+
+    let mut run = proven(json!({ "requireApproval": true }));
+    run.push("b");
+    run.expect(0, "AwaitingApproval", "approvedDigest to b");
+    run.workload.spec.updates.as_mut().unwrap().approved_digest = Some("b".into());
+    run.expect(0, "Updating", "main@b");
+    run.prove_next_pod(140);
+    run.workload.spec.updates = None;
+    assert_eq!((run.at(141), &*run.next_commits()[0]), (String::new(), "main@b"));
+}
+
+#[test]
+fn the_last_working_commit_runs_while_a_new_ref_is_wrong_or_fails() {
+    let mut run = proven(json!({}));
+    run.workload.spec.source.as_mut().unwrap().git_ref = Some("next".into());
+    let missing = FeedProblem { reason: reason::IMAGE_NOT_FOUND, message: "no branch".into() };
+    run.observed.registry.answers.insert(labels::FETCH.into(), Err(missing));
+    assert_eq!(run.settle(0).lifecycle.behind, Some((reason::SOURCE_UNRESOLVED, "no branch".into())));
+    assert_eq!((run.at(101), &*run.next_commits()[0]), (String::new(), "main@a"));
+
+    run.push("x");
+    run.crash_next_pod(102);
+    assert_eq!(run.next_commits()[0], "main@a");
+    run.prove_next_pod(140);
+    run.push("y");
+    assert_eq!(run.next_commits()[0], "main@y");
+}
+
+#[test]
+fn an_installation_has_a_limit_of_its_own() {
+    let result = |minutes: u64, state: Value| {
+        let mut run = proven(json!({}));
+        run.push("b");
+        let mut pod =
+            json!(aged(run.next_pod().unwrap(), (minutes * 60).cast_signed(), false, Some("PodInitializing")));
+        pod["status"]["initContainerStatuses"] =
+            json!([{ "name": labels::INSTALL, "restartCount": 1, "state": state }]);
+        run.observed.pod = serde_json::from_value(pod).unwrap();
+        run.at(400)
+    };
+    assert_eq!(result(59, json!({ "running": {} })), "");
+    assert!(result(60, json!({ "running": {} })).contains("installation"));
+    assert_eq!(result(59, json!({ "terminated": { "exitCode": 0, "finishedAt": now() } })), "");
+    assert!(result(1, json!({ "terminated": { "exitCode": 1, "message": "log\ncause\n" } })).ends_with(": cause"));
+}
+
+#[test]
+fn only_fetch_has_the_login_and_only_the_program_can_sign() {
+    let spec = proven(Value::Null).next_pod().unwrap().spec.unwrap();
+    let containers = [spec.init_containers.unwrap(), spec.containers].concat();
+    let with = |text: &str| {
+        containers[1..]
+            .iter()
+            .filter(|one| json!(one).to_string().contains(text))
+            .map(|one| &*one.name)
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(with("login"), [labels::FETCH]);
+    assert_eq!([with("mycelium-socket"), with("mycelium-wallet")], [["main"], ["main"]]);
+}
+
+#[test]
+fn a_bad_source_names_its_field_and_never_its_login() {
+    for (field, value, words) in [
+        ("/source/repository", json!("https://hidden@git.example/s"), "source.secretRef"),
+        ("/source/repository", json!("ext::sh"), "source.repository: `ext::sh`"),
+        ("/source", json!({ "repository": URL, "ref": "a b" }), "source.ref: `a b`"),
+        ("/source/secretRef/name", json!(validator(|_| {}).spec.secret.unwrap().name), "contains a key"),
+        ("/updates", json!({ "tag": "latest" }), "source.ref"),
+        ("/updates", json!({ "versions": "newest" }), "updates.versions: `newest`"),
+        ("/updates", json!({ "paths": ["/code/subnet/version.py"] }), "updates.paths: `/code"),
+        ("/state", json!({ "path": "/code/" }), "would hide the work tree"),
+        ("/state", json!({ "path": "/root/scores" }), "enter `~/scores`"),
+        ("/template/spec/containers/0/command", json!([]), "has no command"),
+    ] {
+        let workload = with_source(|spec| {
+            (spec["updates"], spec["state"]) = (Value::Null, Value::Null);
+            *spec.pointer_mut(field).unwrap() = value;
+        });
+        let message = problem(&workload.spec).unwrap();
+        assert!(message.contains(words) && !message.contains("hidden"), "{message}");
+    }
+}

@@ -1,0 +1,502 @@
+//! A pod is judged by its work, and not for causes outside of it.
+
+use crds::v1alpha1::{Proof, WatchdogStatus};
+use sidecar_util::Metagraph;
+use sidecar_util::http::{
+    CommitStatus, MechanismStatus, RevealState, ServingState, ServingStatus, SignerStatus, SubmissionsStatus,
+};
+
+use sidecar_util::http::SignerState;
+
+use super::*;
+use crate::fixtures::{condition, metagraph};
+use crate::lifecycle::stored;
+use crate::probes::chains::Problem;
+
+pub(super) const DIGEST: &str = "sha256:1111111111111111111111111111111111111111111111111111111111111111";
+pub(super) const OTHER_DIGEST: &str = "sha256:2222222222222222222222222222222222222222222222222222222222222222";
+
+/// A node with a ready pod, on a subnet with a tempo of 40. It starts at block 100, and the last weights are of block 90.
+/// The activity cutoff is 0, so a trial lasts only the 60 blocks that the program needs.
+pub(super) struct Run {
+    pub(super) workload: Workload,
+    pub(super) observed: Observed,
+    /// The data of its `ConfigMap`s, by the ends of their names.
+    pub(super) records: Value,
+}
+
+fn with_image(image: &str, watchdog: &Value) -> Workload {
+    validator(|value| {
+        value["spec"]["template"]["spec"]["containers"][0]["image"] = json!(image);
+        value["spec"]["watchdog"] = watchdog.clone();
+    })
+}
+
+pub(super) fn pulled(mut pod: Pod, id: &str) -> Pod {
+    pod.status.as_mut().unwrap().container_statuses.as_mut().unwrap()[0].image_id = id.into();
+    pod
+}
+
+pub(super) fn ready_pod(workload: &Workload) -> Pod {
+    let mut pod = aged(running(workload, &observed()), 600, true, None);
+    pod.metadata.creation_timestamp = serde_json::from_value(json!(now() - Duration::from_mins(10))).unwrap();
+    pod
+}
+
+pub(super) fn sidecar(state: SignerState) -> StatusBody {
+    let signer = SignerStatus {
+        state,
+        held_since: None,
+        epoch: None,
+        has_proved_hotkey: true,
+        previous_pod: None,
+        reason: String::new(),
+        detail: None,
+    };
+    StatusBody { signer: Some(signer), ..status_body() }
+}
+
+impl Run {
+    /// The pod on record has the image `example/validator:1`, and has shown `proof`.
+    pub(super) fn new(image: &str, proof: Proof, watchdog: &Value) -> Self {
+        let mut workload = with_image(image, watchdog);
+        let working = Working { pod: running(&validator(|_| {}), &observed()).into(), proof, ..Working::default() };
+        let history = History { working: Some(working), ..History::default() };
+        let sidecar = PollResult::Status(Arc::new(sidecar(SignerState::Held)));
+        let observed = Observed { pod: Some(ready_pod(&workload)), history, sidecar, ..observed() };
+        workload.status.watchdog =
+            Some(WatchdogStatus { interval_blocks: Some(40), warm_up_blocks: Some(0), ..WatchdogStatus::default() });
+        Self { workload, observed, records: json!({}) }
+    }
+
+    pub(super) fn changed() -> Self {
+        Self::new("example/validator:2", Proof::Weights, &json!({}))
+    }
+
+    pub(super) fn chain(&mut self) -> &mut Metagraph {
+        Arc::make_mut(self.observed.chain.metagraph.as_mut().unwrap())
+    }
+
+    pub(super) fn slow_endpoint(&mut self) {
+        let status = Arc::make_mut(self.observed.network.as_mut().unwrap()).status.get_or_insert_default();
+        status.conditions.push(condition("EndpointSufficient", "False", "BudgetShort"));
+    }
+
+    pub(super) fn load(&mut self) {
+        let stored =
+            stored::read(|record| serde_json::from_value(self.records[record.suffix()].clone()).ok().map(Arc::new));
+        (self.observed.history, self.observed.history_state) = (stored.history, stored.state);
+    }
+
+    /// Reconciles some seconds later, until the history stays as it is.
+    pub(super) fn settle(&mut self, seconds: u64) -> Plan {
+        for _ in 0..8 {
+            let plan = plan(&self.workload, &self.observed, &image(IMAGE), now() + Duration::from_secs(seconds));
+            let Some(Step::Record(next)) = plan.steps.iter().find(|step| matches!(step, Step::Record(_))) else {
+                self.workload.status.watchdog.clone_from(&plan.lifecycle.watchdog);
+                return plan;
+            };
+            for map in stored::config_maps(&self.workload, &next.history) {
+                let record = &mut self.records[map.name_any().splitn(3, '-').last().unwrap()];
+                let before = std::mem::replace(record, json!(map.data));
+                // A server-side apply keeps the key that the plugin has written.
+                if let Some(restored) = before.get(crds::v1alpha1::restore::REVISIONS) {
+                    record[crds::v1alpha1::restore::REVISIONS] = restored.clone();
+                }
+            }
+            self.load();
+            assert_eq!(self.observed.history, next.history, "the history has changed in its ConfigMaps");
+        }
+        panic!("the history keeps changing: {:#?}", self.observed.history.entries);
+    }
+
+    /// Reconciles at a block, and returns what happens to the pod: the cause of a failure, a proof, or a disruption.
+    pub(super) fn at(&mut self, block: u64) -> String {
+        self.chain().block = block;
+        let failures = |history: &History| -> Vec<_> {
+            history
+                .entries
+                .iter()
+                .filter_map(|entry| Some((entry.number, entry.failures, entry.cause.clone()?)))
+                .collect()
+        };
+        let proof =
+            |history: &History| history.working.clone().map(|working| (working.number, working.images, working.proof));
+        let before = self.observed.history.clone();
+        let (last, after) = (self.settle(0).steps.pop(), &self.observed.history);
+        let failure = failures(after)
+            .into_iter()
+            .find(|new| !failures(&before).iter().any(|old| (old.0, &old.2) == (new.0, &new.2) && old.1 >= new.1));
+        match (failure, last) {
+            (Some((.., cause)), _) => cause,
+            _ if proof(after) != proof(&before) => format!("{:?}", proof(after).unwrap().2),
+            (_, Some(Step::Disrupt(disruption))) => format!("{:?}", disruption.reason),
+            _ => String::new(),
+        }
+    }
+
+    pub(super) fn weights_at(&mut self, block: u64) -> String {
+        self.chain().neurons[0].last_update = block;
+        self.at(block)
+    }
+
+    /// Lets the sidecar report the results of commits.
+    pub(super) fn report(&mut self, applied: u64, lost_commit: Option<CommitStatus>) {
+        let mechanism = MechanismStatus { applied_block: Some(applied), lost_commit, ..MechanismStatus::default() };
+        let body = StatusBody { mechanisms: vec![mechanism], ..sidecar(SignerState::Held) };
+        self.observed.sidecar = PollResult::Status(Arc::new(body));
+    }
+
+    /// The pod that is created after this one is gone.
+    pub(super) fn next_pod(&self) -> Option<Pod> {
+        let all = steps(&self.workload, &Observed { pod: None, ..self.observed.clone() });
+        all.into_iter().find_map(|step| if let Step::CreatePod(pod) = step { Some(*pod) } else { None })
+    }
+
+    pub(super) fn next_image(&self) -> Option<String> {
+        self.next_pod()?.spec?.containers.remove(0).image
+    }
+}
+
+pub(super) const IDLE: &str = "it did not set weights in time (if it needs longer, raise watchdog.trialEpochs)";
+
+#[test]
+fn a_pod_that_runs_without_weights_is_rolled_back_and_never_recorded() {
+    let mut run = Run::changed();
+    assert_eq!([100, 159, 160, 161].map(|block| run.at(block)), ["", "", IDLE, "Rollback"]);
+    assert_eq!(run.next_image().unwrap(), "example/validator:1");
+}
+
+#[test]
+fn an_operator_that_has_yet_to_read_the_chain_does_not_take_readiness_for_proof() {
+    let mut run = Run::changed();
+    run.at(100);
+    let chain = std::mem::take(&mut run.observed.chain);
+    assert_eq!(run.phase(), Phase::OnTrial);
+    assert_eq!(run.settle(0).lifecycle.canary_state.required, Proof::Weights);
+    run.observed.chain = chain;
+    assert_eq!(run.at(160), IDLE);
+}
+
+#[test]
+fn weights_of_the_pod_itself_prove_it() {
+    let mut run = Run::changed();
+    run.at(100);
+    assert_eq!(run.weights_at(102), "", "the previous pod may have sent them");
+    assert_eq!(run.weights_at(142), "Weights");
+    assert_eq!(run.at(1000), "", "no restart unless the spec asks for it");
+}
+
+#[test]
+fn committed_weights_delay_the_deadline_and_prove_the_pod_when_they_are_applied() {
+    let mut run = Run::changed();
+    run.at(100);
+    run.report(90, None);
+    assert_eq!([run.weights_at(140), run.at(199)], ["", ""], "the sidecar has not found the commit yet");
+    run.observed.sidecar = PollResult::Unreachable;
+    assert_eq!(run.at(199), "");
+    run.report(140, None);
+    assert_eq!(run.at(199), "Weights");
+}
+
+#[test]
+fn a_pod_whose_commit_the_chain_rejects_is_rolled_back() {
+    let result = |mut run: Run, block: u64, rejected: bool| {
+        run.at(100);
+        // The endpoint fails for a moment between commit and reveal.
+        run.observed.chain.problem = Some(Problem { reason: "RateLimited", message: String::new() });
+        run.at(150);
+        run.observed.chain.problem = None;
+        run.at(151);
+        let problem = Some("dropped".into());
+        let lost = CommitStatus {
+            block,
+            reveal_block: 160,
+            reveal_round: 1,
+            state: RevealState::Lost,
+            problem,
+            reason: None,
+            rejected,
+        };
+        run.report(90, Some(lost));
+        run.weights_at(166)
+    };
+    assert_eq!(result(Run::changed(), 140, true), "dropped");
+    assert_eq!(result(Run::changed(), 140, false), "", "the beacon was late");
+    assert_eq!(result(Run::changed(), 102, true), "", "the previous pod may have sent it");
+    assert_eq!(
+        result(Run::new("example/validator:1", Proof::Weights, &json!({})), 140, true),
+        "",
+        "it is not on trial"
+    );
+    let mut slow = Run::changed();
+    slow.slow_endpoint();
+    assert_eq!(result(slow, 140, true), "dropped", "a slow endpoint does not change a commit");
+}
+
+#[test]
+fn the_deadline_follows_the_habit_of_the_program_the_rate_limit_and_the_spec() {
+    let deadline = |mut run: Run, change: fn(&mut Run)| {
+        change(&mut run);
+        run.at(100);
+        run.workload.status.watchdog.unwrap().deadline_block.map(|block| block - 100)
+    };
+    assert_eq!(deadline(Run::changed(), |run| run.chain().limits.weights_rate_limit = 100), Some(150));
+    let unknown = |run: &mut Run| (run.workload.status.watchdog, run.chain().limits.activity_cutoff) = (None, 5000);
+    assert_eq!(deadline(Run::changed(), unknown), Some(4910));
+    let with = |watchdog: Value| Run::new("example/validator:2", Proof::Weights, &watchdog);
+    assert_eq!(deadline(with(json!({ "trialEpochs": 3, "restartAfterEpochs": 1 })), |_| {}), Some(140));
+    assert_eq!(with(json!({ "trialEpochs": 0 })).at(100), "Ready");
+
+    let mut slow = Run::new("example/validator:1", Proof::Weights, &json!({}));
+    slow.at(100);
+    let intervals = [110, 310, 312].map(|block| {
+        slow.weights_at(block);
+        slow.workload.status.watchdog.as_ref().unwrap().interval_blocks.unwrap()
+    });
+    assert_eq!(intervals, [40, 200, 150], "only gaps within one pod count, and a short one changes little");
+}
+
+#[test]
+fn readiness_is_enough_for_a_validator_that_never_set_weights_or_cannot() {
+    assert_eq!(Run::new("example/validator:2", Proof::Ready, &json!({})).at(100), "Ready");
+    let (mut without_permit, mut unregistered) = (Run::changed(), Run::changed());
+    without_permit.chain().neurons[0].validator_permit = false;
+    *unregistered.chain() = metagraph(&[]);
+    assert_eq!([without_permit.at(100), unregistered.at(100)], ["Ready", "Ready"]);
+}
+
+#[test]
+fn a_cause_outside_the_pod_starts_the_count_again() {
+    let causes: [fn(&mut Observed); 3] = [
+        |observed| observed.chain.problem = Some(Problem { reason: "EndpointDown", message: String::new() }),
+        |observed| observed.sidecar = PollResult::Status(Arc::new(sidecar(SignerState::ForeignSigner))),
+        |observed| {
+            let mut body = sidecar(SignerState::Held);
+            body.chain.synced = false;
+            observed.sidecar = PollResult::Status(Arc::new(body));
+        },
+    ];
+    for cause in causes {
+        let stalled = Run::new("example/validator:1", Proof::Weights, &json!({ "restartAfterEpochs": 1 }));
+        for (mut run, end) in [(Box::new(Run::changed()), IDLE), (Box::new(stalled), "Stalled")] {
+            run.at(100);
+            let well = run.observed.clone();
+            cause(&mut run.observed);
+            assert_eq!(run.at(500), "");
+            assert!(run.workload.status.watchdog.as_ref().unwrap().hindrance.is_some());
+            run.observed = well;
+            assert_eq!([501, 560, 561].map(|block| run.at(block)), ["", "", end]);
+        }
+    }
+}
+
+#[test]
+fn an_endpoint_that_fails_for_moments_delays_a_rollback_only_once() {
+    let mut run = Run::changed();
+    let mut results = (100..=200).map(|block| {
+        let problem = Problem { reason: "RateLimited", message: String::new() };
+        run.observed.chain.problem = (block % 20 == 19).then_some(problem);
+        (block, run.at(block))
+    });
+    assert_eq!(results.find(|(_, result)| !result.is_empty()), Some((180, IDLE.into())));
+}
+
+#[test]
+fn a_program_that_crashed_without_the_chain_gets_another_start() {
+    let result = |chain_back_for: u64| {
+        let mut run = Run::changed();
+        run.observed.pod = Some(aged(ready_pod(&run.workload), 590, false, Some("CrashLoopBackOff")));
+        let mut synced = condition("ChainSynced", "True", "AsExpected");
+        synced.last_transition_time.0 = now() - Duration::from_secs(chain_back_for);
+        run.workload.status.conditions.push(synced);
+        run.at(100).contains("CrashLoopBackOff")
+    };
+    assert_eq!([1, 359, 360, 601].map(result), [false, false, true, true]);
+}
+
+#[test]
+fn a_sidecar_that_does_not_start_with_its_new_image_is_given_up_early() {
+    let result = |seconds: i64| {
+        let mut run = Run::changed();
+        let mut pod = aged(ready_pod(&run.workload), seconds, false, None);
+        pod.annotations_mut().insert(labels::SIDECAR_CHANGED.into(), (now() - Duration::from_mins(5)).to_string());
+        let stopped = json!([{
+            "name": "sidecar", "ready": false, "restartCount": 0, "image": "", "imageID": "", "state": { "terminated": { "exitCode": 0 } },
+        }]);
+        pod.status.as_mut().unwrap().init_container_statuses = serde_json::from_value(stopped).unwrap();
+        run.observed.pod = Some(pod);
+        run.at(100).contains(IMAGE)
+    };
+    assert_eq!([119, 120].map(result), [false, true]);
+}
+
+#[test]
+fn weights_right_after_the_start_count_if_the_program_has_requested_them() {
+    for (seconds_after_start, result) in [(-1, ""), (9, "Weights")] {
+        let mut run = Run::changed();
+        let container =
+            &mut run.observed.pod.as_mut().unwrap().status.as_mut().unwrap().container_statuses.as_mut().unwrap()[0];
+        container.state = serde_json::from_value(json!({ "running": { "startedAt": now() } })).unwrap();
+        run.at(100);
+        let requested = (now().as_second() + seconds_after_start).unsigned_abs();
+        let sent =
+            SubmissionsStatus { weights_block: Some(102), weights_requested_s: Some(requested), ..<_>::default() };
+        run.observed.sidecar =
+            PollResult::Status(Arc::new(StatusBody { submissions: Some(sent), ..sidecar(SignerState::Held) }));
+        assert_eq!(run.weights_at(102), result);
+    }
+}
+
+#[test]
+fn a_miner_that_answered_must_answer_again() {
+    let run = |state: Option<ServingState>| {
+        let mut run = Run::new("example/validator:2", Proof::Axon, &json!({}));
+        run.workload = miner();
+        let serving =
+            state.map(|state| ServingStatus { state, detail: String::new(), since_s: 0, port: 8091, requests: None });
+        run.observed.sidecar = PollResult::Status(Arc::new(StatusBody { serving, ..status_body() }));
+        run.observed.pod = Some(ready_pod(&run.workload));
+        [100, 174, 175].map(|block| run.at(block))
+    };
+    assert_eq!(run(Some(ServingState::Listening)), ["Axon", "", ""]);
+    assert_eq!(run(None), ["Axon", "", ""], "the sidecar of an earlier release has no verdict");
+    assert_eq!(run(Some(ServingState::Starting)), ["", "", "its axon did not answer in time"]);
+}
+
+#[test]
+fn a_miner_with_clearly_more_server_errors_fails_its_trial() {
+    use crds::v1alpha1::requests::Share;
+
+    let run = |old_errors: u32, (latest_errors, latest_responses): (u32, u32)| {
+        let mut run = Run::new("example/validator:2", Proof::Axon, &json!({}));
+        run.workload = miner();
+        let server_errors = Some(Share { part: old_errors, total: 50 });
+        run.workload.status.requests = Some(crds::v1alpha1::RequestsStatus { server_errors, ..<_>::default() });
+        let last_failure_s = Some(now().as_second().unsigned_abs());
+        let requests =
+            sidecar_util::http::RequestsStatus { latest_errors, latest_responses, last_failure_s, ..<_>::default() };
+        let state = ServingState::Answering;
+        let serving =
+            Some(ServingStatus { state, detail: String::new(), since_s: 0, port: 8091, requests: Some(requests) });
+        run.observed.sidecar = PollResult::Status(Arc::new(StatusBody { serving, ..status_body() }));
+        run.observed.pod = Some(ready_pod(&run.workload));
+        [100, 175].map(|block| run.at(block))
+    };
+    assert_eq!(run(0, (8, 12)), ["", "it fails significantly more requests from validators than the old pod did"]);
+    for (old, new) in [(0, (2, 3)), (0, (5, 50)), (30, (8, 12))] {
+        assert_eq!(run(old, new), ["Axon", ""], "{old} {new:?}");
+    }
+}
+
+#[test]
+fn the_recorded_digest_returns_if_the_tag_moves_to_a_broken_image() {
+    let mut run = Run::new("example/validator:1", Proof::Ready, &json!({}));
+    let good = format!("docker.io/example/validator@{DIGEST}");
+    run.observed.pod = Some(pulled(ready_pod(&run.workload), &good));
+    assert_eq!([run.at(100), run.at(101)], ["Ready", ""], "the record of an earlier release gets the digest");
+
+    let crashing = aged(ready_pod(&run.workload), 60, false, Some("CrashLoopBackOff"));
+    run.observed.pod = Some(pulled(crashing, &format!("docker.io/example/validator@{OTHER_DIGEST}")));
+    assert!(run.at(102).contains("CrashLoopBackOff"));
+    assert_eq!((run.at(103), run.next_image().unwrap()), ("Rollback".into(), format!("example/validator:1@{DIGEST}")));
+    assert_eq!(run.observed.history.shared_failure(), None, "other nodes are not held back");
+    run.observed.pod = Some(pulled(aged(run.next_pod().unwrap(), 600, true, None), &good));
+    assert_eq!(run.at(104), "");
+}
+
+#[test]
+fn an_image_that_was_copied_to_the_kube_node_is_not_pinned() {
+    for id in [DIGEST.to_owned(), format!("docker.io/library/import-2026-01-01@{DIGEST}")] {
+        assert!(crate::model::images::of(&pulled(ready_pod(&validator(|_| {})), &id)).is_empty(), "{id}");
+    }
+}
+
+#[test]
+fn the_last_working_pod_returns_after_an_invalid_edit() {
+    let mut run = Run::changed();
+    run.workload.status.hotkey = Some(hotkey(1).to_string());
+    run.workload.spec.hotkey = Some("no address".into());
+    run.observed.hotkey = Some(Err(bad_hotkey_file(FileCause::Missing)));
+    assert_eq!(run.next_image().unwrap(), "example/validator:1");
+    run.workload.spec.suspend = true;
+    assert_eq!(run.next_image(), None);
+
+    // The pod on trial is judged although the spec has become invalid since.
+    let mut run = Run::changed();
+    run.workload = validator(|value| value["spec"]["template"]["spec"]["containers"][0]["name"] = json!("sidecar"));
+    assert_eq!(invalid(&run.workload, &run.observed).0, reason::INVALID_FIELD);
+    assert_eq!([100, 160, 161].map(|block| run.at(block)), ["", IDLE, "Rollback"]);
+    assert_eq!(run.next_image().unwrap(), "example/validator:1");
+}
+
+#[test]
+fn an_evicted_pod_gets_no_sidecar_that_is_not_proven() {
+    let run = Run::new("example/validator:1", Proof::Weights, &json!({}));
+    let sidecar_with = |cleared: &str| {
+        let observed =
+            Observed { pod: None, cleared_changes: Some([cleared.to_owned()].into()), ..run.observed.clone() };
+        let Some(Step::CreatePod(pod)) = plan(&run.workload, &observed, &image("sidecar:2"), now()).steps.pop() else {
+            panic!()
+        };
+        sidecar_of(&pod).image.clone().unwrap()
+    };
+    assert_eq!([sidecar_with("other"), sidecar_with("sidecar:2")], [IMAGE, "sidecar:2"]);
+}
+
+#[test]
+fn a_side_container_fails_a_release_only_if_it_has_changed() {
+    let result = |proof: Proof, shipper: &str| {
+        let with = |image: &str, shipper: &str| {
+            validator(|value| {
+                value["spec"]["template"]["spec"]["containers"] =
+                    json!([{ "name": "main", "image": image }, { "name": "logs", "image": shipper }]);
+            })
+        };
+        let mut run = Run::new("example/validator:2", proof, &json!({}));
+        run.workload.spec = with("example/validator:2", shipper).spec;
+        run.observed.history.working.as_mut().unwrap().pod = ready_pod(&with("example/validator:1", "logs:1")).into();
+        let mut pod = json!(aged(ready_pod(&run.workload), 600, false, None));
+        pod["status"]["containerStatuses"] = json!([
+            { "name": "main", "ready": true, "state": { "running": { "startedAt": now() - Duration::from_mins(9) } } },
+            { "name": "logs", "restartCount": 9, "state": { "waiting": { "reason": "CrashLoopBackOff" } } },
+        ]);
+        run.observed.pod = serde_json::from_value(pod).unwrap();
+        let status = crate::workload::status::workload_status(&run.workload, &run.observed, &<_>::default(), now());
+        let side = status.problems.iter().find(|problem| problem.reason == reason::SIDE_CONTAINER_FAILING);
+        assert_eq!(side.unwrap().health, crds::v1alpha1::problems::Health::Warning);
+        run.at(100) + &run.weights_at(140)
+    };
+    assert_eq!(result(Proof::Weights, "logs:1"), "Weights");
+    assert!(result(Proof::Ready, "logs:1").starts_with("Ready"));
+    assert!(result(Proof::Weights, "logs:2").starts_with("container `logs`"));
+}
+
+#[test]
+fn only_weights_that_the_own_sidecar_has_sent_are_measured() {
+    let mut run = Run::new("example/validator:1", Proof::Weights, &json!({}));
+    run.chain().limits.activity_cutoff = 5000;
+    // The block of weights, and the last one of the sidecar. The operator sees its weights first on the chain.
+    for (block, sent) in [(100, 0), (110, 0), (111, 0), (200, 0), (200, 200), (205, 200), (260, 260)] {
+        run.submissions(SubmissionsStatus { weights_block: Some(sent), ..<_>::default() });
+        run.weights_at(block);
+    }
+    let status = run.workload.status.watchdog.unwrap();
+    assert_eq!((status.warm_up_blocks, status.interval_blocks), (Some(100), Some(60)));
+}
+
+#[test]
+fn release_that_exits_after_each_round_is_not_rolled_back_during_the_backoff() {
+    for (exit_code, seconds, is_failing) in [(0, 70, false), (0, 5, true), (1, 70, true)] {
+        let mut run = Run::changed();
+        run.at(100);
+        let mut pod = aged(run.observed.pod.take().unwrap(), 120, false, Some("CrashLoopBackOff"));
+        let ended = now() - Duration::from_mins(2);
+        let end =
+            json!({ "exitCode": exit_code, "startedAt": ended - Duration::from_secs(seconds), "finishedAt": ended });
+        let container = &mut pod.status.as_mut().unwrap().container_statuses.as_mut().unwrap()[0];
+        container.last_state = serde_json::from_value(json!({ "terminated": end })).unwrap();
+        run.observed.pod = Some(pod);
+        assert_eq!(!run.at(110).is_empty(), is_failing, "exit code {exit_code} after {seconds} s");
+    }
+}

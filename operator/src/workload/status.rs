@@ -1,0 +1,556 @@
+//! Computes the status of a node from the observation and the outcome of the plan. Pure.
+//!
+//! Values of the chain change with every block, so a status is written when something that people wait for changes
+//! ([`worth_writing`]), and otherwise with each epoch.
+
+use crds::v1alpha1::conditions::{self as c, reason};
+use crds::v1alpha1::{
+    GroupMemberStatus, NeuronStatus, PodStatus, ReservationHolder, SidecarStatus, WalletStatus, WorkloadStatus,
+    neuron_status, problems,
+};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kube::ResourceExt as _;
+use sidecar_util::http::{GroupRole, SignerState, StatusBody};
+use sidecar_util::{EpochConsensus, Metagraph, Neuron, Tao};
+
+use crate::lifecycle::history::images_of;
+use crate::model::conditions::{Verdict, conditions};
+use crate::model::workload::{Kind, Workload};
+use crate::probes::sidecars::PollResult;
+use crate::workload::apply::Outcome;
+use crate::workload::blocked::{BlockedReason, blocked_reason};
+use crate::workload::observe::{Observed, Reservation, hotkey, neuron, proves_hotkey};
+use crate::workload::signing_lease::SigningLeases;
+
+mod axon;
+pub(crate) mod checkpoint;
+pub(crate) mod losses;
+mod ready;
+mod replicas;
+pub(crate) mod serving;
+mod unregistered;
+mod updates;
+pub(crate) mod wallet;
+pub(crate) mod week;
+pub(crate) mod weights;
+
+/// The status of a node.
+pub(crate) fn workload_status(
+    workload: &Workload,
+    observed: &Observed,
+    outcome: &Outcome,
+    now: Timestamp,
+) -> WorkloadStatus {
+    let neuron = neuron(workload, observed);
+    let wallet = wallet::status(workload, observed, now);
+    let verdicts = verdicts(workload, observed, outcome, neuron, wallet.as_ref(), now);
+    let up_to_date = verdicts.iter().find(|(type_, _)| *type_ == c::UP_TO_DATE).map(|(_, verdict)| verdict.clone());
+    let lifecycle = &outcome.lifecycle;
+    let mut status = WorkloadStatus {
+        observed_generation: workload.generation,
+        phase: lifecycle.phase,
+        revision: lifecycle.revision,
+        history: lifecycle.history.clone(),
+        problems: Vec::new(),
+        conditions: conditions(&workload.status.conditions, verdicts, workload.generation, now),
+        hotkey: hotkey(workload, observed).map(|hotkey| hotkey.to_string()),
+        netuid: observed.network.as_ref().map(|network| network.spec.netuid),
+        // What the chain said last stays while the chain cannot be read.
+        neuron: match &observed.chain.metagraph {
+            Some(metagraph) => neuron.map(|neuron| {
+                let neuron = weights::with_time(workload, neuron_status(neuron, metagraph), now);
+                weights::with_due(neuron, metagraph, lifecycle.watchdog.as_ref())
+            }),
+            None if observed.chain.is_unreadable() => None,
+            None => workload.status.neuron.clone(),
+        },
+        lost_commits: weights::lost_commits(workload, observed, neuron),
+        requests: serving::requests(workload, observed, now),
+        updates: updates::status(workload, outcome),
+        watchdog: lifecycle.watchdog.clone(),
+        sidecar: match &observed.sidecar {
+            PollResult::NotPolled => workload.status.sidecar.clone(),
+            answer => answer.body().map(sidecar_status),
+        },
+        group: match &observed.sidecar {
+            PollResult::NotPolled => workload.status.group.clone(),
+            answer => answer.body().and_then(group_status),
+        },
+        pod: observed.pod.as_ref().map(|pod| PodStatus {
+            name: pod.name_any(),
+            phase: pod.status.as_ref().and_then(|status| status.phase.clone()),
+            node: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
+            image: images_of(pod).into_iter().next(),
+            files: crate::resources::files::result(pod),
+            pending: up_to_date.filter(|verdict| verdict.status == "False").map(|verdict| verdict.reason),
+        }),
+        replicas: replicas::replicas(observed),
+        checkpoint: checkpoint::status(workload, observed, now),
+        outdated_start: checkpoint::outdated_start(workload, observed),
+        wallet,
+        week: None,
+    };
+    status.week = week::status(workload, observed, &status, now);
+    WorkloadStatus { problems: problems::rank(&status, workload.key.kind == Kind::Validator, now), ..status }
+}
+
+fn sidecar_status(sidecar: &StatusBody) -> SidecarStatus {
+    SidecarStatus {
+        version: sidecar.version.clone(),
+        synced: sidecar.chain.synced,
+        registry_size: u32::try_from(sidecar.registry.total).unwrap_or(u32::MAX),
+        fee_unpaid: sidecar.submissions.as_ref().is_some_and(|submissions| submissions.fee_unpaid),
+    }
+}
+
+fn group_status(sidecar: &StatusBody) -> Option<GroupMemberStatus> {
+    let group = sidecar.group.as_ref()?;
+    let own_weight = group.weights.iter().find(|weight| weight.hotkey == sidecar.hotkey);
+    Some(GroupMemberStatus {
+        role: role_name(group.role).into(),
+        tier: own_weight.and_then(|weight| weight.tier.clone()),
+        leader: group.leader.map(|leader| leader.to_string()),
+        node_id: group.node_id.to_string(),
+        term: group.term,
+        applied_index: group.applied_index,
+        restored_index: group.restored_index,
+    })
+}
+
+fn role_name(role: GroupRole) -> &'static str {
+    match role {
+        GroupRole::Leader => "leader",
+        GroupRole::Follower => "follower",
+        GroupRole::Candidate => "candidate",
+        GroupRole::Learner => "learner",
+        GroupRole::None => "none",
+    }
+}
+
+fn verdicts(
+    workload: &Workload,
+    observed: &Observed,
+    outcome: &Outcome,
+    neuron: Option<&Neuron>,
+    wallet: Option<&WalletStatus>,
+    now: Timestamp,
+) -> Vec<(&'static str, Verdict)> {
+    let blocked = blocked_reason(workload, observed);
+    let validator = workload.key.kind == Kind::Validator;
+    let mut verdicts = vec![
+        (c::INVALID_SPEC, invalid(blocked.as_ref())),
+        (c::HOTKEY_RESERVED, reserved(workload, blocked.as_ref(), observed)),
+        (c::SUSPENDED, paused(workload)),
+        (c::CHAIN_SYNCED, chain_synced(observed)),
+        (c::REGISTERED, registered(workload, observed, neuron)),
+    ];
+    if validator {
+        verdicts.push((c::STAKE_SUFFICIENT, stake_sufficient(observed, neuron)));
+        let consensus = observed.chain.metagraph.as_ref().map(|metagraph| metagraph.epoch_consensus);
+        let consensus = consensus.unwrap_or_default();
+        verdicts.push((c::VALIDATOR_PERMIT, permit(neuron, consensus)));
+        verdicts.push((c::WEIGHTS_CURRENT, weights::weights_current(workload, observed, neuron)));
+        verdicts.push((c::VOTER, voter(observed)));
+        verdicts.extend(snapshots_written(observed).map(|verdict| (c::SNAPSHOTS_WRITTEN, verdict)));
+    }
+    verdicts.push((c::VOLUME_BOUND, durable(observed)));
+    verdicts.extend(replicas::verdicts(workload, observed));
+    let signing = wallet::signing(observed).or_else(|| hotkey_shared(workload, observed));
+    verdicts.push((c::SIGNING, signing.unwrap_or_else(|| signer_held(observed))));
+    verdicts.push((c::AXON_PUBLISHED, axon::published(workload, observed, neuron)));
+    verdicts.extend(axon::exposed(workload, observed, neuron).map(|verdict| (c::AXON_EXPOSED, verdict)));
+    verdicts.extend(serving::verdict(workload, observed).map(|verdict| (c::SERVING, verdict)));
+    verdicts.extend(wallet::verdicts(workload, observed, wallet, now));
+    verdicts.extend(funds_exposed(workload, observed).map(|verdict| (c::FUNDS_EXPOSED, verdict)));
+    keep_what_is_not_known_yet(&mut verdicts, workload, observed);
+    verdicts.push((c::UP_TO_DATE, up_to_date(observed, outcome, blocked.as_ref())));
+    verdicts.extend(updates::verdict(workload, outcome));
+    let waiting = outcome.waits_for_kube_node.clone().map(|(reason, message)| Verdict::no(reason, message));
+    let ready = waiting.unwrap_or_else(|| ready::ready(&verdicts, workload, observed, now));
+    verdicts.insert(0, (c::READY, ready));
+    verdicts
+}
+
+/// Right after the start of an operator the chain was not read and the sidecars were not polled: what is on record
+/// stands until they have been.
+fn keep_what_is_not_known_yet(verdicts: &mut [(&'static str, Verdict)], workload: &Workload, observed: &Observed) {
+    const OF_CHAIN: [&str; 6] = [
+        c::CHAIN_SYNCED,
+        c::REGISTERED,
+        c::STAKE_SUFFICIENT,
+        c::VALIDATOR_PERMIT,
+        c::WEIGHTS_CURRENT,
+        c::AXON_PUBLISHED,
+    ];
+    let signs = hotkey_shared(workload, observed).is_none();
+    for (type_, verdict) in verdicts {
+        let chain_unknown = OF_CHAIN.contains(type_) && !observed.chain.attempted;
+        let of_sidecar = [c::VOTER, c::SNAPSHOTS_WRITTEN, c::STATE_COPIED, c::WALLET_HOOK, c::SERVING].contains(type_)
+            || (*type_ == c::SIGNING && signs);
+        let sidecar_unknown = of_sidecar && matches!(observed.sidecar, PollResult::NotPolled);
+        if chain_unknown || sidecar_unknown {
+            let on_record = workload.status.conditions.iter().find(|condition| condition.type_ == *type_);
+            *verdict = on_record.map_or_else(|| Verdict::unknown("not checked yet"), Verdict::on_record);
+        }
+    }
+}
+
+fn invalid(blocked: Option<&BlockedReason>) -> Verdict {
+    match blocked {
+        Some(BlockedReason::Invalid { reason, message }) => {
+            Verdict { status: "True", reason: (*reason).into(), message: message.clone() }
+        }
+        _ => Verdict::no(reason::AS_EXPECTED, "the spec is valid"),
+    }
+}
+
+fn in_use(holder: &ReservationHolder) -> Verdict {
+    let message = format!(
+        "the hotkey is in use by {kind} {}/{}: use another hotkey, or delete that {kind} first",
+        holder.namespace,
+        holder.name,
+        kind = holder.kind
+    );
+    Verdict::no(reason::HOTKEY_IN_USE, message)
+}
+
+fn reserved(workload: &Workload, blocked: Option<&BlockedReason>, observed: &Observed) -> Verdict {
+    // The hotkey of the pod stays reserved while the next one is.
+    let is_held = observed.reservation == Reservation::Held || observed.old_hotkey.is_some();
+    match (blocked, &observed.reservation) {
+        _ if is_held && has_proved_hotkey(workload, observed) => {
+            Verdict::yes("the hotkey is reserved for this resource")
+        }
+        _ if is_held => Verdict {
+            reason: reason::HOTKEY_UNPROVED.into(),
+            ..Verdict::yes(
+                "the hotkey is reserved for this resource, but another Validator or Miner that holds the key can take \
+                 over the reservation until the sidecar signs",
+            )
+        },
+        (_, Reservation::Taken(holder)) => in_use(holder),
+        (Some(BlockedReason::WaitingForChain), _) => {
+            let message = "the hotkey cannot be reserved until the chain has been read: see the condition ChainSynced";
+            Verdict { status: "Unknown", reason: reason::WAITING_FOR_CHAIN.into(), message: message.into() }
+        }
+        _ => Verdict::unknown("the hotkey is not reserved yet"),
+    }
+}
+
+/// A proof lasts, so that a node keeps its hotkey while its pod or its remote signer is down.
+fn has_proved_hotkey(workload: &Workload, observed: &Observed) -> bool {
+    let on_record =
+        workload.status.condition(c::HOTKEY_RESERVED).is_some_and(|held| held.reason == reason::AS_EXPECTED);
+    let is_same_hotkey = workload.recorded_hotkey() == hotkey(workload, observed);
+    (on_record && is_same_hotkey) || proves_hotkey(workload, observed)
+}
+
+/// The record stands until a sidecar has read the balance, so that a new pod causes no news.
+fn funds_exposed(workload: &Workload, observed: &Observed) -> Option<Verdict> {
+    match observed.sidecar.body().and_then(|body| body.limits.as_ref()) {
+        Some(limits) if limits.hotkey_balance.is_some() => {
+            let warning = limits.funds_warning.clone()?;
+            Some(Verdict { reason: reason::FUNDS_EXPOSED.into(), ..Verdict::yes(warning) })
+        }
+        _ => workload.status.condition(c::FUNDS_EXPOSED).map(Verdict::on_record),
+    }
+}
+
+fn paused(workload: &Workload) -> Verdict {
+    if workload.spec.suspend {
+        Verdict {
+            status: "True",
+            reason: reason::SUSPENDED.into(),
+            message: "the resource is suspended: set spec.suspend to false to start the pod".into(),
+        }
+    } else {
+        Verdict::no(reason::AS_EXPECTED, "the resource is not suspended")
+    }
+}
+
+fn chain_synced(observed: &Observed) -> Verdict {
+    match (&observed.chain.problem, &observed.chain.metagraph) {
+        (Some(problem), _) => Verdict::no(problem.reason, problem.message.clone()),
+        (None, Some(_)) => Verdict::yes("the chain data is up to date"),
+        (None, None) => Verdict::unknown("the chain has not been read yet"),
+    }
+}
+
+fn registered(workload: &Workload, observed: &Observed, neuron: Option<&Neuron>) -> Verdict {
+    if let Some(verdict) = unregistered::subnet_replaced(observed) {
+        return verdict;
+    }
+    let Some(metagraph) = &observed.chain.metagraph else { return Verdict::unknown("the chain has not been read yet") };
+    let netuid = metagraph.netuid;
+    let Some(neuron) = neuron else {
+        if let Some(verdict) = unregistered::hotkey_swapped(observed, hotkey(workload, observed)) {
+            return verdict;
+        }
+        let hotkey = hotkey(workload, observed).map_or_else(|| "the hotkey".into(), |hotkey| hotkey.to_string());
+        let message = format!("{hotkey} is not registered on subnet {netuid}: register the hotkey with its coldkey");
+        return Verdict::no(reason::NOT_REGISTERED, message);
+    };
+    match &workload.spec.coldkey {
+        Some(coldkey) if *coldkey != neuron.coldkey.to_string() => {
+            let message = format!(
+                "coldkey {} owns the hotkey, but spec.coldkey is {coldkey}: \
+                 correct spec.coldkey, or use another hotkey",
+                neuron.coldkey
+            );
+            Verdict::no(reason::COLDKEY_MISMATCH, message)
+        }
+        _ => Verdict::yes(format!("the hotkey has uid {} on subnet {netuid}", neuron.uid)),
+    }
+}
+
+fn stake_sufficient(observed: &Observed, neuron: Option<&Neuron>) -> Verdict {
+    let (Some(network), Some(neuron)) = (&observed.network, neuron) else {
+        return Verdict::unknown("the hotkey is not registered, or the chain has not been read yet");
+    };
+    let minimum = network.spec.minimum_stake.0;
+    if neuron.total_stake >= minimum {
+        Verdict::yes(format!("the stake weight reaches the Network's minimum of {minimum} alpha"))
+    } else {
+        let message = format!(
+            "stake weight is {} alpha, the Network's minimum is {minimum} alpha: \
+             add stake to the hotkey, or lower spec.minimumStake of the Network",
+            neuron.total_stake
+        );
+        Verdict::no(reason::BELOW_MINIMUM_STAKE, message)
+    }
+}
+
+/// Message for a validator that needs no permit and sets no weights. With Null consensus only one validator does.
+fn stands_by(neuron: &Neuron, consensus: EpochConsensus) -> Option<Verdict> {
+    let message = "the subnet has Null consensus: only the validator with the most stake has a permit and sets weights";
+    (consensus == EpochConsensus::Null && !neuron.validator_permit)
+        .then(|| Verdict::no(reason::NULL_CONSENSUS, message))
+}
+
+fn permit(neuron: Option<&Neuron>, consensus: EpochConsensus) -> Verdict {
+    let Some(neuron) = neuron else {
+        return Verdict::unknown("the hotkey is not registered, or the chain has not been read yet");
+    };
+    if neuron.validator_permit {
+        return Verdict::yes("the hotkey has a validator permit");
+    }
+    stands_by(neuron, consensus).unwrap_or_else(|| Verdict::no(reason::NO_VALIDATOR_PERMIT, problems::chain::NO_PERMIT))
+}
+
+fn durable(observed: &Observed) -> Verdict {
+    let phase = |claim: &Option<PersistentVolumeClaim>| claim.as_ref()?.status.as_ref()?.phase.clone();
+    let program = observed.placement.active.program.as_ref().and_then(|volume| volume.claim.clone());
+    if let Some(deleted) =
+        program.iter().chain(&observed.claim).find(|claim| claim.metadata.deletion_timestamp.is_some())
+    {
+        let message = format!(
+            "the PersistentVolumeClaim {} is being deleted, and will be removed when the pod stops: \
+             copy its data now if you need it",
+            deleted.name_any()
+        );
+        return Verdict::no(reason::DELETING, message);
+    }
+    let of_program = phase(&program).filter(|phase| phase != "Bound");
+    match of_program.or_else(|| phase(&observed.claim)).as_deref() {
+        Some("Bound") => Verdict::yes("the volume is bound"),
+        Some(phase) => Verdict::no(
+            reason::VOLUME_PENDING,
+            format!("the PersistentVolumeClaim is {phase}: `kubectl describe pvc` shows the reason"),
+        ),
+        None => Verdict::unknown("the PersistentVolumeClaim does not exist yet"),
+    }
+}
+
+fn voter(observed: &Observed) -> Verdict {
+    let Some(sidecar) = observed.sidecar.body() else { return silent() };
+    if let Some(problem) = sidecar.group.as_ref().and_then(|group| group.problem.as_ref()) {
+        return Verdict::no(
+            reason::GROUP_FAULT,
+            format!("the validator works, but not as part of the group: {problem}"),
+        );
+    }
+    // The message of the Network has the command that recovers the store.
+    let mut of_network =
+        observed.network.iter().flat_map(|network| &network.status).flat_map(|status| &status.conditions);
+    if let Some(lost) =
+        of_network.find(|condition| condition.type_ == c::LEADER_ELECTED && condition.reason == reason::QUORUM_LOST)
+    {
+        return Verdict::no(
+            reason::GROUP_FAULT,
+            format!("the validator works, but cannot write to the store: {}", lost.message),
+        );
+    }
+    match sidecar.group.as_ref().map(|group| group.role) {
+        Some(GroupRole::Leader | GroupRole::Follower | GroupRole::Candidate) => {
+            Verdict::yes("the validator is a voter of the group")
+        }
+        Some(GroupRole::Learner) => Verdict::no(reason::LEARNER, "the validator is a learner of the group"),
+        Some(GroupRole::None) | None => Verdict::no(
+            reason::NOT_IN_GROUP,
+            "the validator is not in the group yet: the leader adds the validator when its sidecar is reachable",
+        ),
+    }
+}
+
+/// `None` if the Network has no schedule.
+fn snapshots_written(observed: &Observed) -> Option<Verdict> {
+    observed.network.as_ref()?.spec.store.snapshots.as_ref()?;
+    let Some(sidecar) = observed.sidecar.body() else { return Some(silent()) };
+    let snapshots = sidecar.snapshots.clone().unwrap_or_default();
+    Some(match (snapshots.problem, snapshots.last_file) {
+        (Some(problem), _) => Verdict::no(reason::SNAPSHOT_FAILED, problem),
+        (None, Some(_)) => Verdict::yes("the last scheduled snapshot of the store succeeded"),
+        (None, None) => {
+            Verdict::unknown("there is no snapshot yet: the store has no keys, or the validator has just started")
+        }
+    })
+}
+
+/// The condition `Signing` of a node that waits for the upgrade of another one.
+fn hotkey_shared(workload: &Workload, observed: &Observed) -> Option<Verdict> {
+    let leases = SigningLeases::of(workload, observed)?;
+    let ReservationHolder { kind, namespace, name, .. } = leases.waits_for()?;
+    let message = format!(
+        "the hotkey is also used by {kind} {namespace}/{name}, whose sidecar may be from an earlier release, \
+         and would then stop as soon as this pod signs: upgrade that sidecar; \
+         if sidecar.image of that {kind} or of its Network names the image, \
+         run `kubectl delete hotkeyreservation {}` afterwards",
+        leases.shared_reservation
+    );
+    Some(Verdict::no(reason::HOTKEY_SHARED, message))
+}
+
+/// The signer's state as the sidecar reports it. The transient states of startup and shutdown are `Unknown`.
+fn signer_held(observed: &Observed) -> Verdict {
+    let Some(sidecar) = observed.sidecar.body() else { return silent() };
+    let Some(signer) = &sidecar.signer else { return Verdict::unknown("the sidecar is starting") };
+    let message = signer.detail.clone().unwrap_or_default();
+    match signer.state {
+        SignerState::Held if [reason::PREVIOUS_POD_ACTIVE, reason::JOURNAL_IN_MEMORY].contains(&&*signer.reason) => {
+            Verdict { reason: signer.reason.clone(), ..Verdict::yes(message) }
+        }
+        // The detail is about a signer policy that is not in force.
+        SignerState::Held if !message.is_empty() => Verdict::yes(message),
+        SignerState::Held => Verdict::yes("the sidecar holds the signing lease of the hotkey"),
+        SignerState::Starting | SignerState::Released => {
+            Verdict { reason: signer.reason.clone(), ..Verdict::unknown(message) }
+        }
+        SignerState::Waiting | SignerState::Unreachable | SignerState::MessagesOnly | SignerState::ForeignSigner => {
+            Verdict::no(&signer.reason, message)
+        }
+    }
+}
+
+fn silent() -> Verdict {
+    Verdict { reason: reason::SIDECAR_UNREACHABLE.into(), ..Verdict::unknown("the sidecar does not respond") }
+}
+
+fn up_to_date(observed: &Observed, outcome: &Outcome, blocked: Option<&BlockedReason>) -> Verdict {
+    match (&observed.pod, blocked, &outcome.rejected) {
+        (_, Some(BlockedReason::Paused), _) => Verdict {
+            reason: reason::PAUSED.into(),
+            ..Verdict::unknown("reconciliation is paused: set spec.paused to false to apply the spec")
+        },
+        (_, Some(BlockedReason::Invalid { reason, message }), _) => Verdict::no(reason, message.clone()),
+        (_, Some(BlockedReason::Taken(holder)), _) => in_use(holder),
+        (_, Some(BlockedReason::WaitingForChain), _) => {
+            Verdict::unknown("the operator is waiting for the chain: see the condition ChainSynced")
+        }
+        (_, _, Some(message)) => Verdict::no(reason::REJECTED, message.clone()),
+        _ if let Some(message) = &outcome.port_in_use => Verdict::no(reason::PORT_IN_USE, message.clone()),
+        (None, Some(BlockedReason::Suspended), _) => Verdict::yes("the resource is suspended and has no pod"),
+        (None, None, _) => match &outcome.behind {
+            Some((reason::SOURCE_UNRESOLVED, message)) => Verdict::no(reason::SOURCE_UNRESOLVED, message.clone()),
+            _ => Verdict::no(reason::POD_STARTING, "the pod is being created"),
+        },
+        (Some(pod), _, _) if pod.metadata.deletion_timestamp.is_some() => {
+            Verdict::no(reason::REPLACING, "the old pod is terminating")
+        }
+        (Some(_), _, _) if outcome.messages.iter().any(crate::cluster::events::EventMessage::is_pod_deletion) => {
+            Verdict::no(reason::REPLACING, "the old pod is terminating")
+        }
+        (Some(_), _, _) => match &outcome.behind {
+            Some((reason, message)) => Verdict::no(reason, message.clone()),
+            None => Verdict::yes("the pod matches the spec"),
+        },
+    }
+}
+
+/// The status of a node that is being deleted. Only the condition `Ready` changes.
+pub(crate) fn deleting(workload: &Workload, progress: &str, now: Timestamp) -> WorkloadStatus {
+    let before = &workload.status.conditions;
+    let ready = Verdict::no(reason::DELETING, format!("the {} is being deleted: {progress}", workload.key.kind.name()));
+    let mut all = conditions(before, [(c::READY, ready)], workload.generation, now);
+    all.extend(before.iter().filter(|condition| condition.type_ != c::READY).cloned());
+    let status = WorkloadStatus { conditions: all, ..workload.status.clone() };
+    WorkloadStatus { problems: problems::rank(&status, workload.key.kind == Kind::Validator, now), ..status }
+}
+
+/// Whether a new status should be written over an old one.
+pub(crate) fn worth_writing(old: &WorkloadStatus, new: &WorkloadStatus, tempo: Option<u16>) -> bool {
+    if without_chain_drift(old) != without_chain_drift(new) || has_become_late(old, new) {
+        return true;
+    }
+    let block = |status: &WorkloadStatus| status.neuron.as_ref().map_or(0, |neuron| neuron.block);
+    let due = block(new).abs_diff(block(old)) >= u64::from(tempo.unwrap_or(u16::MAX));
+    due && old != new
+}
+
+fn has_become_late(old: &WorkloadStatus, new: &WorkloadStatus) -> bool {
+    let Some((old, new)) = old.neuron.as_ref().zip(new.neuron.as_ref()) else { return false };
+    old.weights_due_block.is_some_and(|due| old.block <= due && due < new.block)
+}
+
+/// Whether a metagraph changes the status of a node enough to reconcile it.
+pub(crate) fn chain_changed(
+    workload: &WorkloadStatus,
+    neuron: Option<&Neuron>,
+    metagraph: &Metagraph,
+    minimum_stake: Tao,
+) -> bool {
+    let after = WorkloadStatus { neuron: neuron.map(|neuron| neuron_status(neuron, metagraph)), ..workload.clone() };
+    let sufficient = |condition: &&Condition| condition.type_ == c::STAKE_SUFFICIENT;
+    let stake_turned = workload.conditions.iter().find(sufficient).is_some_and(|condition| {
+        neuron.is_some_and(|neuron| (neuron.total_stake >= minimum_stake) != (condition.status == "True"))
+    });
+    let deadline = workload.watchdog.as_ref().and_then(|watchdog| watchdog.deadline_block);
+    let is_late = deadline.is_some_and(|deadline| metagraph.block >= deadline);
+    let is_new_epoch = neuron.is_some() && week::has_new_epoch(workload.week.as_ref(), metagraph);
+    is_late || is_new_epoch || stake_turned || worth_writing(workload, &after, Some(metagraph.tempo))
+}
+
+/// A status without the values that move by themselves from block to block.
+fn without_chain_drift(status: &WorkloadStatus) -> WorkloadStatus {
+    let mut status = status.clone();
+    if let Some(neuron) = &mut status.neuron {
+        // What stays counts at once: uid, owner, permit, activity, axon, danger to the uid, and that weights were set.
+        for mechanism in &mut neuron.mechanisms {
+            (mechanism.incentive, mechanism.weights_age_blocks) = (String::new(), None);
+        }
+        *neuron = NeuronStatus {
+            uid: neuron.uid,
+            coldkey: std::mem::take(&mut neuron.coldkey),
+            registered_at_block: neuron.registered_at_block,
+            validator_permit: neuron.validator_permit,
+            active: neuron.active,
+            last_weights_block: neuron.last_weights_block,
+            weights_age_limit_blocks: neuron.weights_age_limit_blocks,
+            activity_cutoff_blocks: neuron.activity_cutoff_blocks,
+            mechanisms: std::mem::take(&mut neuron.mechanisms),
+            axon: neuron.axon.take(),
+            replaced_after_registrations: neuron
+                .replaced_after_registrations
+                .filter(|count| *count < problems::PRUNING_NEAR),
+            ..NeuronStatus::default()
+        };
+    }
+    if let Some(group) = &mut status.group {
+        group.applied_index = 0;
+    }
+    status
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,203 @@
+//! Adds each epoch and restart to `status.week`, and judges vtrust, earnings and disk by it. Pure.
+//!
+//! The results are only warnings. No decision about a pod reads them, because whoever updates first loses trust too.
+
+use crds::v1alpha1::WorkloadStatus;
+use crds::v1alpha1::problems::LOW_EPOCHS;
+use crds::v1alpha1::problems::chain::{NEW_VALIDATOR_EPOCHS, VTRUST_LIMIT, others_vtrust};
+use crds::v1alpha1::week::{CountedPod, Epoch, LowVtrust, Week, WeekStatus};
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use sidecar_util::http::DiskStatus;
+use sidecar_util::{Metagraph, Neuron};
+
+use crate::model::conditions::whole_seconds;
+use crate::model::workload::{Kind, Workload};
+use crate::model::{earnings, pod_health};
+use crate::workload::observe::{Observed, neuron};
+
+const HOUR: SignedDuration = SignedDuration::from_hours(1);
+const DAY: SignedDuration = SignedDuration::from_hours(24);
+const WEEK: SignedDuration = SignedDuration::from_hours(7 * 24);
+/// A week has 140 epochs of the usual length. Shorter ones are merged into hours, and the newest stay apart.
+const ROWS_MAX: usize = 180;
+
+/// A low vtrust stays a problem until it reaches this part of the other validators'.
+const VTRUST_RECOVERED: f64 = 0.9;
+
+/// Percent of a disk. k3s evicts pods at the last one.
+const DISK_RECOVERED: f64 = 88.0;
+const DISK_HIGH: f64 = 90.0;
+const DISK_FULL: f64 = 95.0;
+/// A disk must grow in two such times in a row, so that one download is no trend.
+const DISK_TREND: SignedDuration = SignedDuration::from_hours(3);
+
+/// The week of `status`, which is the node's new status without it.
+pub(super) fn status(
+    workload: &Workload,
+    observed: &Observed,
+    status: &WorkloadStatus,
+    now: Timestamp,
+) -> Option<WeekStatus> {
+    fn differs<T: PartialEq>(old: Option<&T>, new: Option<&T>) -> bool {
+        old.zip(new).is_some_and(|(old, new)| old != new)
+    }
+    let old = &workload.status;
+    let is_other_neuron =
+        differs(old.hotkey.as_ref(), status.hotkey.as_ref()) || differs(old.netuid.as_ref(), status.netuid.as_ref());
+    let mut week = if is_other_neuron { None } else { old.week.clone() };
+
+    let disk = observed.sidecar.body().and_then(|body| percent(body.disk?));
+    if let (Some(metagraph), Some(neuron)) = (&observed.chain.metagraph, neuron(workload, observed))
+        && has_new_epoch(week.as_ref(), metagraph)
+    {
+        add_epoch(week.get_or_insert_default(), workload.key.kind, (metagraph, neuron), disk, now);
+    }
+    let mut week = week?;
+    let programs = workload.spec.programs(&workload.spec.template.spec.read());
+    if let Some(pod) = observed.pod.as_ref().and_then(|pod| counted(pod, &programs, status.revision)) {
+        count_restarts(&mut week, pod);
+    }
+    Some(week)
+}
+
+pub(super) fn has_new_epoch(week: Option<&WeekStatus>, metagraph: &Metagraph) -> bool {
+    week.is_none_or(|week| week.epoch_block != metagraph.last_step)
+}
+
+/// As `df` computes it.
+fn percent(disk: DiskStatus) -> Option<f64> {
+    let permille =
+        (u128::from(disk.used_bytes) * 1000).checked_div(u128::from(disk.used_bytes) + u128::from(disk.free_bytes))?;
+    Some(f64::from(u16::try_from(permille).ok()?) / 10.0)
+}
+
+pub(crate) fn add_epoch(
+    week: &mut WeekStatus,
+    kind: Kind,
+    (metagraph, neuron): (&Metagraph, &Neuron),
+    disk: Option<f64>,
+    now: Timestamp,
+) {
+    let number = |text: String| text.parse::<f64>().ok();
+    let earnings = metagraph.earnings(neuron);
+    let mut epoch = Epoch {
+        time: whole_seconds(now).0,
+        count: 1,
+        alpha_per_day: number(earnings.alpha_per_day.to_string()).unwrap_or(0.0),
+        tao_per_day: earnings.tao_per_day.and_then(|tao| number(tao.to_string())),
+        disk_percent: disk,
+        ..Epoch::default()
+    };
+    if kind == Kind::Validator {
+        epoch.vtrust = Some(neuron.vtrust.as_f64());
+        epoch.others_vtrust = others_vtrust(metagraph, neuron);
+        epoch.stake = number(neuron.total_stake.to_string());
+        epoch.peers_alpha_per_day = number(earnings.other_validators_per_day.to_string());
+        judge_vtrust(week, metagraph, neuron, &epoch);
+    } else {
+        epoch.rank = earnings.rank.and_then(|rank| u32::try_from(rank).ok()).map(f64::from);
+        epoch.peers_alpha_per_day = number(earnings.other_miners_per_day.to_string());
+        epoch.burn = Some(earnings.burn.as_f64());
+    }
+
+    let mut rows = Week::parse(&week.epochs);
+    rows.0.push(epoch);
+    rows.0.retain(|row| row.time > now - WEEK);
+    while rows.0.len() > ROWS_MAX {
+        shorten(&mut rows.0);
+    }
+    earnings::judge(week, &rows.0, now);
+    if let Some(used) = disk {
+        week.disk_filling = is_disk_filling(week.disk_filling, used, &rows, now);
+    }
+    week.epochs = rows.print();
+    week.epoch_block = metagraph.last_step;
+}
+
+/// Merges the oldest two rows of one hour, or else drops the oldest row.
+fn shorten(rows: &mut Vec<Epoch>) {
+    let Some(index) = rows.windows(2).position(|pair| pair[1].time < pair[0].time + HOUR) else {
+        rows.remove(0);
+        return;
+    };
+    let merged = Epoch::mean(&rows[index..index + 2]);
+    rows.splice(index..index + 2, merged);
+}
+
+fn judge_vtrust(week: &mut WeekStatus, metagraph: &Metagraph, neuron: &Neuron, epoch: &Epoch) {
+    let has_weights = neuron.validator_permit && metagraph.oldest_weights(neuron).is_some();
+    let new_at = if has_weights { neuron.registered_at } else { metagraph.last_step };
+    let judged_from =
+        week.vtrust_judged_from_block.unwrap_or(0).max(new_at + NEW_VALIDATOR_EPOCHS * u64::from(metagraph.tempo));
+    let is_judged = metagraph.last_step >= judged_from;
+    week.vtrust_judged_from_block = (!is_judged).then_some(judged_from);
+
+    let before = week.low_vtrust.take();
+    let is_problem = before.as_ref().is_some_and(|low| low.epochs >= LOW_EPOCHS);
+    let limit = if is_problem { VTRUST_RECOVERED } else { VTRUST_LIMIT };
+    // Weights that have expired are another problem.
+    if let Some(others) = epoch.others_vtrust
+        && is_judged
+        && neuron.active
+        && neuron.vtrust.as_f64() < others * limit
+    {
+        let (since, epochs) = before.map_or((whole_seconds(epoch.time), 0), |low| (low.since, low.epochs));
+        week.low_vtrust = Some(LowVtrust { since, epochs: epochs.saturating_add(1), others: format!("{others:.4}") });
+    }
+}
+
+fn is_disk_filling(was_filling: bool, used: f64, rows: &Week, now: Timestamp) -> bool {
+    let at = |time: Timestamp| {
+        rows.0.iter().rev().filter(|row| row.time <= time).find_map(|row| Some((row.time, row.disk_percent?)))
+    };
+    let growth_per_day = || {
+        let (middle_time, middle) = at(now - DISK_TREND)?;
+        let (first_time, first) = at(middle_time - DISK_TREND)?;
+        let late = (used - middle) * DAY.div_duration_f64(now.duration_since(middle_time));
+        let early = (middle - first) * DAY.div_duration_f64(middle_time.duration_since(first_time));
+        Some(late.min(early))
+    };
+    let (high, days) = if was_filling { (DISK_RECOVERED, 2.0) } else { (DISK_HIGH, 1.0) };
+    used >= high || growth_per_day().is_some_and(|growth| used + growth * days >= DISK_FULL)
+}
+
+/// `None` until the program has run. A pod that only waits for its data is replaced, and that is no restart.
+fn counted(pod: &Pod, programs: &[String], revision: Option<u32>) -> Option<CountedPod> {
+    if !pod_health::program_has_run(pod) {
+        return None;
+    }
+    let containers = pod_health::all_containers(pod).filter(|container| programs.contains(&container.name));
+    Some(CountedPod {
+        uid: pod.uid().unwrap_or_default(),
+        revision,
+        restarts: containers.map(|container| container.restart_count.unsigned_abs()).fold(0, u32::saturating_add),
+        started_time: pod_health::program_started(pod).map(whole_seconds),
+    })
+}
+
+/// A new pod of the same revision is a restart too. One of another revision is an update.
+fn count_restarts(week: &mut WeekStatus, mut pod: CountedPod) {
+    let added = match &week.pod {
+        Some(before) if before.uid == pod.uid => {
+            pod.restarts = pod.restarts.max(before.restarts);
+            pod.revision = pod.revision.or(before.revision);
+            pod.restarts - before.restarts
+        }
+        Some(before) => pod.restarts.saturating_add((before.revision == pod.revision).into()),
+        // The time of those restarts is not known.
+        None => 0,
+    };
+    week.pod = Some(pod);
+    if added > 0 {
+        let mut rows = Week::parse(&week.epochs);
+        if let Some(last) = rows.0.last_mut() {
+            last.restarts = last.restarts.saturating_add(added);
+        }
+        week.epochs = rows.print();
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,127 @@
+//! Keeps a node from taking a port of the machine from another program.
+//!
+//! Kubernetes opens a host port, a node port and a load balancer of k3s with rules of the packet filter. They take the connections of a
+//! program that listens on the same port, and neither side gets an error. So the operator connects to the port before a node opens it
+//! for the first time. Later starts check nothing: whatever listens there by then must not keep a working node from its restart.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use crds::v1alpha1::annotations::FIRST_START_VOLUME;
+use futures::StreamExt as _;
+use k8s_openapi::api::core::v1::{ContainerPort, Pod, Service};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::cluster::caches::Caches;
+use crate::model::kube_node::{self, KubeNode};
+use crate::workload::observe::Observed;
+
+/// The machines are close. A firewall that drops the packets counts as no answer.
+const DEADLINE: Duration = Duration::from_secs(1);
+const CONCURRENCY: usize = 64;
+
+/// A TCP port of a machine, on one of its addresses or on all.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Port {
+    number: i32,
+    address: Option<IpAddr>,
+}
+
+/// Why a pod has to wait, if it does.
+pub(super) async fn of_pod(caches: &Caches, observed: &Observed, pod: &Pod) -> Option<String> {
+    let spec = pod.spec.as_ref()?;
+    let working = observed.history.working.iter().map(|working| &*working.pod);
+    let earlier: Vec<&Pod> = observed.pod.iter().chain(working).collect();
+    // Such a pod opens nothing until `kubectl mycelium start`, which checks the ports. The old program still has them.
+    let waits_for_data = spec.volumes.iter().flatten().any(|volume| volume.name == FIRST_START_VOLUME);
+    // On the machine's network, a program gets the usual error.
+    if spec.host_network == Some(true) || (waits_for_data && earlier.is_empty()) {
+        return None;
+    }
+    let mut ports = host_ports(pod);
+    ports.retain(|port| !earlier.iter().any(|pod| has_host_port(pod, *port)));
+    if ports.is_empty() {
+        return None;
+    }
+    let mut kube_nodes =
+        caches.kube_nodes.select(|kube_node| kube_node.is_available() && kube_node.is_selected_by(spec));
+    let current = observed.pod.as_ref().and_then(kube_node::name_of);
+    if kube_nodes.iter().any(|kube_node| Some(&*kube_node.name) == current) {
+        kube_nodes.retain(|kube_node| Some(&*kube_node.name) == current);
+    }
+    let message = conflict(caches, &kube_nodes, &ports).await?;
+    Some(if kube_nodes.len() > 1 {
+        format!("{message}, or select other Kubernetes nodes in the template")
+    } else {
+        message
+    })
+}
+
+/// Why the Service of an axon has to wait, if it does.
+pub(super) async fn of_service(caches: &Caches, live: Option<&Service>, service: &Service) -> Option<String> {
+    let wanted = service_port(service)?;
+    if live.and_then(service_port) == Some(wanted) {
+        return None;
+    }
+    let is_node_port = service.spec.as_ref()?.type_.as_deref() == Some("NodePort");
+    let kube_nodes =
+        caches.kube_nodes.select(|kube_node| kube_node.is_available() && (is_node_port || kube_node.is_k3s()));
+    conflict(caches, &kube_nodes, &[Port { number: wanted, address: None }]).await
+}
+
+/// The port that a Service can open on each machine. A node port that Kubernetes chooses is not known before.
+fn service_port(service: &Service) -> Option<i32> {
+    let spec = service.spec.as_ref()?;
+    let port = spec.ports.as_ref()?.first()?;
+    match spec.type_.as_deref()? {
+        "NodePort" => port.node_port,
+        "LoadBalancer" if spec.load_balancer_class.is_none() => Some(port.port),
+        _ => None,
+    }
+}
+
+fn host_ports(pod: &Pod) -> Vec<Port> {
+    let containers =
+        pod.spec.iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
+    let of_kube_node = |port: &ContainerPort| {
+        let address = port.host_ip.as_ref().and_then(|ip| ip.parse::<IpAddr>().ok());
+        Some(Port { number: port.host_port?, address: address.filter(|ip| !ip.is_unspecified()) })
+    };
+    let ports = containers.flat_map(|container| container.ports.iter().flatten());
+    ports.filter(|port| port.protocol.as_deref().unwrap_or("TCP") == "TCP").filter_map(of_kube_node).collect()
+}
+
+fn has_host_port(pod: &Pod, port: Port) -> bool {
+    host_ports(pod).iter().any(|own| own.number == port.number)
+}
+
+/// Names a port on which something answers that is no pod of Mycelium. The scheduler keeps two pods apart by itself.
+async fn conflict(caches: &Caches, kube_nodes: &[KubeNode], ports: &[Port]) -> Option<String> {
+    let mut targets = Vec::new();
+    for kube_node in kube_nodes {
+        for port in ports {
+            let addresses = kube_node.addresses.iter().filter(|ip| port.address.is_none_or(|only| only == **ip));
+            targets.extend(addresses.map(|ip| (kube_node.name.clone(), *ip, *port)));
+        }
+    }
+    let mut results = futures::stream::iter(targets).map(answering).buffered(CONCURRENCY);
+    while let Some(result) = results.next().await {
+        let Some((name, port)) = result else { continue };
+        let has_port = |pod: &Pod| kube_node::name_of(pod) == Some(&name) && has_host_port(pod, port);
+        if caches.pods.select(|pod| has_port(&pod.read())).is_empty() {
+            return Some(format!(
+                "another process is listening on port {} of the Kubernetes node `{name}`, \
+                 and would lose its connections: stop that process, or choose another port",
+                port.number
+            ));
+        }
+    }
+    None
+}
+
+async fn answering((kube_node, ip, port): (String, IpAddr, Port)) -> Option<(String, Port)> {
+    let address = SocketAddr::new(ip, port.number.try_into().ok()?);
+    timeout(DEADLINE, TcpStream::connect(address)).await.ok()?.ok()?;
+    Some((kube_node, port))
+}
