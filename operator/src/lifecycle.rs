@@ -1,26 +1,28 @@
-//! The life of a node's pod: which revision runs, whether it works, and what follows. Pure.
+//! Decides which revision a workload's pod runs, whether the pod works, and what happens next. This module has no I/O.
 //!
-//! A *revision* is all that a pod runs. An edit, a release, `undo` and `retry` differ only in how they choose one.
+//! A *revision* is one version of everything that a pod runs. An edit, a release, `undo` and `retry` differ only in how
+//! they choose the revision.
 //!
-//! | module | answers |
+//! | Module | Question that it answers |
 //! |---|---|
-//! | [`history`] | Which revisions have run, and with what result? [`stored`] reads and writes it |
-//! | [`target`] | Which revision should run? The newest one that no failure bars |
-//! | [`assess`] | Which phase is the pod in, and what has it shown? [`watchdog`] counts the blocks, and [`deadline`] limits them |
-//! | [`start`] | How long may the pod fail to start? |
-//! | [`serving`] | What does the verdict of a miner's sidecar show? |
-//! | [`changes`] | Which changes does a miner want, and which has it tried? |
-//! | [`plan`] | What is the next history? Only this module sets outcomes, in one `match` |
-//! | [`action`] | What happens to the pod? |
+//! | [`history`] | Which revisions have run, and with what result? [`stored`] reads and writes the history |
+//! | [`target`] | Which revision should run? The newest one that is not barred by a failure |
+//! | [`assess`] | Which phase is the pod in, and does the pod work? |
+//! | [`watchdog`] | For how many blocks could the pod have worked? [`deadline`] sets the limits |
+//! | [`start`] | How long may a pod on trial take to start? |
+//! | [`serving`] | Does a miner serve requests, according to its sidecar? |
+//! | [`changes`] | Which edits and releases does a miner want, and which has it tried? |
+//! | [`plan`] | What is the next history? Only this module sets outcomes, in a single `match` |
+//! | [`action`] | Should the pod be created, kept, replaced or stopped? |
 //! | [`release`] | When does the newest release of `spec.updates` become part of the target? |
-//! | [`commit`] | Which commit does `spec.source` stand for? |
-//! | [`download`] | Does the machine have the next images and the next commit? |
-//! | [`files`] | Which files and which environment does the next pod get? |
-//! | [`obstacle`] | Is a target that cannot start in the way? |
-//! | [`report`] | What does the status say? |
+//! | [`commit`] | Which git commit does `spec.source` resolve to? |
+//! | [`download`] | Have the next images and git commit been downloaded to the Kubernetes node? |
+//! | [`files`] | Which files and which environment does the next pod start with? |
+//! | [`cannot_start`] | Is a target that cannot start blocking another change? |
+//! | [`report`] | What does the status show? |
 //!
-//! Actions follow the stored history only. A transition is stored first, and the next reconcile acts on it, so the operator can stop
-//! between any two requests.
+//! Actions depend only on the stored history. A transition is stored first and the next reconcile acts on it, so the
+//! operator can safely stop between any two API requests.
 
 mod action;
 mod assess;
@@ -57,16 +59,16 @@ pub(crate) use self::plan::Transition;
 pub(crate) use self::report::Report;
 use crate::resources::download::Pull;
 
-/// What happens to the pod of a node.
+/// The result of the lifecycle for one reconcile of a workload.
 #[derive(Debug)]
 pub(crate) struct Decision {
-    /// The next history, if it differs from the stored one. Once it is stored, the rest is out of date.
+    /// The next history, if it differs from the stored one. Storing it makes the other fields out of date.
     pub(crate) transition: Option<Transition>,
-    /// The pod that should run. `None` if the spec is invalid, and no pod has worked.
+    /// The pod that should run. `None` if the spec is invalid and no pod has worked yet.
     pub(crate) target: Option<Pod>,
     pub(crate) action: Action,
     pub(crate) download: Option<DownloadStep>,
-    /// Annotations of the pod that end a request of the user.
+    /// A patch of the pod's annotations that completes or refuses a user's request.
     pub(crate) answer: Option<Value>,
     pub(crate) report: Report,
     /// Time until the decision can change without an event.

@@ -1,7 +1,7 @@
-//! The types and pure functions that all other modules share: nodes, labels, conditions, and facts about pods and
+//! Types and pure functions that all other modules share: workloads, labels, conditions, and facts about pods and
 //! neurons.
 //!
-//! A node is a Validator or a Miner. A Kubernetes node is called a machine.
+//! A *workload* is a Validator or a Miner. A Kubernetes node is called `kube_node` in the code.
 
 pub(crate) mod conditions;
 pub(crate) mod earnings;

@@ -1,7 +1,7 @@
-//! When a pod may be taken down or replaced.
+//! Decides when a pod may be stopped or replaced.
 //!
-//! One function decides: [`decide::decide`] must agree before a working pod is disrupted. [`disruptions`] collects its
-//! input.
+//! A working pod is only disrupted once [`decide::decide`] allows it. [`disruptions`] collects the input for that
+//! decision.
 
 pub(crate) mod canary;
 pub(crate) mod decide;

@@ -1,4 +1,4 @@
-//! What happens to the pod, so that it becomes the target.
+//! Chooses the action that brings the pod to the target revision.
 
 use crds::v1alpha1::{Change, Outcome, Phase};
 use k8s_openapi::api::core::v1::Pod;
@@ -21,25 +21,26 @@ use crate::rollout::decide::DisruptionReason;
 #[derive(Debug)]
 pub(crate) enum Action {
     Keep,
-    /// `fallback` is created if the API server refuses `pod`.
+    /// Create `pod`, or `fallback` if the API server rejects `pod`.
     Create {
         pod: Box<Pod>,
         fallback: Option<Box<Pod>>,
     },
-    /// Keep the pod until its machine has the images of the target.
+    /// Keep the pod until the target's images have been downloaded to its Kubernetes node.
     Download {
         images: Pulls,
         progress: Progress,
     },
     /// Keep the pod until its trial has ended, so that it is not blamed for a shared change.
     FinishTrial,
-    /// Remove the pod, if the API server accepts the target. The next pod may have the shared changes in `cleared`.
+    /// Delete the pod, provided that the API server accepts the target. The next pod is allowed to have the shared
+    /// changes in `cleared`.
     Replace {
         reason: DisruptionReason,
         cleared: SharedRevision,
         images: Pulls,
     },
-    /// Give the running pod the sidecar of the target.
+    /// Restart the sidecar in the running pod with the target's sidecar image.
     RestartSidecar(DisruptionReason),
     Stop(DisruptionReason),
 }
@@ -55,7 +56,8 @@ pub(super) fn action(facts: &Facts<'_>, history: &History, target: &Target, asse
         (None, _) => Action::Keep,
         (Some(_), _) => converge(facts, history, (target, chosen), pod, assessment),
     };
-    // A failed download, a shared change and that of a miner can wait for long, so a restart goes first.
+    // A failed download, a shared change or a miner's own change can wait for a long time, so a restart takes priority
+    // over them.
     let replaces_soon = matches!(change, Action::Stop(_) | Action::Download { progress: Progress::Running, .. })
         || matches!(change, Action::Replace { reason, .. } if !reason.can_wait_for_long(facts.workload.key.kind));
     let wants_restart = facts.is_requested(labels::RESTART) || requests::is_cleaning(facts, history);
@@ -76,7 +78,7 @@ pub(super) fn action(facts: &Facts<'_>, history: &History, target: &Target, asse
     }
 }
 
-/// The action that makes the running pod the chosen one.
+/// Returns the action that brings the running pod to the chosen revision.
 fn converge(
     facts: &Facts<'_>,
     history: &History,
@@ -90,9 +92,9 @@ fn converge(
     }
     let entry = chosen.entry_in(history);
     let has_failed = assessment.phase == Phase::RollingBack;
-    // Pods of an earlier version of the operator do not mount the settings.
+    // Pods created by an earlier operator version do not mount the settings.
     let lacks_settings = facts.needs_settings && !has_settings(pod) && has_settings(&chosen.pod);
-    // Only a new pod pulls a tag again.
+    // Retrying a tag needs a new pod, because only a new pod pulls the tag again.
     let retries_tag = history.is_working(pod)
         && entry.is_some_and(|entry| {
             entry.change == Change::Tag && entry.cause.is_some() && pod_health::created(pod) < entry.time
@@ -128,7 +130,8 @@ fn converge(
 
     let mut images = Pulls::new();
     if pod_health::program_runs(pod) {
-        // The volume has the commits that have run, and a rollback must not depend on a server.
+        // Only new code is fetched. Commits that have run are already on the volume, and a rollback must not depend on
+        // a server.
         let is_new = reason.is_own_change() && history.working.as_ref().is_none_or(|old| !old.has_code_of(&chosen.pod));
         images = download::needed(pod, &chosen.pod, is_new);
     }
@@ -136,14 +139,14 @@ fn converge(
     if progress != Progress::Done {
         return Action::Download { images, progress };
     }
-    // Neither a release nor a rollback takes a shared change past its canary.
+    // Neither a release nor a rollback may let a shared change bypass its canary.
     let cleared = if has_failed || is_release { SharedRevision::default() } else { should.shared };
     Action::Replace { reason, cleared, images }
 }
 
 fn create(facts: &Facts<'_>, history: &History, target: &Target, chosen: &Candidate) -> Action {
     let revision = Revision::of(&chosen.pod);
-    // An eviction gives a node no shared change that has yet to work on another node.
+    // After an eviction, the new pod must not pick up a shared change that has yet to work on another workload.
     let is_held = history.working.as_ref().zip(facts.cleared_changes).is_some_and(|(working, cleared)| {
         let is_own = |change: &str| facts.workload.spec.sidecar.image.as_deref() == Some(change);
         let proven = working.revision().shared;
@@ -153,7 +156,7 @@ fn create(facts: &Facts<'_>, history: &History, target: &Target, chosen: &Candid
     let stand_in = of_record.clone().find(|pod| Revision::of(pod).spec_hash == revision.spec_hash);
 
     let mut pod = chosen.pod.clone();
-    // A rollback gets no shared change either, which would be blamed if the old code does not work.
+    // A rollback does not pick up a shared change either, because that change would be blamed if the old code fails.
     if let Some(stand_in) = stand_in
         && (is_held || facts.asked.is_none() || (target.is_rollback(history) && Revision::of(stand_in) != revision))
     {

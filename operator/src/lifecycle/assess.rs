@@ -1,7 +1,8 @@
-//! The phase of a pod, and what the pod has shown in it.
+//! Determines the phase of a pod, and whether the pod works.
 //!
-//! A changed pod must show as much as the last working one did: weights, an axon that answers, or only readiness. So a program that
-//! never sets weights is not rolled back for that, and one that did is never replaced on record by one that does not.
+//! A changed pod must give the same proof as the last working pod: weights, a responding axon, or just readiness. A
+//! program that never sets weights is therefore not rolled back for that. Conversely, a pod that does not set weights
+//! never replaces one that did as the last working pod.
 
 use std::time::Duration;
 
@@ -21,30 +22,32 @@ use crate::model::{images, pod_health};
 use crate::probes::chains::ChainState;
 use crate::resources::pod::program_containers;
 
-/// A pod that has been ready for this long works. One that crashes again and again is ready for moments.
+/// How long a pod must stay ready to count as working. A pod in a crash loop is only ready for moments.
 const PROVEN_AFTER: Duration = Duration::from_mins(1);
-/// 15 minutes on the public chain. A miner has this time for its axon, and a sidecar for its first block.
+/// How long a miner may take to start its axon, and a sidecar to read its first block. This is 15 minutes on mainnet.
 pub(super) const STARTING_BLOCKS: u64 = 75;
-/// Time between two checks of a trial, and of another deadline. Each check writes the status, so that an outage shows afterwards.
+/// Intervals between checks during a trial, and while any other deadline applies. Each check writes the status, so that
+/// an operator outage can be detected afterwards.
 const TRIAL_CHECK: Duration = Duration::from_mins(1);
 const DEADLINE_CHECK: Duration = Duration::from_mins(5);
-/// A rollback that fails by mistake leaves a bad revision running, so it may take this much longer to start.
+/// A rollback may take this many times longer to start, because wrongly failing it would leave a bad revision running.
 const ROLLBACK_FACTOR: u32 = 4;
-/// The times for a start stop doubling after this many failures. The pauses before them add up to years.
+/// Startup timeouts stop doubling after this many failures. By then, the pauses between retries add up to years.
 const DOUBLINGS_MAX: u32 = 12;
-/// A trial with fewer epochs may be too short for a good release. Its retries are longer, up to the usual activity cutoff.
+/// A trial of fewer epochs than this may be too short for a good release. Retries of such a trial are longer, up to
+/// `RETRY_EPOCHS_MAX`, which is the usual activity cutoff.
 const SHORT_TRIAL_EPOCHS: u64 = 7;
 const RETRY_EPOCHS_MAX: u64 = 14;
 
-/// What a pod has shown.
+/// The result of assessing a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Finding {
     Nothing,
-    /// As much as it must.
+    /// The pod has given enough proof that it works.
     Works(Proof),
-    /// It has failed its trial, for this cause.
+    /// The pod has failed its trial, with the given cause.
     Fails(String),
-    /// It is not on trial, and the watchdog restarts it.
+    /// The pod has stopped working, and the watchdog restarts it instead of rolling it back.
     Stalls,
 }
 
@@ -78,7 +81,7 @@ pub(super) fn assess(facts: &Facts<'_>, history: &History, target: &Target) -> A
     let judge = Judge { facts, history, pod, phase, required, status: &watchdog };
     let (finding, next) = judge.finding();
     let of_work = judge.deadline();
-    // Sidecars are not ready without the chain, and that is not the pod's fault.
+    // A sidecar cannot become ready without the chain, which is not the pod's fault.
     let of_start = if phase.is_trial() && facts.chain.problem.is_none() { judge.start_deadline() } else { None };
     set_deadlines(&mut watchdog, of_work, of_start.map(|(deadline, _)| deadline));
     if phase.is_trial() || of_work.is_some() {
@@ -91,7 +94,8 @@ pub(super) fn assess(facts: &Facts<'_>, history: &History, target: &Target) -> A
     Assessment { phase, finding, required, watchdog, recheck: next.into_iter().chain(check).min() }
 }
 
-/// A container beside the program that has not changed says nothing about a change.
+/// Returns the pod with the faults of unchanged side containers hidden, or `None` if there is nothing to hide. Such
+/// faults say nothing about the change on trial.
 fn without_side_faults(facts: &Facts<'_>, history: &History, target: &Target, pod: &Pod) -> Option<Pod> {
     let source = target.source_of(pod)?;
     pod_health::without_faults_of(pod, |status| {
@@ -130,7 +134,8 @@ fn phase(facts: &Facts<'_>, history: &History, target: &Target) -> Phase {
     }
 }
 
-/// What a changed pod must show: as much as the last working one, if the node still can.
+/// Returns the proof that a changed pod must give: the same as the last working pod, if that is still possible for the
+/// workload, and otherwise readiness.
 pub(crate) fn required_proof(
     workload: &Workload,
     chain: &ChainState,
@@ -139,7 +144,7 @@ pub(crate) fn required_proof(
 ) -> Proof {
     let proof = history.working.as_ref().map(|working| working.proof).unwrap_or_default();
     let is_possible = match proof {
-        // An operator that has just started does not know the permit.
+        // Just after it starts, the operator does not yet know whether the hotkey has a validator permit.
         Proof::Weights => chain.metagraph.is_none() || neuron.is_some_and(|neuron| neuron.validator_permit),
         Proof::Axon => workload.spec.axon.exposure != AxonExposure::None,
         Proof::Ready => true,
@@ -157,13 +162,13 @@ pub(super) struct Judge<'a> {
 }
 
 impl Judge<'_> {
-    /// The finding, and the time after which it can change by itself.
+    /// Returns the finding, and how long it takes until the finding can change without an event.
     fn finding(&self) -> (Finding, Option<Duration>) {
         let facts = self.facts;
         if facts.chain.problem.is_some() {
             return (Finding::Nothing, None);
         }
-        // Each finding counts from a time on, and the first one that counts wins.
+        // Each finding takes effect at a certain time. The first one in the list whose time has come wins.
         let proof = self.proof().filter(|(_, proof)| *proof >= self.required || self.phase == Phase::Working);
         let works = proof.map(|(time, proof)| (time, Finding::Works(proof)));
         let fault = if self.phase.is_trial() { self.start_deadline() } else { None };
@@ -183,7 +188,7 @@ impl Judge<'_> {
         (Finding::Nothing, waits.into_iter().min())
     }
 
-    /// Whether the pod must do more than be ready.
+    /// Returns whether the pod is on trial and must prove more than readiness.
     fn awaits_work(&self) -> bool {
         self.phase.is_trial() && self.required != Proof::Ready
     }
@@ -192,13 +197,13 @@ impl Judge<'_> {
         watchdog::applied_weights(self.facts, self.status).is_some()
     }
 
-    /// The best that the pod has shown, and the time from which it counts.
+    /// Returns the strongest proof that the pod has given, and the time from which that proof counts.
     fn proof(&self) -> Option<(Timestamp, Proof)> {
         if self.has_weights() && !pod_health::is_in_crash_loop(self.pod, self.facts.now) {
             if self.phase != Phase::Starting || watchdog::has_sent_weights(self.facts, self.status) {
                 return Some((self.facts.now, Proof::Weights));
             }
-            // These can be the last weights before a move, and the new program may yet fail to load.
+            // These weights may be the last ones from before a migration, and the new program may still fail to load.
             if pod_health::program_runs(self.pod) {
                 let started = pod_health::program_started(self.pod).unwrap_or(self.since());
                 return Some((started + PROVEN_AFTER, Proof::Weights));
@@ -213,7 +218,8 @@ impl Judge<'_> {
 
     fn no_work(&self) -> Option<(Timestamp, String)> {
         let (facts, status) = (self.facts, self.status);
-        // Each commit moves the deadline, also one that never becomes weights.
+        // Every weight commit extends the deadline, even one that is never applied, so a rejected commit fails the
+        // trial directly.
         if let Some(problem) = watchdog::rejected_commit(facts, status) {
             return Some((facts.now, problem.to_owned()));
         }
@@ -227,13 +233,14 @@ impl Judge<'_> {
         Some((self.late()?, with_restarts(idle, self.pod)))
     }
 
-    /// `None` before the deadline. The epochs of a development chain can be shorter than the start of a program.
+    /// Returns the time from which the pod counts as late, or `None` before the deadline block. The pod always gets
+    /// `PROVEN_AFTER` to start, because epochs on a development chain can be shorter than a program's startup.
     fn late(&self) -> Option<Timestamp> {
         let created = pod_health::created(self.pod).unwrap_or(self.facts.now);
         (self.facts.block() >= self.deadline()?.at).then(|| created + PROVEN_AFTER)
     }
 
-    /// The block by which the pod must have set weights, or served.
+    /// Returns the block by which the pod must have set weights or served requests.
     fn deadline(&self) -> Option<Deadline<u64>> {
         let (metagraph, spec) = (self.facts.metagraph()?, &self.facts.workload.spec.watchdog);
         let since = watchdog::silent_since(self.status)?;
@@ -266,7 +273,8 @@ impl Judge<'_> {
         })
     }
 
-    /// The deadline of `watchdog.restartBeforeCutoff`, for a validator that has set weights before.
+    /// Returns the deadline of `watchdog.restartBeforeCutoff`, which only applies to a validator that has set weights
+    /// before.
     fn before_cutoff(&self, metagraph: &Metagraph, since: u64) -> Option<Deadline<u64>> {
         let has_worked = self.history.working.as_ref().is_some_and(|working| working.proof == Proof::Weights);
         if self.facts.workload.spec.watchdog.restart_before_cutoff != Some(true) || !has_worked {
@@ -278,7 +286,8 @@ impl Judge<'_> {
         })
     }
 
-    /// The block at which the last weights are about to expire. If a rollback cannot save them, there is no hurry.
+    /// Returns the block at which the last weights are about to expire. If a rollback could not renew them anyway,
+    /// there is no hurry, and the time counts from the pod's start instead.
     fn expiry(&self, metagraph: &Metagraph) -> Deadline<u64> {
         let (last, started) = (self.status.newest_weights_block.unwrap_or(0), self.status.started_block.unwrap_or(0));
         let blocks = deadline::expiring_age(metagraph, self.status);
@@ -290,7 +299,8 @@ impl Judge<'_> {
         Deadline { at: last + blocks, rule: DeadlineRule::WeightsExpire }
     }
 
-    /// The end of a retry whose first trial was short. It has passed for all other pods.
+    /// Returns the extended deadline for a retry whose first trial was short. For any other pod, the returned deadline
+    /// has already passed.
     fn retry(&self, metagraph: &Metagraph, since: u64) -> Deadline<u64> {
         let first = deadline::expiring_age(metagraph, self.status)
             .max(deadline::blocks_needed_for_weights(metagraph, self.status));
@@ -305,17 +315,19 @@ impl Judge<'_> {
         self.history.entry_of(self.pod).map_or(0, |entry| entry.failures)
     }
 
-    /// Factor for the time of a start. It doubles with each failure of a revision.
+    /// Returns the multiplier for startup timeouts. It doubles with each failure of the revision.
     pub(super) fn factor(&self) -> u32 {
         if self.phase == Phase::RollbackOnTrial { ROLLBACK_FACTOR } else { 1 << self.failures().min(DOUBLINGS_MAX) }
     }
 
-    /// Factor for the fixed limits, while calls wait for the rate limit. Measured times include that wait.
+    /// Returns the multiplier for fixed timeouts, which are doubled while calls are delayed by the endpoint's rate
+    /// limit. Measured durations already include that delay.
     pub(super) fn slowness(&self) -> u32 {
         if self.status.slowed { 2 } else { 1 }
     }
 
-    /// Time since which the pod has been ready, or not. Until the kubelet has stopped an old sidecar, the pod is as ready as before.
+    /// Returns when the pod's readiness last changed, but no earlier than its installation or a sidecar change. Until
+    /// the kubelet has stopped the old sidecar, the pod still reports its earlier readiness.
     pub(super) fn since(&self) -> Timestamp {
         pod_health::since(self.pod)
             .max(pod_health::installed(self.pod))
@@ -324,7 +336,8 @@ impl Judge<'_> {
     }
 }
 
-/// A program that crashes can miss its deadline before the kubelet reports a failure.
+/// Adds to `why` that a container has restarted, if one has. A crashing program can miss its deadline before the
+/// kubelet reports a failure.
 fn with_restarts(why: &str, live: &Pod) -> String {
     let mut containers = live.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
     match containers.find(|container| container.restart_count > 0) {

@@ -1,7 +1,7 @@
-//! A target whose pod cannot start, because the API server refuses it or its download fails.
+//! Handles a target whose pod cannot start, because the API server rejects it or its download fails.
 //!
-//! The running pod stays, and the target follows as soon as it can. But if a release, a rollback or a restart waits behind it, the target
-//! pauses like a revision that has failed.
+//! Normally the current pod keeps running, and is replaced as soon as the target can start. But if the target blocks a
+//! release, a rollback or a restart, it is paused like a failed revision.
 
 use crds::v1alpha1::{Change, Outcome, Phase};
 use k8s_openapi::api::core::v1::Pod;
@@ -15,7 +15,7 @@ use super::target::{Candidate, Target};
 use crate::model::labels;
 use crate::model::revision::Revision;
 
-/// `None` if the target can start, or if nothing waits behind it.
+/// Returns the event that pauses the target, or `None` if the target can start or does not block anything.
 pub(super) fn event(facts: &Facts<'_>, history: &History, target: &Target, assessment: &Assessment) -> Option<Event> {
     let (live, chosen) = facts.live().zip(target.chosen())?;
     let change = chosen.change.filter(|change| change.has_edit() || change.has_release())?;
@@ -26,7 +26,7 @@ pub(super) fn event(facts: &Facts<'_>, history: &History, target: &Target, asses
         || assessment.phase == Phase::RollingBack
         || assessment.finding == Finding::Stalls
         || facts.is_requested(labels::RESTART);
-    // A retry would end the pause at once.
+    // A pending `retry` request would end the pause immediately.
     if !is_in_the_way || target.has_reached(live) || facts.is_requested(labels::RETRY) {
         return None;
     }

@@ -1,7 +1,7 @@
-//! The edits and releases of a miner, in a form that other miners recognise.
+//! Identifies a miner's edits and releases, so that the same change can be recognised on other miners.
 //!
-//! Miners differ in hotkey, ports and names, so their revisions differ too. Two changes are the same if they add the same values to
-//! their pods. All of this follows from the history, so it survives a restart of the operator.
+//! Miners differ in hotkey, ports and names, so their revisions differ too. Two changes count as the same if they add
+//! the same values to their pods. Everything is derived from the history, so it survives an operator restart.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -40,7 +40,8 @@ pub(super) fn of(facts: &Facts<'_>, history: &History, target: &Target, assessme
     };
     let Some((chosen, id)) = target.chosen().and_then(|chosen| Some((chosen, id_of(chosen)?))) else { return changes };
     match chosen.entry_in(history) {
-        // The old pod has failed too, so the machine may be to blame. Then another miner gets its try after one pause.
+        // The old pod failed too, so the Kubernetes node may be at fault. The failure therefore counts for one pause
+        // only, after which another miner can try the change.
         Some(entry) if entry.outcome == Outcome::Kept => {
             let blocks = facts.epochs(timing::PAUSE_EPOCHS);
             if entry.time.is_some_and(|time| facts.now < time + Duration::from_secs(blocks * BLOCK_SECONDS)) {
@@ -56,14 +57,16 @@ pub(super) fn of(facts: &Facts<'_>, history: &History, target: &Target, assessme
     changes
 }
 
-/// The old values do not count, because the miners may come from different ones.
+/// Returns the id of a change: a hash of the values that it adds, or of those that it removes if it adds none. Replaced
+/// values are ignored, because miners may start from different ones.
 fn id(before: &Pod, after: &Pod, name: &str) -> String {
     let (before, after) = (values(before, name), values(after, name));
     let added = &after - &before;
     hash(if added.is_empty() { json!({ "removed": &before - &after }) } else { json!(added) })
 }
 
-/// Each field of a pod and of its containers with its value, and each item of a list. The name of the node is left out.
+/// Flattens a pod and its containers into `field=value` strings, with one string per list item. The workload's name is
+/// removed from them.
 fn values(pod: &Pod, name: &str) -> BTreeSet<String> {
     let mut spec = pod.spec.clone().unwrap_or_default();
     let init = spec.init_containers.take().into_iter().flatten().filter(|container| container.name != labels::SIDECAR);

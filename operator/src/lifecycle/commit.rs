@@ -1,7 +1,8 @@
-//! The commit of `spec.source`. It is an update like the digest of an image, but a pod cannot do without it.
+//! Resolves the git commit of `spec.source`. A commit is an update like an image digest, except that a pod cannot run
+//! without one.
 //!
-//! So the first commit of a repository and ref is a part of the edit, and waits for no delay and no approval. Until it is known, the
-//! spec cannot be applied.
+//! The first commit of a repository and ref is therefore part of the edit, and does not wait for a delay or an
+//! approval. The spec cannot be applied until that commit is known.
 
 use crds::v1alpha1::conditions::reason;
 
@@ -9,11 +10,12 @@ use super::facts::Facts;
 use super::history::{History, Update};
 use crate::model::feed::{Followed, HEAD, Release};
 
-/// The commit for the spec, which is `None` without a source. An error is reason and message of `UpToDate`.
+/// Returns the commit for the spec, or `None` without `spec.source`. An error contains the reason and message for the
+/// `UpToDate` condition.
 pub(super) fn resolve(facts: &Facts<'_>, history: &History) -> Result<Option<Update>, (&'static str, String)> {
     let spec = &facts.workload.spec;
     let Some((source, followed)) = spec.source.as_ref().zip(Followed::source(spec)) else { return Ok(None) };
-    // To turn updates off ends the tries of a commit that has not worked.
+    // Turning updates off stops the retries of a commit that has not worked.
     if spec.updates.is_none()
         && let Some(working) = history.working_updates().into_iter().find(|update| update.template == followed.template)
     {
@@ -22,7 +24,7 @@ pub(super) fn resolve(facts: &Facts<'_>, history: &History) -> Result<Option<Upd
     if let Some(known) = history.commit_of(source) {
         return Ok(Some(known));
     }
-    // After a change of the ref, the first commit would be a step back.
+    // `initialCommit` only applies until a pod has worked. After a later change of the ref, it would be a step back.
     if let (Some(digest), Ok(feed), None) = (source.initial_commit.clone(), &followed.feed, &history.working) {
         let tag = source.git_ref.clone().unwrap_or(HEAD.into());
         return Ok(Some(Update { image: feed.image(&Release { tag, digest }), template: followed.template }));

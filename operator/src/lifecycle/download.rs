@@ -1,4 +1,5 @@
-//! Download first, then stop: a running program stays until its machine has the next images, and its volume the next commit.
+//! Downloads the next revision before the current pod is stopped. The program keeps running until the next images are
+//! on its Kubernetes node and the next git commit is on its volume.
 
 use std::time::Duration;
 
@@ -12,18 +13,18 @@ use crate::resources::download::{self, Pull, Pulls};
 use crate::resources::pod::program_containers;
 use crate::resources::{claim, preparation};
 
-/// A download that takes longer is reported, and continues. 50 GB need this time at 60 Mbit/s.
+/// A download that takes longer than this is reported, but continues. This is enough for 50 GB at 60 Mbit/s.
 const SLOW_AFTER: Duration = Duration::from_hours(2);
-/// Time between two downloads on a machine that evicts them.
+/// Minimum time between download attempts on a Kubernetes node that evicts the download pod.
 const EVICTED_PAUSE: Duration = Duration::from_mins(10);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Progress {
     Done,
     Running,
-    /// The commit changes none of `updates.paths`.
+    /// The commit does not change any file in `updates.paths`.
     Unchanged,
-    /// With cause and fix. The kubelet keeps trying.
+    /// The download is failing, with a message that gives the cause and the fix. The kubelet keeps trying.
     Failed(String),
 }
 
@@ -33,11 +34,11 @@ pub(crate) enum DownloadStep {
     Remove,
 }
 
-/// The images for which the next pod would need a registry, and the commit of new code.
+/// Returns the images that the next pod would have to pull, and its git commit if the code is new.
 pub(super) fn needed(live: &Pod, next: &Pod, is_new: bool) -> Pulls {
     let selector = |pod: &Pod| pod.spec.as_ref().and_then(|spec| spec.node_selector.clone()).unwrap_or_default();
     let current = selector(live);
-    // The next pod may run on a machine with another architecture.
+    // With a different node selector, the next pod may run on a Kubernetes node with another architecture.
     if selector(next).iter().any(|(label, value)| current.get(label) != Some(value)) {
         return Pulls::new();
     }
@@ -58,13 +59,14 @@ pub(super) fn needed(live: &Pod, next: &Pod, is_new: bool) -> Pulls {
     images
 }
 
-/// With the default of Kubernetes.
+/// Returns the container's image pull policy, or the Kubernetes default if it has none.
 fn pull_policy<'a>(container: &'a Container, image: &str) -> &'a str {
     let is_latest = image.parse::<Reference>().is_ok_and(|image| image.tag() == Some("latest"));
     container.image_pull_policy.as_deref().unwrap_or(if is_latest { "Always" } else { "IfNotPresent" })
 }
 
-/// The machine on which a download protects a program. `None` also if the API server has refused the download.
+/// Returns the Kubernetes node to download to. `None` if there is no running pod to protect, there is nothing to
+/// download, or the API server has rejected the download pod.
 fn kube_node<'a>(facts: &Facts<'a>, images: &Pulls) -> Option<&'a str> {
     let live = facts.live()?;
     let refused = download::listed(live, labels::DOWNLOAD_REFUSED);
@@ -88,7 +90,7 @@ pub(super) fn progress(facts: &Facts<'_>, images: &Pulls) -> Progress {
                 cause.trim()
             ));
         }
-        // The kubelet has no room for one more pod. That must not block all changes.
+        // The kubelet has no room for another pod. Skip the download, so that it does not block every change.
         Some(_) if pod_health::has_ended(pod) => return Progress::Done,
         _ => {}
     }
@@ -114,7 +116,7 @@ pub(super) fn progress(facts: &Facts<'_>, images: &Pulls) -> Progress {
             continue;
         };
         match waiting.reason.as_deref() {
-            // These follow the pull.
+            // These errors only occur after a successful pull.
             Some("CreateContainerConfigError" | "CreateContainerError" | "RunContainerError") => {}
             None | Some("ContainerCreating" | "PodInitializing") => progress = Progress::Running,
             Some(reason) => {
@@ -138,7 +140,8 @@ fn of_commit(facts: &Facts<'_>, pod: &Pod, name: &str, paths: &[String]) -> Prog
     let steps = || pod_health::all_containers(pod).filter(|one| one.name == labels::FETCH || one.name == name);
     let end = steps().find(|one| one.name == name).and_then(pod_health::last_end).filter(|end| end.exit_code == 0);
     let is_unchanged = end.is_some_and(|end| end.message.as_deref() == Some(preparation::UNCHANGED));
-    // Only the download pod may have the fault, such as with a network policy. Then the next pod tries it itself.
+    // The fault may affect only the download pod, for example because of a network policy. So after a while, give up
+    // and let the next pod fetch the commit itself.
     let gives_up =
         is_older(facts, pod, SLOW_AFTER) && !matches!(facts.registry.answers.get(labels::FETCH), Some(Err(_)));
     match steps().find_map(pod_health::last_failure) {
@@ -154,10 +157,11 @@ fn is_older(facts: &Facts<'_>, pod: &Pod, age: Duration) -> bool {
     pod_health::created(pod).is_some_and(|created| facts.now >= created + age)
 }
 
-/// Starts or removes the download pod. While it exists, the kubelet does not delete its images.
+/// Decides whether to start or remove the download pod. While that pod exists, the kubelet does not garbage-collect its
+/// images.
 pub(super) fn step(facts: &Facts<'_>, next: Option<&Pod>, images: &Pulls) -> Option<DownloadStep> {
     let Some(live) = facts.live().filter(|live| pod_health::has_started(live)) else {
-        // The next pod may need the volume on another machine.
+        // Release the volume, because the next pod may need it on another Kubernetes node.
         let has_volume = facts.download.and_then(claim::mounted_by_program).is_some();
         return has_volume.then_some(DownloadStep::Remove);
     };

@@ -1,4 +1,4 @@
-//! All that the lifecycle reads besides the history.
+//! The inputs of the lifecycle, apart from the history.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,39 +24,39 @@ pub(crate) struct Facts<'a> {
     /// The pod that the spec asks for, without updates. `None` if the spec cannot be applied.
     pub(crate) asked: Option<&'a Pod>,
     pub(crate) pod: Option<&'a Pod>,
-    /// Whether another pod could follow the running one.
+    /// Whether a replacement for the running pod could be created.
     pub(crate) may_replace: bool,
-    /// Why the pod must be replaced, whatever its revision is.
+    /// Why the pod must be replaced regardless of its revision.
     pub(crate) repair: Option<DisruptionReason>,
-    /// Whether the pod waits for its machine, or is failing over.
+    /// Whether the pod is waiting for its Kubernetes node to come back, or is failing over.
     pub(crate) is_lost: bool,
-    /// The machine on which the program has run last, if its pod has moved and it has not run since.
+    /// The Kubernetes node on which the program last ran, if the pod has moved and the program has not run since.
     pub(crate) moved_from: Option<&'a String>,
-    /// Whether the node has settings that the sidecar reads from a ConfigMap.
+    /// Whether the workload has settings that the sidecar reads from a ConfigMap.
     pub(crate) needs_settings: bool,
     /// The pod that pulls the next images.
     pub(crate) download: Option<&'a Pod>,
-    /// The result of the last dry run of the next pod.
+    /// The API server's rejection of the next pod in the last dry run, if any.
     pub(crate) refusal: Option<&'a Refusal>,
     pub(crate) chain: &'a ChainState,
     pub(crate) neuron: Option<&'a Neuron>,
-    /// Whether calls wait for the rate limit of the endpoint.
+    /// Whether calls are being delayed by the chain endpoint's rate limit.
     pub(crate) is_endpoint_slow: bool,
     pub(crate) sidecar: &'a PollResult,
     pub(crate) registry: &'a Checks,
-    /// The entries whose retry the user has asked for in the way of 328bdb4.
+    /// The history entries that the user wants retried, requested by editing the records as in release 328bdb4.
     pub(crate) retried: &'a [u32],
     /// The shared changes that the next pod may have. Only known while there is no pod.
     pub(crate) cleared_changes: Option<&'a BTreeSet<String>>,
 }
 
 impl<'a> Facts<'a> {
-    /// The pod, unless it is terminating.
+    /// Returns the pod, unless it is terminating.
     pub(super) fn live(&self) -> Option<&'a Pod> {
         self.pod.filter(|pod| pod.metadata.deletion_timestamp.is_none())
     }
 
-    /// The last metagraph, also if the chain cannot be read now.
+    /// Returns the last known metagraph, even if the chain is currently unreadable.
     pub(super) fn metagraph(&self) -> Option<&'a Metagraph> {
         self.chain.metagraph.as_deref()
     }
@@ -65,7 +65,7 @@ impl<'a> Facts<'a> {
         self.metagraph().map_or(0, |metagraph| metagraph.block)
     }
 
-    /// The blocks of some epochs. 0 until the chain was read.
+    /// Converts epochs to blocks. Returns 0 until the chain has been read.
     pub(super) fn epochs(&self, epochs: u64) -> u64 {
         epochs.saturating_mul(self.metagraph().map_or(0, deadline::min_interval))
     }
@@ -80,12 +80,12 @@ impl<'a> Facts<'a> {
         self.workload.spec.watchdog.copy_files.unwrap_or(true)
     }
 
-    /// Whether the user has asked for something with this annotation.
+    /// Returns whether the pod has this annotation, with which the user makes a request.
     pub(super) fn is_requested(&self, annotation: &str) -> bool {
         self.live().is_some_and(|pod| pod.annotations().contains_key(annotation))
     }
 
-    /// `None` once the time has come.
+    /// Returns the time left until `time`, or `None` once it has been reached.
     pub(super) fn until(&self, time: Timestamp) -> Option<Duration> {
         Duration::try_from(time.duration_since(self.now)).ok().filter(|left| !left.is_zero())
     }

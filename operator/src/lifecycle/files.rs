@@ -1,4 +1,5 @@
-//! What a pod does on its volume before the program starts: with the program's files, and with the environments of commits.
+//! Configures how a pod prepares its volume before the program starts: copying or restoring the program's files, and
+//! setting up the environment of each git commit.
 
 use crds::v1alpha1::Outcome;
 use k8s_openapi::api::core::v1::Pod;
@@ -11,14 +12,14 @@ use crate::model::labels;
 use crate::resources::files::{self, Code};
 use crate::resources::source::{self, Origin};
 
-/// The pod with those steps. `entry` is that of its revision.
+/// Returns `pod` with the steps that prepare its volume. `entry` is the history entry of the pod's revision.
 pub(super) fn complete(facts: &Facts<'_>, history: &History, entry: Option<&Entry>, pod: &Pod) -> Pod {
     let mut pod = pod.clone();
     source::keep(&mut pod, history.working.iter().chain(&history.previous).map(|working| &*working.pod));
     let mut switch = None;
     let mut settings =
         Settings { has_source: pod.annotations().contains_key(labels::CHECKPOINTS_SOURCE), ..Settings::default() };
-    // The last working pod also runs while the spec is invalid.
+    // The patterns may be invalid, because the last working pod also runs while the spec is invalid.
     if Exclusions::new(facts.workload.spec.exclude()).is_ok() {
         settings.exclude = facts.workload.spec.exclude().into();
     }
@@ -49,7 +50,7 @@ pub(super) fn complete(facts: &Facts<'_>, history: &History, entry: Option<&Entr
             }
         }
     }
-    // Sets of earlier updates stay on the volume.
+    // File sets from earlier updates remain on the volume, and must be hidden from the program even without a switch.
     if switch.is_some() || history.clean.is_some() || (history.entries.len() > 1 && facts.copies_files()) {
         files::add(facts.workload, &mut pod, switch, history.clean);
     }

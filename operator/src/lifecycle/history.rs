@@ -1,4 +1,4 @@
-//! The revisions of a node with their results, and the pods to go back to.
+//! A workload's revision history: the outcome of each revision, and the pods to roll back to.
 
 use std::sync::Arc;
 
@@ -14,7 +14,8 @@ use crate::model::{feed, labels};
 use crate::resources::pod::program_containers;
 use crate::resources::{files, source};
 
-/// Closed entries that are kept, and final ones. Only the newest release is tried, so older failures rarely matter.
+/// How many closed entries to keep, and separately how many final ones. Only the newest release is tried, so older
+/// failures rarely matter.
 const ENTRIES_MAX: usize = 20;
 
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -23,17 +24,18 @@ pub(crate) struct History {
     pub(crate) entries: Vec<Entry>,
     /// The last pod that has worked.
     pub(crate) working: Option<Working>,
-    /// The working pod before it, for `undo`.
+    /// The pod that worked before `working`, kept for `undo`.
     pub(crate) previous: Option<Working>,
-    /// The newest release whose wait has ended, ordered by template. It stays here while it is rolled back.
+    /// The newest release that has finished waiting, sorted by template. It remains here while it is rolled back.
     pub(crate) updates: Vec<Update>,
-    /// A newer release that still waits.
+    /// A newer release that is still waiting.
     pub(crate) waiting: Option<Waiting>,
-    /// The machine that has downloaded `updates`.
+    /// The Kubernetes node to which `updates` was downloaded.
     pub(crate) machine: Option<String>,
-    /// Time of a request to install anew, until a pod has done so.
+    /// When the user requested a clean installation. Cleared once a pod has carried it out.
     pub(crate) clean: Option<Timestamp>,
-    /// Set if the node was restored from a backup: the digests that its first pod runs. The plugin stores these, not the operator.
+    /// The digests that the first pod runs, if the workload was restored from a backup. The plugin stores these, not
+    /// the operator.
     #[serde(skip)]
     pub(crate) restored_images: Option<Vec<Update>>,
 }
@@ -41,19 +43,20 @@ pub(crate) struct History {
 /// A pod that has passed its trial.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(crate) struct Working {
-    /// Number of its entry.
+    /// Number of the pod's history entry.
     pub(crate) number: u32,
     #[serde(skip)]
     pub(crate) pod: Arc<Pod>,
-    /// What the tags of the pod stood for.
+    /// The digests that the pod's image tags resolved to.
     pub(crate) images: Images,
     pub(crate) proof: Proof,
-    /// Whether the chain refuses its version key.
+    /// Whether the chain rejects the pod's version key.
     pub(crate) is_refused: bool,
-    /// Whether it had stopped working when it last ran. A rollback then saves no weights from their expiry.
+    /// Whether the pod had stopped working when it last ran. If so, a rollback would not stop the weights from
+    /// expiring.
     #[serde(default)]
     pub(crate) has_stopped: bool,
-    /// From the moment at which it gives way to other code, until it runs again.
+    /// The copy of the pod's files. Set from the moment that other code replaces the pod until the pod runs again.
     pub(crate) copy: Option<FilesCopy>,
 }
 
@@ -61,15 +64,16 @@ pub(crate) struct Working {
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) struct FilesCopy {
     pub(crate) id: Timestamp,
-    /// Whether the working pod gets it back.
+    /// Whether the copy is restored when the working pod runs again.
     pub(crate) is_restored: bool,
 }
 
-/// An image in place of one in the template, or the commit of `spec.source`. It ends when the spec no longer has `template`.
+/// An image that overrides an image in the pod template, or the git commit of `spec.source`. The update no longer
+/// applies once `template` is gone from the spec.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Update {
     pub(crate) template: String,
-    /// With tag and digest.
+    /// The replacement, including tag and digest.
     pub(crate) image: String,
 }
 
@@ -86,17 +90,17 @@ pub(crate) struct Entry {
     pub(crate) revision: Revision,
     pub(crate) change: Change,
     pub(crate) updates: Vec<Update>,
-    /// The images of the program, with the digests that are known.
+    /// The program's images, with their digests where known.
     pub(crate) images: Vec<String>,
     pub(crate) outcome: Outcome,
-    /// Time of the outcome.
+    /// When the outcome was set.
     pub(crate) time: Option<Timestamp>,
     /// Number of failed trials, and the cause of the last one.
     pub(crate) failures: u32,
     pub(crate) cause: Option<String>,
-    /// End of the pause of [`Outcome::RolledBack`].
+    /// The block at which the pause of an [`Outcome::RolledBack`] revision ends.
     pub(crate) retry_block: Option<u64>,
-    /// Whether its commit has crashed with the old packages in this trial.
+    /// Whether the git commit crashed with the old packages during this trial, so that it is retried without them.
     #[serde(default)]
     pub(crate) needs_empty_environment: bool,
 }
@@ -106,7 +110,8 @@ impl Update {
         feed::is_source(&self.template)
     }
 
-    /// The updates of a pod. Earlier releases wrote a single one.
+    /// Reads the updates from a pod's annotation, which contains either a list or, as in earlier releases, a single
+    /// update.
     pub(super) fn of(pod: &Pod) -> Vec<Self> {
         let Some(text) = pod.annotations().get(labels::UPDATE) else { return Vec::new() };
         serde_json::from_str(text).or_else(|_| serde_json::from_str(text).map(|one| vec![one])).unwrap_or_default()
@@ -118,7 +123,7 @@ impl Working {
         Revision::of(&self.pod)
     }
 
-    /// Whether a running pod is this one, with the same images.
+    /// Returns whether `live` has the same revision and image digests as this working pod.
     pub(crate) fn is_of(&self, live: &Pod) -> bool {
         self.revision() == Revision::of(live) && !images::have_moved(&self.images, live)
     }
@@ -127,7 +132,8 @@ impl Working {
         program_containers(&self.pod).find(|own| own.name == name)
     }
 
-    /// Whether a container of another pod has the image that has worked, with or without its digest.
+    /// Returns whether `other` has the same image as the working pod's container of that name. Digests are compared if
+    /// `other` has one, and image names otherwise.
     pub(super) fn has_image_of(&self, other: &Container) -> bool {
         let own = self.container(&other.name).and_then(|own| own.image.as_ref());
         let (Some(own), Some(image)) = (own, &other.image) else { return false };
@@ -139,7 +145,7 @@ impl Working {
         }
     }
 
-    /// Whether the files of another pod are written by the same images and commit.
+    /// Returns whether `other` writes its files with the same images and git commit as this pod.
     pub(super) fn has_code_of(&self, other: &Pod) -> bool {
         source::commit(other) == source::commit(&self.pod) && files::writers(other).all(|one| self.has_image_of(one))
     }
@@ -149,7 +155,8 @@ impl Working {
         self.has_image_of(other) && self.container(&other.name).map(settings) == Some(settings(other))
     }
 
-    /// How another pod differs from this one. Hashes do not show an edit that has come with a release.
+    /// Classifies how another revision differs from this pod. An edit that came with a release counts as a release,
+    /// because the hashes cannot reveal it.
     pub(super) fn change_to(&self, revision: &Revision, updates: &[Update]) -> Change {
         let own = self.revision();
         if own == *revision {
@@ -184,7 +191,7 @@ impl Entry {
     }
 }
 
-/// The commit of `spec.source`, and then the images of the program, as people see them.
+/// Returns the git commit of `spec.source`, followed by the program's images, in the form shown to users.
 pub(crate) fn images_of(pod: &Pod) -> Vec<String> {
     let mut all = Vec::from_iter(pod.annotations().get(labels::SOURCE).cloned());
     for container in program_containers(pod) {
@@ -205,7 +212,7 @@ impl History {
         self.working.as_ref().is_some_and(|working| working.is_of(live))
     }
 
-    /// Whether the newest revision has ended the trial of the one before it.
+    /// Returns whether the newest revision replaced the previous one during that revision's trial.
     pub(super) fn has_cut_a_trial_short(&self) -> bool {
         self.entries.iter().rev().nth(1).is_some_and(|entry| entry.outcome == Outcome::Replaced)
     }
@@ -214,7 +221,7 @@ impl History {
         self.working.as_ref().map(|working| Update::of(&working.pod)).unwrap_or_default()
     }
 
-    /// The newest commit on record for this repository and ref.
+    /// Returns the newest recorded git commit for this repository and ref.
     pub(crate) fn commit_of(&self, source: &SourceSpec) -> Option<Update> {
         let template = feed::source_template(source);
         self.updates.iter().cloned().chain(self.working_updates()).find(|update| update.template == template)
@@ -228,7 +235,7 @@ impl History {
         self.entries.iter().filter(|entry| is_meant(entry)).map(|entry| entry.number).collect()
     }
 
-    /// The open entry of a running pod. A new sidecar does not make an edit or a release another revision.
+    /// Returns the open entry of a running pod. An edit or a release keeps its entry when the sidecar changes.
     pub(super) fn entry_of(&self, live: &Pod) -> Option<&Entry> {
         if self.is_working(live) {
             return None;
@@ -244,7 +251,8 @@ impl History {
         self.working.as_ref().is_some_and(|working| working.revision().spec_hash == revision.spec_hash)
     }
 
-    /// The shared revision that this node could not run. It stays during a retry, so that no other node gets it.
+    /// Returns the shared revision that failed on this workload. It is still returned during a retry, so that no other
+    /// workload receives it.
     pub(crate) fn shared_failure(&self) -> Option<SharedRevision> {
         let mut open = self.entries.iter().filter(|entry| entry.is_open() && entry.failures > 0);
         open.rfind(|entry| entry.change == Change::Shared).map(|entry| entry.revision.shared.clone())
@@ -264,7 +272,8 @@ impl History {
         number
     }
 
-    /// Drops the pods of another hotkey, which must not return: that hotkey may have leaked.
+    /// Forgets working pods that use a different hotkey. They must never run again, because that hotkey may have
+    /// leaked.
     pub(crate) fn retain_pods(&mut self, has_hotkey: impl Fn(&Pod) -> bool) {
         self.previous.take_if(|previous| !has_hotkey(&previous.pod));
         if self.working.as_ref().is_some_and(|working| !has_hotkey(&working.pod)) {

@@ -1,4 +1,4 @@
-//! The next history. Other modules report events, and only this one sets outcomes.
+//! Computes the next history. Other modules report events, but only this module sets outcomes.
 
 use crds::v1alpha1::conditions::reason;
 use crds::v1alpha1::{Change, Outcome, Phase, Proof};
@@ -24,21 +24,21 @@ pub(crate) struct Transition {
     pub(crate) event: Option<EventMessage>,
 }
 
-/// What has happened besides the finding of the pod. It comes first.
+/// An event that changes the history. It takes priority over the pod's finding.
 pub(super) enum Event {
-    /// The spec has left the entries with these numbers behind.
+    /// The entries with these numbers no longer apply to the spec.
     Superseded(Vec<u32>),
-    /// A user takes back this change of the running pod.
+    /// The user is undoing this change of the running pod.
     Undo(Change),
-    /// A user wants another try of the entries with these numbers.
+    /// The user wants to retry the entries with these numbers.
     Retry(Vec<u32>),
-    /// A user wants the commit installed anew.
+    /// The user wants a clean installation of the git commit.
     Clean,
-    /// The target cannot start for this cause, and something waits behind it.
+    /// The target cannot start, with the given cause, and is blocking another change.
     CannotStart(String),
 }
 
-/// The next history. It is the same one if nothing has happened.
+/// Returns the next history, which equals `history` if nothing has happened.
 pub(super) fn transition(
     facts: &Facts<'_>,
     history: &History,
@@ -64,7 +64,8 @@ pub(super) fn transition(
             next.prove(pod, *proof);
         }
         (_, _, Phase::RollbackOnTrial, Finding::Works(_)) => next.start_pauses(),
-        // Each commit moves the deadline. The cause can be the beacon or the old code, so the newest revision gets its next try.
+        // Every weight commit extends the deadline, so expiring commits could keep this trial open. Either the drand
+        // beacon or the old code may be at fault, so schedule the next retry of the newest revision.
         (_, _, Phase::RollbackOnTrial, Finding::Nothing)
             if watchdog::has_expired_commit(facts, &assessment.watchdog) =>
         {
@@ -91,14 +92,14 @@ pub(super) fn transition(
             next.refresh_working(pod);
             next.end_pause();
         }
-        // The pod has yet to show something, or `action` replaces it.
+        // The pod has no result yet, or `action` is replacing it.
         _ => {}
     }
 
     if next.history == *history {
         next.note_files();
     }
-    // → OnTrial, from each phase: a newer release ends every trial and every pause.
+    // → OnTrial, from any phase: a newer release ends every trial and every pause.
     if let Some(pod) = facts.pod
         && next.history == *history
     {
@@ -111,7 +112,7 @@ pub(super) fn transition(
     Transition { history: next.history, event: next.event }
 }
 
-/// A transition in the making.
+/// A transition that is being built.
 struct Next<'a> {
     facts: &'a Facts<'a>,
     target: &'a Target,
@@ -130,7 +131,7 @@ impl Next<'_> {
         self.start_pauses();
     }
 
-    /// An older revision works, so the failed ones wait for their next try.
+    /// Starts the pause before the retry of each failed revision, once the rollback to an older revision is complete.
     fn start_pauses(&mut self) {
         for entry in self.history.entries.iter_mut().filter(|entry| entry.outcome == Outcome::RollingBack) {
             entry.outcome = Outcome::RolledBack;
@@ -146,7 +147,7 @@ impl Next<'_> {
         self.event = Some(EventMessage::normal("Retrying", format!("retrying revision {number}")));
     }
 
-    /// Whether a new commit has crashed in an environment that has started as a copy.
+    /// Returns whether a new git commit has crashed in an environment that was copied from an earlier commit.
     fn may_have_old_packages(&self, pod: &Pod) -> bool {
         let working = self.history.working.as_ref().and_then(|working| source::commit(&working.pod));
         let is_new = source::commit(pod).is_some_and(|commit| Some(commit) != working);
@@ -162,7 +163,8 @@ impl Next<'_> {
         entry.cause = Some(format!("with the packages of the last working commit: {cause}"));
     }
 
-    /// A fault of a server is no failure of the revision. The old program only gets the time for its next weights.
+    /// Rolls back after a fault of the git server or a package index, which does not count as a failure of the
+    /// revision. The pause is only long enough for the old program to set its next weights.
     fn postpone(&mut self, pod: &Pod, cause: &str) {
         let text = format!("rolling back to the last working pod until the git commit can be installed: {cause}");
         self.event = Some(EventMessage::warning(reason::ROLLED_BACK, text));
@@ -173,7 +175,8 @@ impl Next<'_> {
         entry.cause = Some(cause.to_owned());
     }
 
-    /// Old code is of no use if the chain refuses its version key. But the newest release may still work without an edit.
+    /// Returns whether a rollback could help. The old code is useless if the chain rejects its version key, but the
+    /// newest release may still work without the edit.
     fn has_way_back(&self, pod: &Pod) -> bool {
         let has_untried_release =
             self.target.candidates.iter().any(|one| one.change == Some(Change::Release) && one.entry.is_none());
@@ -190,7 +193,7 @@ impl Next<'_> {
     fn roll_back(&mut self, pod: &Pod, cause: &str) {
         let text = format!("rolling back to the last working pod, because the new pod does not work: {cause}");
         self.event = Some(EventMessage::warning(reason::ROLLED_BACK, text));
-        // An older revision that was kept does not work either, so it is no place to go back to.
+        // An older revision that was kept does not work either, so it must not become the rollback target.
         for kept in self.history.entries.iter_mut().filter(|entry| entry.outcome == Outcome::Kept) {
             set(kept, Outcome::RollingBack, self.facts.now);
         }
@@ -198,7 +201,7 @@ impl Next<'_> {
         let (facts, sets_weights) = (self.facts, self.assessment.required == Proof::Weights);
         let entry = self.fail(pod, Outcome::RollingBack, cause.to_owned());
         if has_crashed && sets_weights && entry.change == Change::Release {
-            // It only takes effect once the old release has passed its trial.
+            // This retry block only takes effect once the old release has passed its trial.
             entry.retry_block = Some(timing::retry_block_after_crash(facts, entry.failures));
         }
     }
@@ -214,7 +217,7 @@ impl Next<'_> {
         let text = format!("restoring the newest revision, because the last working pod does not work either: {cause}");
         self.event = Some(EventMessage::warning(reason::ROLLBACK_FAILED, text));
         self.refresh_working(pod);
-        // A revision without a failed trial could not start.
+        // A revision that is barred without a failed trial could not even start, so it is not restored.
         let can_return = |entry: &&Entry| entry.outcome != Outcome::Final && entry.failures > 0;
         let newest = self.target.barred_by(&self.history).find(can_return).map(|entry| entry.number);
         let now = self.facts.now;
@@ -234,7 +237,7 @@ impl Next<'_> {
         entry.cause = Some(cause);
     }
 
-    /// Bars the revision of the running pod for good.
+    /// Permanently bars the revision of the running pod.
     fn undo(&mut self, pod: &Pod, change: Change) {
         let now = self.facts.now;
         if self.history.is_working(pod) {
@@ -253,7 +256,8 @@ impl Next<'_> {
             Some(EventMessage::warning(reason::ROLLED_BACK, format!("rolling back to the last working pod: {UNDONE}")));
     }
 
-    /// With `undo`, a change that is rolled back already gets no further try.
+    /// Records a request for a clean installation. Combined with `undo`, it also stops the retries of a change that has
+    /// already been rolled back.
     fn clean(&mut self) {
         self.history.clean = Some(self.facts.now);
         if self.facts.is_requested(labels::UNDO) {
@@ -264,7 +268,8 @@ impl Next<'_> {
         }
     }
 
-    /// Names the copy before other code starts, and forgets what is done.
+    /// Assigns an id to the copy of the files before other code starts, and clears a copy or a clean request that is no
+    /// longer needed.
     fn note_files(&mut self) {
         let facts = self.facts;
         if facts.pod.is_some_and(|pod| !pod.annotations().contains_key(labels::CLEAN) && files::result(pod).is_some()) {
@@ -280,7 +285,7 @@ impl Next<'_> {
         }
     }
 
-    /// Lets barred revisions run again. A release waits like a new one.
+    /// Allows barred revisions to run again. A release has to wait again, as if it were new.
     fn lift(&mut self, numbers: &[u32]) {
         let (history, now) = (&mut self.history, self.facts.now);
         let working = history.working_updates();
@@ -297,7 +302,7 @@ impl Next<'_> {
         }
     }
 
-    /// Adds what the working pod has shown since its trial.
+    /// Updates the record of the working pod with what has been observed since its trial.
     fn refresh_working(&mut self, pod: &Pod) {
         let Assessment { finding, watchdog: status, .. } = self.assessment;
         let Some(working) = &mut self.history.working else { return };
@@ -315,7 +320,7 @@ impl Next<'_> {
         let Finding::Works(proof) = finding else { return };
         working.proof = working.proof.max(*proof);
         working.images.extend(images::of(pod));
-        // A new pod has pulled the tag, and got the working image again.
+        // Close a tag change once a new pod has pulled the tag and received the working image again.
         for entry in self.history.entries.iter_mut().filter(|entry| entry.change == Change::Tag && entry.is_open()) {
             if !entry.is_barred() && (entry.cause.is_none() || pod_health::created(pod) > entry.time) {
                 close(entry);

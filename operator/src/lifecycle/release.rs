@@ -1,6 +1,7 @@
-//! Finds the newest release of `spec.updates`, and decides when its wait ends.
+//! Finds the newest release of `spec.updates`, and decides when to install it.
 //!
-//! A release is a set of digests. It waits for the user's approval and delay, for its download, and for the user's window.
+//! A release is a set of digests. It waits for the user's approval, the configured delay, its download and the update
+//! window.
 
 use std::time::Duration;
 
@@ -25,22 +26,23 @@ use crate::resources::download::{Pull, Pulls};
 use crate::resources::pod::program_containers;
 use crate::resources::preparation;
 
-/// Requeue delay of a release that waits for its window, or for a block.
+/// Requeue delay while a release is waiting for its window or for a block.
 const WAIT_RECHECK: Duration = Duration::from_secs(20);
-/// Enough for a warm-up and a reveal, and less than half of the usual activity cutoff.
+/// How long a release waits for the first pod at most. This is enough for a warm-up and a reveal, and less than half of
+/// the usual activity cutoff.
 const FIRST_POD_EPOCHS: u64 = 5;
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) enum ReleaseState {
-    /// The node follows no image.
+    /// The workload does not have `spec.updates`.
     #[default]
     Off,
     /// A registry has yet to answer.
     Unknown,
     Problem(FeedProblem),
-    /// The history has the newest release.
+    /// The newest release is already in the history.
     Current,
-    /// The newest release has the final entry with this number.
+    /// The newest release was undone. The value is the number of its final entry.
     Undone(u32),
     Waits(Wait),
 }
@@ -69,7 +71,7 @@ pub(super) struct Following {
 }
 
 impl Following {
-    /// Whether a release may still follow without a person.
+    /// Returns whether a release may still be installed without any action by the user.
     pub(super) fn is_under_way(&self) -> bool {
         matches!(self.state, ReleaseState::Unknown | ReleaseState::Waits(_))
             && self.state != ReleaseState::Waits(Wait::Approval)
@@ -91,7 +93,7 @@ pub(super) fn follow(facts: &Facts<'_>, history: &History, target: &Target, asse
         let image = match newest(facts, history, target, one) {
             Ok(image) => image,
             Err(obstacle) => {
-                // A registry that fails does not take back the release that it has named.
+                // A registry outage does not withdraw a release that the registry has already reported.
                 let is_silent = match &obstacle {
                     ReleaseState::Problem(problem) => {
                         ![reason::IMAGE_NOT_FOUND, reason::INVALID_FIELD].contains(&problem.reason)
@@ -118,7 +120,7 @@ pub(super) fn follow(facts: &Facts<'_>, history: &History, target: &Target, asse
         let waiting = if is_answered { None } else { unchanged.waiting.clone() };
         return Following { state, waiting, ..unchanged };
     }
-    // The owner has withdrawn a release that has not passed its trial.
+    // The publisher has withdrawn a release that has not passed its trial.
     if history.working.is_some() && updates == history.working_updates() {
         return Following { state, waiting: None, install: Some(updates), ..unchanged };
     }
@@ -148,7 +150,7 @@ pub(super) fn follow(facts: &Facts<'_>, history: &History, target: &Target, asse
     }
 }
 
-/// The images and the commit of a release that the machine does not have.
+/// Returns the images and the git commit of a release that still have to be downloaded to the Kubernetes node.
 fn pulls(
     facts: &Facts<'_>,
     spec: &UpdatesSpec,
@@ -182,7 +184,8 @@ fn image_for(updates: &[Update], followed: &Followed) -> Option<String> {
     updates.iter().find(|update| update.template == followed.template).map(|update| update.image.clone())
 }
 
-/// The image that should stand for one of the template. `None` if the template's own image is the newest one.
+/// Returns the image that should replace a followed image of the template, or `None` if the template's own image is the
+/// newest.
 fn newest(
     facts: &Facts<'_>,
     history: &History,
@@ -222,7 +225,7 @@ fn newest(
     }
 }
 
-/// The digest that a pod has for a followed image. A tag has one only after the kubelet has pulled it.
+/// Returns the pod's digest of a followed image. The digest of a tag is only known after the kubelet has pulled it.
 fn digest_in<'a>(facts: &Facts<'a>, pod: &'a Pod, followed: &Followed) -> Option<&'a str> {
     if feed::is_source(&followed.template) {
         return digest(pod.annotations().get(labels::SOURCE)?);
@@ -232,7 +235,8 @@ fn digest_in<'a>(facts: &Facts<'a>, pod: &'a Pod, followed: &Followed) -> Option
     digest(image).or_else(|| images::running_digest(running?, &followed.container))
 }
 
-/// The tag of the pod, if it is in the range and above the newest one. A tag that disappears is no reason to run older code.
+/// Returns the current tag if it is within the version range and higher than the newest release. A tag that disappears
+/// from the registry must not cause a downgrade.
 fn higher_tag(feed: &Feed, current: &str, release: &Release) -> Option<String> {
     let Selector::Versions(range) = &feed.selector else { return None };
     let tag = current.split('@').next()?.rsplit_once(':')?.1.to_owned();
@@ -280,7 +284,8 @@ fn wait(
     if pod_health::fault(pod).is_some_and(|(cause, _)| cause == reason::POD_FAILING) {
         return None;
     }
-    // The first pod is about to become the one to go back to. A pod that starts may pull the newest image by its tag.
+    // Wait for a starting pod. The first pod is about to become the rollback target, and any starting pod may pull the
+    // newest image through its tag.
     let is_starting =
         assessment.phase == Phase::Starting || (assessment.watchdog.run.is_none() && !pod_health::program_runs(pod));
     let epoch = Duration::from_secs(facts.epochs(1) * BLOCK_SECONDS);
@@ -290,15 +295,15 @@ fn wait(
     awaits_weights(facts, history, assessment).then_some(Wait::Weights)
 }
 
-/// Whether the first pod may still show that the program works here as it did before its move.
+/// Returns whether the first pod may still prove that the program works here as it did before its migration.
 fn awaits_first_pod(facts: &Facts<'_>, history: &History, assessment: &Assessment) -> bool {
     let has_worked = history.working.as_ref().is_some_and(|working| working.proof != Proof::Ready);
-    // The entries from a backup have no revision.
+    // Entries restored from a backup do not have a revision.
     let revisions = history.entries.iter().filter(|entry| entry.revision != Revision::default()).count();
     if has_worked || revisions > 1 {
         return false;
     }
-    // A container that waits for the restore of the store looks like one that fails.
+    // A container that is waiting for the store to be restored looks like a failing container.
     if history.restored_images.is_some() && facts.workload.is_in_first_start {
         return true;
     }
@@ -314,7 +319,8 @@ fn awaits_first_pod(facts: &Facts<'_>, history: &History, assessment: &Assessmen
     facts.block() < started + facts.epochs(FIRST_POD_EPOCHS) && !watchdog::is_version_key_raised(status)
 }
 
-/// Commits can come faster than weights, and would then keep them away. So some pods on trial get the time for their first ones.
+/// Returns whether a release must wait for the first weights of the pod on trial. Git commits can arrive faster than a
+/// validator sets weights, and constant restarts would then prevent weights altogether.
 fn awaits_weights(facts: &Facts<'_>, history: &History, assessment: &Assessment) -> bool {
     let status = &assessment.watchdog;
     let (Some(metagraph), Some(since)) = (facts.metagraph(), status.counting_since_block) else { return false };

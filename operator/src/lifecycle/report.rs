@@ -1,4 +1,4 @@
-//! What the status says about the lifecycle, and what other nodes must know of it.
+//! Builds the lifecycle's part of the status, and the canary state that other workloads depend on.
 
 use crds::v1alpha1::conditions::reason;
 use crds::v1alpha1::{Change, Outcome, Phase, Proof, RevisionStatus, UpdatesStatus, WatchdogStatus};
@@ -19,7 +19,7 @@ use crate::model::{images, labels, pod_health};
 use crate::resources::pod::program_containers;
 use crate::rollout::canary::{CanaryState, Health};
 
-/// Revisions in the status, and failed images.
+/// Maximum numbers of revisions and of failed images in the status.
 const REVISIONS_MAX: usize = 10;
 const FAILED_MAX: usize = 20;
 
@@ -74,7 +74,7 @@ fn revision_status(facts: &Facts<'_>, entry: &Entry) -> RevisionStatus {
     }
 }
 
-/// The cause of a failure, and what can follow.
+/// Formats the cause of a failure, how to fix it, and what happens next.
 fn explain(facts: &Facts<'_>, entry: &Entry, fix: &str) -> String {
     let cause = entry.cause.as_deref().unwrap_or_default();
     let next = match entry.retry_block {
@@ -208,7 +208,7 @@ fn waits(images: &str, wait: &Wait, digest: &str) -> Verdict {
     Verdict::no(reason, format!("{images} is waiting {what}"))
 }
 
-/// The commit, or the image of `updates.container`, with its digest.
+/// Returns the git commit, or else the image of `updates.container` with its digest.
 fn main_image(facts: &Facts<'_>, target: &Target) -> Option<String> {
     if let Some(commit) = target.pod()?.annotations().get(labels::SOURCE) {
         return Some(commit.clone());
@@ -218,7 +218,7 @@ fn main_image(facts: &Facts<'_>, target: &Target) -> Option<String> {
     pinned.filter(|image| images::digest(image).is_some()).or_else(|| images::of(facts.pod?).remove(&name))
 }
 
-/// The node as a canary of shared changes.
+/// Returns the workload's state for the choice of a canary.
 fn canary_state(facts: &Facts<'_>, history: &History, target: &Target, assessment: &Assessment) -> CanaryState {
     let (status, reads_chain) = (&assessment.watchdog, facts.chain.problem.is_none());
     let sets_weights = match (facts.metagraph(), status.newest_weights_block, &status.hindrance) {
@@ -242,7 +242,7 @@ fn canary_state(facts: &Facts<'_>, history: &History, target: &Target, assessmen
         proven: history.working.as_ref().map(|working| (working.revision().shared, working.proof)),
         failed: history.shared_failure(),
         required: assessment.required,
-        // Right after its start, the operator has yet to read the chain.
+        // Just after it starts, the operator has not tried to read the chain yet, which does not count as an outage.
         is_judged: !facts.workload.spec.paused && (reads_chain || !facts.chain.attempted),
         health,
         changes: changes::of(facts, history, target, assessment),

@@ -1,4 +1,6 @@
-//! `undo`, `retry`, `update` and `--clean`. A request is an annotation of the pod, so it ends with that pod and is no drift of the spec.
+//! Handles the user's `undo`, `retry`, `update` and `--clean` requests.
+//!
+//! A request is a pod annotation, so it disappears with that pod and does not cause drift in the spec.
 
 use crds::v1alpha1::{Change, Outcome};
 use k8s_openapi::api::core::v1::Pod;
@@ -14,7 +16,7 @@ use crate::model::labels;
 const ROLLED_BACK: &str =
     "the last change has already been rolled back: correct the spec, or run `kubectl mycelium retry`";
 
-/// What the user asks for, if that changes anything.
+/// Returns the event for the user's request, or `None` if there is no request that would change the history.
 pub(super) fn event(facts: &Facts<'_>, history: &History, target: &Target) -> Option<Event> {
     if !facts.retried.is_empty() {
         return Some(Event::Retry(facts.retried.to_vec()));
@@ -34,12 +36,12 @@ pub(super) fn event(facts: &Facts<'_>, history: &History, target: &Target) -> Op
     if facts.is_requested(labels::CLEAN) {
         return Some(Event::Clean);
     }
-    // A pod that has just failed would fail again at once.
+    // A pod that has just failed would fail again immediately.
     if entry.is_some_and(Entry::is_barred) {
         return None;
     }
     let retried = history.numbers(|entry| {
-        // The request stays on the pod, so a release that cannot start would pause and return without end.
+        // The request remains on the pod, so a release that cannot start would be paused and retried endlessly.
         let cannot_start = entry.outcome == Outcome::RolledBack && entry.failures == 0;
         let is_updated = entry.change == Change::Release && !cannot_start && facts.is_requested(labels::UPDATE_NOW);
         entry.is_barred() && (is_updated || facts.is_requested(labels::RETRY))
@@ -47,12 +49,13 @@ pub(super) fn event(facts: &Facts<'_>, history: &History, target: &Target) -> Op
     (!retried.is_empty()).then_some(Event::Retry(retried))
 }
 
-/// Whether the history has all that the pod asks for with `--clean`, so that only the next pod is missing.
+/// Returns whether the pod's `--clean` request is recorded in the history, so that only the replacement of the pod
+/// remains.
 pub(super) fn is_cleaning(facts: &Facts<'_>, history: &History) -> bool {
     facts.is_requested(labels::CLEAN) && history.clean.is_some()
 }
 
-/// The annotations that end a request which has nothing left to change.
+/// Returns the annotation patch that ends a request, once the request has nothing left to change.
 pub(super) fn answer(facts: &Facts<'_>, history: &History, target: &Target, release: &Following) -> Option<Value> {
     let pod = facts.live()?;
     if history.entry_of(pod).is_some_and(Entry::is_barred) || is_cleaning(facts, history) {
@@ -72,7 +75,7 @@ pub(super) fn answer(facts: &Facts<'_>, history: &History, target: &Target, rele
     None
 }
 
-/// The change that an undo takes back. An error is the refusal.
+/// Returns the change that `undo` would revert, or a message that explains why the request is refused.
 fn undone(facts: &Facts<'_>, history: &History, target: &Target, pod: &Pod) -> Result<Change, &'static str> {
     const NO_EARLIER_POD: &str =
         "the history has no earlier working pod with this hotkey: set the earlier image in the spec";
@@ -94,7 +97,7 @@ fn undone(facts: &Facts<'_>, history: &History, target: &Target, pod: &Pod) -> R
             None => previous.change_to(&working.revision(), &history.working_updates()),
         };
     }
-    // As a failure, a shared change would be held back on all other nodes.
+    // Undoing a shared change would record it as failed, which would hold it back on all other workloads.
     if change == Change::Shared {
         return Err("the last change came from the Network or from a sidecar upgrade: revert it there");
     }

@@ -1,6 +1,7 @@
-//! What the verdict of a miner's sidecar means for its trial and its watchdog.
+//! Interprets the serving state that a miner's sidecar reports, for the miner's trial and its watchdog.
 //!
-//! A subnet may ask rarely, so silence passes a trial. A program may fail while it warms up, so only a failure after the deadline ends one.
+//! Some subnets rarely query their miners, so a pod that receives no requests passes its trial. A program may fail
+//! requests while it warms up, so only a failure after the deadline fails the trial.
 
 use std::time::Duration;
 
@@ -14,13 +15,14 @@ use crate::model::workload::Kind;
 
 /// A pod on trial waits this long for its first request.
 const REQUEST_WAIT: Duration = Duration::from_mins(10);
-/// After a failure, the next request decides. The sidecar forgets the failure after the same time.
+/// How long to wait after a failed request for the next request to decide the trial. The sidecar forgets the failure
+/// after the same time.
 const FAILURE_WAIT: Duration = Duration::from_mins(30);
-/// The operator sees a failure within this time.
+/// How long a failed request counts as recent. The operator notices a failure within this time.
 const FAILURE_FRESH: Duration = Duration::from_mins(2);
-/// A pod on trial answers for this time before it is compared with the old one, however few requests it gets.
+/// How long a pod on trial must answer before it is compared with the old pod, however few requests it receives.
 const COMPARISON: Duration = Duration::from_mins(1);
-/// A share of server errors is clearly larger with this many errors, and by this much.
+/// The server error rate only counts as clearly higher with at least this many errors, and by at least this margin.
 const ERRORS_MIN: u32 = 3;
 const ERRORS_MARGIN: f64 = 0.2;
 
@@ -28,7 +30,8 @@ fn time(seconds: u64) -> Timestamp {
     Timestamp::from_second(seconds.try_into().unwrap_or(0)).unwrap_or_default()
 }
 
-/// The last request without an answer. A refusal is one, if earlier pods have answered and never refused.
+/// Returns the time of the last failed request. A refusal counts as a failure if earlier pods answered requests and
+/// never refused any.
 fn last_failure(facts: &Facts<'_>, serving: &ServingStatus) -> Option<Timestamp> {
     let requests = serving.requests.as_ref()?;
     let habits = facts.workload.status.requests.as_ref();
@@ -37,7 +40,8 @@ fn last_failure(facts: &Facts<'_>, serving: &ServingStatus) -> Option<Timestamp>
     requests.last_failure_s.max(refusal).map(time)
 }
 
-/// The server errors of the last working pod, and those of a new one. A rollback is not compared, because a service of the program may be down.
+/// Returns the server error rates of the last working pod and of the pod on trial. A rollback is not compared, because
+/// a service that the program depends on may be down.
 fn server_errors(facts: &Facts<'_>, serving: &ServingStatus, phase: Phase) -> Option<(Share, Share)> {
     let requests = serving.requests.as_ref().filter(|_| phase == Phase::OnTrial)?;
     let old = facts.workload.status.requests.as_ref()?.server_errors?;
@@ -48,10 +52,11 @@ fn is_clearly_larger((old, new): (Share, Share)) -> bool {
     new.part >= ERRORS_MIN && new.ratio() >= old.ratio() + ERRORS_MARGIN && new.bounds().0 > old.bounds().1
 }
 
-/// The time from which the axon counts as working. `is_trial` lets it wait for a request.
+/// Returns the time from which the axon counts as working. With `is_trial`, that time allows for requests to arrive
+/// first.
 pub(super) fn works_from(facts: &Facts<'_>, phase: Phase, required: Proof, is_trial: bool) -> Option<Timestamp> {
     let Some(serving) = facts.sidecar.serving(facts.workload) else {
-        // A rollback can bring back a pod whose sidecar has no verdict.
+        // A rollback can restore a pod whose sidecar does not report a serving state.
         return (required == Proof::Axon && facts.sidecar.body().is_some()).then_some(Timestamp::UNIX_EPOCH);
     };
     match serving.state {
@@ -71,7 +76,7 @@ pub(super) fn works_from(facts: &Facts<'_>, phase: Phase, required: Proof, is_tr
     }
 }
 
-/// Why a pod fails its trial, if its deadline has passed.
+/// Returns why the pod would fail its trial if its deadline had passed.
 pub(super) fn shortfall(facts: &Facts<'_>, phase: Phase) -> Option<&'static str> {
     let serving = facts.sidecar.serving(facts.workload)?;
     let has_more_errors = server_errors(facts, serving, phase).is_some_and(is_clearly_larger);
@@ -84,15 +89,15 @@ pub(super) fn shortfall(facts: &Facts<'_>, phase: Phase) -> Option<&'static str>
     (facts.now < last_failure(facts, serving)? + FAILURE_FRESH).then_some(cause)
 }
 
-/// The time of the restart of `watchdog.restartAfterSeconds`.
+/// Returns when `watchdog.restartAfterSeconds` restarts a miner that is not serving.
 pub(super) fn stalls_at(facts: &Facts<'_>) -> Option<Timestamp> {
     let wait = Duration::from_secs(facts.workload.spec.watchdog.restart_after_seconds?.into());
     let serving = facts.sidecar.serving(facts.workload)?;
     matches!(serving.state, ServingState::NotListening | ServingState::Failing).then(|| time(serving.since_s) + wait)
 }
 
-/// Whether the hotkey of an unmodified miner was registered after its start. The subnet template ends its loop when it loses its UID,
-/// but not its process.
+/// Returns whether the hotkey of an unmodified miner was registered after the miner started. Such a miner needs a
+/// restart, because the subnet template leaves its main loop when it loses its UID, but the process does not exit.
 pub(super) fn has_missed_registration(facts: &Facts<'_>, status: &WatchdogStatus) -> bool {
     let blocks = facts.neuron.map(|neuron| neuron.registered_at).zip(status.started_block);
     facts.workload.key.kind == Kind::Miner

@@ -1,4 +1,4 @@
-//! How long a pod on trial may fail to start, or crash.
+//! Limits how long a pod on trial may crash or fail to start.
 
 use std::time::Duration;
 
@@ -14,19 +14,20 @@ use crate::model::revision::Revision;
 use crate::model::{labels, pod_health};
 
 const FAILING_MAX: Duration = Duration::from_mins(1);
-/// A machine may have to be started first.
+/// Allows time for a new Kubernetes node to be started.
 const UNSCHEDULABLE_MAX: Duration = Duration::from_mins(5);
 /// Some validators load large models.
 const STARTING_MAX: Duration = Duration::from_mins(15);
-/// The installation of a commit can download gigabytes and compile.
+/// Installing a git commit can involve downloading gigabytes and compiling code.
 const INSTALLING_MAX: Duration = Duration::from_hours(1);
-/// The image of the sidecar is small.
+/// The sidecar image is small, so the sidecar should start quickly.
 const SIDECAR_MAX: Duration = Duration::from_mins(2);
-/// The kubelet's longest backoff. A program that has crashed without the chain gets its next start this late.
+/// The kubelet's longest restart backoff. A program that crashed during a chain outage may wait this long for its next
+/// start.
 const BACKOFF_MAX: Duration = Duration::from_mins(5);
 
 impl Judge<'_> {
-    /// When a pod that is not ready has failed, and why it is not ready.
+    /// Returns the time at which a pod that is not ready fails its trial, and why the pod is not ready.
     pub(super) fn start_deadline(&self) -> Option<(Deadline<Timestamp>, String)> {
         let (cause, mut why) = pod_health::fault(self.pod)?;
         let (rule, wait) = match cause {
@@ -52,15 +53,17 @@ impl Judge<'_> {
         Some((Deadline { at: since + wait * self.slowness(), rule }, why))
     }
 
-    /// Weights decide for a program that runs, whatever a probe says.
+    /// Returns whether the trial depends on weights alone. A running validator is judged by its weights, regardless of
+    /// its probes.
     fn is_judged_by_weights(&self) -> bool {
-        // The operator reads the chain, so an edit may have cut the pod off.
+        // If the operator can read the chain but the sidecar cannot, an edit may have cut the pod off.
         let is_cut_off = self.facts.sidecar.body().is_some_and(|sidecar| !sidecar.chain.synced)
             && self.status.hindered_since_block.is_some_and(|since| self.facts.block() >= since + STARTING_BLOCKS);
         (self.required == Proof::Weights || self.has_weights()) && pod_health::program_runs(self.pod) && !is_cut_off
     }
 
-    /// A container that crashes is ready for a moment after each start. So a retry gets more starts, and no longer wait.
+    /// Returns the earliest time from which crashes count during a retry, which allows the container more starts. A
+    /// longer timeout would not help, because a crashing container is briefly ready after each start.
     fn after_retries(&self, rule: DeadlineRule) -> Option<Timestamp> {
         if rule != DeadlineRule::Failing || self.phase != Phase::OnTrial {
             return None;
@@ -68,7 +71,8 @@ impl Judge<'_> {
         Some(self.started()? + BACKOFF_MAX * (self.factor() - 1))
     }
 
-    /// A sidecar that returns in place does not end the program's backoff.
+    /// Returns when the program's backoff has ended after a rollback of the sidecar. Restarting the sidecar in place
+    /// does not reset that backoff.
     fn after_sidecar(&self) -> Option<Timestamp> {
         if self.phase != Phase::RollbackOnTrial {
             return None;
@@ -76,7 +80,7 @@ impl Judge<'_> {
         Some(watchdog::sidecar_changed(self.pod)? + BACKOFF_MAX)
     }
 
-    /// The program gets one start after an outage of the chain or the operator.
+    /// Returns the time by which the program has had one more start after an outage of the chain or the operator.
     fn after_outage(&self) -> Option<Timestamp> {
         let synced = self.facts.workload.status.condition(c::CHAIN_SYNCED);
         let chain =
@@ -86,13 +90,14 @@ impl Judge<'_> {
         (Some(end) > last_start).then(|| end + BACKOFF_MAX)
     }
 
-    /// Time at which the pod got its revision.
+    /// Returns when the pod started to run its current revision.
     fn started(&self) -> Option<Timestamp> {
         pod_health::created(self.pod).max(watchdog::sidecar_changed(self.pod))
     }
 }
 
-/// If the kubelet cannot pull the new image of a sidecar, it reports only that the old container has ended.
+/// Returns whether the sidecar has stopped after its image was changed. If the kubelet cannot pull the new image, it
+/// only reports that the old container has terminated.
 fn has_stopped_sidecar(live: &Pod) -> bool {
     watchdog::sidecar_changed(live).is_some() && pod_health::end_of(live, labels::SIDECAR).is_some()
 }

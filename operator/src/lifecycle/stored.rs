@@ -1,16 +1,18 @@
-//! The history in its `ConfigMap`s. The spec is never rewritten, and a restore from a backup drops the status.
+//! Reads and writes the history in `ConfigMap`s. It is stored there because the operator never rewrites the spec, and a
+//! restore from a backup drops the status.
 //!
-//! | ConfigMap | key | content |
+//! | ConfigMap | Key | Content |
 //! |---|---|---|
-//! | `KIND-NAME-last-good` | `history.v2.json` | The history without its pods. Version 1 of b397633 lacks some fields, and opens as it is |
+//! | `KIND-NAME-last-good` | `history.v2.json` | The history without its pods |
 //! | | `pod.json`, `previous.json` | The last two working pods |
-//! | | `restored.v1.json` | What `restore all` knows of the history in the old cluster |
-//! | | `images.json`, `proof`, `failed`, `why` | Copies in the format of 328bdb4 |
-//! | `KIND-NAME-updates` | `updates.v1.json` | A copy of the update and of the failed images, in that format |
-//! | `KIND-NAME-previous` | | Only 328bdb4 wrote it |
+//! | | `restored.v1.json` | What `restore all` knows about the history in the old cluster |
+//! | | `images.json`, `proof`, `failed`, `why` | Copies in the format of release 328bdb4 |
+//! | `KIND-NAME-updates` | `updates.v1.json` | A copy of the update and the failed images, also in that format |
+//! | `KIND-NAME-previous` | | Written only by release 328bdb4 |
 //!
-//! Without either version, the history is built from the rest. The copies keep two commands of that release working: to remove
-//! `failed`, or to delete `KIND-NAME-updates`, is a retry.
+//! Version 1 of the history, from release b397633, lacks some fields but needs no conversion. If neither version
+//! exists, the history is built from the other keys. The copies keep two commands of release 328bdb4 working: removing
+//! `failed` or deleting `KIND-NAME-updates` requests a retry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,7 +44,7 @@ const UPDATES: &str = "updates.v1.json";
 #[serde(default)]
 struct UpdatesFile {
     update: Option<Update>,
-    /// The newest image, and the time since which it has waited.
+    /// The newest image, and when it started waiting.
     seen: Option<(String, Timestamp)>,
     failed: Vec<FailedImage>,
 }
@@ -55,7 +57,7 @@ struct FailedImage {
     retry_at: Option<Timestamp>,
 }
 
-/// What the `ConfigMap`s of a node say.
+/// The contents of a workload's history `ConfigMap`s.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Stored {
     pub(crate) history: History,
@@ -66,9 +68,9 @@ pub(crate) struct Stored {
 pub(crate) enum StoredState {
     #[default]
     Current,
-    /// A user has changed the copies to ask for a retry of the entries with these numbers.
+    /// The user has edited the copies to request a retry of the entries with these numbers.
     Edited(Vec<u32>),
-    /// The file with this name is damaged or of a newer release, and must not be overwritten.
+    /// The file with this name is corrupt or was written by a newer release, and must not be overwritten.
     Unreadable(String),
 }
 
@@ -96,7 +98,7 @@ pub(crate) fn read(get: impl Fn(Record) -> Option<Arc<Data>>) -> Stored {
     Stored { history, state: if retried.is_empty() { StoredState::Current } else { StoredState::Edited(retried) } }
 }
 
-/// The history with which a restored node starts.
+/// Builds the initial history of a workload that was restored from a backup.
 fn of_backup(revisions: Revisions) -> History {
     let convert = |pins: Vec<Pin>| pins.into_iter().map(|Pin { template, image }| Update { template, image }).collect();
     let mut history = History {
@@ -117,7 +119,8 @@ fn of_backup(revisions: Revisions) -> History {
     history
 }
 
-/// The failures of 328bdb4 are final, because its records do not tell them from an `undo`.
+/// Builds a history from the records of release 328bdb4. Its failures become final, because those records do not
+/// distinguish a failure from an `undo`.
 fn migrate(last_good: &Data, previous: Option<&Data>, updates: Option<UpdatesFile>) -> History {
     let mut history = History::default();
     if let Some(last) = earlier_pod(last_good) {
@@ -154,7 +157,7 @@ fn migrate(last_good: &Data, previous: Option<&Data>, updates: Option<UpdatesFil
     history
 }
 
-/// Records of f280815 have neither images nor a proof.
+/// Reads a working pod from the record of an earlier release. Records from f280815 contain neither images nor a proof.
 fn earlier_pod(data: &Data) -> Option<Working> {
     let proof = serde_json::from_value(json!(data.get(PROOF))).unwrap_or_default();
     let pod = Arc::new(parse::<Pod>(data, POD)?);
@@ -165,7 +168,8 @@ fn earlier_pod(data: &Data) -> Option<Working> {
     Some(Working { pod, images, proof, ..Working::default() })
 }
 
-/// The `ConfigMap`s in the order of their writes. The copy comes first, or its absence would look like a retry.
+/// Returns the `ConfigMap`s in the order in which they must be written. The copy of the updates comes first, because
+/// its absence would look like a retry request.
 pub(crate) fn config_maps(workload: &Workload, history: &History) -> Vec<ConfigMap> {
     let mut data = BTreeMap::from([(HISTORY.to_owned(), json!(history).to_string())]);
     if let Some(working) = &history.working {

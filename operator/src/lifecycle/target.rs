@@ -1,9 +1,9 @@
-//! Chooses the revision that should run: the first candidate that no failure bars.
+//! Chooses the revision that should run: the first of these candidates that is not barred by a failure.
 //!
-//! 1. The spec with the newest release. So an edit and a release that need each other meet.
+//! 1. The spec with the newest release, so that an edit and a release that depend on each other are tried together.
 //! 2. The spec with the working release, so that a bad release does not block a good edit.
 //! 3. The working pod with the newest release, so that a bad edit or a bad sidecar does not block a good release.
-//! 4. The working pod. With an invalid spec, it is the only candidate.
+//! 4. The working pod. If the spec is invalid, this is the only candidate.
 
 use crds::v1alpha1::{Change, Outcome};
 use k8s_openapi::api::core::v1::{Container, Pod};
@@ -24,9 +24,9 @@ pub(super) struct Candidate {
     pub(super) pod: Pod,
     /// `None` for the working pod itself.
     pub(super) change: Option<Change>,
-    /// Whether it has the template of the spec, and the current settings of the Network.
+    /// Whether the pod uses the spec's template and the Network's current settings.
     pub(super) is_from_spec: bool,
-    /// Number of the open entry that applies to it.
+    /// Number of the open history entry that applies to this candidate.
     pub(super) entry: Option<u32>,
 }
 
@@ -38,11 +38,11 @@ impl Candidate {
 
 #[derive(Default)]
 pub(super) struct Target {
-    /// The best one first.
+    /// The candidates in order of preference.
     pub(super) candidates: Vec<Candidate>,
     /// Number of candidates before the chosen one.
     barred: usize,
-    /// The open entries that apply to no candidate any more.
+    /// Numbers of the open entries that no longer apply to any candidate.
     pub(super) superseded: Vec<u32>,
 }
 
@@ -55,37 +55,37 @@ impl Target {
         self.chosen().map(|candidate| &candidate.pod)
     }
 
-    /// Whether a running pod has the chosen template and release.
+    /// Returns whether a running pod has the chosen template and release.
     pub(super) fn has_reached(&self, live: &Pod) -> bool {
         self.pod().is_some_and(|next| Revision::of(next).spec_hash == Revision::of(live).spec_hash)
     }
 
-    /// The candidates that are better than the chosen one.
+    /// Returns the barred candidates that would be preferred to the chosen one.
     pub(super) fn barred(&self) -> &[Candidate] {
         &self.candidates[..self.barred]
     }
 
-    /// The failures of the better candidates.
+    /// Returns the history entries that bar the preferred candidates.
     pub(super) fn barred_by<'a>(&'a self, history: &'a History) -> impl Iterator<Item = &'a Entry> {
         self.barred().iter().filter_map(|candidate| candidate.entry_in(history))
     }
 
-    /// The candidates after the chosen one.
+    /// Returns the candidates that rank below the chosen one.
     pub(super) fn worse(&self) -> &[Candidate] {
         self.candidates.get(self.barred + 1..).unwrap_or_default()
     }
 
-    /// Whether the chosen candidate stands in for one that has just failed.
+    /// Returns whether the chosen candidate replaces one that has just failed.
     pub(super) fn is_rollback(&self, history: &History) -> bool {
         self.barred_by(history).any(|entry| entry.outcome == Outcome::RollingBack)
     }
 
-    /// The pod from which a running one was made. The cache has only a part of the running pod.
+    /// Returns the manifest from which a running pod was created. The cache contains only part of the running pod.
     pub(super) fn source_of(&self, live: &Pod) -> Option<&Pod> {
         self.candidates.iter().map(|candidate| &candidate.pod).find(|pod| Revision::of(pod) == Revision::of(live))
     }
 
-    /// How a running pod differs from the working one.
+    /// Classifies how a running pod differs from the last working pod.
     pub(super) fn change_of(&self, history: &History, live: &Pod) -> Change {
         let Some(working) = &history.working else { return Change::First };
         let revision = Revision::of(live);
@@ -97,7 +97,7 @@ impl Target {
     }
 }
 
-/// `history` has the updates of [`current_updates`].
+/// Builds the candidates and chooses among them. `history.updates` must be the result of [`current_updates`].
 pub(super) fn choose(facts: &Facts<'_>, history: &History) -> Target {
     let mut target = Target::default();
     if let Some(asked) = facts.asked {
@@ -128,23 +128,23 @@ pub(super) fn choose(facts: &Facts<'_>, history: &History) -> Target {
     target
 }
 
-/// The stored updates that the spec has not left behind.
+/// Returns the updates that still apply to the spec.
 pub(super) fn current_updates(facts: &Facts<'_>, stored: &History, commit: Option<Update>) -> Vec<Update> {
     let Some(asked) = facts.asked else { return stored.updates.clone() };
     in_template(facts, asked, [Vec::from_iter(commit), stored.updates.clone(), stored.working_updates()].concat())
 }
 
-/// Whether the outcome of an entry holds for a candidate.
+/// Returns whether the outcome of an entry applies to a candidate.
 fn applies(entry: &Entry, candidate: &Candidate, asked: &Pod, history: &History) -> bool {
     let revision = Revision::of(&candidate.pod);
     if entry.change == Change::Shared {
         let is_proven = history.working.as_ref().is_some_and(|working| working.revision().shared == revision.shared);
-        // A node that the user edits gets a shared change at once.
+        // A workload that the user edits receives a shared change immediately.
         return revision.shared == entry.revision.shared
             && !is_proven
             && !candidate.change.is_some_and(Change::has_edit);
     }
-    // No release brings back an edit that a person has taken back.
+    // A new release must not bring back an edit that the user has undone.
     let is_undone_edit = entry.outcome == Outcome::Final
         && entry.change.has_edit()
         && candidate.is_from_spec
@@ -152,7 +152,7 @@ fn applies(entry: &Entry, candidate: &Candidate, asked: &Pod, history: &History)
     is_undone_edit || revision.spec_hash == entry.revision.spec_hash
 }
 
-/// The first update for each image that the template still has, and for the source.
+/// Keeps only the first update for each image that is still in the template, and for `spec.source`.
 fn in_template(facts: &Facts<'_>, asked: &Pod, mut updates: Vec<Update>) -> Vec<Update> {
     let spec = &facts.workload.spec;
     let source = spec.source.as_ref().map(source_template);
@@ -164,7 +164,7 @@ fn in_template(facts: &Facts<'_>, asked: &Pod, mut updates: Vec<Update>) -> Vec<
     updates
 }
 
-/// The containers and init containers with an image.
+/// Returns the containers and init containers that use `image`.
 fn users<'a>(pod: &'a Pod, image: &'a str) -> impl Iterator<Item = &'a Container> {
     program_containers(pod)
         .filter(move |container| container.image.as_ref().is_some_and(|own| images::is_same(own, image)))
@@ -183,7 +183,7 @@ fn changed_pods(facts: &Facts<'_>, asked: &Pod, history: &History) -> Vec<Candid
     };
     let newest = &history.updates;
     let Some(working) = &history.working else { return vec![from_spec(newest, Change::First)] };
-    // A new repository or ref has no proven commit.
+    // A new repository or ref does not have a proven commit yet, so it uses the newest one.
     let (of_working, commit) = (history.working_updates(), newest.iter().find(|update| update.is_commit()));
     let proven = in_template(facts, asked, of_working.iter().chain(commit).cloned().collect());
     let is_edited = spec_hash(asked, &proven) != working.revision().spec_hash;
@@ -213,7 +213,7 @@ fn changed_pods(facts: &Facts<'_>, asked: &Pod, history: &History) -> Vec<Candid
     ordered.into_iter().flatten().collect()
 }
 
-/// Whether the working pod was made from a template in which this container had the same image.
+/// Returns whether the working pod was created from a template in which this container had the same image.
 fn follows(working: &Working, container: &Container) -> bool {
     let Some(template) = container.image.as_deref() else { return false };
     let own = program_containers(&working.pod).find(|own| own.name == container.name);
@@ -223,7 +223,8 @@ fn follows(working: &Working, container: &Container) -> bool {
         || Update::of(&working.pod).iter().any(|update| images::is_same(&update.template, template))
 }
 
-/// Gives the followed images the digests that have worked. The revision stays, so to turn updates on replaces no pod.
+/// Pins the followed images to the digests that have worked. The revision does not change, so enabling updates does not
+/// replace the pod.
 fn pin_followed(facts: &Facts<'_>, asked: &Pod, working: Option<&Working>) -> Pod {
     let mut pod = asked.clone();
     let followed = Followed::of(&facts.workload.spec).unwrap_or_default();
@@ -236,7 +237,8 @@ fn pin_followed(facts: &Facts<'_>, asked: &Pod, working: Option<&Working>) -> Po
         });
         pin_tags(&mut pod, &digests);
     }
-    // With the default for `latest`, a restart of the container would pull past all guards.
+    // `latest` defaults to the pull policy `Always`, so a container restart would pull a new image and bypass all
+    // checks.
     let names: Vec<String> = containers.iter().map(|container| container.name.clone()).collect();
     for container in pod.spec.iter_mut().flat_map(|spec| named(spec, &names)) {
         container.image_pull_policy.get_or_insert_with(|| "IfNotPresent".into());
@@ -244,7 +246,8 @@ fn pin_followed(facts: &Facts<'_>, asked: &Pod, working: Option<&Working>) -> Po
     pod
 }
 
-/// Adds these digests to the images that have none. The tags stay, and show which image of the template each one stands for.
+/// Adds the digests in `running` to the images that lack one. The tags are kept, because they show which image of the
+/// template each image corresponds to.
 fn pin_tags(pod: &mut Pod, running: &Images) {
     let pinned = program_containers(pod).filter_map(|container| {
         let (image, digest) = (container.image.as_ref()?, images::digest(running.get(&container.name)?)?);
@@ -284,7 +287,7 @@ fn pin_image(pod: &mut Pod, asked: &Pod, Update { template, image }: &Update) {
     images::pin(pod, &users(asked, template).map(|user| (user.name.clone(), image.clone())).collect());
 }
 
-/// The working pod once more, with its images, and with the labels and the owner that the node has now.
+/// Recreates the working pod with the images that it ran, and with the workload's current labels and owner.
 fn pod_again(facts: &Facts<'_>, working: &Working) -> Pod {
     let mut pod = Pod::clone(&working.pod);
     if let Some(asked) = facts.asked {

@@ -1,4 +1,4 @@
-//! When a working pod may be stopped for a release, or for another try of a failed revision.
+//! Decides when a working pod may be stopped for a release, or for the retry of a failed revision.
 
 use std::time::Duration;
 
@@ -13,12 +13,13 @@ use super::history::{Entry, Update};
 use super::watchdog;
 use crate::model::{images, pod_health};
 
-/// Requeue delay of a node with a revision that waits for its next try.
+/// Requeue delay while a revision is waiting for its retry.
 pub(super) const RETRY_RECHECK: Duration = Duration::from_mins(1);
 /// The first pause after a rollback. It doubles with each failure.
 pub(super) const PAUSE_EPOCHS: u64 = 5;
 
-/// The digest that approves a release: that of its image, or a hash of all its digests.
+/// Returns the digest with which the user approves a release: the image's digest, or a hash of all digests if there are
+/// several.
 pub(super) fn digest(updates: &[Update]) -> String {
     match updates.iter().filter_map(|update| images::digest(&update.image)).collect::<Vec<_>>()[..] {
         [one] => one.to_owned(),
@@ -35,13 +36,13 @@ pub(super) fn is_in_window(facts: &Facts<'_>) -> bool {
     window.is_none_or(|window| is_open(window, facts.now))
 }
 
-/// The end of the pause that begins now.
+/// Returns the block at which a pause that begins now ends.
 pub(super) fn retry_block(facts: &Facts<'_>, entry: &Entry) -> u64 {
     facts.block().saturating_add(facts.epochs(pause_epochs(entry.failures)))
 }
 
-/// The earliest retry of a release that has just crashed. The cause often passes, and another crash costs only minutes. So one
-/// early retry comes before the usual pauses.
+/// Returns the earliest block at which to retry a release that has just crashed. The cause is often temporary and
+/// another crash only costs minutes, so one early retry precedes the usual pauses.
 pub(super) fn retry_block_after_crash(facts: &Facts<'_>, failures: u32) -> u64 {
     let epochs = if failures <= 1 { 1 } else { pause_epochs(failures - 1) };
     facts.block().saturating_add(facts.epochs(epochs))
@@ -59,7 +60,8 @@ pub(super) fn is_retry_due(facts: &Facts<'_>, assessment: &Assessment, entry: &E
     if !facts.retries() || lacks_approval || facts.chain.problem.is_some() || !is_in_window(facts) {
         return false;
     }
-    // Any other stop can be an outage of the owner's API. Trial and rollback would both fail in it, and the bad revision would stay.
+    // Only a version key problem justifies an early retry. Any other stop may be an outage of the subnet owner's API,
+    // during which both the trial and the rollback would fail, leaving the bad revision running.
     let has_stopped = watchdog::is_silent(facts, status)
         || watchdog::rejected_commit(facts, status).is_some()
         || facts.pod.is_some_and(|pod| pod_health::is_in_crash_loop(pod, facts.now));

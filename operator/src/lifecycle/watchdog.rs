@@ -1,7 +1,7 @@
-//! Measures the habits of a program, and counts the blocks in which its pod could have worked.
+//! Measures a program's warm-up and weight interval, and counts the blocks in which its pod could have worked.
 //!
-//! The count is in the status, so it survives a restart of the operator. It starts again after a hindrance, because a program
-//! that failed to set weights during an outage may try again only in the next epoch.
+//! The count is stored in the status, so it survives an operator restart. It starts again after a hindrance, because a
+//! program that failed to set weights during an outage may not try again until the next epoch.
 
 use std::time::Duration;
 
@@ -25,17 +25,18 @@ use crate::probes::sidecars::PollResult;
 use crate::resources::pod::hash;
 use crate::resources::wallet;
 
-/// The kubelet has restarted a changed sidecar after this time, even if the pod never looked unready.
+/// After this time, assume that the kubelet has restarted a changed sidecar, even if the pod never appeared unready.
 const SIDECAR_RESTART_MAX: Duration = Duration::from_mins(1);
-/// A check that is this late shows an outage of the operator or the API server. A restart takes less, unless it waits for the Lease.
+/// A check that is this late indicates an outage of the operator or the API server. An operator restart is quicker,
+/// unless it has to wait for the leader election Lease.
 const OUTAGE_AFTER: Duration = Duration::from_mins(1);
 
-/// The next `status.watchdog`, without proof and deadline.
+/// Returns the next `status.watchdog`. The caller updates the proof and the deadlines.
 pub(super) fn measure(facts: &Facts<'_>, history: &History) -> WatchdogStatus {
     let mut status = facts.workload.status.watchdog.clone().unwrap_or_default();
     let Some(metagraph) = facts.metagraph() else { return status };
 
-    // Weights between the metagraph and this block are those of the previous pod.
+    // The metagraph can lag behind this block. Any weights in between were set by the previous pod.
     let block = facts.chain.finalized_block.unwrap_or(metagraph.block);
     let run = facts.live().map(run);
     if status.run != run {
@@ -46,7 +47,7 @@ pub(super) fn measure(facts: &Facts<'_>, history: &History) -> WatchdogStatus {
         status.slowed = false;
     }
 
-    // A sidecar may be unable to sign while the API server is down.
+    // Restart the count after a missed check, because a sidecar may be unable to sign while the API server is down.
     let missed = status.next_check_time.take_if(|check| facts.now >= check.0);
     if missed.is_some_and(|check| facts.now > check.0 + OUTAGE_AFTER) {
         status.counting_since_block = None;
@@ -70,7 +71,7 @@ pub(super) fn measure(facts: &Facts<'_>, history: &History) -> WatchdogStatus {
             status.slowed = false;
         }
         status.applied_block = applied_weights(facts, &status).or(match &history.working {
-            // The status of an earlier release, and a restored one, lack the block.
+            // The block is missing from a restored status, and from one written by an earlier release.
             Some(working) if working.proof == Proof::Weights => status.applied_block.or(newest),
             Some(_) => status.applied_block,
             None => None,
@@ -86,17 +87,18 @@ pub(super) fn measure(facts: &Facts<'_>, history: &History) -> WatchdogStatus {
     status
 }
 
-/// Changes whenever other code runs: with the pod, its sidecar, or the image behind a tag.
+/// Returns a hash that changes whenever different code runs: a new pod, a new sidecar, or a new image behind a tag.
 fn run(pod: &Pod) -> String {
     hash(json!([pod.uid(), pod.annotations().get(labels::SIDECAR_CHANGED), images::of(pod)]))
 }
 
-/// Time at which the sidecar got another image.
+/// Returns when the sidecar image was changed in the running pod.
 pub(super) fn sidecar_changed(pod: &Pod) -> Option<Timestamp> {
     pod.annotations().get(labels::SIDECAR_CHANGED)?.parse().ok()
 }
 
-/// Until the kubelet has stopped the old sidecar, the pod looks as before.
+/// Returns whether the pod is running its current revision. After a sidecar change, the pod looks unchanged until the
+/// kubelet has stopped the old sidecar.
 fn has_started(facts: &Facts<'_>, pod: &Pod) -> bool {
     let is_ready = pod_health::is_ready(pod);
     let has_restarted = |changed: Timestamp| {
@@ -107,7 +109,8 @@ fn has_started(facts: &Facts<'_>, pod: &Pod) -> bool {
     runs && sidecar_changed(pod).is_none_or(has_restarted)
 }
 
-/// A busy endpoint can fail for moments in each epoch. So of the short hindrances, only the first one starts the count again.
+/// Starts the block count, or restarts it after a hindrance. Among short hindrances, only the first restarts the count,
+/// because a busy endpoint can fail briefly in every epoch.
 fn count(status: &mut WatchdogStatus, metagraph: &Metagraph, block: u64) {
     if status.hindrance.is_some() {
         status.hindered_since_block.get_or_insert(block);
@@ -125,7 +128,7 @@ fn is_recounted(status: &WatchdogStatus) -> bool {
     status.counting_since_block > status.started_block.max(status.newest_weights_block)
 }
 
-/// The block since which the pod could have worked, and has set no weights. `None` during a hindrance.
+/// Returns the block since which the pod could have set weights but has not. `None` during a hindrance.
 pub(super) fn silent_since(status: &WatchdogStatus) -> Option<u64> {
     if status.hindrance.is_some() {
         return None;
@@ -133,13 +136,14 @@ pub(super) fn silent_since(status: &WatchdogStatus) -> Option<u64> {
     Some(status.counting_since_block?.max(status.newest_weights_block.unwrap_or(0)))
 }
 
-/// Whether the running program has been without weights for longer than its habits explain.
+/// Returns whether the running program has gone without weights for longer than its measured timing explains.
 pub(super) fn is_silent(facts: &Facts<'_>, status: &WatchdogStatus) -> bool {
     let (Some(metagraph), Some(since)) = (facts.metagraph(), silent_since(status)) else { return false };
     status.newest_weights_block.is_some() && metagraph.block > since + blocks_needed_for_weights(metagraph, status)
 }
 
-/// Block of weights that the running program has requested from its sidecar. Some programs do that at once, and then wait for a day.
+/// Returns the block of the last weights, if the running program has requested weights from its sidecar. Some programs
+/// do so immediately after they start, and then wait for a day.
 fn requested_weights(facts: &Facts<'_>) -> Option<u64> {
     let (sent, pod) = (facts.sidecar.body()?.submissions.as_ref()?, facts.live()?);
     let started = pod_health::program_started(pod)?.max(sidecar_changed(pod).unwrap_or_default());
@@ -157,14 +161,14 @@ fn requested_mechanisms(facts: &Facts<'_>, metagraph: &Metagraph, before: Option
     }
 }
 
-/// Block of the newest weights in the mechanisms that this validator serves.
+/// Returns the block of the newest weights in the mechanisms that this validator serves.
 fn newest_weights(metagraph: &Metagraph, neuron: &Neuron, status: &WatchdogStatus) -> Option<u64> {
     let used: Vec<_> = metagraph.mechanisms_of(neuron).filter(|values| values.has_set_weights).collect();
     let own = used.iter().filter(|values| status.serves(values.mechanism)).map(|values| values.last_update).max();
     if own.is_some() || used.is_empty() {
         return own;
     }
-    // The validator has requested nothing yet. Its predecessor may have set any weights that are older than the pod.
+    // The validator has not requested any weights yet. Weights that are older than the pod may be from its predecessor.
     let earlier = used.iter().map(|values| values.last_update).filter(|block| !is_from_this_pod(status, Some(*block)));
     status.newest_weights_block.or(earlier.max())
 }
@@ -175,7 +179,8 @@ fn own_mechanisms<'a>(facts: &Facts<'a>, status: &WatchdogStatus) -> impl Iterat
     all.filter(|one| status.serves(one.mechanism))
 }
 
-/// The lost commits of the running pod. A loss in a mechanism that pays nothing costs nothing.
+/// Returns the running pod's lost weight commits. Mechanisms without emissions are ignored, because a loss there costs
+/// nothing.
 fn lost_commits<'a>(facts: &Facts<'a>, status: &WatchdogStatus) -> Vec<&'a CommitStatus> {
     let is_paid = |mechanism| facts.metagraph().is_none_or(|metagraph| metagraph.pays_mechanism(mechanism));
     let lost =
@@ -183,7 +188,8 @@ fn lost_commits<'a>(facts: &Facts<'a>, status: &WatchdogStatus) -> Vec<&'a Commi
     lost.filter(|commit| is_from_this_pod(status, Some(commit.block))).collect()
 }
 
-/// Block of the newest weights of this node. The chain does not tell them from those of a pod that is cut off, but a sidecar that signs does.
+/// Returns the block of the newest weights that this workload has sent. The chain cannot distinguish them from those of
+/// a pod that is cut off, but a sidecar that signs can.
 fn sent_weights(facts: &Facts<'_>, newest: Option<u64>) -> Option<u64> {
     if !sidecar_signs(facts.pod?) {
         return newest;
@@ -192,12 +198,12 @@ fn sent_weights(facts: &Facts<'_>, newest: Option<u64>) -> Option<u64> {
     sent.or(newest)
 }
 
-/// Measures the warm-up or the interval that these weights end.
+/// Updates the measured warm-up or weight interval with the weights that were sent in block `sent`.
 fn note_weights(status: &mut WatchdogStatus, facts: &Facts<'_>, metagraph: &Metagraph, sent: u64) {
-    // The status of an earlier release lacks the field.
+    // A status written by an earlier release lacks `sent_block`.
     let before = status.sent_block.replace(sent).or(status.newest_weights_block).unwrap_or(0);
     let (Some(started), true) = (status.started_block, sent > before) else { return };
-    // After a hindrance, a time is too long. It is still better than none.
+    // A duration that includes a hindrance is too long, but is still better than no measurement.
     let was_hindered = status.hindrance.is_some()
         || status.counting_since_block > Some(before.max(started + min_interval(metagraph) / 8));
     if started <= before {
@@ -209,7 +215,7 @@ fn note_weights(status: &mut WatchdogStatus, facts: &Facts<'_>, metagraph: &Meta
             Some(usual) => gap.max(usual - usual / 4),
         });
     }
-    // The program does not restart with its sidecar.
+    // A sidecar change does not restart the program, so there is no warm-up to measure after one.
     let are_first = is_from_this_pod(status, Some(sent))
         && !is_from_this_pod(status, Some(before))
         && facts.live().and_then(sidecar_changed).is_none();
@@ -220,7 +226,8 @@ fn note_weights(status: &mut WatchdogStatus, facts: &Facts<'_>, metagraph: &Meta
     }
 }
 
-/// What keeps the node from working, unless its pod is to blame.
+/// Returns the external cause that prevents the workload from working, if any. Causes that may be the pod's own fault
+/// do not count.
 fn hindrance(facts: &Facts<'_>, history: &History) -> Option<&'static str> {
     if facts.chain.problem.is_some() {
         return Some("the operator cannot read the chain");
@@ -245,7 +252,7 @@ fn hindrance(facts: &Facts<'_>, history: &History) -> Option<&'static str> {
             Some("the sidecar is waiting for its Lease")
         }
         _ if needs_signer && submissions.fee_unpaid => Some("the account cannot pay the fee"),
-        // The rest can be faults of a new sidecar.
+        // The remaining causes could be the fault of a new sidecar, so they do not excuse it.
         _ if is_new => None,
         _ if !sidecar.chain.synced => Some("the sidecar cannot read the chain"),
         _ if !needs_signer => None,
@@ -264,8 +271,9 @@ pub(super) fn has_sent_weights(facts: &Facts<'_>, status: &WatchdogStatus) -> bo
     is_from_this_pod(status, facts.sidecar.body().and_then(|sidecar| sidecar.submissions.as_ref()?.weights_block))
 }
 
-/// Block of the newest weights of the running pod that the chain has applied. The metagraph tells them neither from a commit nor from
-/// those of another program, so the sidecar must confirm them, as far as its release can.
+/// Returns the block of the running pod's newest weights that the chain has applied. The metagraph cannot distinguish
+/// them from a weight commit or from another program's weights, so the sidecar must confirm them, as far as its version
+/// supports that.
 pub(super) fn applied_weights(facts: &Facts<'_>, status: &WatchdogStatus) -> Option<u64> {
     let (sidecar, pod) = facts.sidecar.body().zip(facts.pod)?;
     let sent = sidecar.submissions.as_ref().and_then(|submissions| submissions.weights_block);
@@ -283,7 +291,8 @@ pub(super) fn applied_weights(facts: &Facts<'_>, status: &WatchdogStatus) -> Opt
         .filter(|block| is_from_this_pod(status, Some(*block)))
 }
 
-/// The commits of the running pod that the chain has rejected. An earlier outage is no excuse, because it does not change a commit.
+/// Returns the running pod's weight commits that the chain has rejected. An earlier outage does not excuse them,
+/// because an outage does not change a commit's content.
 fn rejected_commits<'a>(facts: &Facts<'a>, status: &WatchdogStatus) -> Vec<&'a CommitStatus> {
     if status.hindrance.is_some() {
         return Vec::new();
@@ -291,28 +300,29 @@ fn rejected_commits<'a>(facts: &Facts<'a>, status: &WatchdogStatus) -> Vec<&'a C
     lost_commits(facts, status).into_iter().filter(|commit| commit.rejected).collect()
 }
 
-/// Why the chain has rejected a commit of the running pod.
+/// Returns why the chain rejected a weight commit of the running pod.
 pub(super) fn rejected_commit<'a>(facts: &Facts<'a>, status: &WatchdogStatus) -> Option<&'a str> {
     rejected_commits(facts, status).first()?.problem.as_deref()
 }
 
-/// Whether a commit of the running pod has expired, or is lost for another cause outside its content.
+/// Returns whether a weight commit of the running pod has expired, or was lost for another reason unrelated to its
+/// content.
 pub(super) fn has_expired_commit(facts: &Facts<'_>, status: &WatchdogStatus) -> bool {
     lost_commits(facts, status).iter().any(|commit| !commit.rejected)
 }
 
-/// Whether the subnet has raised its version key since the last weights that it has applied.
+/// Returns whether the subnet has raised its version key since this validator's weights were last applied.
 pub(super) fn is_version_key_raised(status: &WatchdogStatus) -> bool {
     status.version_key_block.is_some() && status.version_key_block >= status.applied_block
 }
 
-/// Whether the chain has refused the version key of the running pod.
+/// Returns whether the chain has rejected the version key of the running pod.
 pub(super) fn is_version_refused(facts: &Facts<'_>, status: &WatchdogStatus) -> bool {
     let refused = facts.sidecar.body().and_then(|sidecar| sidecar.submissions.as_ref()?.version_refused_s);
     let created = facts.pod.and_then(pod_health::created).map(|time| time.as_second().unsigned_abs());
     let has_old_key = |commit: &CommitStatus| match &commit.reason {
         Some(reason) => reason == "IncorrectWeightVersionKey",
-        // The sidecar could not read the cause, or is of an earlier release.
+        // The sidecar could not read the cause, or is too old to report it.
         None => is_version_key_raised(status),
     };
     refused > created || rejected_commits(facts, status).into_iter().any(has_old_key)

@@ -1,10 +1,10 @@
-//! Builds the conditions of a status. Pure.
+//! Builds status conditions. This module has no I/O.
 
 use crds::v1alpha1::conditions::reason;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
-/// A condition before it has a time.
+/// The status, reason and message of a condition, without its type and transition time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Verdict {
     pub(crate) status: &'static str,
@@ -25,7 +25,7 @@ impl Verdict {
         Self { status: "Unknown", reason: reason::UNKNOWN.into(), message: message.into() }
     }
 
-    /// What a condition said.
+    /// Returns the verdict of an existing condition.
     pub(crate) fn on_record(condition: &Condition) -> Self {
         let status = match condition.status.as_str() {
             "True" => "True",
@@ -40,12 +40,12 @@ impl Verdict {
     }
 }
 
-/// A time as the API server stores it, so that a status compares equal after it was written.
+/// Truncates a time to whole seconds as the API server does, so that a status compares equal after it has been written.
 pub(crate) fn whole_seconds(time: Timestamp) -> Time {
     Time(Timestamp::from_second(time.as_second()).unwrap_or(time))
 }
 
-/// Gives verdicts their times: a status that stays keeps the time of its last change.
+/// Converts verdicts to conditions. A condition whose status is unchanged keeps its last transition time.
 pub(crate) fn conditions(
     before: &[Condition],
     verdicts: impl IntoIterator<Item = (&'static str, Verdict)>,

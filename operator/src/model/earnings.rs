@@ -1,7 +1,8 @@
-//! Detects a fall in earnings, and finds its cause. Pure.
+//! Detects a fall in earnings, and finds its cause. This module has no I/O.
 //!
-//! Earnings are compared with a *baseline*: the best level that lasted for three days in the last month. An average would follow a
-//! slow decline, and the single best day could be luck. Whatever the peers lost too is a *shared* fall, which needs no action.
+//! Earnings are compared with a *baseline*: the best level that lasted for three days in the last month. An average
+//! would follow a slow decline, and the single best day could be luck. A loss that the peers have suffered too is a
+//! *shared* fall, which needs no action.
 
 use crds::v1alpha1::problems::{FULL_BURN, LOW_EPOCHS};
 use crds::v1alpha1::week::{EarningsFall, Epoch, FallCause, Week, WeekStatus, four_digits};
@@ -12,19 +13,21 @@ use super::conditions::whole_seconds;
 const DAY: SignedDuration = SignedDuration::from_hours(24);
 /// How long a baseline is remembered. A decline that takes longer to halve the earnings is not reported.
 const BASELINE_AGE_MAX: SignedDuration = SignedDuration::from_hours(30 * 24);
-/// How many days a level must last. One lucky day can touch two of the days that are compared.
+/// How many days a level must last to become the baseline. One lucky day can overlap two of the days that are compared.
 const GOOD_DAYS: usize = 3;
 /// How many epochs are needed for a first baseline.
 const EPOCHS_MIN: usize = 10;
 
-/// An epoch is low below this part of the baseline. A fall ends early when the earnings are back at the second part.
+/// An epoch is low if it pays less than `LOW` times the baseline. A fall ends early once the earnings are back at
+/// `RECOVERED` times the baseline.
 const LOW: f64 = 0.5;
 const RECOVERED: f64 = 0.8;
-/// A run of low epochs is a fall if chance would produce it less often than this. Twenty miners have 12,000 epochs a month.
+/// A run of low epochs is a fall if its probability by chance is below this. The limit is small because twenty miners
+/// have 12,000 epochs a month between them.
 const CHANCE_MAX: f64 = 0.000_05;
-/// An earlier epoch resembles a low one if it paid at most this part of a day's mean more.
+/// An earlier epoch resembles a low epoch if it paid more by at most this fraction of the daily mean.
 const SIMILAR: f64 = 0.2;
-/// Stake or vtrust is named as the cause only if it has dropped below this part.
+/// Stake or vtrust is only named as the cause if it has dropped below this fraction of its earlier value.
 const CAUSE_MAX: f64 = 0.8;
 
 /// Updates the baseline and the fall after a new epoch, which is the last of `rows`.
@@ -39,7 +42,8 @@ pub(crate) fn judge(week: &mut WeekStatus, rows: &[Epoch], now: Timestamp) {
 
     let found = find_fall(&baseline, rows, now);
     week.earnings_fall = match (week.earnings_fall.take(), found) {
-        // Only a day with some earnings can start a fall, so that a miner without any does not have a new one every day.
+        // A fall can only start on a day with some earnings. Otherwise a miner that earns nothing would have a new fall
+        // every day.
         (None, _) if after(rows, now - DAY).iter().all(|row| row.alpha_per_day == 0.0) => None,
         (None, found) => found,
         (Some(fall), Some(found)) if fall.is_shared() && !found.is_shared() => Some(found),
@@ -49,7 +53,7 @@ pub(crate) fn judge(week: &mut WeekStatus, rows: &[Epoch], now: Timestamp) {
         (Some(_), _) if latest.alpha_per_day >= baseline.alpha_per_day * RECOVERED => None,
         (Some(fall), _) => Some(fall),
     };
-    // In the first days, the baseline would otherwise follow the fall.
+    // Store the baseline during a fall. In the first days, it would otherwise drop with the earnings.
     if week.earnings_fall.is_some() {
         week.baseline = baseline.print();
     }
@@ -59,13 +63,13 @@ fn after(rows: &[Epoch], time: Timestamp) -> &[Epoch] {
     &rows[rows.partition_point(|row| row.time <= time)..]
 }
 
-/// Splits rows into days, counted back from the last row, and adds the mean of each day.
+/// Splits rows into days, counted back from the last row, and returns each day with its mean.
 fn days(rows: &[Epoch]) -> Vec<(Epoch, &[Epoch])> {
     let Some(last) = rows.last() else { return Vec::new() };
     let age_in_days = |row: &Epoch| last.time.duration_since(row.time).as_secs() / DAY.as_secs();
     let days = rows.chunk_by(|one, other| age_in_days(one) == age_in_days(other));
     let mut days: Vec<_> = days.filter_map(|day| Some((Epoch::mean(day)?, day))).collect();
-    // A few hours, as at the start of the week, are no day.
+    // Drop days that cover only a few hours, such as at the start of the week.
     let longest = days.iter().map(|(_, day)| day.len()).max().unwrap_or(0);
     days.retain(|(_, day)| day.len() >= EPOCHS_MIN.min(longest / 2));
     days
@@ -77,7 +81,8 @@ fn stored_baseline(week: &WeekStatus) -> Option<Epoch> {
 
 /// Returns the higher of the stored baseline and this week's level.
 fn update_baseline(week: &mut WeekStatus, rows: &[Epoch], now: Timestamp) -> Option<Epoch> {
-    // Rows of earlier releases lack the peers, and would make a burn look like the miner's own loss for a month.
+    // Rows from earlier releases lack the peers' earnings, and would make a burn look like the miner's own loss for a
+    // month.
     let is_usable = |stored: &Epoch| now < stored.time + BASELINE_AGE_MAX && stored.peers_alpha_per_day.is_some();
     let stored = stored_baseline(week).filter(|stored| week.earnings_fall.is_some() || is_usable(stored));
     if rows.len() < EPOCHS_MIN {
@@ -114,7 +119,7 @@ fn accept(week: &mut WeekStatus, fall: &EarningsFall, rows: &[Epoch], now: Times
     week.baseline_reset_time = Some(fall.since.clone());
 }
 
-/// The fewest of the last rows that are all low, and too many to be bad luck.
+/// Returns the shortest run of low epochs at the end of `rows` that is too long to be bad luck.
 fn low_run(rows: &[Epoch], expected: impl Fn(&Epoch) -> f64) -> Option<&[Epoch]> {
     let low = rows.iter().rev().take_while(|row| row.alpha_per_day < expected(row) * LOW);
     let low: Vec<f64> = low.map(|row| row.alpha_per_day / expected(row)).collect();
@@ -131,8 +136,8 @@ fn low_run(rows: &[Epoch], expected: impl Fn(&Epoch) -> f64) -> Option<&[Epoch]>
     Some(&rows[rows.len() - length..])
 }
 
-/// How likely a run of such low epochs is, given the `usual` ones. Each value is a part of a day's mean.
-/// A miner that wins only some epochs has many low ones.
+/// Returns the probability of a run of such low epochs, given the `usual` ones. Each value is a fraction of a daily
+/// mean. Low epochs are normal for a miner that wins only some epochs.
 fn chance_of(run: &[f64], usual: &[f64]) -> f64 {
     let highest = run.iter().copied().fold(0.0, f64::max);
     let has_unpaid = run.contains(&0.0);
@@ -151,8 +156,8 @@ fn find_fall(baseline: &Epoch, rows: &[Epoch], now: Timestamp) -> Option<Earning
     let run = own.or_else(|| low_run(rows, |_| baseline.alpha_per_day))?;
     let latest = Epoch::mean(run)?;
     let shared = if own.is_some() { None } else { shared_cause(baseline, &latest) };
-    // The peers' loss may be too small to be the cause, yet large enough to hide the neuron's own. That is still a fall,
-    // unless a few unpaid epochs could explain it.
+    // The peers' loss may be too small to be the cause, yet large enough to hide the neuron's own. That is still a
+    // fall, unless a few unpaid epochs could explain it.
     let has_unpaid = run.iter().any(|row| row.alpha_per_day == 0.0);
     let has_lasted = after(rows, now - DAY).iter().all(|row| row.alpha_per_day < baseline.alpha_per_day * LOW);
     if own.is_none() && shared.is_none() && has_unpaid && !has_lasted {
@@ -168,14 +173,14 @@ fn find_fall(baseline: &Epoch, rows: &[Epoch], now: Timestamp) -> Option<Earning
     })
 }
 
-/// `None` if a value is unknown, or was zero before.
+/// Returns `now / before`, or `None` if either value is unknown or `before` is zero.
 fn ratio(before: Option<f64>, now: Option<f64>) -> Option<f64> {
     Some(now? / before.filter(|before| *before > 0.0)?)
 }
 
-/// The part of their earnings that all miners, or all validators, have kept: from 0 to 1.
+/// Returns the fraction of their earnings that all miners, or all validators, have kept, from 0 to 1.
 fn shared_factor(before: &Epoch, now: &Epoch) -> f64 {
-    // The chain rounds small weights to zero, so it is chance who is paid from the rest.
+    // The chain rounds small weights to zero, so after a nearly full burn, chance decides who receives the remainder.
     if now.burn >= Some(FULL_BURN) {
         return 0.0;
     }
@@ -186,14 +191,15 @@ fn shared_factor(before: &Epoch, now: &Epoch) -> f64 {
     of_total.max(of_peers).min(1.0)
 }
 
-/// The main cause of lower earnings, as a clause that follows "because".
+/// Returns the main cause of lower earnings, as a clause that follows "because".
 pub(crate) fn explain(before: &Epoch, now: &Epoch) -> String {
     shared_cause(before, now).unwrap_or_else(|| own_cause(before, now)).1
 }
 
-/// `None` if the neuron's own part of the loss is larger than the shared part.
+/// Returns the cause of a shared fall, or `None` if the neuron's own part of the loss is larger than the shared part.
 fn shared_cause(before: &Epoch, now: &Epoch) -> Option<(FallCause, String)> {
-    // The earnings have changed by the product of two factors. The smaller factor is below the square root of that product.
+    // The change in earnings is the product of a shared factor and the neuron's own factor. The smaller of the two is
+    // below the square root of that product.
     let shared = shared_factor(before, now);
     if shared > (now.alpha_per_day / before.alpha_per_day).sqrt() {
         return None;
@@ -214,7 +220,7 @@ fn own_cause(before: &Epoch, now: &Epoch) -> (FallCause, String) {
     let vtrust = ratio(before.vtrust, now.vtrust).unwrap_or(1.0);
     if let Some((old, new)) = before.stake.zip(now.stake)
         && stake < CAUSE_MAX
-        // A validator that has lost its permit with its stake has no vtrust either.
+        // A validator that loses its permit along with its stake also loses its vtrust, but the stake is the cause.
         && (stake <= vtrust || stake < LOW)
     {
         let text = format!("its stake weight has fallen from {} to {} alpha", four_digits(old), four_digits(new));

@@ -1,4 +1,5 @@
-//! What a node follows in a registry or on a git server, and what these can answer. A commit is a digest. Pure.
+//! Describes the images and git repositories that a workload follows for updates, and the results of checking them. A
+//! git commit is treated like an image digest. This module has no I/O.
 
 use crds::v1alpha1::conditions::reason;
 use crds::v1alpha1::{AdditionalImage, SourceSpec};
@@ -8,32 +9,32 @@ use semver::{Version, VersionReq};
 use crate::model::workload::WorkloadSpec;
 use crate::model::{images, labels};
 
-/// The name of the default branch, and of a commit that the user has named by its hash.
+/// The ref name used for the default branch, and for a commit that the user has specified by its hash.
 pub(crate) const HEAD: &str = "HEAD";
-/// Starts the template of `spec.source`. No image has such a name.
+/// Prefix of the template name for `spec.source`. It cannot occur in an image name.
 const SOURCE_PREFIX: &str = "git+";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Protocol {
     Https,
     Http,
-    /// The registry is the start of the URL, with its scheme.
+    /// A git server. `Feed::registry` then contains the scheme and host of the repository URL.
     Git,
 }
 
-/// Which image of a repository is the newest one.
+/// How to select the newest image of a repository.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum Selector {
     Tag(String),
     Versions(VersionReq),
-    /// The answer is the digest of this architecture's image in an index.
+    /// Selects the digest of this architecture's image in an image index.
     Platform {
         index: String,
         architecture: String,
     },
 }
 
-/// Nodes with the same feed share their checks.
+/// A repository to check for releases. Workloads with the same feed share their checks.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Feed {
     pub(crate) registry: String,
@@ -42,7 +43,7 @@ pub(crate) struct Feed {
     pub(crate) protocol: Protocol,
 }
 
-/// An image of `spec.updates`, resolved with the template.
+/// An image or git repository that a workload follows, resolved against the pod template.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Followed {
     pub(crate) container: String,
@@ -57,7 +58,7 @@ pub(crate) struct Release {
     pub(crate) digest: String,
 }
 
-/// Why a check has no result, as a condition says it.
+/// Why a check has no result, as the reason and message of a condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct FeedProblem {
     pub(crate) reason: &'static str,
@@ -65,7 +66,8 @@ pub(crate) struct FeedProblem {
 }
 
 impl Followed {
-    /// The images that a node follows, its repository or that of `updates.container` first. An error names the field and the fix.
+    /// Returns everything that a workload follows, starting with its git repository or else the image of
+    /// `updates.container`. An error names the invalid field and the fix.
     pub(crate) fn of(spec: &WorkloadSpec) -> Result<Vec<Self>, String> {
         let mut followed = Vec::from_iter(Self::source(spec));
         let Some(updates) = &spec.updates else { return Ok(followed) };
@@ -88,7 +90,7 @@ impl Followed {
             let template = all.find(|one| one.name == container).and_then(|one| one.image.clone()).ok_or_else(|| {
                 format!("{field}.container: the template has no container `{container}` with an image: specify an existing container")
             })?;
-            // Containers with the same image move together anyway.
+            // Containers with the same image are updated together anyway.
             if !followed.iter().any(|earlier| images::is_same(&earlier.template, &template)) {
                 followed.push(Self {
                     feed: Feed::of(&field, image, &template, updates.plain_http),
@@ -100,7 +102,7 @@ impl Followed {
         Ok(followed)
     }
 
-    /// The repository. Without `spec.updates`, it is asked only for the first commit.
+    /// Returns the git repository of `spec.source`. Without `spec.updates`, it is only queried for the first commit.
     pub(crate) fn source(spec: &WorkloadSpec) -> Option<Self> {
         let source = spec.source.as_ref()?;
         let selector = match spec.updates.as_ref().and_then(|updates| updates.versions.as_ref()) {
@@ -115,7 +117,8 @@ impl Followed {
     }
 }
 
-/// What a commit stands for, as a digest stands for an image of the template.
+/// Returns the template name for `spec.source`. A commit pins this name in the same way that a digest pins an image of
+/// the template.
 pub(crate) fn source_template(source: &SourceSpec) -> String {
     format!("{SOURCE_PREFIX}{}:{}", source.repository, source.git_ref.as_deref().unwrap_or(HEAD))
 }
@@ -165,7 +168,7 @@ impl Feed {
         format!("{}:{}@{}", self.name(), release.tag, release.digest)
     }
 
-    /// The tag with the highest version in a range.
+    /// Returns the tag with the highest version in `range`.
     pub(crate) fn highest(&self, range: &VersionReq, tags: &[String]) -> Result<String, FeedProblem> {
         let versions = || tags.iter().filter_map(|tag| Some((version(tag)?, tag)));
         if let Some((_, tag)) = versions().filter(|(version, _)| range.matches(version)).max() {
@@ -187,7 +190,7 @@ impl Feed {
     }
 }
 
-/// The version that a tag stands for.
+/// Parses a tag as a semantic version, ignoring a leading `v`.
 pub(crate) fn version(tag: &str) -> Option<Version> {
     tag.strip_prefix('v').unwrap_or(tag).parse().ok()
 }

@@ -1,4 +1,5 @@
-//! The images that the containers of a pod really run. A tag can move, and a digest cannot. Pure.
+//! Determines which images a pod's containers actually run. A tag can move to another image, but a digest cannot. This
+//! module has no I/O.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +24,8 @@ fn containers(pod: &Pod) -> impl Iterator<Item = (&Container, &ContainerStatus)>
     )
 }
 
-/// An image that was copied to the machine has no digest, or one in a repository from which it cannot be pulled.
+/// Returns the pullable `repository@digest` that a container runs. `None` for an image that was copied to the
+/// Kubernetes node, which has either no digest or one in a repository that it cannot be pulled from.
 fn running(container: &Container, status: &ContainerStatus) -> Option<String> {
     let id = status.image_id.trim_start_matches("docker-pullable://");
     let asked: Reference = container.image.as_ref()?.parse().ok()?;
@@ -39,7 +41,8 @@ pub(crate) fn of(pod: &Pod) -> Images {
         .collect()
 }
 
-/// The digest that a container runs. A machine that has an image from several repositories reports any of them.
+/// Returns the digest that a container runs. The repository is ignored, because a Kubernetes node that has the same
+/// image from several repositories may report any of them.
 pub(crate) fn running_digest<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
     digest(&containers(pod).find(|(container, _)| container.name == name)?.1.image_id)
 }
@@ -48,12 +51,12 @@ pub(crate) fn digest(image: &str) -> Option<&str> {
     Some(image.split_once('@')?.1)
 }
 
-/// Whether two names stand for one image, such as `redis` and `docker.io/library/redis:latest`.
+/// Returns whether two names refer to the same image, such as `redis` and `docker.io/library/redis:latest`.
 pub(crate) fn is_same(one: &str, other: &str) -> bool {
     one == other || one.parse::<Reference>().is_ok_and(|one| other.parse::<Reference>().is_ok_and(|other| one == other))
 }
 
-/// Whether a tag of the pod has led to another image than these, or to none.
+/// Returns whether any image tag of the pod has resolved to a different digest than in `known`, or cannot be pulled.
 pub(crate) fn have_moved(known: &Images, pod: &Pod) -> bool {
     containers(pod).any(|(container, status)| {
         let Some(known) = known.get(&container.name) else { return false };
@@ -68,7 +71,7 @@ pub(crate) fn pin(pod: &mut Pod, images: &Images) {
     for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
         let Some(image) = images.get(&container.name) else { continue };
         container.image = Some(image.clone());
-        // A machine that has the image needs no registry.
+        // Avoid depending on the registry if the Kubernetes node already has the image.
         if container.image_pull_policy.as_deref() != Some("Never") {
             container.image_pull_policy = Some("IfNotPresent".into());
         }

@@ -1,4 +1,4 @@
-//! What the operator needs to know of a Kubernetes node. Pure.
+//! What the operator needs to know about a Kubernetes node. This module has no I/O.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -7,9 +7,9 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeSelector, NodeSelectorRequirement, Pod, PodSpec};
 use kube::ResourceExt as _;
 
-/// Taints that an administrator or a cloud gives to a machine that is switched off.
+/// Taints with which an administrator or a cloud provider marks a Kubernetes node as powered off.
 const OFF: [&str; 2] = ["node.kubernetes.io/out-of-service", "node.cloudprovider.kubernetes.io/shutdown"];
-/// Taints of machines that are being emptied without a cordon.
+/// Taints of Kubernetes nodes that are being drained without a cordon.
 const CLOSED: [&str; 3] = [DISK_PRESSURE, "karpenter.sh/disrupted", "ToBeDeletedByClusterAutoscaler"];
 const DISK_PRESSURE: &str = "node.kubernetes.io/disk-pressure";
 
@@ -18,18 +18,18 @@ const DISK_PRESSURE: &str = "node.kubernetes.io/disk-pressure";
 pub(crate) struct KubeNode {
     pub(crate) name: String,
     pub(crate) labels: BTreeMap<String, String>,
-    /// Whether it takes no new pods, as during `kubectl drain`.
+    /// Whether the Kubernetes node is closed to new pods, as during `kubectl drain`.
     pub(crate) is_cordoned: bool,
-    /// Whether its kubelet evicts pods to free disk space.
+    /// Whether the kubelet is evicting pods to free disk space.
     pub(crate) is_disk_full: bool,
-    /// Whether it is known to run nothing.
+    /// Whether the Kubernetes node is known to be off, so that none of its containers are running.
     pub(crate) is_off: bool,
-    /// Time since which it has not reported that it works. Its containers may still run.
+    /// When the Kubernetes node stopped reporting `Ready`. Its containers may still be running.
     pub(crate) silent_since: Option<Timestamp>,
     pub(crate) ready_since: Option<Timestamp>,
     pub(crate) addresses: Vec<IpAddr>,
     pub(crate) identity: Identity,
-    /// The name under which it works now, if it is down under this one.
+    /// The name under which the same computer has rejoined the cluster, if it is down under this name.
     pub(crate) renamed_to: Option<String>,
 }
 
@@ -65,22 +65,22 @@ impl KubeNode {
         }
     }
 
-    /// A machine whose Node was deleted. Kubernetes takes it for one that is off.
+    /// Represents a Kubernetes node whose Node object was deleted. Kubernetes treats it as powered off.
     pub(crate) fn deleted(name: &str) -> Self {
         Self { name: name.to_owned(), is_off: true, ..Self::default() }
     }
 
-    /// Whether its kubelet can neither start nor stop containers.
+    /// Returns whether the kubelet can neither start nor stop containers.
     pub(crate) fn is_down(&self) -> bool {
         self.is_off || self.silent_since.is_some()
     }
 
-    /// Whether a new pod can start on it, if the scheduler agrees.
+    /// Returns whether a new pod can start on this Kubernetes node, provided that the scheduler agrees.
     pub(crate) fn is_available(&self) -> bool {
         !self.is_down() && !self.is_cordoned
     }
 
-    /// Whether it is the computer of a silent Node, under a new name.
+    /// Returns whether this Kubernetes node is the same computer as the unresponsive `old`, under a new name.
     pub(crate) fn succeeds(&self, old: &Self) -> bool {
         let (own, other) = (&self.identity, &old.identity);
         let is_same_computer =
@@ -90,12 +90,13 @@ impl KubeNode {
         is_same_computer && !is_neighbour && !self.is_down()
     }
 
-    /// The load balancer of k3s opens its ports on the machines.
+    /// Returns whether this Kubernetes node runs k3s, whose load balancer opens its ports on the Kubernetes nodes.
     pub(crate) fn is_k3s(&self) -> bool {
         self.labels.get("node.kubernetes.io/instance-type").is_some_and(|kind| kind == "k3s")
     }
 
-    /// Whether the selectors of a pod allow it. The scheduler also checks taints and resources.
+    /// Returns whether a pod's node name, node selector and required affinity allow this Kubernetes node. The scheduler
+    /// also checks taints and resources.
     pub(crate) fn is_selected_by(&self, pod: &PodSpec) -> bool {
         let affinity = pod.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
         let required = affinity.and_then(|own| own.required_during_scheduling_ignored_during_execution.as_ref());
@@ -104,7 +105,7 @@ impl KubeNode {
             && required.is_none_or(|selector| self.matches(selector))
     }
 
-    /// Whether it can mount a volume with this node affinity.
+    /// Returns whether this Kubernetes node satisfies the required node affinity of a volume or a pod.
     pub(crate) fn matches(&self, selector: &NodeSelector) -> bool {
         selector.node_selector_terms.iter().any(|term| {
             let mut labels = term.match_expressions.iter().flatten();
@@ -126,7 +127,7 @@ fn allows(rule: &NodeSelectorRequirement, value: Option<&String>) -> bool {
     }
 }
 
-/// Name of the machine that the scheduler has chosen for a pod.
+/// Returns the name of the Kubernetes node on which a pod is scheduled.
 pub(crate) fn name_of(pod: &Pod) -> Option<&str> {
     pod.spec.as_ref()?.node_name.as_deref()
 }

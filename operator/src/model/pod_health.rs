@@ -1,4 +1,4 @@
-//! Whether a pod does its job, and what keeps the pod from doing it. Pure.
+//! Reads a pod's status to find out whether the pod is healthy, and if not, why. This module has no I/O.
 
 use crds::redact::{REASONS_WITHOUT_OUTPUT, container_fault};
 use crds::v1alpha1::conditions::reason;
@@ -10,29 +10,29 @@ use crate::model::labels;
 
 /// A container that has run for this long since its last restart has left its crash loop.
 const RECOVERED_AFTER: SignedDuration = SignedDuration::from_mins(1);
-/// The installer's exit code after a fault of a server: `EX_TEMPFAIL`.
+/// The installer's exit code when a git server or package index fails: `EX_TEMPFAIL`.
 const SERVER_FAULT: i32 = 75;
 
 fn condition<'a>(pod: &'a Pod, type_: &str) -> Option<&'a PodCondition> {
     pod.status.as_ref()?.conditions.iter().flatten().find(|condition| condition.type_ == type_)
 }
 
-/// Whether all containers of the pod are ready, and the pod is there to stay.
+/// Returns whether the pod is ready and is not being deleted.
 pub(crate) fn is_ready(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_none() && condition(pod, "Ready").is_some_and(|ready| ready.status == "True")
 }
 
-/// Whether the pod's machine has mounted its volumes. Only then does the pod get an address.
+/// Returns whether the pod's volumes have been mounted. A pod only receives its IP address after that.
 pub(crate) fn has_started(pod: &Pod) -> bool {
     pod.status.as_ref().is_some_and(|status| status.pod_ip.is_some())
 }
 
-/// Whether the kubelet will start no container of the pod again.
+/// Returns whether the pod has terminated, so that the kubelet will not restart any of its containers.
 pub(crate) fn has_ended(pod: &Pod) -> bool {
     matches!(pod.status.as_ref().and_then(|status| status.phase.as_deref()), Some("Failed" | "Succeeded"))
 }
 
-/// Whether the sidecar ran at the last report of the kubelet.
+/// Returns whether the sidecar was running when the kubelet last reported.
 pub(crate) fn sidecar_runs(pod: &Pod) -> bool {
     let mut containers = pod.status.iter().flat_map(|status| status.init_container_statuses.iter().flatten());
     containers.any(|container| container.name == labels::SIDECAR && container.started == Some(true))
@@ -51,28 +51,28 @@ fn source_steps(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
     all_containers(pod).filter(|one| [labels::FETCH, labels::INSTALL].contains(&&*one.name))
 }
 
-/// Whether a container of the program runs, whatever its probes say.
+/// Returns whether any of the program's containers is running, regardless of its probes.
 pub(crate) fn program_runs(pod: &Pod) -> bool {
     is_ready(pod)
         || main_containers(pod).any(|container| container.state.as_ref().is_some_and(|state| state.running.is_some()))
 }
 
-/// Whether a container of the program has started in this pod, also if it has ended since.
+/// Returns whether any of the program's containers has started in this pod, even if it has since terminated.
 pub(crate) fn program_has_run(pod: &Pod) -> bool {
     program_runs(pod) || program_has_ended(pod)
 }
 
-/// Whether a container of the program has ended at least once.
+/// Returns whether any of the program's containers has terminated at least once.
 pub(crate) fn program_has_ended(pod: &Pod) -> bool {
     main_containers(pod).any(|container| last_end(container).is_some())
 }
 
-/// The end of the last run of a container that is over.
+/// Returns the container's most recent termination.
 pub(crate) fn last_end(container: &ContainerStatus) -> Option<&ContainerStateTerminated> {
     container.state.iter().chain(&container.last_state).find_map(|state| state.terminated.as_ref())
 }
 
-/// The reason of a container whose process could not be created.
+/// The termination reason of a container whose process could not be created.
 const START_ERROR: &str = "StartError";
 
 /// The runtime's message, if the container's last start failed before any of its code ran.
@@ -83,12 +83,12 @@ pub(crate) fn start_error(container: &ContainerStatus) -> Option<&str> {
     last_end(container).filter(|end| end.reason.as_deref() == Some(START_ERROR))?.message.as_deref()
 }
 
-/// Whether the git server or a package index keeps the pod from installing its commit.
+/// Returns whether a fault of the git server or a package index prevents the pod from installing its commit.
 pub(crate) fn has_server_fault(pod: &Pod) -> bool {
     source_steps(pod).any(|step| last_end(step).is_some_and(|end| end.exit_code == SERVER_FAULT))
 }
 
-/// Why the last run of a container has failed, or why it cannot start.
+/// Returns why a container's last run failed, or why the container cannot start.
 pub(crate) fn last_failure(container: &ContainerStatus) -> Option<String> {
     match last_end(container) {
         Some(end) if end.exit_code == 0 => None,
@@ -102,7 +102,8 @@ fn duration(end: &ContainerStateTerminated) -> Option<SignedDuration> {
     Some(end.finished_at.as_ref()?.0.duration_since(end.started_at.as_ref()?.0))
 }
 
-/// Whether a container cannot start, or keeps crashing. Such a container runs for moments.
+/// Returns whether a container cannot start or keeps crashing. This includes the moments in which such a container is
+/// running.
 pub(crate) fn is_in_crash_loop(pod: &Pod, now: Timestamp) -> bool {
     let has_just_restarted = |container: &ContainerStatus| {
         let started = container.state.as_ref().and_then(|state| state.running.as_ref()?.started_at.as_ref());
@@ -113,7 +114,8 @@ pub(crate) fn is_in_crash_loop(pod: &Pod, now: Timestamp) -> bool {
     fault(pod).is_some_and(|(cause, _)| cause == reason::POD_FAILING) || main_containers(pod).any(has_just_restarted)
 }
 
-/// The pod as it would be if some of its containers did not fail. `None` if none of them does.
+/// Returns a copy of the pod in which the containers selected by `is_meant` appear healthy. `None` if all of them are
+/// already ready and have never restarted.
 pub(crate) fn without_faults_of(pod: &Pod, is_meant: impl Fn(&ContainerStatus) -> bool) -> Option<Pod> {
     let is_excused = |one: &ContainerStatus| (!one.ready || one.restart_count > 0) && is_meant(one);
     if !all_containers(pod).any(is_excused) {
@@ -130,7 +132,8 @@ pub(crate) fn without_faults_of(pod: &Pod, is_meant: impl Fn(&ContainerStatus) -
         }
     }
     if all_containers(&excused).all(|container| container.ready) {
-        // The condition has changed with each start of those containers.
+        // The time of the `Ready` condition changed with every restart of those containers, so use the program's start
+        // instead.
         let since = program_started(&excused).map(Time);
         let conditions = excused.status.as_mut()?.conditions.as_mut()?;
         let ready = conditions.iter_mut().find(|condition| condition.type_ == "Ready")?;
@@ -140,7 +143,7 @@ pub(crate) fn without_faults_of(pod: &Pod, is_meant: impl Fn(&ContainerStatus) -
     Some(excused)
 }
 
-/// Whether the kubelet fails to pull an image of the pod.
+/// Returns whether the kubelet is failing to pull any of the pod's images.
 pub(crate) fn cannot_pull(pod: &Pod) -> bool {
     all_containers(pod).any(lacks_image)
 }
@@ -150,27 +153,27 @@ pub(crate) fn lacks_image(container: &ContainerStatus) -> bool {
     matches!(reason, Some("ErrImagePull" | "ImagePullBackOff"))
 }
 
-/// Start of the youngest container of the program that runs.
+/// Returns the latest start time among the program's running containers.
 pub(crate) fn program_started(pod: &Pod) -> Option<Timestamp> {
     main_containers(pod)
         .filter_map(|container| Some(container.state.as_ref()?.running.as_ref()?.started_at.as_ref()?.0))
         .max()
 }
 
-/// Start of the last run that has ended, of the program or of its installation.
+/// Returns the start time of the most recent terminated run of the program or its installation.
 pub(crate) fn last_failed_start(pod: &Pod) -> Option<Timestamp> {
     let containers = source_steps(pod).chain(main_containers(pod));
     let ends = containers.filter_map(|container| container.last_state.as_ref()?.terminated.as_ref());
     ends.filter_map(|end| Some(end.started_at.as_ref()?.0)).max()
 }
 
-/// End of the installation of `spec.source`.
+/// Returns when the installation of `spec.source` completed successfully.
 pub(crate) fn installed(pod: &Pod) -> Option<Timestamp> {
     let end = end_of(pod, labels::INSTALL).filter(|end| end.exit_code == 0)?;
     Some(end.finished_at.as_ref()?.0)
 }
 
-/// How an init container has ended, unless it runs or waits again.
+/// Returns how an init container terminated, or `None` if it is currently running or waiting.
 pub(crate) fn end_of<'a>(pod: &'a Pod, name: &str) -> Option<&'a ContainerStateTerminated> {
     let container = pod.status.as_ref()?.init_container_statuses.iter().flatten().find(|one| one.name == name)?;
     container.state.as_ref()?.terminated.as_ref()
@@ -180,7 +183,7 @@ pub(crate) fn created(pod: &Pod) -> Option<Timestamp> {
     pod.metadata.creation_timestamp.as_ref().map(|time| time.0)
 }
 
-/// Time since which the pod has been ready, or has not been ready.
+/// Returns when the pod's readiness last changed, or else when the pod was created.
 pub(crate) fn since(pod: &Pod) -> Option<Timestamp> {
     let turned = condition(pod, "Ready").and_then(|ready| ready.last_transition_time.as_ref());
     turned.or(pod.metadata.creation_timestamp.as_ref()).map(|time| time.0)
@@ -215,7 +218,8 @@ pub(crate) fn fault(pod: &Pod) -> Option<(&'static str, String)> {
     Some((reason::POD_STARTING, message))
 }
 
-/// The state of an init container of `spec.source` that runs, or has failed again. The kubelet shows its backoff only for moments.
+/// Returns the reason and message for an init container of `spec.source` that is running or has failed. A repeated
+/// failure is detected here because the kubelet reports the backoff only briefly.
 fn installation(pod: &Pod, container: &ContainerStatus) -> Option<(&'static str, String)> {
     let (name, state) = (&container.name, container.state.as_ref()?);
     if name != labels::FETCH && name != labels::INSTALL {
@@ -240,12 +244,14 @@ fn failed_end(container: &ContainerStatus, end: &ContainerStateTerminated) -> St
     container_fault(&container.name, end.reason.as_deref().unwrap_or_default(), output)
 }
 
-/// The kubelet may give the end of the log, of which the last line says what happened.
+/// Returns the last line of a message. The kubelet may report the tail of the log, whose last line usually explains the
+/// failure.
 fn last_line(message: &str) -> &str {
     message.trim_end().lines().next_back().unwrap_or_default()
 }
 
-/// Message for a container whose command does not exist, such as flags without a program, or a whole command in one string.
+/// Returns the message for a container whose command does not exist, for example because it has flags without a
+/// program, or a whole command line in one string.
 fn bad_command(container: &ContainerStatus) -> Option<String> {
     let error = start_error(container).filter(|error| error.contains("exec: "))?;
     // The fix comes first, because notifications cut off everything after the container's output begins.
@@ -256,11 +262,11 @@ fn bad_command(container: &ContainerStatus) -> Option<String> {
     ))
 }
 
-/// Message for a container that fails to start, with the end of its output.
+/// Returns the message for a container that fails to start, including the last line of its output.
 fn failure(container: &ContainerStatus) -> Option<String> {
     let waiting = container.state.as_ref()?.waiting.as_ref()?;
     let why = waiting.reason.as_deref()?;
-    // These two are steps of every start.
+    // These two reasons are normal steps of every start.
     if matches!(why, "ContainerCreating" | "PodInitializing") {
         return None;
     }

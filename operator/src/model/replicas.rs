@@ -1,10 +1,11 @@
-//! The replicas of a node, with their volumes and machines.
+//! The replicas of a workload, with their volumes and Kubernetes nodes.
 //!
-//! A replica is a set of volumes, and for a validator a member of the group. The *active* replica runs the pod with the program, which
-//! always has the node's name. Each other one runs a standby pod.
+//! A replica is a set of volumes. A validator's replica is also a member of the Raft group. The *active* replica runs
+//! the pod with the program, which always has the workload's name. Every other replica runs a standby pod.
 //!
-//! A volume that cannot follow its replica to another machine is *left behind*: its claim gets an annotation, and the replica gets a
-//! claim of the next generation. The first claim of replica 0 has the base name, and all others end in `.REPLICA.GENERATION`.
+//! A volume that cannot follow its replica to another Kubernetes node is *left behind*: its PVC is annotated, and the
+//! replica gets a PVC of the next generation. The first PVC of replica 0 has the base name, and all other names end in
+//! `.REPLICA.GENERATION`.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use kube::ResourceExt as _;
 use crate::model::kube_node::KubeNode;
 use crate::model::labels;
 
-/// Numbers of the replicas in ascending order. The active one stays when `count` shrinks.
+/// Returns the replica numbers in ascending order. The active replica is kept when `count` shrinks.
 pub(crate) fn numbers(active: u8, count: u8) -> Vec<u8> {
     let others = (0..).filter(|number| *number != active).take(usize::from(count.saturating_sub(1)));
     let mut numbers: Vec<u8> = others.chain([active]).collect();
@@ -23,17 +24,17 @@ pub(crate) fn numbers(active: u8, count: u8) -> Vec<u8> {
     numbers
 }
 
-/// The replica whose volumes a pod mounts.
+/// Returns the number of the replica whose volumes a pod mounts.
 pub(crate) fn of_pod(pod: &Pod) -> u8 {
     pod.labels().get(labels::REPLICA).and_then(|number| number.parse().ok()).unwrap_or_default()
 }
 
-/// Name of a claim without replica and generation. The name of a node has no dot.
+/// Returns a PVC name without its replica and generation. This relies on workload names not containing dots.
 pub(crate) fn base_name(claim: &str) -> &str {
     claim.split_once('.').map_or(claim, |(base, _)| base)
 }
 
-/// Replica and generation of a claim.
+/// Returns the replica and generation of a PVC.
 fn position(claim: &PersistentVolumeClaim) -> (u8, u32) {
     let name = claim.name_any();
     let mut parts = name.split('.').skip(1);
@@ -41,7 +42,7 @@ fn position(claim: &PersistentVolumeClaim) -> (u8, u32) {
     (replica.unwrap_or_default(), parts.next().and_then(|part| part.parse().ok()).unwrap_or_default())
 }
 
-/// The machine that has mounted a claim last. `None` if none ever has, so the volume is empty.
+/// Returns the Kubernetes node that last mounted a PVC. `None` if the PVC was never mounted, so its volume is empty.
 pub(crate) fn home_of(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.annotations().get(labels::MACHINE).map(String::as_str)
 }
@@ -51,7 +52,7 @@ pub(crate) fn last_run_on(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.annotations().get(labels::LAST_RUN_ON).map(String::as_str)
 }
 
-/// Whether no program has run with a claim.
+/// Returns whether no program has ever run with a PVC.
 pub(crate) fn is_unused(claim: &PersistentVolumeClaim) -> bool {
     home_of(claim).is_none() || last_run_on(claim) == Some("")
 }
@@ -60,39 +61,40 @@ pub(crate) fn is_left_behind(claim: &PersistentVolumeClaim) -> bool {
     claim.annotations().contains_key(labels::LEFT_BEHIND)
 }
 
-/// Which machines can mount a volume.
+/// Which Kubernetes nodes can mount a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Reach {
-    /// All, or it is not known.
+    /// All Kubernetes nodes, or unknown.
     #[default]
     Any,
-    /// Some of the available ones, such as those of a zone.
+    /// Some of the available Kubernetes nodes, such as those in one zone.
     Some,
-    /// None of the available ones.
+    /// None of the available Kubernetes nodes.
     Pinned,
 }
 
-/// The volume of a replica for the sidecar, or for the program.
+/// A replica's volume, for either the sidecar or the program.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Volume {
-    /// What the name of its claim adds to the base name.
+    /// The suffix that the PVC name adds to the base name.
     pub(crate) suffix: String,
-    /// `None` until it is created.
+    /// `None` until the PVC has been created.
     pub(crate) claim: Option<PersistentVolumeClaim>,
-    /// The machine that has mounted it last.
+    /// The Kubernetes node that last mounted the volume.
     pub(crate) home: Option<KubeNode>,
-    /// The machine from which it has moved, until the program has run on the new one.
+    /// The Kubernetes node from which the volume has moved. Set until the program has run on the new one.
     pub(crate) moved_from: Option<KubeNode>,
-    /// Known only while the home is not available.
+    /// Only determined while `home` is unavailable.
     pub(crate) reach: Reach,
-    /// The claim before an unused one, if its machine is back: nothing is lost if the replica returns to it.
+    /// The PVC that was last left behind, if its Kubernetes node is back and the current PVC is still unused. The
+    /// replica can return to it without losing data.
     pub(crate) returned: Option<String>,
-    /// The claim that this one replaces, if that has data and no annotation yet.
+    /// The PVC that this one replaces, if that PVC contains data and is not yet annotated as left behind.
     pub(crate) superseded: Option<String>,
 }
 
 impl Volume {
-    /// Chooses among the claims with one base name. `mounted` is the one in the replica's pod.
+    /// Chooses a replica's PVC among those with the same base name. `mounted` is the PVC in the replica's pod.
     pub(crate) fn choose(
         replica: u8,
         claims: &[PersistentVolumeClaim],
@@ -103,7 +105,7 @@ impl Volume {
         let is_mounted = |claim: &PersistentVolumeClaim| claim.metadata.name.as_deref() == mounted;
         let is_reachable =
             |claim: &PersistentVolumeClaim| home_of(claim).is_some_and(|home| kube_node(home).is_available());
-        // If two have data, the user has removed the annotation of the one that is not mounted, and wants it back.
+        // If two PVCs contain data, the user has removed the annotation from the unmounted one in order to get it back.
         let rank = |claim: &&PersistentVolumeClaim| {
             (
                 is_reachable(claim) && !is_mounted(claim),
@@ -134,20 +136,20 @@ impl Volume {
         }
     }
 
-    /// Its home, if no pod can start there.
+    /// Returns the volume's home if no pod can start on that Kubernetes node.
     pub(crate) fn stranded_on(&self) -> Option<&KubeNode> {
         self.home.as_ref().filter(|home| !home.is_available())
     }
 }
 
-/// One replica.
+/// One replica of a workload.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Replica {
     pub(crate) number: u8,
     pub(crate) sidecar: Volume,
     /// `None` without `spec.state`.
     pub(crate) program: Option<Volume>,
-    /// Its standby pod. The active replica has one only while it is being promoted.
+    /// The replica's standby pod. The active replica only has one while it is being promoted.
     pub(crate) standby: Option<Pod>,
 }
 
@@ -160,43 +162,44 @@ impl Replica {
 /// The signing Lease of a pod that may be lost.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct LeaseState {
-    /// Name and version. `None` if the pod has no Lease.
+    /// Name and resource version of the Lease. `None` if the pod has no Lease.
     pub(crate) object: Option<(String, String)>,
     pub(crate) has_holder: bool,
-    /// Whether the operator has just taken it from its holder.
+    /// Whether the operator has just taken the Lease from its holder.
     pub(crate) is_released: bool,
-    /// Whether nobody renews it.
+    /// Whether the Lease is no longer being renewed.
     pub(crate) is_expired: bool,
 }
 
-/// The replicas of a node, and the machines around them.
+/// The replicas of a workload, and the Kubernetes nodes that they run on.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Placement {
     pub(crate) active: Replica,
     pub(crate) standbys: Vec<Replica>,
     /// Standby pods of replicas that the spec no longer asks for.
     pub(crate) surplus_pods: Vec<Pod>,
-    /// Their Services.
+    /// Names of the Services of those surplus replicas.
     pub(crate) surplus_services: Vec<String>,
-    /// All claims of the node that were left behind.
+    /// All of the workload's PVCs that were left behind.
     pub(crate) left_behind: Vec<PersistentVolumeClaim>,
-    /// The machines of the node's pods.
+    /// The Kubernetes nodes of the workload's pods.
     pub(crate) kube_nodes: Vec<KubeNode>,
-    /// Whether a machine is available that has no pod of the node. Known only while a machine of the node is not available.
+    /// Whether there is an available Kubernetes node without a pod of this workload. Only determined while one of the
+    /// workload's Kubernetes nodes is unavailable.
     pub(crate) has_spare_kube_node: bool,
     /// Read only while the active pod may be lost.
     pub(crate) lease: Option<LeaseState>,
 }
 
 impl Placement {
-    /// Interval in which the Lease of a pod is read while the pod may be lost.
+    /// How often the Lease is read while its pod may be lost.
     pub(crate) const LEASE_RECHECK: Duration = Duration::from_secs(2);
 
     pub(crate) fn replicas(&self) -> impl Iterator<Item = &Replica> {
         [&self.active].into_iter().chain(&self.standbys)
     }
 
-    /// `None` if the pod has not been scheduled.
+    /// Returns the pod's Kubernetes node, or `None` if the pod has not been scheduled.
     pub(crate) fn kube_node_of(&self, pod: &Pod) -> Option<&KubeNode> {
         let name = super::kube_node::name_of(pod)?;
         self.kube_nodes.iter().find(|kube_node| kube_node.name == name)

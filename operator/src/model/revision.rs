@@ -1,7 +1,7 @@
-//! What tells one pod of a node from another.
+//! Identifies the revision of a workload's pod.
 //!
-//! The hashes cover what users ask for, and not what the operator makes of it. So an upgrade of the operator leaves the running pods as
-//! they are, and only the next pod of a node is made in the new way.
+//! The hashes cover what the user asks for, not the pod that the operator generates from it. Upgrading the operator
+//! therefore leaves running pods unchanged, and only a workload's next pod is generated in the new way.
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
@@ -11,12 +11,12 @@ use crate::model::labels;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Revision {
-    /// Hash of the node's own spec, and of the images of `spec.updates`.
+    /// Hash of the workload's own spec and of the images from `spec.updates`.
     pub(crate) spec_hash: String,
     pub(crate) shared: SharedRevision,
 }
 
-/// What a pod has in common with the pods of other nodes.
+/// The part of a revision that a pod shares with the pods of other workloads.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub(crate) struct SharedRevision {
     /// Hash of the settings from the Network and the operator.
@@ -25,7 +25,7 @@ pub(crate) struct SharedRevision {
     pub(crate) sidecar: String,
 }
 
-/// A revision whose pod the API server does not accept.
+/// A revision whose pod the API server has rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Refusal {
     pub(crate) revision: Revision,
@@ -46,7 +46,7 @@ impl Revision {
         }
     }
 
-    /// Whether the two differ in more than the sidecar's image.
+    /// Returns whether the two revisions differ in more than the sidecar image.
     pub(crate) fn needs_new_pod(&self, next: &Self) -> bool {
         self.spec_hash != next.spec_hash || self.shared.settings_hash != next.shared.settings_hash
     }
@@ -58,7 +58,7 @@ impl SharedRevision {
         [&*self.settings_hash, &*self.sidecar].into_iter().filter(|part| !part.is_empty())
     }
 
-    /// The parts that an earlier revision lacks.
+    /// Returns the parts that are not in the `earlier` revision.
     pub(crate) fn changes_since<'a>(&'a self, earlier: Option<&'a Self>) -> impl Iterator<Item = &'a str> {
         self.parts().filter(move |part| !earlier.into_iter().flat_map(Self::parts).any(|known| known == *part))
     }

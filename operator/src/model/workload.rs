@@ -1,4 +1,4 @@
-//! Validators and Miners as one thing, so that everything behind the API types is written once.
+//! A common representation of Validators and Miners, so that the rest of the operator can treat both alike.
 
 use std::fmt;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use sidecar_util::{Hotkey, MemberId};
 
 use crate::model::labels;
 
-/// Which of the two kinds a node is.
+/// Whether a workload is a Validator or a Miner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Kind {
     Validator,
@@ -26,7 +26,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// As labels, names and the sidecar's command line spell it.
+    /// Returns the lower-case form used in labels, object names and the sidecar's command line.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Validator => "validator",
@@ -38,7 +38,7 @@ impl Kind {
         [Self::Validator, Self::Miner].into_iter().find(|kind| kind.as_str() == word)
     }
 
-    /// As Kubernetes spells it.
+    /// Returns the Kubernetes resource kind.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Validator => "Validator",
@@ -47,7 +47,7 @@ impl Kind {
     }
 }
 
-/// Identity of a node in the cluster.
+/// Identifies a workload in the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct WorkloadKey {
     pub(crate) kind: Kind,
@@ -56,23 +56,24 @@ pub(crate) struct WorkloadKey {
 }
 
 impl WorkloadKey {
-    /// The node that a reservation names.
+    /// Returns the key of the workload that holds a reservation.
     pub(crate) fn of_holder(holder: &ReservationHolder) -> Self {
         let kind = if holder.kind == Kind::Miner.name() { Kind::Miner } else { Kind::Validator };
         Self { kind, namespace: holder.namespace.clone(), name: holder.name.clone() }
     }
 
-    /// Name of the node's pod, Services and ServiceAccount. A Validator and a Miner may share a name.
+    /// Returns the name of the workload's pod, Services and ServiceAccount. It includes the kind, because a Validator
+    /// and a Miner may have the same name.
     pub(crate) fn object_name(&self) -> String {
         format!("{}-{}", self.kind.as_str(), self.name)
     }
 
-    /// Name of the volume claim of the node's first hotkey.
+    /// Returns the name of the PVC for the workload's first hotkey.
     pub(crate) fn claim_name(&self) -> String {
         format!("state-{}", self.object_name())
     }
 
-    /// `namespace/name`, as people refer to it.
+    /// Returns `namespace/name`, the form shown to users.
     pub(crate) fn path(&self) -> String {
         format!("{}/{}", self.namespace, self.name)
     }
@@ -84,7 +85,7 @@ impl fmt::Display for WorkloadKey {
     }
 }
 
-/// What both specs say.
+/// The spec of a Validator or a Miner, in a common form.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct WorkloadSpec {
     pub(crate) network: String,
@@ -136,7 +137,7 @@ impl WorkloadSpec {
         self.wallet.as_ref().map(|wallet| wallet.mode)
     }
 
-    /// `None` unless there is a state, and a standby to copy it to.
+    /// Returns the checkpoint settings, or `None` unless the spec has `state` and a standby to copy it to.
     pub(crate) fn checkpoint(&self) -> Option<CheckpointSpec> {
         self.state.as_ref().filter(|_| self.replicas > 1).map(|state| state.checkpoint.unwrap_or_default())
     }
@@ -146,13 +147,14 @@ impl WorkloadSpec {
         self.state.as_ref().map_or(&[], |state| &state.exclude)
     }
 
-    /// Names of the containers that get the socket, the wallet and the state: those that the spec names, or else the first one.
+    /// Returns the names of the containers that mount the socket, the wallet and the state: those in
+    /// `sidecar.containers`, or else the first container.
     pub(crate) fn programs(&self, template: &PodSpec) -> Vec<String> {
         let first = || template.containers.iter().take(1).map(|container| container.name.clone()).collect();
         self.sidecar.containers.clone().unwrap_or_else(first)
     }
 
-    /// Whether a container of the template runs beside the program, as a database or a log shipper does.
+    /// Returns whether a container of the template runs alongside the program, such as a database or a log shipper.
     pub(crate) fn is_side_container(&self, name: &str) -> bool {
         let template = self.template.spec.read();
         let native = template.init_containers.iter().flatten().filter(|one| one.restart_policy.is_some());
@@ -160,7 +162,8 @@ impl WorkloadSpec {
         runs && !self.programs(&template).iter().any(|program| program == name)
     }
 
-    /// All keys and passwords. The hotkey file is the first one, if the hotkey is in the cluster.
+    /// Returns the files for all keys and passwords. The hotkey file comes first, if the hotkey is stored in the
+    /// cluster.
     pub(crate) fn key_files(&self) -> Vec<File> {
         let secret = |field, secret: &str, key: &str, name| File {
             field,
@@ -188,7 +191,7 @@ impl WorkloadSpec {
         files
     }
 
-    /// All files of the user that the sidecar mounts from a `ConfigMap`.
+    /// Returns the user's files that the sidecar mounts from a `ConfigMap`.
     pub(crate) fn config_files(&self, network: &Network) -> Vec<File> {
         let file = |field, reference: &KeyRef, name: &'static str| File {
             field,
@@ -221,25 +224,25 @@ pub(crate) struct Workload {
     pub(crate) is_in_first_start: bool,
     pub(crate) spec: WorkloadSpec,
     pub(crate) status: WorkloadStatus,
-    /// For events.
+    /// The object that Kubernetes events refer to.
     pub(crate) reference: ObjectReference,
-    /// For what the node owns.
+    /// The owner reference for objects that the workload owns.
     pub(crate) owner: OwnerReference,
 }
 
 impl Workload {
-    /// Whether this is a miner whose axon peers can reach.
+    /// Returns whether this is a miner whose axon is exposed to peers.
     pub(crate) fn serves_axon(&self) -> bool {
         self.key.kind == Kind::Miner && self.spec.axon.exposure != crds::v1alpha1::AxonExposure::None
     }
 
-    /// The hotkey that the status names.
+    /// Returns the hotkey that is recorded in the status.
     pub(crate) fn recorded_hotkey(&self) -> Option<Hotkey> {
         self.status.hotkey.as_ref()?.parse().ok()
     }
 }
 
-/// The API types that are nodes.
+/// The API types that are workloads: Validator and Miner.
 pub(crate) trait WorkloadResource:
     Resource<DynamicType = (), Scope = NamespaceResourceScope>
     + Clone
@@ -253,7 +256,7 @@ pub(crate) trait WorkloadResource:
     /// Which kind this type is.
     const KIND: Kind;
 
-    /// What the spec says.
+    /// Returns the spec in the form that is common to both kinds.
     fn workload_spec(&self) -> WorkloadSpec;
 
     /// The status, if one was written.
@@ -267,13 +270,13 @@ pub(crate) trait WorkloadResource:
         WorkloadKey { kind: Self::KIND, namespace: self.namespace().unwrap_or_default(), name: self.name_any() }
     }
 
-    /// The replica that runs the program, if one is on record.
+    /// Returns the replica that runs the program, if one is recorded.
     fn active_replica(&self) -> Option<u8> {
         let number = self.annotations().get(labels::ACTIVE_REPLICA)?.parse().ok();
         number.filter(|number| Self::KIND == Kind::Validator && *number <= MemberId::REPLICA_MAX)
     }
 
-    /// Everything a reconcile wants to know of the object itself.
+    /// Extracts everything that a reconcile needs from the object itself.
     fn to_object(&self) -> Workload {
         Workload {
             key: self.key(),

@@ -1,11 +1,16 @@
-//! Lets one node, the *canary*, try a change before the others get it. Its failure holds them back. Pure.
+//! Lets one workload, the *canary*, try a change before the others receive it. If the canary fails, the others are held
+//! back. This module has no I/O.
 //!
-//! | [`Change`] | scope | the canary | a failure holds back |
-//! |---|---|---|---|
-//! | Settings, or the sidecar's image | The cluster, because most Networks have one validator | The first node that works | All other nodes, until one has proven the change. For a validator that sets weights, only weights are a proof |
-//! | An edit or a release of miners | Their Network | The miner with the fewest failures, so one broken machine blocks no release | All miners, until it has worked on more of them than it has failed on |
+//! There are two kinds of [`Change`]:
 //!
-//! A miner that does not serve has nothing to lose: it changes at once, and its result holds nobody back.
+//! - **Shared settings or the sidecar image.** The scope is the whole cluster, because most Networks have only one
+//!   validator. The canary is the first working workload. A failure holds back all other workloads until one of them
+//!   has proven the change. A validator that sets weights accepts only weights as proof.
+//! - **An edit or a release of miners.** The scope is their Network. The canary is the miner with the fewest failures,
+//!   so that one broken Kubernetes node does not block a release. A failure holds back all miners until the change has
+//!   worked on more of them than it has failed on.
+//!
+//! A miner that is not serving has nothing to lose: it changes immediately, and its result does not hold back others.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -19,51 +24,52 @@ use crate::model::workload::{Kind, WorkloadKey};
 use crate::rollout::decide::{DisruptionReason, DisruptionRequest, PodState, Policy, WaitReason};
 use crate::rollout::disruptions::{EFFECT_MAX, Report};
 
-/// A node that does not work now would blame the change. It leaves the first try to the others for this long.
+/// How long a workload that is not working leaves the first try to the others. Its own failure would be blamed on the
+/// change.
 const UNFIT_WAIT: Duration = Duration::from_mins(5);
-/// A node counts as the canary for this long after its permission, even if it has no pod to go back to.
+/// How long a workload counts as the canary after its request was granted, even if it has no pod to roll back to.
 const PERMISSION_MAX: Duration = Duration::from_mins(15);
 const FIX_SHARED: &str = "correct the Network or the sidecar's image";
 const FIX_OF_MINERS: &str = "correct it, wait for the retry, or delete this pod to apply it anyway";
 
-/// What the pod of a node does now.
+/// The current health of a workload's pod.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Health {
     #[default]
     Down,
-    /// It is ready, but is not known to do its job.
+    /// The pod is ready, but is not known to be setting weights or serving.
     Idle,
     Works,
 }
 
-/// A node and its shared revisions.
+/// The state of a workload that the choice of a canary is based on.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct CanaryState {
-    /// That of the pod.
+    /// The shared revision of the current pod.
     pub(crate) running: SharedRevision,
-    /// That of the last working pod, and how it has shown that it works.
+    /// The shared revision of the last working pod, and the proof that this pod gave.
     pub(crate) proven: Option<(SharedRevision, Proof)>,
-    /// The last one that the node could not run.
+    /// The last shared revision that failed on this workload.
     pub(crate) failed: Option<SharedRevision>,
-    /// What a changed pod of the node must show.
+    /// The proof that a changed pod of this workload must give.
     pub(crate) required: Proof,
-    /// Whether a trial can end: the operator reads the chain, and the node is not paused.
+    /// Whether a trial can reach a result: the operator can read the chain, and the workload is not paused.
     pub(crate) is_judged: bool,
     pub(crate) health: Health,
     pub(crate) changes: MinerChanges,
 }
 
-/// The changes of a miner, by their ids.
+/// A miner's edits and releases, identified by their ids.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct MinerChanges {
     pub(crate) wanted: Option<Wanted>,
-    /// Those that are rolled back.
+    /// The changes that are rolled back.
     pub(crate) failed: Vec<String>,
-    /// The one that has led to its working pod.
+    /// The change that produced the miner's working pod.
     pub(crate) proven: Option<String>,
     /// Whether the user has asked for the change with `update`.
     pub(crate) is_urgent: bool,
-    /// Whether its trial has no deadline now, as without a registration.
+    /// Whether the miner's trial currently has no deadline, for example because the hotkey is not registered.
     pub(crate) is_hindered: bool,
 }
 
@@ -75,39 +81,39 @@ pub(crate) struct Wanted {
     pub(crate) is_on_trial: bool,
 }
 
-/// A node, as the choice of a canary sees it.
+/// A workload that takes part in the choice of a canary.
 pub(crate) struct Participant<'a> {
     pub(crate) key: &'a WorkloadKey,
     pub(crate) report: &'a Report,
     pub(crate) canary_state: &'a CanaryState,
     pub(crate) request: Option<&'a DisruptionRequest>,
-    /// Its last request that was granted, with the time of the decision.
+    /// The last request that was granted, with the time of the decision.
     pub(crate) granted: Option<&'a DisruptionRequest>,
-    /// The change that a miner has got while it did not serve.
+    /// A change that the miner received while it was not serving. Its result does not hold back other miners.
     pub(crate) excused: Option<&'a str>,
 }
 
 impl Participant<'_> {
-    /// Whether it is a miner that serves, and asks for a change of its own.
+    /// Returns whether this is a serving miner that is waiting to apply an edit or a release.
     fn is_waiting_miner(&self) -> bool {
         let asks = self.request.is_some_and(|request| request.reason.is_own_change());
         self.key.kind == Kind::Miner && asks && !self.report.is_idle
     }
 }
 
-/// Whether all nodes of a scope have reported since the operator started.
+/// Whether all workloads in each scope have reported since the operator started.
 #[derive(Clone, Copy)]
 pub(crate) struct Known {
     pub(crate) cluster: bool,
     pub(crate) network: bool,
 }
 
-/// A change in its scope.
+/// A change, together with the scope in which its results count.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Change<'a> {
     /// One of the two parts of a shared revision.
     Part(&'a str),
-    /// Both together, which can fail although each of them is proven.
+    /// Both parts together. The combination can fail even if each part is proven.
     Whole(&'a SharedRevision),
     OfMiners {
         network: &'a str,
@@ -119,15 +125,15 @@ enum Change<'a> {
 struct Results<'a> {
     proofs: usize,
     best_proof: Option<Proof>,
-    /// Only the first of them retries a shared change.
+    /// The workloads on which the change failed. Only the first of them retries a shared change.
     failed_on: BTreeSet<&'a WorkloadKey>,
-    /// The nodes that try it, and what each must show.
+    /// The workloads that are trying the change, with the proof that each must give.
     canaries: Vec<(&'a WorkloadKey, Proof)>,
-    /// The miners that wait for it, the best one first: without a hindrance, and with the fewest failures.
+    /// The miners that are waiting for the change, with the best canary first: no hindrance, then the fewest failures.
     waiting: BTreeSet<(bool, u32, &'a WorkloadKey)>,
 }
 
-/// What the nodes know of each change.
+/// The results of each change across all workloads.
 pub(crate) struct Canaries<'a> {
     results: HashMap<Change<'a>, Results<'a>>,
     now: Timestamp,
@@ -190,7 +196,7 @@ impl<'a> Canaries<'a> {
             self.of(Change::OfMiners { network, id }).failed_on.insert(workload.key);
         }
         let Some(Wanted { id, failures, is_on_trial }) = &changes.wanted else { return };
-        // The pod does not show a permission at once.
+        // A granted request takes a moment to become visible in the pod.
         let is_allowed = workload.granted.is_some_and(|granted| self.now < granted.since + EFFECT_MAX);
         let results = self.of(Change::OfMiners { network, id });
         if workload.is_waiting_miner() {
@@ -200,7 +206,7 @@ impl<'a> Canaries<'a> {
         }
     }
 
-    /// The shared changes that a new pod may have, if it must show this proof.
+    /// Returns the shared changes that are proven well enough for a new pod that must give the `required` proof.
     pub(crate) fn cleared_for(&self, required: Proof) -> BTreeSet<String> {
         let proven = self.results.iter().filter(|(_, results)| results.best_proof >= Some(needed(required)));
         proven
@@ -208,7 +214,7 @@ impl<'a> Canaries<'a> {
             .collect()
     }
 
-    /// What speaks against the request of a node.
+    /// Returns why a workload's request must wait for a canary, or `None` if it does not have to.
     pub(crate) fn wait_reason(&self, workload: &Participant<'a>, known: Known) -> Option<WaitReason> {
         let (request, canary_state) = (workload.request?, workload.canary_state);
         let mut changes = Vec::new();
@@ -237,7 +243,7 @@ impl<'a> Canaries<'a> {
             let (holds, fix) = match change {
                 Change::Whole(_) => (true, FIX_SHARED),
                 Change::Part(_) => (!is_proven, FIX_SHARED),
-                // The first miner may have passed only because nobody asked it.
+                // One success is not enough, because the first miner may have passed without receiving any requests.
                 Change::OfMiners { .. } => (results.failed_on.len() >= results.proofs, FIX_OF_MINERS),
             };
             if holds
@@ -271,14 +277,15 @@ impl<'a> Canaries<'a> {
 }
 
 impl<'a> Results<'a> {
-    /// Another node whose trial can bring the needed proof, or else the next miner.
+    /// Returns the workload that goes first: another canary whose trial can give the needed proof, or else the next
+    /// waiting miner.
     fn first(&self, own: &WorkloadKey, needed: Proof) -> Option<&'a WorkloadKey> {
         let useful = self.canaries.iter().filter(|(key, proof)| *key != own && (self.proofs == 0 || *proof >= needed));
         useful.map(|(key, _)| *key).min().or(self.waiting.first().map(|(.., key)| *key))
     }
 }
 
-/// An axon says no more about a sidecar than a ready pod does.
+/// Returns the proof that a canary must give. A responding axon says no more about a sidecar than readiness does.
 fn needed(required: Proof) -> Proof {
     if required == Proof::Weights { Proof::Weights } else { Proof::Ready }
 }

@@ -1,9 +1,10 @@
-//! Decides which nodes of a Network can be disrupted now. This module has no I/O.
+//! Decides which workloads of a Network can be disrupted now. This module has no I/O.
 //!
-//! All planned disruptions need a decision: edits, changes of the Network, new sidecar images, suspensions and
-//! deletions. Validators restart one at a time, from the least to the most important, and the group keeps
-//! its majority. Other nodes can delay a user's change of a single validator for [`Policy::max_delay`] at most. Miners that serve
-//! wait for each other until they serve again. Crashes and evictions need no decision, but the other nodes wait until they are over.
+//! Every planned disruption needs a decision: edits, Network changes, new sidecar images, suspensions and deletions.
+//! Validators restart one at a time, from the least to the most important, so that the Raft group keeps its quorum.
+//! Other workloads can delay a user's change to a single validator by at most [`Policy::max_delay`]. A serving miner
+//! waits until restarted miners are serving again. Crashes and evictions do not need a decision, but the other
+//! workloads wait until they are over.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,19 +20,19 @@ use crate::model::workload::{Kind, WorkloadKey};
 /// The limits of [`decide`].
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Policy {
-    /// Part of the miners that may be down at the same time, in percent. One is always allowed.
+    /// Percentage of the miners that may be down at the same time. At least one miner is always allowed.
     pub(crate) miners_at_once: usize,
-    /// Number of miners that may be down at the same time, instead of `miners_at_once`.
+    /// Number of miners that may be down at the same time. Overrides `miners_at_once`.
     pub(crate) miners_max: Option<usize>,
     /// Whether [`DisruptionReason::Upgrade`] waits for the user.
     pub(crate) paused: bool,
-    /// A validator must have been ready for this long before the next one follows.
+    /// How long a validator must have been ready before the next one restarts.
     pub(crate) settle: Duration,
-    /// A change that a user made to a node itself waits for other nodes for this long at most.
+    /// The longest time that a user's change to a workload itself waits for other workloads.
     pub(crate) max_delay: Duration,
-    /// A validator that is down, or behind, delays the others for this long at most.
+    /// The longest time that a workload that is down, or a validator that lags behind, delays the others.
     pub(crate) stuck: Duration,
-    /// The same for a miner that has served until its change. It may load large models.
+    /// Replaces `stuck` for a miner that was serving until its change, because it may be loading large models.
     pub(crate) loading_max: Duration,
 }
 
@@ -43,7 +44,7 @@ impl Policy {
         settle: Duration::from_secs(10),
         max_delay: Duration::from_mins(1),
         stuck: Duration::from_mins(5),
-        // A trial gives it 15 minutes.
+        // Longer than the 15 minutes that a trial allows.
         loading_max: Duration::from_mins(20),
     };
 
@@ -54,47 +55,47 @@ impl Policy {
     }
 }
 
-/// Why a node is to be disrupted. Within a rank, the first of these go first.
+/// Why a workload needs to be disrupted. Among workloads with the same readiness and vote, earlier variants go first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum DisruptionReason {
-    /// The node is deleted.
+    /// The workload is being deleted.
     Delete,
     /// `spec.suspend` is true.
     Suspend,
-    /// The sidecar cannot sign until the node has another pod.
+    /// The sidecar cannot sign until the pod is replaced.
     Repair,
-    /// The pod does not work, and the last working one returns.
+    /// The pod does not work, and is rolled back to the last working pod.
     Rollback,
-    /// The rollback has not helped, and the newest revision returns.
+    /// The rollback did not help, so the newest revision is restored.
     Return,
-    /// A commit has crashed with the old packages, and is tried without them.
+    /// A git commit crashed with the old packages, and is retried without them.
     Reinstall,
-    /// The node has set no weights, or has not served, for too long.
+    /// The workload has not set weights, or has not served requests, for too long.
     Stalled,
-    /// The hotkey of a miner was registered after the start of its program.
+    /// A miner's hotkey was registered after its program started.
     Registered,
-    /// The node gets another hotkey. In the group, one member leaves and another one joins.
+    /// The workload's hotkey changes. In the Raft group, one member leaves and another joins.
     Hotkey,
-    /// The spec of the node itself has changed.
+    /// The workload's own spec has changed.
     Edit,
-    /// `spec.updates` has a release.
+    /// `spec.updates` has found a new release.
     Release,
-    /// The program moves to other volumes, or a standby follows a change of the active pod.
+    /// The program switches to another replica's volumes, or a standby is updated to match the active pod.
     Replica,
-    /// The user has asked for a restart. To skip the wait, the user deletes the pod.
+    /// The user has requested a restart. The user can skip the wait by deleting the pod.
     Restart,
-    /// Settings that the node shares with others have changed, or the operator has another sidecar for it.
+    /// Settings that the workload shares with others have changed, or the operator has a new sidecar image for it.
     Upgrade,
 }
 
 impl DisruptionReason {
-    /// Whether the other nodes can only delay it for [`Policy::max_delay`]: the user has changed this very node, or
-    /// the node does not do its job.
+    /// Returns whether other workloads can delay the disruption by at most [`Policy::max_delay`]. This applies if the
+    /// user has changed this particular workload, or if the workload is not working.
     fn has_max_delay(self, kind: Kind) -> bool {
         self != Self::Restart && !self.can_wait_for_long(kind)
     }
 
-    /// Whether it waits for the trial of another node.
+    /// Returns whether the disruption may have to wait for another workload's trial.
     pub(crate) fn can_wait_for_long(self, kind: Kind) -> bool {
         self == Self::Upgrade || (kind == Kind::Miner && self.is_own_change())
     }
@@ -103,43 +104,43 @@ impl DisruptionReason {
         matches!(self, Self::Edit | Self::Release)
     }
 
-    /// Whether the pod's log may explain a problem.
+    /// Returns whether the disruption follows a problem that the pod's log may explain.
     pub(crate) fn follows_a_fault(self) -> bool {
         matches!(self, Self::Rollback | Self::Return | Self::Reinstall | Self::Stalled | Self::Restart)
     }
 
-    /// Whether the node is not meant to come back.
+    /// Returns whether the pod is stopped without a replacement.
     fn stops_workload(self) -> bool {
         matches!(self, Self::Delete | Self::Suspend)
     }
 
-    /// Whether the validator gives up its vote for good.
+    /// Returns whether the validator permanently gives up its vote.
     fn leaves_group(self) -> bool {
         matches!(self, Self::Delete | Self::Hotkey)
     }
 }
 
-/// A node's request to be disrupted.
+/// A workload's request to be disrupted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct DisruptionRequest {
     pub(crate) reason: DisruptionReason,
-    /// What the node will share with others after an [`DisruptionReason::Upgrade`].
+    /// The shared revision that the workload will have after a [`DisruptionReason::Upgrade`].
     pub(crate) revision: SharedRevision,
     pub(crate) since: Timestamp,
 }
 
-/// The pod of a node.
+/// The state of a workload's pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PodState {
-    /// A miner also serves.
+    /// The pod is ready. A miner must also be serving.
     Ready,
-    /// Starting, failing, terminating or absent, although the node should have a pod.
+    /// The pod is starting, failing, terminating or absent, although the workload should have one.
     Down,
     /// There is no pod, and none is expected.
     Unwanted,
 }
 
-/// The node in the Raft group. Within an order, the first of these go first.
+/// A workload's role in the Raft group. Among workloads with the same readiness, earlier variants go first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Vote {
     Outside,
@@ -148,27 +149,27 @@ pub(crate) enum Vote {
     Leader,
 }
 
-/// The state of a node that rollout decisions use.
+/// The state of a workload that rollout decisions are based on.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct WorkloadView {
     pub(crate) key: WorkloadKey,
     pub(crate) request: Option<DisruptionRequest>,
     pub(crate) pod: PodState,
-    /// Time since which `pod` is as it is.
+    /// When `pod` last changed.
     pub(crate) since: Timestamp,
-    /// Whether it is a miner that is known not to serve.
+    /// Whether this is a miner that is known not to be serving.
     pub(crate) is_idle: bool,
-    /// Whether it is a miner that has served until its last disruption, and is not back yet.
+    /// Whether this is a miner that was serving until its last disruption, and has not recovered yet.
     pub(crate) is_changing: bool,
     pub(crate) vote: Vote,
-    /// Whether the sidecar responds, follows the leader and has the log.
+    /// Whether the sidecar responds, follows the current leader and has caught up with the Raft log.
     pub(crate) caught_up: bool,
-    /// Number of its standbys that are ready and vote.
+    /// Number of the validator's standbys that are ready and are voters.
     pub(crate) standby_votes: usize,
     /// Whether the group lets this validator restart now. `None` unless its voters have several owners.
     pub(crate) has_turn: Option<bool>,
     pub(crate) stake: Tao,
-    /// Why the request must wait for a node of any Network.
+    /// Why the request must wait for a canary, which can belong to any Network.
     pub(crate) canary: Option<WaitReason>,
 }
 
@@ -181,7 +182,8 @@ impl WorkloadView {
 /// The Raft group of the Network's validators.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Group {
-    /// Whether every validator's sidecar was polled: right after a start of the operator they were not.
+    /// Whether all workloads have reported and every validator's sidecar has been polled. This is false just after the
+    /// operator starts.
     pub(crate) known: bool,
     /// Whether there is a leader.
     pub(crate) led: bool,
@@ -191,14 +193,14 @@ pub(crate) struct Group {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Decision {
-    /// The node may be disrupted now.
+    /// The workload may be disrupted now.
     Go,
-    /// Another time, for a reason that a condition shows.
+    /// The workload must wait. The reason and message are shown in a condition.
     Wait { reason: &'static str, message: String },
 }
 
-/// Decides about every node that has a [`DisruptionRequest`]. The decisions are consistent: all nodes with
-/// [`Decision::Go`] can be disrupted at the same time.
+/// Returns a decision for every workload that has a [`DisruptionRequest`]. The decisions are consistent: all workloads
+/// with [`Decision::Go`] can be disrupted at the same time.
 pub(crate) fn decide(
     policy: &Policy,
     group: Group,
@@ -224,7 +226,7 @@ pub(crate) fn decide(
     decisions
 }
 
-/// One call of [`decide`], with the nodes that may go so far.
+/// The state of one call of [`decide`]. `going` contains the workloads that have been allowed so far.
 struct Round<'a> {
     policy: &'a Policy,
     group: Group,
@@ -233,11 +235,11 @@ struct Round<'a> {
     going: Vec<&'a WorkloadView>,
 }
 
-/// Reason and message.
+/// The reason and message of a condition that explains a wait.
 pub(crate) type WaitReason = (&'static str, String);
 
 impl Round<'_> {
-    /// What speaks against disrupting a node now.
+    /// Returns why a workload must wait, or `None` if it can be disrupted now.
     fn wait_reason(&self, workload: &WorkloadView, request: &DisruptionRequest) -> Option<WaitReason> {
         if self.policy.paused && request.reason == DisruptionReason::Upgrade {
             let message = "the Network has spec.rollout.paused: set it to false to continue the rollout";
@@ -254,7 +256,7 @@ impl Round<'_> {
         }
         let majority = || self.quorum_at_risk(workload, request);
         if workload.pod != PodState::Ready || request.reason.stops_workload() {
-            // There is nothing to disrupt but a vote: a sidecar can vote while the user's container fails.
+            // Only the vote is at stake here: a sidecar can vote even while the user's container is failing.
             return majority().or_else(|| self.not_its_turn(workload, request));
         }
         self.other_disrupted(workload)
@@ -303,7 +305,8 @@ impl Round<'_> {
         ))
     }
 
-    /// Each hand-over costs the group a moment, so the leader goes when no other one is left to go.
+    /// Makes the leader wait until the other voters have restarted, because each leadership transfer briefly interrupts
+    /// the group.
     fn leader_too_early(&self, workload: &WorkloadView, request: &DisruptionRequest) -> Option<WaitReason> {
         if workload.vote != Vote::Leader || request.reason != DisruptionReason::Upgrade {
             return None;
@@ -329,13 +332,14 @@ impl Round<'_> {
             return (self.age(request.since) < self.policy.stuck).then(|| (reason::QUORUM_AT_RISK, message.to_owned()));
         }
         if request.reason.leaves_group() {
-            // The others may need its vote until the leader has removed it, and a leader has to hand over first.
+            // The others may need this vote until the leader has removed the member, and a leader must first transfer
+            // its leadership.
             let message = "the pod keeps running until the other validators have removed this one from their group";
             let is_member = self.group.led && workload.vote != Vote::Outside;
             return is_member.then(|| (reason::LEAVING_GROUP, message.to_owned()));
         }
-        // Without a leader there is nothing to lose, and with one or two voters each disruption stops the group.
-        // The voters of other owners are not among the nodes, so the group itself counts them.
+        // Without a leader there is no quorum to lose, and with one or two voters every disruption stops the group.
+        // Voters of other owners are not among the workloads, so in that case the group checks its own quorum.
         if !self.is_needed(workload) || workload.has_turn.is_some() {
             return None;
         }
@@ -353,7 +357,8 @@ impl Round<'_> {
         workload.votes() && workload.caught_up && self.group.led && self.group.voters >= 3
     }
 
-    /// This objection comes last, so that a validator does not keep the turn while it waits for something else.
+    /// Makes a validator wait for its turn in a group with several owners. This is checked last, so that a validator
+    /// does not hold the turn while it waits for something else.
     fn not_its_turn(&self, workload: &WorkloadView, request: &DisruptionRequest) -> Option<WaitReason> {
         let waits = workload.has_turn == Some(false) && self.is_needed(workload) && !request.reason.leaves_group();
         let message = "the voters of all owners restart one after the other, and this validator waits for its turn";
@@ -371,18 +376,20 @@ impl Round<'_> {
     }
 }
 
-/// What evictions need to know of a validator.
+/// The state of a validator that eviction budgets are based on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Evictable {
     pub(crate) namespace: String,
     /// Whether the sidecar responds.
     pub(crate) up: bool,
-    /// Whether the machine is being emptied.
+    /// Whether the validator's Kubernetes node is being drained.
     pub(crate) leaving: bool,
 }
 
-/// Number of validators that evictions must leave running, by namespace. One validator of the whole Network can be evicted: a
-/// budget covers one namespace, so the others allow none. A validator that is down is the one.
+/// Returns how many validators evictions must leave running in each namespace.
+///
+/// Only one validator of the whole Network may be evicted. A disruption budget covers a single namespace, so the
+/// budgets of the other namespaces allow no evictions. A validator that is already down counts as that one validator.
 pub(crate) fn budgets(validators: &[Evictable]) -> BTreeMap<String, u32> {
     let mut budgets = BTreeMap::new();
     for validator in validators {

@@ -1,8 +1,8 @@
-//! Collects the state and the disruption request of every node. [`decide`] sees all nodes of a Network together, under
-//! one lock, so that two reconciles never take down two pods that need each other.
+//! Collects the state and the disruption request of every workload. [`decide`] sees all workloads of a Network
+//! together, under one lock, so that concurrent reconciles never stop two pods that depend on each other.
 //!
-//! Nothing is stored. After a start of the operator every node reports again, and until then no working validator is
-//! disrupted.
+//! The state is only kept in memory. After the operator starts, every workload reports again, and no working validator
+//! is disrupted until then.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
@@ -26,28 +26,30 @@ use crate::rollout::decide::{
     decide,
 };
 
-/// A member whose log is behind by fewer entries has caught up: sidecars are polled one after the other.
+/// A member that is at most this many log entries behind counts as caught up. Some lag is expected, because sidecars
+/// are polled one after another.
 const LAG_MAX: u64 = 1000;
-/// Requeue delay of a waiting node. It is longer if many nodes wait. A permission wakes the node immediately.
+/// Requeue delay of a waiting workload, which grows with the number of waiting workloads. A workload is woken earlier
+/// if another waiting workload's reconcile finds that it may go.
 const RECHECK: Duration = Duration::from_secs(5);
 const RECHECK_PER_WORKLOAD: Duration = Duration::from_millis(20);
 
-/// A disruption shows in the pod after this time at the latest.
+/// The longest time until a granted disruption is visible in the pod.
 pub(super) const EFFECT_MAX: Duration = Duration::from_secs(30);
 
-/// What a node reports in each reconcile.
+/// What a workload reports in each reconcile.
 #[derive(Debug, Clone)]
 pub(crate) struct Report {
     pub(crate) network: String,
     pub(crate) hotkey: Option<Hotkey>,
     pub(crate) pod: PodState,
-    /// Time since which the pod has been ready. Without it, the time of the first such report counts.
+    /// When the pod became ready. If `None`, the time of the first report with this pod state is used.
     pub(crate) ready_since: Option<Timestamp>,
-    /// Whether it is a miner that is known not to serve.
+    /// Whether this is a miner that is known not to be serving.
     pub(crate) is_idle: bool,
-    /// Whether the machine of one of its pods takes no new pods.
+    /// Whether any of the workload's pods is on a cordoned Kubernetes node.
     pub(crate) cordoned: bool,
-    /// Whether each standby is ready, without those that have never started.
+    /// The readiness of each standby, excluding those that have never started.
     pub(crate) standbys: Vec<bool>,
 }
 
@@ -57,7 +59,7 @@ struct WorkloadState {
     request: Option<DisruptionRequest>,
     /// Time of the last [`Decision::Go`], until the pod shows its effect.
     allowed_at: Option<Timestamp>,
-    /// Whether only the turn in its group is missing.
+    /// Whether the request is only waiting for the validator's turn in its group.
     awaits_turn: bool,
     canary_state: CanaryState,
     /// The last request that was granted, with the time of the decision.
@@ -72,12 +74,12 @@ impl WorkloadState {
     fn allow(&mut self, now: Timestamp) {
         self.granted = self.request.take().map(|request| DisruptionRequest { since: now, ..request });
         if self.granted.as_ref().is_some_and(|granted| granted.reason.is_own_change()) {
-            // A pod that still loads the last change is no sign of a broken miner.
+            // A miner that is still loading its previous change does not count as broken.
             let is_broken = self.report.is_idle && !self.is_changing;
             self.excused =
                 self.canary_state.changes.wanted.as_ref().filter(|_| is_broken).map(|wanted| wanted.id.clone());
         }
-        // A miner that has been down for long must not delay the others again.
+        // Keep the old time for an idle miner, so that one that has been down for long does not delay the others again.
         if !self.report.is_idle {
             (self.since, self.is_changing) = (now, true);
         }
@@ -96,16 +98,17 @@ impl WorkloadState {
     }
 }
 
-/// The nodes of all Networks.
+/// The rollout state of the workloads of all Networks.
 #[derive(Default)]
 pub(crate) struct Disruptions(Mutex<HashMap<WorkloadKey, WorkloadState>>);
 
 impl Disruptions {
-    /// Stores a node's report. Returns whether the Network must be reconciled.
+    /// Stores a workload's report. Returns whether the Network must be reconciled.
     pub(crate) fn report(&self, key: &WorkloadKey, mut report: Report, now: Timestamp) -> bool {
         let mut workloads = self.0.lock();
         let before = workloads.remove(key);
-        // The kubelet takes a moment to restart a sidecar. Until then the pod looks as if nothing had happened.
+        // The kubelet takes a moment to restart a sidecar. The pod still looks ready until then, but must count as
+        // down.
         let allowed_at = before.as_ref().and_then(|before| before.allowed_at).filter(|allowed_at| {
             let unchanged = report.ready_since.is_some_and(|since| since <= *allowed_at);
             unchanged && Duration::try_from(now.duration_since(*allowed_at)).is_ok_and(|age| age < EFFECT_MAX)
@@ -138,14 +141,15 @@ impl Disruptions {
         changed
     }
 
-    /// Stores the shared revisions of a node that has reported.
+    /// Stores the canary state of a workload. Does nothing if the workload has not reported yet.
     pub(crate) fn set_canary_state(&self, key: &WorkloadKey, canary_state: CanaryState) {
         if let Some(workload) = self.0.lock().get_mut(key) {
             workload.canary_state = canary_state;
         }
     }
 
-    /// The shared changes that a new pod of the node may have: the proven ones, and those for which its last pod was deleted.
+    /// Returns the shared changes that a new pod of the workload may have: the proven ones, and those for which its
+    /// last pod was deleted.
     pub(crate) fn cleared_changes(&self, key: &WorkloadKey, required: Proof, now: Timestamp) -> BTreeSet<String> {
         let workloads = self.0.lock();
         let mut cleared = canaries(&workloads, now).cleared_for(required);
@@ -154,37 +158,37 @@ impl Disruptions {
         cleared
     }
 
-    /// Whether all these nodes have reported since the operator started.
+    /// Returns whether all these workloads have reported since the operator started.
     pub(crate) fn know(&self, keys: &[WorkloadKey]) -> bool {
         let workloads = self.0.lock();
         keys.iter().all(|key| workloads.contains_key(key))
     }
 
-    /// Whether the node's sidecar should wait in line for a restart.
+    /// Returns whether the workload's sidecar should queue for a restart turn in its group.
     pub(crate) fn awaits_turn(&self, key: &WorkloadKey) -> bool {
         self.0.lock().get(key).is_some_and(|workload| workload.awaits_turn && workload.request.is_some())
     }
 
-    /// Withdraws the node's request.
+    /// Withdraws the workload's request.
     pub(crate) fn withdraw(&self, key: &WorkloadKey) {
         if let Some(workload) = self.0.lock().get_mut(key) {
             workload.request = None;
         }
     }
 
-    /// The node is gone.
+    /// Removes the state of a deleted workload.
     pub(crate) fn forget(&self, key: &WorkloadKey) {
         self.0.lock().remove(key);
     }
 
-    /// The requeue delay of a waiting node.
+    /// Returns the requeue delay of a waiting workload.
     pub(crate) fn recheck(&self) -> Duration {
         let waiting = self.0.lock().values().filter(|workload| workload.request.is_some()).count();
         RECHECK + RECHECK_PER_WORKLOAD * u32::try_from(waiting).unwrap_or(u32::MAX)
     }
 }
 
-/// The requests of all nodes, with the sources that a decision reads.
+/// The requests of all workloads, together with the other data that a decision needs.
 pub(crate) struct Rollout<'a> {
     pub(crate) disruptions: &'a Disruptions,
     pub(crate) stores: &'a Stores,
@@ -194,8 +198,8 @@ pub(crate) struct Rollout<'a> {
 }
 
 impl Rollout<'_> {
-    /// Requests a decision whether a node that has reported may be disrupted now. After [`Decision::Go`] the node
-    /// counts as down.
+    /// Asks whether a workload that has reported may be disrupted now. After [`Decision::Go`], the workload counts as
+    /// down.
     pub(crate) fn request(
         &self,
         key: &WorkloadKey,
@@ -234,7 +238,8 @@ impl Rollout<'_> {
         decision
     }
 
-    /// How many validators evictions must leave running, by namespace; `None` while the operator does not know all of them.
+    /// Returns how many validators evictions must leave running in each namespace, or `None` until the operator knows
+    /// the state of all validators.
     pub(crate) fn eviction_budgets(&self, network: &str, now: Timestamp) -> Option<BTreeMap<String, u32>> {
         let workloads = self.disruptions.0.lock();
         let (group, views) = self.views(&workloads, network);
@@ -254,7 +259,7 @@ impl Rollout<'_> {
         group.known.then(|| budgets(&pods.collect::<Vec<_>>()))
     }
 
-    /// A Network as [`decide`] sees it.
+    /// Returns the group and the workloads of a Network as input for [`decide`].
     fn views(&self, workloads: &HashMap<WorkloadKey, WorkloadState>, network: &str) -> (Group, Vec<WorkloadView>) {
         let workloads: HashMap<_, _> =
             workloads.iter().filter(|(_, workload)| workload.report.network == network).collect();
@@ -310,7 +315,8 @@ fn vote(group: &GroupStatus, hotkey: &Hotkey) -> Vote {
     }
 }
 
-/// The operator does not know which replicas vote, so it assumes that the active one and those that are down do.
+/// Returns how many of a validator's ready standbys are voters. The operator does not know which replicas vote, so it
+/// assumes the worst case: that the active replica and all standbys that are down do.
 fn standby_votes(group: &GroupStatus, report: &Report) -> usize {
     let votes = group.voters.iter().filter(|voter| Some(**voter) == report.hotkey).count();
     votes.saturating_sub(1 + report.standbys.iter().filter(|is_ready| !**is_ready).count())

@@ -1,4 +1,4 @@
-//! Backoff for the replacement of pods that end again and again.
+//! Backoff for replacing pods that terminate repeatedly.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -8,13 +8,14 @@ use tokio::time::Instant;
 
 use crate::model::workload::WorkloadKey;
 
-/// A pod that ended after a shorter life than this counts as a failure of the node's containers.
+/// A pod that terminates sooner than this counts as a failure of the workload's containers.
 const LIFE_MIN: Duration = Duration::from_mins(10);
-/// First and longest wait before such a pod is replaced, after the second failure. The kubelet restarts containers like this, too.
+/// Initial and maximum backoff before such a pod is replaced, starting with the second failure. The kubelet uses the
+/// same backoff for containers.
 const REPLACE_FIRST: Duration = Duration::from_secs(10);
 const REPLACE_LAST: Duration = Duration::from_mins(5);
 
-/// The pods that ended last, by node.
+/// The most recently terminated pod of each workload.
 #[derive(Default)]
 pub(crate) struct EndedPods(Mutex<HashMap<WorkloadKey, Ended>>);
 
@@ -25,7 +26,8 @@ struct Ended {
 }
 
 impl EndedPods {
-    /// How long to wait before a pod is replaced that has ended after `life`. The first one is replaced at once.
+    /// Returns how long to wait before replacing a pod that terminated after running for `life`. The first such pod is
+    /// replaced immediately.
     pub(crate) fn wait(&self, workload: &WorkloadKey, uid: Option<String>, life: Duration, now: Instant) -> Duration {
         let mut workloads = self.0.lock();
         let known = workloads.get(workload);
@@ -42,7 +44,7 @@ impl EndedPods {
         wait
     }
 
-    /// The node is gone.
+    /// Removes the record of a deleted workload.
     pub(crate) fn forget(&self, workload: &WorkloadKey) {
         self.0.lock().remove(workload);
     }

@@ -1,7 +1,8 @@
-//! The chain endpoints that the nodes of a Network use. They lag behind the spec until the new ones have answered.
+//! Tracks the chain endpoints that a Network's workloads use. They lag behind the spec until the new endpoints have
+//! responded.
 //!
-//! An endpoint can contain an API key, so the status has only a hash of the list. After a restart, the operator finds the list in
-//! the Network's file, and the hash shows that nobody has edited it there.
+//! An endpoint URL can contain an API key, so the status only stores a hash of the list. After a restart, the operator
+//! reads the list from the Network's ConfigMap, and uses the hash to verify that nobody has edited it.
 
 use std::collections::HashMap;
 
@@ -17,13 +18,13 @@ use crate::error::{ApiContext as _, Error};
 use crate::resources::config_map;
 use crate::resources::pod::hash;
 
-/// As in the schema of a Network.
+/// The same limit as in the Network schema.
 const ENDPOINTS_MAX: usize = 8;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct EndpointList {
     pub(crate) urls: Vec<String>,
-    /// Whether the Network named none. Programs then reach the chain through their sidecar.
+    /// Whether the Network does not specify any endpoints. Programs then reach the chain through their sidecar.
     pub(crate) is_default: bool,
 }
 
@@ -37,7 +38,8 @@ impl EndpointList {
         hash(json!([self.urls, self.is_default]))
     }
 
-    /// The list after the endpoints of `wanted` were tried. While some are `silent`, no endpoint is taken away.
+    /// Returns the list to use after the endpoints of `wanted` have been probed. While any of them are `silent`, the
+    /// current endpoints are kept, up to `ENDPOINTS_MAX` in total.
     pub(crate) fn next(&self, wanted: &Self, silent: &[String]) -> Self {
         if silent.is_empty() {
             return wanted.clone();
@@ -51,7 +53,7 @@ impl EndpointList {
     }
 }
 
-/// The lists in force, by Network.
+/// The endpoint list that each Network currently uses.
 #[derive(Default)]
 pub(crate) struct Endpoints(Mutex<HashMap<String, EndpointList>>);
 
@@ -64,7 +66,7 @@ impl Endpoints {
         self.0.lock().remove(network);
     }
 
-    /// The list that the status names. If that is lost, the one of the spec.
+    /// Returns the list whose hash is recorded in the status, or `wanted` if that list cannot be found.
     pub(crate) async fn in_force(
         &self,
         (client, caches): (&Client, &Caches),
@@ -81,7 +83,7 @@ impl Endpoints {
             let api: Api<ConfigMap> = Api::namespaced(client.clone(), &namespace);
             let found = api.get_opt(&name).await.during(|| format!("get ConfigMap {namespace}/{name}"))?;
             let urls = found.as_ref().and_then(urls_in).unwrap_or_default();
-            // The file also has the id of the gateways' key, which is no part of the list.
+            // URLs in the file can also contain the gateway key id, which is not part of the hashed list.
             let without_id =
                 urls.iter().map(|url| Endpoint::from(url.as_str()).with_key_id(None).url().into()).collect();
             for urls in [without_id, urls] {

@@ -29,7 +29,8 @@ fn validator(alpha_per_day: f64, stake: f64, vtrust: f64) -> Epoch {
     }
 }
 
-/// Plays a series, which gets the time in days. Returns each fall with the day on which it is first shown.
+/// Simulates the epochs of `series`, which receives the time in days. Returns each fall with the day on which it is
+/// first reported.
 fn falls(days: u32, mut series: impl FnMut(f64) -> Epoch) -> Vec<(f64, EarningsFall)> {
     let (mut week, mut rows) = (WeekStatus::default(), Vec::new());
     let mut found: Vec<(f64, EarningsFall)> = Vec::new();
@@ -55,7 +56,7 @@ fn causes(falls: &[(f64, EarningsFall)]) -> Vec<FallCause> {
     falls.iter().map(|(_, fall)| fall.cause.unwrap()).collect()
 }
 
-/// Falls from 1 on day 7 to nothing after `days` more.
+/// Returns a factor that is 1 until day 7, and then falls linearly to 0 over `days` days.
 fn decline(day: f64, days: f64) -> f64 {
     (1.0 - (day - 7.0) / days).clamp(0.0, 1.0)
 }

@@ -34,7 +34,7 @@ fn participant<'a>(key: &'a WorkloadKey, report: &'a Report, canary_state: &'a C
     Participant { key, report, canary_state, request: None, granted: None, excused: None }
 }
 
-/// The answer to `own` at a time, beside one other node.
+/// Returns the decision on an upgrade request of `own` at `second`, in a cluster with one other workload.
 fn answer(own: &CanaryState, other: &CanaryState, granted: Option<&DisruptionRequest>, second: i64) -> &'static str {
     let keys = [key(), WorkloadKey { name: "other".into(), ..key() }];
     let (report, request) = (report(), upgrade());

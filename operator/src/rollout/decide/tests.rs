@@ -12,7 +12,7 @@ fn request(reason: DisruptionReason) -> DisruptionRequest {
     DisruptionRequest { reason, revision: "r2".into(), since: at(0) }
 }
 
-/// A validator that is well. Its number is its stake.
+/// Returns a healthy validator whose stake equals its number.
 fn validator(number: u64, vote: Vote) -> WorkloadView {
     WorkloadView {
         key: WorkloadKey { kind: Kind::Validator, namespace: "default".into(), name: format!("v{number}") },
@@ -37,12 +37,12 @@ fn miner(number: u64) -> WorkloadView {
 
 const GROUP: Group = Group { known: true, led: true, voters: 3 };
 
-/// Three voters, of which the heaviest leads.
+/// Returns three voters, led by the one with the most stake.
 fn three() -> Vec<WorkloadView> {
     vec![validator(1, Vote::Voter), validator(2, Vote::Voter), validator(3, Vote::Leader)]
 }
 
-/// The answer to each node with a wish, in the order of names: `Go`, or the reason to wait.
+/// Returns the decision for each workload with a request, sorted by name: `Go`, or the reason to wait.
 fn answers_at(now: Timestamp, group: Group, workloads: &[WorkloadView]) -> Vec<&'static str> {
     let word = |decision| match decision {
         Decision::Go => "Go",
@@ -55,7 +55,7 @@ fn answers(workloads: &[WorkloadView]) -> Vec<&'static str> {
     answers_at(at(0), GROUP, workloads)
 }
 
-/// Three voters that all want the same, changed by `change`.
+/// Returns three voters that all request a disruption for `reason`, after applying `change` to them.
 fn all_want(reason: DisruptionReason, change: impl FnOnce(&mut Vec<WorkloadView>)) -> Vec<WorkloadView> {
     let mut workloads = three();
     for workload in &mut workloads {
