@@ -1,13 +1,13 @@
-//! `adopt`: moves a program that pm2 or Compose runs on this machine into the cluster, and back.
+//! `adopt`: migrates a validator or miner from pm2 or Compose on this host into the cluster, and reverts migrations.
 //!
-//! | modules | job |
+//! | Modules | Responsibility |
 //! |---|---|
-//! | [`pm2`], [`compose`], [`plan`], [`data`], [`scripts`] | Read what runs, convert it with `import`, and show the plan |
-//! | [`preparation`] | Do everything that is possible while the old validator runs |
-//! | [`decide`], [`worker`], [`transfer`] | Choose and take each step after that, in a process that outlives the terminal |
-//! | [`baseline`], [`deadline`], [`verify`] | Judge the result by the chain |
-//! | [`record`], [`follow`] | Save the stage and show the worker's log, so that the same command continues after any interruption |
-//! | [`back`], [`restart`] | Revert a migration with the pod's files, and check that the old validator runs |
+//! | [`pm2`], [`compose`], [`plan`], [`data`], [`scripts`] | Inspect the app, convert it with `import`, show the plan |
+//! | [`preparation`] | Do everything that is possible while the old validator is still running |
+//! | [`decide`], [`worker`], [`transfer`] | Choose and run each later step, in a process that outlives the terminal |
+//! | [`baseline`], [`deadline`], [`verify`] | Check the result against the chain |
+//! | [`record`], [`follow`] | Save the stage and show the worker's log, so that an interrupted command can resume |
+//! | [`back`], [`restart`] | Revert a migration, copy the pod's files back, and check that the old validator runs |
 
 mod app;
 mod back;
@@ -158,7 +158,7 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
         return worker::run(kubectl, &name);
     }
     let mut moved = Migration::all()?;
-    // Until its stop and after its return, the app itself is listed.
+    // Before the app is stopped and after a revert, the name refers to the app rather than to its migration.
     moved.retain(|one| !one.stage.is_on_host() && one.names.iter().any(|own| *own == name));
     if args.back {
         return back::run(kubectl, args, &only(moved, &name, Migration::name)?);

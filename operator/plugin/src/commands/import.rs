@@ -1,8 +1,10 @@
-//! `kubectl mycelium import`: turns a Compose file or a pm2 app into resources, without a cluster.
+//! `kubectl mycelium import`: converts a Compose file or a pm2 app into Kubernetes resources, without needing a
+//! cluster.
 //!
-//! `compose` and `pm2` read their formats into services. `selection` finds the program among them, `settings` reads netuid and wallet
-//! from it, `guard` looks for keys, and `resources` builds the objects. All services share the node's pod, so that many subnets can each
-//! have a host `redis` in one namespace.
+//! `compose` and `pm2` parse their formats into services. `selection` finds the main service, which runs the validator
+//! or miner, and `settings` reads its netuid and wallet. `guard` looks for keys, and `resources` builds the objects.
+//! All services share the workload's pod, so that several subnets in one namespace can each use a hostname such as
+//! `redis`.
 
 mod args;
 mod chain;
@@ -64,15 +66,15 @@ pub(crate) use self::volumes::Origin as DataOrigin;
 use crate::cluster::kubectl::Kubectl;
 use crate::output;
 
-/// What the readers of all formats share.
+/// State shared by the readers of all input formats.
 struct Context<'a> {
     args: &'a Args,
     variables: Variables,
-    /// The lines of the `.env` files, if a pm2 app reads those itself.
+    /// The assignments in the `.env` files, if a pm2 app reads those files itself.
     dotenv: Vec<dotenv::Assignment>,
     report: Report,
     is_compose: bool,
-    /// Whether `adopt` has read the input from what runs.
+    /// Whether the input describes running processes, as read by `adopt`.
     is_running: bool,
     repository: Option<git::Repository>,
 }
@@ -130,7 +132,7 @@ fn convert(kubectl: &Kubectl, args: &Args, guard: &mut Guard) -> Result<ExitCode
     Ok(ExitCode::SUCCESS)
 }
 
-/// All that is missing, each once.
+/// Returns the report's errors, redacted and without duplicates.
 fn errors(report: &Report, guard: &Guard) -> Vec<String> {
     let mut texts = Vec::new();
     for text in report.errors.iter().map(|error| guard.redact(&format!("{error:#}"))) {
@@ -144,7 +146,7 @@ fn errors(report: &Report, guard: &Guard) -> Vec<String> {
 fn read<'a>(text: &str, start: &Place, args: &'a Args, guard: &mut Guard) -> Result<(Vec<Service>, Context<'a>)> {
     let mut context = Context::new(args);
     let services = context.services(text, start);
-    // A script adds variables, and its error may quote them.
+    // Remember the variables before returning an error: a script can add variables, and the error may quote them.
     guard.remember(&context.variables.known);
     let services = services?;
     for service in &services {
@@ -153,7 +155,7 @@ fn read<'a>(text: &str, start: &Place, args: &'a Args, guard: &mut Guard) -> Res
     Ok((services, context))
 }
 
-/// Makes one node, and adds its messages to the report.
+/// Builds one workload, and adds its messages to the report.
 fn build(
     kubectl: &Kubectl,
     services: Vec<Service>,
@@ -215,7 +217,7 @@ impl<'a> Context<'a> {
         Self { args, variables, dotenv: Vec::new(), report, is_compose: false, is_running: false, repository: None }
     }
 
-    /// The input, for a message.
+    /// Returns how messages refer to the input.
     fn input(&self) -> &'static str {
         if self.is_running { "the command" } else { "the file" }
     }
@@ -243,7 +245,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Reads `--env`, and the files by the rules of Compose, which are close to those of a shell.
+    /// Reads `--env` and the `.env` files, using Compose's rules, which are close to a shell's.
     fn read_variables(&mut self, default: &Path) -> Result<()> {
         self.read_env_flags()?;
         let mut of_files = Environment::new();
@@ -255,7 +257,7 @@ impl<'a> Context<'a> {
         Ok(())
     }
 
-    /// Reads `--env`, and the files by the rules of python-dotenv.
+    /// Reads `--env` and the `.env` files, using python-dotenv's rules.
     fn read_dotenv(&mut self, default: &Path) -> Result<()> {
         self.read_env_flags()?;
         for path in self.env_files(default) {
@@ -265,7 +267,8 @@ impl<'a> Context<'a> {
         Ok(())
     }
 
-    /// The variables of `.env` and of the flags. The file's values can refer to the variables that pm2 gives the app.
+    /// Returns an app's environment variables from `.env` and the flags. Values in the file can refer to the variables
+    /// that pm2 passes to the app.
     fn environment_of_app(&self, of_pm2: &BTreeMap<String, String>) -> Result<Environment> {
         let files: BTreeSet<_> = self.dotenv.iter().map(|line| &line.place.file).collect();
         let mut others = self.variables.known.clone();
@@ -286,7 +289,7 @@ impl<'a> Context<'a> {
             return processes.services(start, self);
         }
         let root = document(text, start);
-        // A script that mentions the file has the shell read it.
+        // If a script mentions `.env`, assume that the shell reads it rather than the app.
         let is_read_by_app = match &root {
             Ok(root) if root.get("services").is_some() => false,
             Ok(root) if pm2::apps(root).is_some() => true,

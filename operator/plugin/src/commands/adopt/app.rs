@@ -1,4 +1,4 @@
-//! The two ways in which a program runs before its move.
+//! A common interface for pm2 apps and Compose services.
 
 use std::path::{Path, PathBuf};
 
@@ -12,13 +12,13 @@ use super::restart::Run;
 use super::{Args, compose, pm2};
 use crate::commands::import::{Imported, Running};
 
-/// A program that could be adopted.
+/// A pm2 app or Compose service that can be migrated.
 pub(super) enum App {
     Pm2(pm2::App),
     Compose(compose::Service),
 }
 
-/// All that a move stops, and that the way back starts.
+/// The apps or containers that a migration stops, and that a revert starts again.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum StoppedApps {
     Pm2(pm2::Stopped),
@@ -31,7 +31,7 @@ impl App {
         Ok(apps.chain(compose::Service::all()?.into_iter().map(Self::Compose)).collect())
     }
 
-    /// The first one is unique.
+    /// Returns the names that select this app. The first name is unique.
     pub(super) fn names(&self) -> &[String] {
         match self {
             Self::Pm2(app) => std::slice::from_ref(&app.name),
@@ -64,8 +64,8 @@ impl App {
         }
     }
 
-    /// Pins the code that runs, and adds what only this machine shows to the plan. Also returns the pm2 apps that update a
-    /// Compose service.
+    /// Pins the running code version, and adds the findings from the host to the plan. Returns what the migration stops
+    /// and, for a Compose service, the pm2 apps that update it.
     pub(super) fn examine(
         &self,
         imported: &mut Imported,
@@ -89,7 +89,7 @@ impl StoppedApps {
         }
     }
 
-    /// The git clone of a pm2 app whose pod runs from git.
+    /// Returns the git clone of a pm2 app whose pod runs from git.
     pub(super) fn checkout(&self) -> Option<&Path> {
         match self {
             Self::Pm2(apps) => apps.code.as_ref().map(|(clone, _)| &**clone),
@@ -97,7 +97,7 @@ impl StoppedApps {
         }
     }
 
-    /// `name` is that of the migration.
+    /// Returns the old validator's state. `name` is the migration's name.
     pub(super) fn state(&self, name: &str) -> Result<OldState> {
         match self {
             Self::Pm2(_) => pm2::state(name),
@@ -105,7 +105,7 @@ impl StoppedApps {
         }
     }
 
-    /// The files without which the old program cannot start, each with its description.
+    /// Returns the files that the old validator needs in order to start, each with a description.
     pub(super) fn required_files(&self, name: &str) -> Vec<(&'static str, PathBuf)> {
         match self {
             Self::Pm2(apps) => apps.required_files(name),
@@ -113,7 +113,7 @@ impl StoppedApps {
         }
     }
 
-    /// What has become of the old program since its start at the time `started`.
+    /// Returns how the old validator has run since it was started at `started`.
     pub(super) fn run(&self, name: &str, started: Timestamp) -> Result<Run> {
         match self {
             Self::Pm2(_) => pm2::run(name),
@@ -121,7 +121,7 @@ impl StoppedApps {
         }
     }
 
-    /// The last lines of the old program's log.
+    /// Returns the last lines of the old validator's log.
     pub(super) fn log(&self, name: &str) -> Result<String> {
         match self {
             Self::Pm2(_) => pm2::log(name),
@@ -129,7 +129,7 @@ impl StoppedApps {
         }
     }
 
-    /// Creates the containers that were removed, and starts nothing.
+    /// Recreates any removed containers without starting them.
     pub(super) fn recreate(&self) -> Result<()> {
         match self {
             Self::Pm2(_) => Ok(()),
@@ -137,7 +137,7 @@ impl StoppedApps {
         }
     }
 
-    /// Fails if an updater has changed the code since the plan.
+    /// Fails if an updater has changed the code since the plan was made.
     pub(super) fn check_unchanged(&self) -> Result<()> {
         match self {
             Self::Pm2(apps) => apps.check_unchanged(),
@@ -145,7 +145,7 @@ impl StoppedApps {
         }
     }
 
-    /// Afterwards, no reboot starts them.
+    /// Stops the apps or containers, and prevents them from starting again after a reboot.
     pub(super) fn stop(&self) -> Result<()> {
         match self {
             Self::Pm2(apps) => apps.stop(),

@@ -1,4 +1,4 @@
-//! `adopt --back`: the old program gets the code and the files of the pod.
+//! `adopt --back`: reverts a migration, so that the old validator continues with the pod's code version and files.
 
 mod archive;
 mod changes;
@@ -29,7 +29,7 @@ use crate::commands::import::ImportedSpec;
 use crate::host;
 use crate::output::shell;
 
-/// The files from which the packages of a commit follow.
+/// The files that determine which packages a git commit needs.
 const REQUIREMENTS: [&str; 5] = ["*requirements*.txt", "*pyproject.toml", "*setup.py", "*uv.lock", "*poetry.lock"];
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args, record: &Migration) -> Result<ExitCode> {
@@ -76,7 +76,8 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args, record: &Migration) -> Result<
     follow::run(kubectl, &record, Stage::Reverted)
 }
 
-/// A node without a pod has the volumes of its first one, and its status has the last release.
+/// Returns the workload's scheduled pod. If there is none, returns the recorded pod, which has the same volumes,
+/// updated to the last release in the workload's status.
 fn last_pod(kubectl: &Kubectl, record: &Migration, summary: &mut PlanSummary) -> Result<Pod> {
     let workload: Option<Workload> = kubectl.find(&record.node)?;
     if workload.is_none() {
@@ -110,13 +111,13 @@ fn last_pod(kubectl: &Kubectl, record: &Migration, summary: &mut PlanSummary) ->
 
 #[derive(Default)]
 struct Update {
-    /// The clone, and the commit that it gets.
+    /// The clone, and the git commit to fast-forward it to.
     forward: Option<(PathBuf, String)>,
-    /// The files of the code, if the clone keeps another commit.
+    /// The code files that must not be copied back, because the clone stays at a different git commit.
     kept: Vec<PathBuf>,
 }
 
-/// Old code may be unable to read newer scores.
+/// Plans how the old validator gets the pod's code version, because old code may be unable to read newer scores.
 fn plan_code(record: &Migration, pod: &Pod, summary: &mut PlanSummary) -> Result<Update> {
     match &record.old {
         StoppedApps::Compose(containers) => check_images(containers, pod, summary).map(|()| Update::default()),

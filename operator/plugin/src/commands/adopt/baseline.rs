@@ -1,4 +1,4 @@
-//! What the chain shows about a hotkey, and what it showed before the old validator was stopped.
+//! Reads a hotkey's state from the chain, and records it as a baseline before the old validator is stopped.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::cluster::kubectl::Kubectl;
 use crate::cluster::workload::Workload;
 use crate::view::plot::{Shares, median};
 
-/// Whose weights to read, and where.
+/// The hotkey whose weights are read, with its Network and subnet.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Subject {
@@ -32,31 +32,32 @@ pub(super) struct Baseline {
     pub(super) deadline: Option<Deadline>,
 }
 
-/// A hotkey at one block.
+/// A hotkey's state on the chain at one block.
 #[derive(Clone, Default)]
 pub(super) struct HotkeyState {
     pub(super) block: u64,
-    /// The age above which weights are late.
+    /// The age in blocks above which weights are late.
     pub(super) age_limit: u64,
     pub(super) has_permit: bool,
     pub(super) has_axon: bool,
-    /// Empty if the hotkey has no UID.
+    /// The hotkey's state in each mechanism. Empty if the hotkey has no UID.
     pub(super) mechanisms: Vec<Mechanism>,
 }
 
 #[derive(Clone, Default)]
 pub(super) struct Mechanism {
-    /// The block of its last weights or weight commit, unless they have expired.
+    /// The block of the hotkey's last weights or weight commit, or `None` if they have expired.
     pub(super) last_update: Option<u64>,
     pub(super) weights: Shares,
-    /// The stake-weighted median of the other validators. The chain's own consensus would follow a validator with much stake.
+    /// The stake-weighted median of the other validators' weights. The chain's own consensus is not used, because it
+    /// would follow this validator if its stake is large.
     pub(super) consensus: Shares,
-    /// Whether it receives none of the subnet's emission.
+    /// Whether the mechanism receives none of the subnet's emissions.
     pub(super) is_unpaid: bool,
 }
 
 impl Subject {
-    /// For a migration that an earlier release has begun.
+    /// Builds the subject from the workload's status, for migrations that an earlier release began without a baseline.
     pub(super) fn of(workload: &Workload) -> Option<Self> {
         let (netuid, hotkey) = workload.status.netuid.zip(workload.status.hotkey.clone())?;
         Some(Self { network: workload.network().into(), netuid, hotkey, is_validator: workload.is_validator() })
@@ -98,19 +99,20 @@ impl Subject {
 }
 
 impl HotkeyState {
-    /// How long weights count as current for a migration. That is the activity cutoff, unless the cutoff is too short for a
-    /// pod to commit weights and have them revealed.
+    /// Returns the number of blocks for which a migration treats weights as current. This is the activity cutoff,
+    /// unless the cutoff is too short for a pod to commit weights and have them revealed.
     pub(super) fn lifetime(&self) -> u64 {
         self.age_limit.saturating_mul(2)
     }
 
-    /// The block of the current weights that expire first. An unpaid mechanism only counts if no other has any.
+    /// Returns the block of the current weights that will expire first. Mechanisms without emissions count only if no
+    /// other mechanism has current weights.
     pub(super) fn oldest_update(&self) -> Option<u64> {
         let paid = self.mechanisms.iter().filter(|one| !one.is_unpaid).filter_map(|one| one.last_update).min();
         paid.or_else(|| self.mechanisms.iter().filter_map(|one| one.last_update).min())
     }
 
-    /// The mechanisms with their numbers.
+    /// Iterates over the mechanisms with their IDs.
     pub(super) fn numbered(&self) -> impl Iterator<Item = (u8, &Mechanism)> {
         (0..=u8::MAX).zip(&self.mechanisms)
     }

@@ -1,4 +1,4 @@
-//! Runs `mycelium-sidecar` on this machine, against the chain that the pod will use.
+//! Runs `mycelium-sidecar` on the host, against the chain that the pod will use.
 
 use std::env;
 use std::io::{self, BufRead as _, BufReader};
@@ -20,13 +20,13 @@ use crate::output::own_errors;
 const SIDECAR: &str = "mycelium-sidecar";
 
 pub(super) struct Chain {
-    /// For the plan.
+    /// How the plan and error messages refer to the endpoint.
     pub(super) description: String,
     endpoint: Endpoint,
     is_local: bool,
-    /// `kubectl port-forward` to the gateway, so that these calls share its budget.
+    /// The `kubectl port-forward` process for the gateway, which lets these calls share the gateway's request budget.
     forward: Option<Child>,
-    /// The API server's path to the gateway's metrics.
+    /// The API server's proxy path for the gateway's metrics.
     metrics: Option<String>,
 }
 
@@ -35,7 +35,7 @@ pub(super) struct Chain {
 pub(super) struct SubnetWeights {
     pub(super) block: u64,
     pub(super) activity_cutoff: u64,
-    /// The age above which weights are late. An older sidecar prints neither this nor `is_paid`.
+    /// The age in blocks above which weights are late. Older sidecars omit this field and `is_paid`.
     pub(super) age_limit: Option<u64>,
     pub(super) mechanisms: Vec<MechanismWeights>,
 }
@@ -61,7 +61,8 @@ pub(super) struct Registration {
 }
 
 impl Chain {
-    /// A Network that does not exist yet will use the gateway.
+    /// Uses the Network's first endpoint, or forwards a port to the gateway if the Network has no endpoints or does not
+    /// exist yet.
     pub(super) fn of(kubectl: &Kubectl, network: Option<&Network>) -> Result<Self> {
         let is_local = network.is_some_and(|network| network.spec.allows_private_addresses());
         if let Some(url) = network.and_then(|network| network.spec.chain.endpoints.first()) {
@@ -70,7 +71,7 @@ impl Chain {
         }
         let selector = "--selector=app.kubernetes.io/name=mycelium,app.kubernetes.io/component=gateway";
         let services: List<Service> = kubectl.get(&["services", "--all-namespaces", selector])?;
-        // The name of the standby is longer.
+        // Take the first name in sort order. The standby gateway has a longer name, so it sorts later.
         let gateway = services
             .items
             .into_iter()
@@ -88,14 +89,14 @@ impl Chain {
         let Some(address) = line.split(' ').nth(2) else {
             bail!("cannot reach the gateway: {}", own_errors(&forward.wait_with_output()?.stderr))
         };
-        // kubectl ends if nobody reads its line for each connection.
+        // Keep draining the output: kubectl prints a line for each connection, and exits if the pipe is closed.
         thread::spawn(move || io::copy(&mut output, &mut io::sink()));
         let (description, endpoint) = ("the cluster's gateway".into(), format!("ws://{address}").into());
         let metrics = Some(format!("/api/v1/namespaces/{namespace}/services/{name}:9944/proxy/metrics"));
         Ok(Self { description, endpoint, is_local, forward: Some(forward), metrics })
     }
 
-    /// Whether the pod is known to use an endpoint of this kind.
+    /// Returns whether the pod is known to use an endpoint that matches `is_of_kind`.
     pub(super) fn uses(&self, is_of_kind: fn(&str) -> bool, kubectl: &Kubectl) -> bool {
         let Some(path) = &self.metrics else { return is_of_kind(&self.description) };
         let metrics = kubectl.run(&["get", "--raw", path]).unwrap_or_default();
@@ -110,7 +111,8 @@ impl Chain {
         Ok(serde_json::from_str(&text.with_context(|| format!("cannot read the weights at {}", self.description))?)?)
     }
 
-    /// The address goes into a variable, because it can contain an API key.
+    /// Builds a `mycelium-sidecar` command. The endpoint URL can contain an API key, so it is passed in an environment
+    /// variable.
     fn sidecar(&self, command: &str) -> Command {
         let beside = env::current_exe().ok().map(|own| own.with_file_name(SIDECAR)).filter(|path| path.is_file());
         let mut sidecar = Command::new(beside.unwrap_or(SIDECAR.into()));
@@ -125,7 +127,7 @@ impl Chain {
         Ok(serde_json::from_str(&host::run(&mut command)?)?)
     }
 
-    /// Shows the report.
+    /// Runs `mycelium-sidecar doctor`, shows its report, and fails if a check fails.
     pub(super) fn doctor(&self, hotkey: &Path, (kind, netuid): (&str, u16), python: Option<&Path>) -> Result<()> {
         let mut command = self.sidecar("doctor");
         command.arg("--hotkey-file").arg(hotkey);

@@ -1,4 +1,4 @@
-//! The containers of Compose on this machine, and what they run.
+//! Finds the Compose containers on the host, and inspects what they run.
 
 mod document;
 mod examine;
@@ -23,10 +23,10 @@ use crate::{host, output};
 struct Container(Value);
 
 pub(super) struct Service {
-    /// `PROJECT/SERVICE`, the service, and its container.
+    /// The names that select this service: `PROJECT/SERVICE`, the service name and the container name.
     pub(super) names: Vec<String>,
     index: usize,
-    /// All containers of the machine.
+    /// All Docker containers on the host.
     all: Rc<[Container]>,
 }
 
@@ -34,7 +34,7 @@ fn docker(args: &[&str]) -> Result<String> {
     host::run(Command::new("docker").args(args))
 }
 
-/// `kind` is `container` or `image`.
+/// Runs `docker inspect`. `kind` is `container` or `image`.
 fn inspect(kind: &str, name: &str) -> Result<Value> {
     Ok(serde_json::from_str::<Value>(&docker(&[kind, "inspect", "--", name])?)?[0].take())
 }
@@ -56,7 +56,8 @@ impl Container {
         text(&self.0["Config"]["Labels"][format!("com.docker.compose.{name}")])
     }
 
-    /// A Watchtower need not be a service, and each project can have one.
+    /// Returns the service name. A Watchtower uses its container name instead, because it may not be a Compose service,
+    /// and several projects can each have one.
     fn service(&self) -> &str {
         if self.is_watchtower() { self.name() } else { self.label("service") }
     }
@@ -65,7 +66,8 @@ impl Container {
         text(&self.0["Config"]["Image"]).rsplit('/').next().is_some_and(|name| name.contains("watchtower"))
     }
 
-    /// Images that Compose has built have its labels too, but no number.
+    /// Returns whether the container belongs to a Compose service. Containers also inherit Compose labels from images
+    /// that Compose built, but those labels do not include a container number.
     fn is_service(&self) -> bool {
         !self.label("container-number").is_empty() && self.label("oneoff") != "True"
     }
@@ -78,7 +80,7 @@ impl Container {
         self.0["State"]["Pid"].as_u64()?.try_into().ok().filter(|pid| *pid > 0)
     }
 
-    /// Each service with its condition.
+    /// Returns each `depends_on` service with its condition.
     fn dependencies(&self) -> impl Iterator<Item = (&str, &str)> {
         let entries = self.label("depends_on").split(',').filter(|entry| !entry.is_empty());
         entries.map(|entry| {
@@ -100,7 +102,7 @@ impl Service {
         if ids.is_empty() {
             return Ok(Vec::new());
         }
-        // A container can be gone by now, and Docker then prints the others.
+        // Ignore the exit status: if a container has just been removed, Docker fails but still prints the others.
         let listed = Command::new("docker").args(["container", "inspect"]).args(ids.lines()).output()?.stdout;
         let all: Rc<[Container]> = serde_json::from_slice::<Vec<Value>>(&listed)?.into_iter().map(Container).collect();
         let service = |(index, one): (usize, &Container)| {
@@ -116,7 +118,7 @@ impl Service {
         &self.all[self.index]
     }
 
-    /// The containers of the project that run, and the jobs on which these depend.
+    /// Returns the project's running containers, and the one-off jobs that they depend on.
     fn project(&self) -> Vec<&Container> {
         let is_own = |one: &&Container| one.is_service() && one.label("project") == self.own().label("project");
         let own: Vec<&Container> = self.all.iter().filter(is_own).collect();
@@ -135,10 +137,11 @@ impl Service {
     pub(super) fn running(&self, args: &Args) -> Result<Running> {
         let mut project = self.project();
         project.retain(|one| !args.stop.iter().any(|name| name == one.name() || name == one.service()));
-        // A Watchtower decides which images the pod follows, also one of another project and one that stops.
+        // Include every running Watchtower, because it determines which images the pod follows. This applies even if it
+        // belongs to another project or is passed to `--stop`.
         project.retain(|one| !one.is_watchtower());
         project.extend(self.all.iter().filter(|one| one.runs() && one.is_watchtower()));
-        // A container in the network of another one has no sockets of its own.
+        // A container that shares another container's network namespace has no sockets of its own.
         let with_network =
             project.iter().filter(|one| !text(&one.0["HostConfig"]["NetworkMode"]).starts_with("container:"));
         let pids: BTreeMap<_, _> =
@@ -157,17 +160,18 @@ pub(super) fn container_of<'a>(containers: &'a [Stopped], service: &str) -> Resu
     found.with_context(|| format!("the migration does not include a service named `{service}`"))
 }
 
-/// The container of the validator or miner. `name` is that of its migration, `PROJECT/SERVICE`.
+/// Returns the validator's or miner's container. `name` is the migration's name, `PROJECT/SERVICE`.
 pub(super) fn program<'a>(containers: &'a [Stopped], name: &str) -> Result<&'a Stopped> {
     container_of(containers, name.split_once('/').map_or(name, |(_, service)| service))
 }
 
-/// The id of a container's image.
+/// Returns the ID of a container's image.
 pub(super) fn image_of(container: &str) -> Result<String> {
     Ok(text(&inspect("container", container)?["Image"]).into())
 }
 
-/// Gives a directory of a container to `read`, as a tar archive. `None` if it does not exist: `read` has then got nothing.
+/// Streams a container's directory to `read` as a tar archive. If the directory does not exist, `read` receives empty
+/// input and the result is `None`.
 pub(super) fn read_directory<T>(
     container: &str,
     path: &str,

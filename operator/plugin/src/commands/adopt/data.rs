@@ -1,4 +1,4 @@
-//! The part of the plan that decides about data: `--copy`, `--leave-out`, and everything that a copy would skip.
+//! Plans which data to copy: applies `--copy` and `--leave-out`, and reports everything that a copy would skip.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,9 +15,9 @@ use crate::commands::import::{DataOrigin, Transfer, normalised};
 use crate::host;
 use crate::output::shell;
 
-/// The most failed checks that are shown for one directory.
+/// The maximum number of failed checks shown for one directory.
 const CHECKS_MAX: usize = 10;
-/// Docker's archive of a running container can break off when a file changes.
+/// The maximum number of scan attempts. Docker's archive of a running container can be cut short when a file changes.
 const SCANS_MAX: usize = 3;
 
 pub(super) fn check_copy_flags(app: &App, args: &Args) -> Result<()> {
@@ -31,7 +31,7 @@ pub(super) fn check_copy_flags(app: &App, args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// Applies `--copy` and `--leave-out`. Returns the pod's paths for the directories that are left out as a whole.
+/// Applies `--copy` and `--leave-out`. Returns the pod paths of the directories that are left out entirely.
 pub(super) fn apply_flags(transfers: &mut Vec<Transfer>, app: &App, args: &Args) -> Result<Vec<String>> {
     for transfer in &mut *transfers {
         if let DataOrigin::Host(path) = &mut transfer.from {
@@ -43,7 +43,7 @@ pub(super) fn apply_flags(transfers: &mut Vec<Transfer>, app: &App, args: &Args)
         add(transfers, path).with_context(|| format!("--copy {}", path.display()))?;
     }
     for path in &args.leave_out {
-        // The flag also dismisses a directory that the plan suggests for a pm2 app.
+        // `--leave-out` can also dismiss a directory that the plan only suggests copying for a pm2 app.
         ensure!(
             exclude(transfers, path).is_some() || (is_pm2 && path.exists()),
             "--leave-out has no effect on `{}`, which does not exist or is not copied: remove the flag",
@@ -54,7 +54,8 @@ pub(super) fn apply_flags(transfers: &mut Vec<Transfer>, app: &App, args: &Args)
     Ok(dropped.map(|transfer| transfer.to).collect())
 }
 
-/// A symlink in a copied directory becomes a directory with the content of its target.
+/// Adds a transfer for a `--copy` path, unless one already covers it. A symlink in a copied directory is replaced by a
+/// directory with its target's contents.
 fn add(transfers: &mut Vec<Transfer>, path: &Path) -> Result<()> {
     let (from, whole) = (fs::canonicalize(path).context("cannot read it")?, normalised(path));
     let has_own_volume =
@@ -64,7 +65,7 @@ fn add(transfers: &mut Vec<Transfer>, path: &Path) -> Result<()> {
     }
     let in_copy = if path.is_symlink() { exclude_at(transfers, &without_symlinks_above(path)?) } else { None };
     let in_home = whole.strip_prefix(host::home()?).ok().map(|below| Path::new("~").join(below));
-    // Any other path is part of a directory that is copied anyway.
+    // Any other path is inside a directory that is already copied.
     let Some(to) = in_copy.or(in_home) else { return Ok(()) };
     let to = to.display().to_string();
     transfers.push(Transfer { from: DataOrigin::Host(from), to, excluded: Vec::new(), is_optional: false });
@@ -78,14 +79,14 @@ fn without_symlinks_above(path: &Path) -> Result<PathBuf> {
     Ok(fs::canonicalize(directory)?.join(name))
 }
 
-/// `path` is on the machine, or has the form `SERVICE:PATH`.
+/// Excludes `path`, which is either a host path or `SERVICE:PATH`, and returns its path in the pod.
 fn exclude(transfers: &mut [Transfer], path: &Path) -> Option<PathBuf> {
     let in_container = path.is_relative().then(|| path.to_owned());
     let forms = [without_symlinks_above(path).ok(), fs::canonicalize(path).ok(), in_container];
     forms.into_iter().flatten().find_map(|form| exclude_at(transfers, &form))
 }
 
-/// Excludes a path from the innermost directory that contains it, and returns its place in the pod.
+/// Excludes a path from the innermost copied directory that contains it, and returns its path in the pod.
 fn exclude_at(transfers: &mut [Transfer], path: &Path) -> Option<PathBuf> {
     let containing = transfers.iter_mut().filter_map(|one| Some((path.strip_prefix(origin(one)).ok()?, one)));
     let (below, transfer) = containing.min_by_key(|(below, _)| below.iter().count())?;
@@ -100,7 +101,7 @@ fn origin(transfer: &Transfer) -> PathBuf {
     }
 }
 
-/// Scans each directory as the copy will.
+/// Scans each directory with the same rules as the copy, and adds the results to the plan.
 pub(super) fn plan(record: &Migration, summary: &mut PlanSummary) -> Result<()> {
     let (records, mut skipped) = (record::root()?, Vec::new());
     for transfer in &record.transfers {
@@ -141,7 +142,7 @@ pub(super) fn plan(record: &Migration, summary: &mut PlanSummary) -> Result<()> 
     Ok(())
 }
 
-/// Describes the data that a copy leaves out, with the flags that decide about it.
+/// Returns a failed check for each piece of data that a copy would leave out, with the flags that resolve it.
 pub(super) fn failed_checks(transfer: &Transfer, report: &Report) -> Vec<String> {
     let lost: Vec<&Omission> = report.omitted.iter().filter(|one| one.may_lose_data()).collect();
     let mut checks: Vec<_> = lost.iter().take(CHECKS_MAX).map(|omission| describe(transfer, omission)).collect();

@@ -1,6 +1,7 @@
-//! When a migration is reverted because its pod stays silent.
+//! Decides when to revert a migration because its pod has not set weights or served requests.
 //!
-//! The old validator may need as long for its first weights as the pod. So each gets half of the time until the activity cutoff.
+//! After a revert, the old validator may need as long as the pod to set its first weights. Each therefore gets half of
+//! the time until the activity cutoff.
 
 use std::time::{Duration, Instant};
 
@@ -15,16 +16,16 @@ use super::worker::say;
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::workload::Workload;
 
-/// The least time that a validator gets by default, even if its weights are about to expire.
+/// The minimum default time for a validator, even if its weights are about to expire.
 const VALIDATOR_MIN: Duration = Duration::from_mins(20);
-/// A miner has no cutoff, but loses rank with each unanswered request.
+/// The default time for a miner, which has no activity cutoff but loses rank with each unanswered request.
 const MINER: Duration = Duration::from_hours(1);
-/// The pause between two reads of the chain after the deadline.
+/// The interval between chain reads after the deadline.
 const READ_INTERVAL: Duration = Duration::from_mins(1);
-/// After this many failed reads in a row, the endpoint counts as a fault that the old validator may not have.
+/// After this many consecutive failed reads, the endpoint counts as a fault that the old validator may not share.
 const FAILED_READS_MAX: u32 = 10;
 
-/// Both must have passed, so the time in which the chain has halted does not count.
+/// A deadline as both a time and a block. Both must have passed, so that a chain halt does not count against the pod.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Deadline {
     pub(super) time: Timestamp,
@@ -32,7 +33,8 @@ pub(super) struct Deadline {
 }
 
 impl Deadline {
-    /// `None` if the old validator does not work either, or if `revert_after` is zero.
+    /// Computes the deadline. Returns `None` if `revert_after` is zero, or if it is unset and the old validator or
+    /// miner was not working either.
     pub(super) fn new(hotkey_state: &HotkeyState, is_validator: bool, revert_after: Option<Duration>) -> Option<Self> {
         let duration = match revert_after {
             Some(duration) => duration,
@@ -59,7 +61,7 @@ impl Deadline {
     }
 }
 
-/// Why a pod is not reverted although its time is up.
+/// Returns the reason to keep waiting for a pod whose deadline has passed, if there is one.
 fn excuse(baseline: &Baseline, now: &HotkeyState, status: &WorkloadStatus) -> Option<&'static str> {
     if now.mechanisms.is_empty() {
         return Some("the hotkey has no UID");
@@ -79,13 +81,13 @@ fn excuse(baseline: &Baseline, now: &HotkeyState, status: &WorkloadStatus) -> Op
     // Another program with the same hotkey may serve the other mechanisms.
     let mut own = now.numbered().filter(|(number, _)| watchdog.serves(*number));
     let has_committed = own.any(|(_, mechanism)| mechanism.last_update.is_some_and(is_recent));
-    // A commit that has only expired says nothing about the next one.
+    // Only rejections count. A weight commit that merely expired says nothing about the next one.
     let mut lost = status.lost_commits.iter().filter(|lost| watchdog.serves(lost.mechanism));
     let is_rejected = lost.any(|lost| lost.block > started && lost.reason.is_some());
     (has_committed && !is_rejected).then_some("the pod has committed weights, which are not confirmed yet")
 }
 
-/// Reads the chain only after the deadline.
+/// Tracks whether the pod is overdue. If the record has a baseline, the chain is only read after the deadline.
 #[derive(Default)]
 pub(super) struct Watch {
     last_read: Option<Instant>,
@@ -104,7 +106,8 @@ impl Watch {
             return false;
         }
         let Some(baseline) = &record.baseline else {
-            // An earlier release has begun this migration. Its pod has no weights yet, so the chain has the old ones.
+            // An earlier release began this migration without a baseline. The pod has not set weights yet, so the chain
+            // still shows the old validator's.
             self.last_read = Some(Instant::now());
             record.baseline =
                 workload.and_then(Subject::of).and_then(|subject| Baseline::read(kubectl, subject, None).ok());

@@ -1,7 +1,8 @@
-//! Chooses the next step of a migration. Pure.
+//! Chooses the next step of a migration, without performing any I/O.
 //!
-//! The rules serve three goals, in this order: no data is lost, the old validator and the pod never run together, and one of
-//! them runs in the end. After a crash, a stage starts again from its first action, so every action must be repeatable.
+//! The rules serve three goals, in this order: no data is lost, the old validator and the pod never run together, and
+//! one of them runs in the end. After a crash, a stage starts again from its first action, so every action must be safe
+//! to repeat.
 //!
 //! ```text
 //! Preparing ─> Switching ─> Starting ─> Started ─> Migrated <─ Resuming
@@ -19,18 +20,19 @@ pub(super) enum Action {
     StopOld,
     Copy,
     StartPod,
-    /// Compares the pod's weights, and records the verdict.
+    /// Compares the pod's weights with the old validator's and with the consensus, and records the verdict.
     Verify,
-    /// Only makes the request. The observation shows when the pod is gone.
+    /// Requests that the pod stop, without waiting. A later observation shows when the pod is gone.
     StopPod,
     ReturnFiles,
-    /// Succeeds once the pod's program runs.
+    /// Resumes the suspended workload. If the migration was already verified, also waits until the pod's container
+    /// runs.
     ResumePod,
-    /// Succeeds once the old validator has run for a minute, or has exited with 0.
+    /// Starts the old validator. Succeeds once it has run for a minute, or has exited with code 0.
     StartOld,
 }
 
-/// The last result in this stage and in this process.
+/// The result of this worker process's last step in the current stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Last {
     Nothing,
@@ -46,10 +48,10 @@ pub(super) enum PodState {
     Unknown,
     Starting,
     Running,
-    /// The chain has applied its weights, or it serves requests.
+    /// The chain has applied the validator's weights, or the miner is working.
     Working,
     Failing,
-    /// This migration has suspended it, and it may still run.
+    /// This migration has suspended the workload, but the pod may still be running.
     Stopping,
     Stopped,
 }
@@ -58,14 +60,14 @@ pub(super) enum PodState {
 pub(super) enum OldState {
     Running,
     Stopped,
-    /// Its container was removed or replaced, so it may have lost files.
+    /// The container was removed or replaced, so it may have lost files.
     Removed,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Signal {
     CtrlC,
-    /// Another command, such as `--back`, waits for the lock.
+    /// Another command, such as `--back`, is waiting for the lock.
     TakeOver,
 }
 
@@ -75,15 +77,15 @@ pub(super) struct Observation {
     pub(super) pod: PodState,
     pub(super) old: OldState,
     pub(super) signal: Option<Signal>,
-    /// Whether the deadline for the first weights has passed without an excuse.
+    /// Whether the deadline for the first weights has passed, and there is no reason to keep waiting.
     pub(super) is_overdue: bool,
-    /// Until the copy is complete, the pod cannot start.
+    /// Whether the final copy is complete. The pod cannot start before then.
     pub(super) is_copied: bool,
-    /// Whether the pod has ever set weights or served.
+    /// Whether the pod has ever set weights or served requests.
     pub(super) has_worked: bool,
-    /// Whether its weights have been compared too.
+    /// Whether the pod's weights have also been compared.
     pub(super) is_verified: bool,
-    /// Whether the old validator lacks something that it needs for a start, such as its hotkey file.
+    /// Whether the old validator is missing a file that it needs in order to start, such as its hotkey file.
     pub(super) is_old_broken: bool,
 }
 
@@ -102,11 +104,12 @@ pub(super) enum Step {
     Do(Action),
     /// Enters a stage only if the record can be saved.
     Commit(Stage),
-    /// Enters a stage even if the disk is full. It is safe to continue from the earlier stage later.
+    /// Enters a stage even if the record cannot be saved, for example on a full disk. Only used where it is safe to
+    /// resume from the earlier stage.
     Enter(Stage),
-    /// The same, because the migration has failed.
+    /// Like `Enter`, but also reports why the migration has failed.
     Revert(Stage, RevertCause),
-    /// The same, and ends the worker.
+    /// Like `Enter`, but also ends the worker.
     Finish(Stage),
     Wait,
     /// Waits, and starts the stage again.
@@ -118,9 +121,9 @@ pub(super) fn next(stage: Stage, last: Last, seen: Observation) -> Step {
     match stage {
         Stage::Starting | Stage::Started if seen.signal == Some(Signal::TakeOver) => Step::End,
         Stage::Switching | Stage::Starting | Stage::Started => match revert_cause(stage, last, seen) {
-            // The pod may yet recover, and the old validator cannot start.
+            // Keep the pod: it may still recover, whereas the old validator cannot start.
             Some(RevertCause::PodFails | RevertCause::Silence) if seen.is_old_broken => Step::End,
-            // Only the pod still has the files of a removed container.
+            // The container was removed, so only the pod still has its files. Copy them back.
             Some(cause) if seen.old == OldState::Removed && seen.is_copied => Step::Revert(Stage::Returning, cause),
             Some(cause) => Step::Revert(Stage::Undoing, cause),
             None => migrate(stage, last, seen.pod),
@@ -135,7 +138,7 @@ pub(super) fn next(stage: Stage, last: Last, seen: Observation) -> Step {
         Stage::Resuming => match last {
             Last::Nothing => Step::Do(Action::ResumePod),
             Last::Done(_) if seen.is_verified => Step::Finish(Stage::Migrated),
-            // The pod may never have started, and it still has a deadline.
+            // The pod may never have started, so it must still meet its deadline.
             Last::Done(_) => Step::Enter(Stage::Starting),
             Last::Failed(_) | Last::NotSaved => Step::End,
         },
@@ -143,7 +146,7 @@ pub(super) fn next(stage: Stage, last: Last, seen: Observation) -> Step {
     }
 }
 
-/// The stage with which `--back` continues. `None` if the migration is already being reverted.
+/// Returns the stage that `--back` enters, or `None` if there is nothing to revert or a revert is already in progress.
 pub(super) fn back(stage: Stage, with_files: bool) -> Option<Stage> {
     match stage {
         Stage::Preparing | Stage::Undoing | Stage::Returning | Stage::Restarting | Stage::Reverted => None,
@@ -195,13 +198,13 @@ fn return_files(last: Last, seen: Observation) -> Step {
 }
 
 fn restart(last: Last, seen: Observation) -> Step {
-    // The pod was gone when this stage began, so an API server that is down is no reason to wait.
+    // The pod was gone when this stage began, so there is no need to wait for an unreachable API server.
     let is_pod_back = seen.is_copied && !matches!(seen.pod, PodState::Stopped | PodState::Unknown);
     match last {
         Last::Nothing if is_pod_back => Step::Enter(Stage::Undoing),
         Last::Nothing => Step::Do(Action::StartOld),
         Last::Done(Action::StartOld) => Step::Finish(Stage::Reverted),
-        // It may be crashing, or a part of it may have started.
+        // Stop the old validator before resuming the pod, because it may be crash-looping or partly started.
         Last::Failed(Action::StartOld) if seen.has_worked => Step::Do(Action::StopOld),
         Last::Done(_) => Step::Commit(Stage::Resuming),
         Last::Failed(_) | Last::NotSaved => Step::End,

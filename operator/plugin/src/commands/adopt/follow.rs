@@ -1,4 +1,4 @@
-//! Starts the worker unless it runs, and shows its log until it ends.
+//! Starts the worker if it is not already running, and shows its log until it exits.
 
 use std::fs;
 use std::io::{Read as _, Seek as _, SeekFrom};
@@ -16,7 +16,7 @@ use crate::progress::relay::Follower;
 
 const POLL: Duration = Duration::from_millis(200);
 
-/// Succeeds if the move has reached `goal`.
+/// Follows the worker until it exits, and returns success if the migration has reached `goal`.
 pub(super) fn run(kubectl: &Kubectl, record: &Migration, goal: Stage) -> Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let _context = runtime.enter();
@@ -30,7 +30,7 @@ pub(super) fn run(kubectl: &Kubectl, record: &Migration, goal: Stage) -> Result<
         fs::remove_file(record.path(INTERRUPTED)?).ok();
         fs::remove_file(record.path(TAKEN_OVER)?).ok();
         fs::remove_file(record.path(PROGRESS)?).ok();
-        // An upgrade may have replaced the plugin's file during the preparation.
+        // Use `/proc/self/exe`, because an upgrade may have replaced the plugin's binary during the preparation.
         let mut command = Command::new("/proc/self/exe");
         command.arg0("kubectl-mycelium");
         command.args(record.kubectl(kubectl).flags()).args(["adopt", "--worker", "--", name]);
@@ -44,7 +44,7 @@ pub(super) fn run(kubectl: &Kubectl, record: &Migration, goal: Stage) -> Result<
             None => record::lock(name)?.is_some(),
         };
         log.read_to_end(&mut unread)?;
-        // The worker may be in the middle of a line.
+        // Print only complete lines, because the worker may still be writing the last one.
         let complete = unread.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline + 1);
         Follower::print_log(&String::from_utf8_lossy(unread.drain(..complete).as_slice()));
         follower.update(&record.path(PROGRESS)?);

@@ -1,4 +1,4 @@
-//! The hotkey of a move: its address, its subnet and role on the chain, and its Secret.
+//! A migration's hotkey: its address, its subnets and role on the chain, and its Secret.
 
 use std::fs::{self, File};
 use std::io::Read as _;
@@ -20,12 +20,12 @@ pub(super) struct Hotkey {
     pub(super) file: PathBuf,
     pub(super) address: String,
     pub(super) subnets: Vec<Registration>,
-    /// The file as it was when its address was read. Only this goes to the cluster.
+    /// The file's content at the time its address was read. Only these bytes are sent to the cluster.
     content: Vec<u8>,
 }
 
 impl Hotkey {
-    /// Fails unless it is registered as a hotkey, which a coldkey under another name is not.
+    /// Reads a hotkey file. Fails unless the key is registered as a hotkey, which also rules out a renamed coldkey.
     pub(super) fn read(file: &Path, chain: &Chain, netuid: Option<u16>) -> Result<Self> {
         let name = file.display();
         let unreadable = || format!("cannot read the hotkey `{name}`: pass `--wallet WALLET/HOTKEY` or --hotkey-file");
@@ -59,7 +59,7 @@ impl Hotkey {
         Ok(Self { file: real, address, subnets: found.subnets, content })
     }
 
-    /// The Secret to create. `None` if the cluster has it.
+    /// Returns the Secret to create, or `None` if it already exists with this hotkey.
     pub(super) fn secret(&self, kubectl: &Kubectl, name: &str) -> Result<Option<Secret>> {
         let Some(existing) = kubectl.find::<Secret>(&format!("secret/{name}"))? else {
             let metadata = ObjectMeta { name: Some(name.into()), ..ObjectMeta::default() };
@@ -77,7 +77,7 @@ impl Hotkey {
     }
 }
 
-/// On a small subnet, miners have permits too.
+/// Infers a neuron's role. A validator permit alone is inconclusive, because miners on a small subnet have permits too.
 pub(super) fn role(neuron: &Neuron) -> Option<Role> {
     if neuron.vtrust > Score(0) {
         Some(Role::Validator)

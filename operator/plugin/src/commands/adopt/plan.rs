@@ -1,4 +1,4 @@
-//! The plan of a move, with all its questions. Making it changes nothing.
+//! Builds the migration plan and runs its preflight checks, without changing anything.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -26,17 +26,17 @@ use crate::cluster::workload::Workload;
 use crate::commands::import::{Imported, Running, is_own_node, is_testnet, normalised};
 use crate::output;
 
-/// What the user reads.
+/// The plan as shown to the user. `questions` holds the failed preflight checks.
 pub(super) struct PlanSummary<'a> {
     pub(super) args: &'a Args,
     pub(super) kubectl: Kubectl,
     rows: Vec<(&'static str, String)>,
     warnings: Vec<String>,
     questions: Vec<String>,
-    /// What the preparation needs from the old program.
+    /// The old validator's Python interpreter, which the preparation passes to `doctor`.
     pub(super) python: Option<PathBuf>,
     pub(super) untracked_modules: Vec<String>,
-    /// Each image that no registry has, with its name in the cluster.
+    /// The ID of each image that is not in a registry, with the name that it will have in the cluster.
     pub(super) local_images: Vec<(String, String)>,
     pub(super) serves: bool,
 }
@@ -45,11 +45,11 @@ pub(super) struct Plan<'a> {
     pub(super) summary: PlanSummary<'a>,
     pub(super) record: Migration,
     pub(super) objects: Vec<Value>,
-    /// With the netuid. `None` only if there is a question.
+    /// The hotkey and the netuid. `None` only if a preflight check has failed.
     pub(super) hotkey: Option<(Hotkey, u16)>,
     pub(super) secret: Option<Secret>,
     pub(super) chain: Chain,
-    /// The objects of an earlier attempt that must go first.
+    /// The objects from an earlier attempt that must be deleted first.
     pub(super) leftovers: Vec<String>,
 }
 
@@ -76,7 +76,7 @@ impl<'a> PlanSummary<'a> {
         self.questions.push(question.into());
     }
 
-    /// `condition` says when the user may overrule the check.
+    /// Records a failed check, unless `--skip-check` names it. `condition` tells the user when it is safe to skip.
     pub(super) fn check(&mut self, check: Check, question: &str, condition: &str) {
         if let Some(name) = check.to_possible_value().filter(|_| !self.args.skips(check)) {
             self.ask(format!("{question}.\n{condition}, pass --skip-check={}", name.get_name()));
@@ -87,7 +87,7 @@ impl<'a> PlanSummary<'a> {
         result.map_err(|error| self.ask(format!("{error:#}"))).ok()
     }
 
-    /// Fails if there is a question.
+    /// Prints the plan, and returns an error if any preflight check has failed.
     pub(super) fn show(&self) -> Result<()> {
         let mut lines = vec!["Plan:".to_owned()];
         let mut previous = "";
@@ -183,7 +183,7 @@ fn find_network(kubectl: &Kubectl, name: &str) -> Result<Option<Network>> {
     if name.is_empty() { Ok(None) } else { kubectl.find(&format!("network/{name}")) }
 }
 
-/// Imports, and then again with what the chain knows of the hotkey.
+/// Runs the import twice: first to find the hotkey, and then with the netuid and role that the chain shows for it.
 fn identify(running: &Running, summary: &mut PlanSummary) -> Result<(Imported, Chain, Option<Hotkey>)> {
     let (kubectl, mut flags) = (summary.kubectl.clone(), summary.args.import.clone());
     flags.copied = summary.args.copy.iter().map(|path| normalised(path)).collect();
@@ -298,7 +298,8 @@ fn describe_deadline(record: &Migration, summary: &mut PlanSummary) {
     }
 }
 
-/// An earlier attempt continues only if its volumes have none of the program's files. Otherwise these would mix with the new copy.
+/// Returns the objects from an earlier attempt that must be deleted. That attempt is only continued if its volumes do
+/// not contain the validator's files yet, because those would mix with the new copy.
 fn leftovers(
     record: &Migration,
     resource: &Value,
@@ -353,7 +354,7 @@ fn leftovers(
     Ok(leftovers)
 }
 
-/// The claims that exist with the data of a move's node.
+/// Returns the existing PVCs that hold the data of a migration's workload.
 fn claims(kubectl: &Kubectl, record: &Migration) -> Result<Vec<String>> {
     let names = [data_claim(&record.pod_name()), imported_claim(&record.pod_name())];
     let found =

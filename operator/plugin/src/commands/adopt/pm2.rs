@@ -1,4 +1,4 @@
-//! The apps of the user's pm2: what they run, and how they leave pm2 and return.
+//! Inspects the user's pm2 apps, removes them from pm2 for a migration, and restores them for a revert.
 
 mod code;
 mod files;
@@ -36,13 +36,13 @@ pub(super) struct App {
     all: Rc<[Value]>,
 }
 
-/// The apps that a move stops. Updaters come first.
+/// The pm2 apps that a migration stops. Updaters come first.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Stopped {
     definitions: Vec<Value>,
-    /// Their entries in the file that pm2 reads at a reboot.
+    /// The apps' entries in `dump.pm2`, which pm2 restores after a reboot.
     dumped: Vec<Value>,
-    /// The clone, and its commit.
+    /// The clone and its git commit.
     pub(super) code: Option<(PathBuf, String)>,
 }
 
@@ -57,7 +57,7 @@ fn list() -> Result<Vec<Value>> {
     list.context("`pm2 jlist` did not print a process list: run `pm2 update`")
 }
 
-/// By its id, because pm2 takes some names for a pattern, a file, or all apps.
+/// Deletes an app by its ID, because pm2 interprets some names as a pattern, a file or all apps.
 fn delete(entry: &Value) -> Result<()> {
     host::run(Command::new("pm2").args(["delete", &entry["pm_id"].to_string()])).map(drop)
 }
@@ -82,7 +82,7 @@ pub(super) fn state(name: &str) -> Result<OldState> {
 
 impl App {
     pub(super) fn all() -> Result<Vec<Self>> {
-        // Each command of pm2 would start its daemon.
+        // Avoid running pm2 without a daemon, because any pm2 command would start one.
         if !home()?.join("pm2.pid").exists() {
             return Ok(Vec::new());
         }
@@ -135,7 +135,8 @@ impl App {
     }
 }
 
-/// The apps of `--stop` in the migration of a Compose service. Any other app that could restart it fails a check.
+/// Returns the pm2 apps that `--stop` names when a Compose service is migrated. Any other app that could restart the
+/// service fails a preflight check.
 pub(super) fn updaters_of(service: &Mentions<'_>, summary: &mut PlanSummary) -> Result<Option<Stopped>> {
     let apps = App::all()?;
     let (stopped, staying): (Vec<_>, Vec<_>) = apps.iter().partition(|app| summary.args.stop.contains(&app.name));
@@ -158,7 +159,7 @@ pub(super) fn updaters_of(service: &Mentions<'_>, summary: &mut PlanSummary) -> 
 }
 
 impl Stopped {
-    /// `all` is the output of `pm2 jlist`.
+    /// Captures the definitions of the named apps. `all` is the output of `pm2 jlist`.
     fn new(all: &[Value], names: &[String], code: Option<(PathBuf, String)>) -> Result<Self> {
         let mut definitions = Vec::new();
         for wanted in names {
@@ -166,7 +167,7 @@ impl Stopped {
             let mut definition =
                 found.next().with_context(|| format!("--stop: no pm2 app named `{wanted}`"))?["pm2_env"].clone();
             ensure!(found.next().is_none(), "several pm2 apps are named `{wanted}`: give each a unique name");
-            // As `pm2 save` does.
+            // Drop the same fields as `pm2 save`.
             if let Some(fields) = definition.as_object_mut() {
                 fields.retain(|field, _| !["instances", "pm_id", "prev_restart_delay"].contains(&field.as_str()));
             }
@@ -180,7 +181,8 @@ impl Stopped {
         self.definitions.iter().map(name).collect()
     }
 
-    /// An interpreter without a path is left to pm2, which searches the app's `PATH`.
+    /// Returns the app's directory, script and interpreter. Skips an interpreter without an absolute path, which pm2
+    /// looks up in the app's `PATH`.
     pub(super) fn required_files(&self, app: &str) -> Vec<(&'static str, PathBuf)> {
         let Some(definition) = self.definitions.iter().find(|one| name(one) == app) else { return Vec::new() };
         let fields = [("directory", "pm_cwd"), ("script", "pm_exec_path"), ("interpreter", "exec_interpreter")];
@@ -198,7 +200,8 @@ impl Stopped {
         Ok(())
     }
 
-    /// `pm2 save` would also save changes of other apps, which the user may not want at a reboot.
+    /// Replaces these apps' entries in `dump.pm2`. `pm2 save` would also save changes to other apps, which the user may
+    /// not want restored after a reboot.
     fn change_dump(&self, entries: &[Value]) -> Result<()> {
         let before = read_dump()?;
         let others = before.iter().filter(|entry| !self.names().contains(&name(entry)));
@@ -217,16 +220,16 @@ impl Stopped {
     }
 
     pub(super) fn start(&self) -> Result<()> {
-        // This also starts the daemon, which must not get the variable below.
+        // Listing also starts the pm2 daemon, which must not inherit `PM2_DUMP_FILE_PATH` from the command below.
         for entry in list()?.iter().filter(|entry| self.names().contains(&name(entry))) {
-            // pm2 restores no app whose name it has, such as one that an updater has added since.
+            // pm2 does not restore an app whose name is already in use, for example because an updater has added it.
             if entry["pm2_env"]["status"] != "online" {
                 delete(entry)?;
             }
         }
         let file = tempfile::NamedTempFile::new()?;
         let mut definitions: Vec<_> = self.definitions.iter().rev().cloned().collect();
-        // An exit from before the migration says nothing about this start.
+        // Clear the exit code from before the migration, so that it is not attributed to this start.
         for fields in definitions.iter_mut().filter_map(Value::as_object_mut) {
             fields.remove("exit_code");
             if let Some(variables) = fields.get_mut("env").and_then(Value::as_object_mut) {

@@ -1,4 +1,4 @@
-//! All of a move that happens while the old program runs.
+//! The migration steps that run while the old validator is still running.
 
 use std::process::Command;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::commands::install::Loader;
 use crate::commands::prepare::{PrepareError, load_check, prepare};
 use crate::{host, output};
 
-/// For the downloads and the installation.
+/// Time limit for downloading and installing everything that the pod needs.
 const INSTALLATION: Timeout = Timeout::new(Duration::from_hours(2));
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args, plan: &mut Plan) -> Result<()> {
@@ -36,7 +36,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args, plan: &mut Plan) -> Result<()>
     load_images(kubectl, plan)?;
     if let Some(secret) = &plan.secret {
         create(kubectl, &json!(secret)).or_else(|error| {
-            // The move of another subnet can have created it since the plan.
+            // A migration for another subnet may have created the Secret since the plan was made.
             let (hotkey, _) = plan.hotkey.as_ref().context("the plan has no hotkey")?;
             let missing = hotkey.secret(kubectl, secret.metadata.name.as_deref().unwrap_or_default())?;
             if missing.is_some() { Err(error) } else { Ok(()) }
@@ -47,7 +47,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args, plan: &mut Plan) -> Result<()>
     prepare_pod(kubectl, args, plan)?;
     transfer::copy_downloads(kubectl, &plan.record)?;
     plan.record.pod = kubectl.get(&["pod", &plan.record.pod_name()])?;
-    // The installation can have taken hours.
+    // Read the baseline again, because the installation may have taken hours.
     if let Some(planned) = plan.record.baseline.take() {
         plan.record.baseline = Some(Baseline::read(kubectl, planned.subject, args.revert_after)?);
     }

@@ -1,4 +1,5 @@
-//! The record of a move, in a directory that only the user can read. It has the variables of the old program.
+//! The saved record of a migration. It contains the old validator's environment variables, so it is stored in a
+//! directory that only the user can read.
 
 use std::env;
 use std::fs::{self, DirBuilder, File, TryLockError};
@@ -26,14 +27,14 @@ const RECORD: &str = "move.json";
 const LOCK: &str = "lock";
 pub(super) const RESOURCES: &str = "resources.json";
 pub(super) const LOG: &str = "log";
-/// The worker's current progress line.
+/// The file with the worker's current progress line.
 pub(super) const PROGRESS: &str = "progress";
-/// Together with [`INTERRUPTED`], this file asks the worker to leave the migration to another command.
+/// Together with [`INTERRUPTED`], this file asks the worker to hand the migration over to another command.
 pub(super) const TAKEN_OVER: &str = "taken-over";
 /// While this file exists, the worker reverts the migration.
 pub(super) const INTERRUPTED: &str = "interrupted";
 
-/// [`super::decide`] has the transitions.
+/// The stage of a migration. See [`super::decide`] for the transitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Stage {
     Preparing,
@@ -42,19 +43,19 @@ pub(super) enum Stage {
     Started,
     #[serde(rename = "Moved")]
     Migrated,
-    /// The move has failed, and the old program continues with its own files.
+    /// The pod is being stopped, and the old validator will continue with its own files.
     Undoing,
     Returning,
-    /// The files have returned.
+    /// The old validator is being started, after any files have been copied back.
     Restarting,
     #[serde(rename = "Returned")]
     Reverted,
-    /// The revert has failed, so the pod starts again.
+    /// The revert has failed, so the pod is being started again.
     Resuming,
 }
 
 impl Stage {
-    /// Whether the old program has its place under pm2 or Compose.
+    /// Returns whether pm2 or Compose still manages the old validator, or manages it again.
     pub(super) fn is_on_host(self) -> bool {
         matches!(self, Self::Preparing | Self::Reverted)
     }
@@ -74,28 +75,29 @@ pub(super) struct Migration {
     pub(super) old: StoppedApps,
     pub(super) transfers: Vec<Transfer>,
     pub(super) not_a_key: Vec<String>,
-    /// Whether the old program has listened on a port.
+    /// Whether the old validator or miner listened on a port.
     pub(super) serves: bool,
-    /// Unix time after the last copy. Newer files are those of the pod.
+    /// The Unix time at which the final copy finished. Newer files were written by the pod.
     pub(super) copied_at: Option<i64>,
-    /// The last pod that was seen, which shows where the volumes are.
+    /// The last observed pod, which shows where the volumes are mounted.
     pub(super) pod: Value,
-    /// Tracked files of the clone, which do not return because it keeps an older commit.
+    /// Tracked files that are not copied back, because the clone stays at a different git commit.
     pub(super) code: Vec<PathBuf>,
-    /// Permanent directories of the pod that no transfer covers as a whole. Version 2 adds this field and the ones below.
+    /// Persistent directories in the pod that no transfer fully covers. Version 2 adds this field and those below.
     #[serde(default)]
     pub(super) not_copied: Vec<String>,
     pub(super) baseline: Option<Baseline>,
-    /// Set once the pod has set weights or served.
+    /// The result of the verification. Set once the pod has set weights or served requests.
     pub(super) verdict: Option<Verdict>,
     /// Why the worker has reverted the migration.
     pub(super) failure: Option<String>,
-    /// The generation of the suspended Validator or Miner whose data has returned completely. With another one, its pod may have run again.
+    /// The generation of the suspended workload when all its data was copied back. If the generation has changed since,
+    /// the pod may have run again.
     pub(super) returned_generation: Option<i64>,
     /// The pm2 apps that update a Compose service. Version 3 adds this field and the one below.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) pm2_updaters: Option<pm2::Stopped>,
-    /// The file on this machine from which the old program reads its hotkey.
+    /// The file on the host from which the old validator reads its hotkey.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) hotkey_file: Option<PathBuf>,
 }
@@ -109,7 +111,7 @@ pub(super) fn directory(name: &str) -> Result<PathBuf> {
     Ok(root()?.join(format!("{}-{:.8x}", slug(name, 40), Sha256::digest(name))))
 }
 
-/// Opens a file of a move for reading and appending.
+/// Opens a file in a migration's directory for reading and appending, and creates it if necessary.
 pub(super) fn open(name: &str, file: &str) -> Result<File> {
     let directory = directory(name)?;
     let path = directory.join(file);
@@ -121,7 +123,7 @@ pub(super) fn open(name: &str, file: &str) -> Result<File> {
     opened.with_context(|| format!("cannot write `{}`", path.display()))
 }
 
-/// `None` while another process works on this move.
+/// Locks a migration, or returns `None` if another process holds the lock.
 pub(super) fn lock(name: &str) -> Result<Option<File>> {
     let file = open(name, LOCK)?;
     match file.try_lock() {
@@ -137,14 +139,14 @@ pub(super) fn wait_for_lock(name: &str) -> Result<File> {
     Ok(file)
 }
 
-/// Ends a worker that waits for the pod, and returns the lock.
+/// Asks a worker that is waiting for the pod to exit, and returns the lock once it is free.
 pub(super) fn take_over(name: &str) -> Result<File> {
     open(name, TAKEN_OVER)?;
     open(name, INTERRUPTED)?;
     wait_for_lock(name)
 }
 
-/// Replaces a file as a whole, with mode 0600.
+/// Replaces a file atomically with `value` as JSON, with mode 0600.
 pub(super) fn write(path: &Path, value: &impl Serialize) -> Result<()> {
     let write = || -> Result<()> {
         let directory = path.parent().context("it has no directory")?;
@@ -152,7 +154,7 @@ pub(super) fn write(path: &Path, value: &impl Serialize) -> Result<()> {
         file.write_all(&serde_json::to_vec_pretty(value)?)?;
         file.as_file().sync_all()?;
         file.persist(path)?;
-        // The new content is visible now, so a caller must not continue as if it were not.
+        // Ignore a failed sync: the new content is already visible, so the caller must not treat the write as failed.
         File::open(directory).and_then(|directory| directory.sync_all()).ok();
         Ok(())
     };
@@ -172,7 +174,7 @@ impl Migration {
         file.exists().then(|| Self::read(&file)).transpose()
     }
 
-    /// The record as another process has left it.
+    /// Reads the record from disk again, to pick up changes by another process.
     pub(super) fn reload(&self) -> Result<Self> {
         Self::read(&self.path(RECORD)?)
     }
@@ -205,7 +207,8 @@ impl Migration {
         write(&self.path(RECORD)?, self)
     }
 
-    /// The files that the transfer with this index has copied. `None` if the migration began with a record of version 1.
+    /// Returns the files that the transfer at `index` has copied, or `None` if the migration began with a version 1
+    /// record.
     pub(super) fn inventory(&self, index: usize) -> Result<Option<Inventory>> {
         let file = self.inventory_file(index)?;
         let read = || anyhow::Ok(serde_json::from_slice(&fs::read(&file)?)?);
@@ -220,7 +223,7 @@ impl Migration {
         self.path(&format!("copied-{}.json", index + 1))
     }
 
-    /// The apps and containers that the migration stops, in that order.
+    /// Lists the apps and containers that the migration stops, in the order in which it stops them.
     pub(super) fn stopped_names(&self) -> String {
         let updaters = self.pm2_updaters.iter().flat_map(pm2::Stopped::names);
         updaters.chain(self.old.names()).collect::<Vec<_>>().join(", ")
@@ -238,7 +241,7 @@ impl Migration {
         self.stage == Stage::Migrated && self.verdict.is_some_and(Verdict::is_success)
     }
 
-    /// The cluster of the move, also if the user has chosen another context since.
+    /// Returns a `Kubectl` for the migration's cluster and namespace, even if the user has since switched context.
     pub(super) fn kubectl(&self, kubectl: &Kubectl) -> Kubectl {
         kubectl.with_context(&self.context).in_namespace(&self.namespace)
     }
@@ -299,7 +302,7 @@ mod tests {
             let record = Migration::parse(sample.clone()).unwrap();
             assert_eq!(record.has_succeeded(), record.stage == Stage::Migrated);
             let written = serde_json::to_value(record).unwrap();
-            // Without the time of the early copy, the final one takes the whole cache.
+            // `cachedAt` can be dropped: without the time of the early copy, the final copy includes the whole cache.
             for (name, value) in
                 sample.as_object().unwrap().iter().filter(|(name, _)| *name != "version" && *name != "cachedAt")
             {

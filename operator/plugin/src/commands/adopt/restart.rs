@@ -1,6 +1,6 @@
 //! Checks that the old validator can start again, and that it keeps running afterwards.
 //!
-//! pm2 and Docker call a process "online" or "running" as soon as it exists, even if it crashes a second later.
+//! pm2 and Docker report a process as "online" or "running" as soon as it exists, even if it crashes a second later.
 
 use std::thread;
 
@@ -13,12 +13,12 @@ use crate::output;
 
 /// How long the old validator must run before a revert counts as successful.
 const STABLE_AFTER: SignedDuration = SignedDuration::from_mins(1);
-/// How long it may crash first, for example because its database is still starting.
+/// How long the old validator may keep crashing at first, for example because its database is still starting.
 const CRASHES_MAX: SignedDuration = SignedDuration::from_mins(1);
 /// How many lines of each log are shown after a crash.
 pub(super) const LOG_LINES: usize = 15;
 
-/// What pm2 or Docker shows about the old validator.
+/// The state of the old validator, as reported by pm2 or Docker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Run {
     /// Its process has been running since this time.
@@ -30,7 +30,7 @@ pub(super) enum Run {
     Failed,
 }
 
-/// What the old validator needs for a start, and no longer has.
+/// Describes each file that the old validator needs in order to start and that no longer exists.
 pub(super) fn missing(record: &Migration) -> Vec<String> {
     let hotkey = record.hotkey_file.clone().map(|file| ("hotkey file", file));
     let needed = hotkey.into_iter().chain(record.old.required_files(record.name()));
@@ -38,11 +38,12 @@ pub(super) fn missing(record: &Migration) -> Vec<String> {
     absent.map(|(what, path)| format!("its {what} `{}` no longer exists", path.display())).collect()
 }
 
-/// Waits for the result of a start at the time `started`. Shows the end of the log if the old validator crashes.
+/// Waits until the old validator, started at `started`, has run for a minute or exited normally. If it crashes instead,
+/// shows the end of its log and fails.
 pub(super) fn confirm(record: &Migration, started: Timestamp) -> Result<()> {
     let (name, mut pacer) = (record.name(), Pacer::default());
     loop {
-        // If pm2 or Docker fails for a moment, the time limit decides.
+        // Treat an error from pm2 or Docker as a restart, so that a brief outage is tolerated until the time limit.
         let run = record.old.run(name, started).unwrap_or(Run::Restarting);
         match has_succeeded(run, started, Timestamp::now()) {
             Some(true) => return Ok(()),
@@ -60,7 +61,7 @@ pub(super) fn confirm(record: &Migration, started: Timestamp) -> Result<()> {
     bail!("{name} crashes after its start")
 }
 
-/// `None` while it is too early to say.
+/// Returns whether the start has succeeded, or `None` if it is too early to tell.
 fn has_succeeded(run: Run, started: Timestamp, now: Timestamp) -> Option<bool> {
     let last_chance = started + CRASHES_MAX;
     match run {

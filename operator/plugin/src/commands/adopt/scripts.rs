@@ -12,23 +12,23 @@ use super::plan::PlanSummary;
 use crate::commands::import::normalised;
 use crate::host;
 
-/// How much is read of a script, or of a binary.
+/// The maximum number of bytes read from a script or binary.
 const SEARCHED_BYTES: u64 = 1 << 20;
 
-/// How a script would refer to the old validator.
+/// The words and paths that a script would use to refer to the old validator.
 pub(super) struct Mentions<'a> {
     /// The commands that can start it.
     pub(super) managers: &'a [&'a str],
-    /// The name of its app or container.
+    /// Its pm2 app name or container name.
     pub(super) name: &'a str,
-    /// Its clone, or the directory of its Compose project.
+    /// Its git clone, or its Compose project directory.
     pub(super) directory: Option<&'a Path>,
 }
 
 /// A command, together with the scripts that it names.
 pub(super) struct Script {
     text: String,
-    /// Its working directory, and the paths in its arguments.
+    /// The command's working directory, and the paths in its arguments.
     paths: Vec<PathBuf>,
 }
 
@@ -41,7 +41,7 @@ impl Script {
         let line = with_home(line);
         let spaced = line.replace([';', '&', '|', '(', ')', '<', '>'], " ");
         let mut words = shlex::split(&spaced).unwrap_or_default();
-        // The command may be quoted as a whole, as after `bash -c`.
+        // Also split inside quotes, because the whole command may be quoted, as after `bash -c`.
         words.extend(spaced.split([' ', '\t', '"', '\'']).filter(|word| !word.is_empty()).map(String::from));
 
         let (mut script, mut current) = (Self { text: line, paths: vec![directory.into()] }, directory.to_owned());
@@ -60,7 +60,7 @@ impl Script {
         script
     }
 
-    /// `definition` is the `pm2_env` of an app.
+    /// Reads the command of a pm2 app. `definition` is the app's `pm2_env`.
     pub(super) fn of_app(definition: &Value) -> Self {
         let text = |field: &str| definition[field].as_str().unwrap_or_default();
         let arguments = definition["args"].as_array().into_iter().flatten().filter_map(Value::as_str);
@@ -68,7 +68,8 @@ impl Script {
         Self::of(&format!("{line} {}", text("args")), Path::new(text("pm_cwd")), &host::home().unwrap_or_default())
     }
 
-    /// Whether it is a validator or a miner itself. Those often mention pm2 or Docker in their help texts.
+    /// Returns whether the script is itself a validator or miner. These often mention pm2 or Docker in their help
+    /// texts.
     pub(super) fn is_program(&self) -> bool {
         self.text.contains("--wallet") || self.text.contains("import bittensor")
     }
@@ -83,7 +84,7 @@ impl Script {
     }
 }
 
-/// Whether a text has a name or a path as a whole.
+/// Returns whether `text` contains a name or path as a whole word.
 fn mentions(text: &str, word: &str) -> bool {
     let is_part = |c: char| c.is_alphanumeric() || "_-".contains(c);
     text.match_indices(word)

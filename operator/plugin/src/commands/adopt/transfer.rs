@@ -1,4 +1,4 @@
-//! Scans and copies the directories of a migration, and records which files have arrived.
+//! Scans and copies a migration's directories, and records which files were copied.
 
 use std::io::{self, BufRead, BufReader};
 use std::path::Path;
@@ -16,10 +16,10 @@ use crate::cluster::wait::Timeout;
 use crate::commands::copy::{self, CopyError, Pass, Report, Request};
 use crate::commands::import::{DataOrigin, Transfer};
 
-/// For the start of a temporary pod that mounts the volumes.
+/// Time limit for starting a temporary pod that mounts the volumes.
 pub(super) const MOUNT: Timeout = Timeout::new(Duration::from_mins(10));
 
-/// What a copy would take and leave out. `None` if an optional directory does not exist.
+/// Reports what a copy would include and leave out. Returns `None` if an optional directory does not exist.
 pub(super) fn scan(record: &Migration, transfer: &Transfer) -> Result<Option<Report>> {
     let request = request(record, transfer, Pass::Everything);
     let scanned = with_input(record, transfer, |input| {
@@ -43,7 +43,7 @@ pub(super) fn copy_downloads(kubectl: &Kubectl, record: &Migration) -> Result<()
     Ok(())
 }
 
-/// The final copy. It fails if it leaves out data, because the plan had nothing of that kind.
+/// Runs the final copy. Fails if any data is left out, because the plan did not show that loss to the user.
 pub(super) fn copy_all(kubectl: &Kubectl, record: &Migration) -> Result<()> {
     for (index, transfer) in record.transfers.iter().enumerate() {
         let earlier = record.inventory(index)?;
@@ -84,7 +84,7 @@ fn request(record: &Migration, transfer: &Transfer, pass: Pass) -> Request {
         not_a_key: record.not_a_key.iter().map(Into::into).collect(),
         pass,
         is_optional: transfer.is_optional,
-        // Other subnets keep writing into the home directory.
+        // Apps for other subnets keep writing to the home directory.
         is_in_use: true,
         is_prepared: true,
         is_of_pm2: matches!(record.old, StoppedApps::Pm2(_)),
@@ -92,7 +92,7 @@ fn request(record: &Migration, transfer: &Transfer, pass: Pass) -> Request {
     }
 }
 
-/// Calls `read` with the archive of a container's directory, or with an empty input for a directory of the machine.
+/// Calls `read` with the archive of a container's directory, or with empty input for a host directory.
 fn with_input<T>(
     record: &Migration,
     transfer: &Transfer,

@@ -1,6 +1,7 @@
-//! Compares the pod's weights with the old validator's last ones, and with those of the other validators.
+//! Compares the pod's weights with the old validator's last weights and with those of the other validators.
 //!
-//! This finds faults that no preflight check can see. Weights also change for good reasons, so a difference never reverts anything.
+//! This finds faults that no preflight check can detect. Weights also change for legitimate reasons, so a difference
+//! never reverts the migration.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,13 +19,14 @@ use crate::cluster::workload::Workload;
 use crate::output::{self, shell};
 use crate::view::plot::{Shares, share};
 
-/// Weights are far apart if less than this part of them goes to the same miners.
+/// Two sets of weights differ if less than this fraction goes to the same miners.
 const OVERLAP_MIN: f64 = 0.7;
-/// Many subnets burn most of their weight on one UID. The rest is compared separately if it is at least this large.
+/// Many subnets burn most of their weight on one UID. The remaining weights are also compared on their own if they make
+/// up at least this fraction.
 const REST_MIN: f64 = 0.02;
 const DIFFERENCES_SHOWN: usize = 5;
 const READ: Timeout = Timeout::new(Duration::from_mins(10));
-/// How long to wait for the remaining mechanisms. Most validators set them one after the other.
+/// How long to wait for weights in the remaining mechanisms. Most validators set them one after the other.
 const OTHER_MECHANISMS: Timeout = Timeout::new(Duration::from_mins(2));
 const CAUSES: &str = "Likely causes:
   - Its scores are in a directory that was not copied. Revert, and add that directory with --copy or --keep-path.
@@ -34,7 +36,7 @@ const CAUSES: &str = "Likely causes:
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Verdict {
     Works,
-    /// Neither the old validator nor any other one has weights.
+    /// Neither the old validator nor any other validator has weights to compare with.
     NoReference,
     Differs,
     /// The chain could not be read, or a mechanism has no weights from the pod yet.
@@ -47,7 +49,7 @@ impl Verdict {
     }
 }
 
-/// Prints the comparison.
+/// Compares the weights, prints the comparison and returns the verdict.
 pub(super) fn run(kubectl: &Kubectl, record: &Migration) -> Verdict {
     if !record.is_validator() {
         return Verdict::Works;
@@ -59,7 +61,7 @@ pub(super) fn run(kubectl: &Kubectl, record: &Migration) -> Verdict {
     let Ok(mut hotkey_state) = READ.retry(read) else { return Verdict::Unknown };
     let baseline = record.baseline.as_ref();
     if !unchanged(&hotkey_state, baseline).is_empty() {
-        // After the timeout, the comparison names the mechanisms that are left.
+        // Ignore a timeout, because the comparison reports the mechanisms that still have no new weights.
         let _ = OTHER_MECHANISMS.retry(|| {
             hotkey_state = read()?;
             ensure!(unchanged(&hotkey_state, baseline).is_empty(), "for weights in the other mechanisms");
@@ -70,9 +72,9 @@ pub(super) fn run(kubectl: &Kubectl, record: &Migration) -> Verdict {
     compare(&hotkey_state, baseline, &workload.status.watchdog.unwrap_or_default())
 }
 
-/// The paid mechanisms that still show the old validator's weights.
+/// Returns the mechanisms with emissions that still show the old validator's weights.
 fn unchanged(hotkey_state: &HotkeyState, baseline: Option<&Baseline>) -> Vec<u8> {
-    // The operator has seen the pod's weights in at least one mechanism.
+    // The operator has seen the pod's weights in at least one mechanism, so a single mechanism needs no check.
     let Some(baseline) = baseline.filter(|_| hotkey_state.mechanisms.len() > 1) else { return Vec::new() };
     let is_old = |now: &Mechanism| now.last_update.is_some_and(|block| block <= baseline.block);
     hotkey_state.numbered().filter(|(_, now)| !now.is_unpaid && is_old(now)).map(|(number, _)| number).collect()
@@ -112,7 +114,7 @@ fn compare(hotkey_state: &HotkeyState, baseline: Option<&Baseline>, watchdog: &W
     by_priority.into_iter().find(|verdict| verdicts.contains(verdict)).unwrap_or(Verdict::Unknown)
 }
 
-/// Prints the last line of a migration, or fails with it.
+/// Prints the migration's final message, or returns it as an error if the verification did not succeed.
 pub(super) fn conclude(record: &Migration) -> Result<()> {
     let (name, workload) = (record.name(), &record.node);
     let arguments = if name.starts_with('-') { shell(["--back", "--", name]) } else { shell([name, "--back"]) };
@@ -145,7 +147,7 @@ fn judge(now: &Mechanism, old: &Shares) -> Verdict {
     }
 }
 
-/// The part of the weight that goes to the same miners, from 0 to 1. `None` if the reference is empty.
+/// Returns the fraction of weight that goes to the same miners, from 0 to 1, or `None` if the reference is empty.
 fn overlap(weights: &Shares, reference: &Shares) -> Option<f64> {
     let without = |skipped: Option<u16>| -> f64 {
         let (weights, reference) = (normalized(weights, skipped), normalized(reference, skipped));
@@ -194,7 +196,7 @@ mod tests {
         };
         let set_at = |block| Mechanism { last_update: Some(block), weights: weights.clone(), ..Mechanism::default() };
         let different = Mechanism { weights: Shares::from([(2, 1.0)]), ..set_at(120) };
-        // The second mechanism, the mechanisms that the pod serves, and the result.
+        // Each case has the second mechanism's state, the mechanisms that the pod serves, and the expected verdict.
         for (second, served, expected) in [
             (set_at(120), vec![0, 1], Verdict::Works),
             (set_at(90), vec![0], Verdict::Unknown),

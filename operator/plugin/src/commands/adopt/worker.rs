@@ -1,4 +1,5 @@
-//! The process that runs a migration from the stop of the old validator on. It has its own session, so it outlives the terminal.
+//! The background process that runs a migration, starting with stopping the old validator. It has its own session, so
+//! it outlives the terminal.
 
 mod crashes;
 mod pod;
@@ -20,15 +21,15 @@ use crate::progress::relay;
 /// Everything that the worker reads and changes. Each method reports its own errors.
 trait Host {
     fn observe(&mut self, stage: Stage) -> Observation;
-    /// Returns whether the action has succeeded.
+    /// Performs an action, and returns whether it succeeded.
     fn perform(&mut self, action: Action) -> bool;
-    /// Returns whether the record is on the disk.
+    /// Saves the record with the new stage, and returns whether it was written to disk.
     fn save(&mut self, stage: Stage) -> bool;
     fn explain(&mut self, cause: RevertCause);
     fn wait(&mut self);
 }
 
-/// The state that a crash loses.
+/// The worker's in-memory state, which is lost in a crash.
 struct Worker {
     stage: Stage,
     last: Last,

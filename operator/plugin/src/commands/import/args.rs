@@ -1,4 +1,4 @@
-//! The flags of `import`.
+//! Command-line flags for `import`.
 
 use std::net::IpAddr;
 use std::path::PathBuf;

@@ -1,18 +1,22 @@
-//! Points a program to the chain of its Network, so that all subnets share the gateway's budget of calls.
+//! Points the subnet's code at its Network's chain, so that all subnets share the gateway's request budget.
 
 use super::flags;
 use super::service::Service;
 use super::source::{Level, Place};
 use super::text::{Origin, Text};
 
-/// The operator sets this variable. The SDKs accept a URL in place of the name of a network.
+/// A reference to the variable that the operator sets. The SDKs accept a URL in place of a network name.
 const ENDPOINT: &str = "$(BT_CHAIN_ENDPOINT)";
-/// Variables of the SDKs that the operator would set.
+/// SDK environment variables that the operator would otherwise set.
 const VARIABLES: [&str; 4] = ["BT_SUBTENSOR_NETWORK", "BT_NETWORK", "SUBTENSOR_NETWORK", "SUBTENSOR_ADDRESS"];
 
-/// The hook leads `finney` there too. That name stays, because programs also use it to turn on their checks.
+/// Replaces the chain in a service's flags and environment variables with the Network's endpoint.
 ///
-/// `of_program` has the places of the program's variables. A database that shares their file does not use the chain.
+/// With the hook, `finney` is left unchanged: the hook redirects it anyway, and subnet code also uses that name to
+/// enable its checks.
+///
+/// `of_program` lists where the main service's variables are defined. Another service that shares their file, such as a
+/// database, is assumed not to use the chain, and does not get a warning.
 pub(super) fn redirect(service: &mut Service, is_program: bool, has_hook: bool, of_program: &[Place]) {
     let judge = |name: &str, value: &str, is_known: bool| {
         if has_hook && value == "finney" { None } else { judge(name, value, is_known, is_program) }
@@ -41,7 +45,7 @@ pub(super) fn redirect(service: &mut Service, is_program: bool, has_hook: bool, 
     }
 }
 
-/// The values of the settings that name the program's chain.
+/// Returns the values of the settings that select the main service's chain.
 pub(super) fn endpoints(program: &Service) -> Vec<String> {
     let is_chain = |(name, value): &(String, String)| {
         judge(name, value, is_known(name), true).is_some_and(|(is_replaced, ..)| is_replaced)
@@ -53,30 +57,30 @@ fn is_public(value: &str) -> bool {
     value.contains(".opentensor.ai") || value.contains(".sub.latent.to") || value == "finney"
 }
 
-/// Whether an endpoint is the public testnet.
+/// Returns whether an endpoint is the public testnet.
 pub(crate) fn is_testnet(endpoint: &str) -> bool {
     endpoint == "test" || endpoint.contains("test.finney")
 }
 
-/// Whether an endpoint is a subtensor node that the user runs or rents.
+/// Returns whether an endpoint is a subtensor node that the user runs or rents.
 pub(crate) fn is_own_node(endpoint: &str) -> bool {
     !is_public(endpoint) && (endpoint == "local" || endpoint.contains(':'))
 }
 
-/// Whether the SDKs read this flag or variable.
+/// Returns whether the SDKs read this flag or environment variable.
 fn is_known(name: &str) -> bool {
     matches!(name, "--subtensor.network" | "--subtensor.chain.endpoint")
         || VARIABLES.contains(&name)
         || (name.ends_with("CHAIN_ENDPOINT") && name.starts_with("BT_"))
 }
 
-/// For a setting that names a chain: whether it is replaced, and the message.
+/// If a setting names a chain, returns whether to replace it, with the level and text of the message to report.
 fn judge(name: &str, value: &str, is_known: bool, is_program: bool) -> Option<(bool, Level, &'static str)> {
     let name = name.to_lowercase();
     let has = |words: &[&str]| name.split(['_', '.', '-']).any(|word| words.contains(&word));
     let is_url = value.starts_with("ws://") || value.starts_with("wss://");
     let is_public = is_public(value);
-    // Subnets also read other chains.
+    // Subnets also read other blockchains, so check that the name refers to Bittensor.
     let is_ours = has(&["subtensor", "bittensor", "bt"])
         || matches!(name.trim_start_matches('-'), "chain_endpoint" | "chain.endpoint");
     let is_chain = is_known

@@ -1,6 +1,7 @@
-//! Reads the services of a Compose file.
+//! Reads the services in a Compose file.
 //!
-//! A service is read key by key, those of `extends` first. So later values replace earlier ones, and lists grow, as in Compose.
+//! Each service is read key by key, starting with the keys inherited through `extends`. As in Compose, later values
+//! replace earlier ones, and lists are appended to.
 
 mod limits;
 mod network;
@@ -71,7 +72,7 @@ pub(super) fn services(root: &Node, context: &mut Context) -> Result<Vec<Service
 struct Reader<'a, 'b> {
     context: &'a Context<'b>,
     service: Service,
-    /// Variables of `env_file`. Those of `environment` win.
+    /// The variables from `env_file`. Those from `environment` take precedence.
     from_files: Environment,
 }
 
@@ -211,7 +212,7 @@ impl Reader<'_, '_> {
                 "timeout" => self.service.health.timeout_seconds = Some(self.seconds(node)?),
                 "start_interval" => self.service.health.start_interval_seconds = Some(self.seconds(node)?),
                 "retries" => self.service.health.retries = Some(self.number::<u16>(node)?.into()),
-                // No failure ends the container, so the start has all the time that it needs.
+                // A failing probe never kills the container, so no start period is needed. `disable` is handled below.
                 "start_period" | "disable" => {}
                 _ => self.left_out(node, &format!("healthcheck.{key}"), UNKNOWN),
             }

@@ -1,7 +1,8 @@
-//! Gives the directories of `adopt --copy` their place in the pod.
+//! Decides where the directories passed to `adopt --copy` go in the pod.
 //!
-//! A pod that runs from git keeps its checkout and its home directory. Any other directory gets a volume at the path that
-//! it has on the machine. Rewriting the settings would not be enough, because code and configuration files name such paths too.
+//! A pod that runs from git persists its checkout and its home directory. Any other directory gets a volume at the same
+//! path as on the host. Rewriting the settings would not be enough, because code and configuration files also contain
+//! such paths.
 
 use std::collections::BTreeSet;
 use std::env;
@@ -13,7 +14,7 @@ use super::service::{Mount, Service, Source};
 use super::source::on_disk;
 use super::volumes;
 
-/// No volume can be in these directories.
+/// Directories in which no volume can be mounted.
 const RESERVED: [&str; 6] = ["/code", "/dev", "/proc", "/run", "/sys", "/var/run"];
 /// A volume at or above one of these would hide the image's own files.
 const OF_IMAGE: [&str; 12] = [
@@ -31,7 +32,7 @@ const OF_IMAGE: [&str; 12] = [
     "/var/lib",
 ];
 
-/// Why `--copy` refuses an absolute path that is not part of a copied directory, with the fix.
+/// Returns why `--copy` rejects a path, with the fix. The path must be absolute, and outside any copied directory.
 pub(crate) fn obstacle(path: &Path, runs_from_git: bool) -> Option<&'static str> {
     let home = env::home_dir().unwrap_or_default();
     if home.starts_with(path) {
@@ -51,10 +52,10 @@ pub(crate) fn obstacle(path: &Path, runs_from_git: bool) -> Option<&'static str>
     None
 }
 
-/// Adds a volume for each of the paths that the pod would not keep otherwise.
+/// Adds a volume for each path that the pod would not otherwise persist.
 pub(super) fn add_volumes(app: &mut Service, paths: &[PathBuf], clone: Option<&Path>) -> Result<()> {
     let home = env::home_dir().unwrap_or_default();
-    // In this order, a directory comes before the paths in it.
+    // Sort the paths, so that a directory comes before the paths inside it.
     for path in BTreeSet::from_iter(paths) {
         let is_in_copy = |mount: &Mount| match &mount.source {
             Source::Bind(copied) | Source::Copied(copied) => path.starts_with(on_disk(copied)),
@@ -69,7 +70,7 @@ pub(super) fn add_volumes(app: &mut Service, paths: &[PathBuf], clone: Option<&P
         let mut targets = vec![path.clone()];
         match path.strip_prefix(&home) {
             Ok(_) if clone.is_some() => continue,
-            // The code may find it through `~`, which is another directory in an image.
+            // Also mount it under the container's home directory, because the code may find it through `~`.
             Ok(below) => targets.push(Path::new(&volumes::home(app)).join(below)),
             Err(_) => {}
         }

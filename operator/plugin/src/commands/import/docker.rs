@@ -1,7 +1,7 @@
-//! Gives a program that starts containers the Docker of its machine.
+//! Gives subnet code that starts containers access to the host's Docker daemon.
 //!
-//! Docker resolves the program's paths on the machine. So a directory stays there if the program knows its path on the machine. All
-//! other data goes to the pod's volumes, as without Docker.
+//! Docker resolves bind mount paths on the host, so a directory stays on the host if the code knows its host path. All
+//! other data moves to the pod's volumes, as it does without Docker.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -23,7 +23,7 @@ pub(super) fn is_socket(mount: &Mount) -> bool {
     matches!(&mount.source, Source::Bind(path) | Source::Host(path) if path.ends_with("docker.sock"))
 }
 
-/// Returns the host name of the machine on which the pod must stay.
+/// Sets up the mounts for Docker access. Returns the hostname of the Kubernetes node to pin the pod to, if any.
 pub(super) fn connect(selection: &mut Selection, context: &mut Context) -> Result<Option<String>> {
     let (args, services) = (context.args, &mut selection.services);
     if !args.allow_host_access {
@@ -102,7 +102,8 @@ pub(super) fn connect(selection: &mut Selection, context: &mut Context) -> Resul
     Ok(Some(kube_node))
 }
 
-/// A service that knows the name of a network starts its containers there, so that they can call the services in it.
+/// Fails if a service with Docker access names another service's Docker network. It presumably starts containers in
+/// that network to call the other service, which they could not reach in the pod.
 fn check_networks(services: &[Service]) -> Result<()> {
     for starter in services.iter().filter(|service| service.mounts.iter().any(is_socket)) {
         for called in services.iter().filter(|service| service.name != starter.name) {
@@ -119,7 +120,8 @@ fn check_networks(services: &[Service]) -> Result<()> {
     Ok(())
 }
 
-/// The socket, and the directories that have the same path in the container, or whose path is in a variable or an argument.
+/// Returns the bind mounts whose host path the service knows: the Docker socket, and directories that have the same
+/// path in the container or whose path appears in an environment variable or argument.
 fn known_paths(service: &Service) -> Result<Vec<PathBuf>> {
     let values: Vec<String> = service.values().collect();
     let words = values.iter().flat_map(|value| value.split([' ', '=', ':', ',']).chain([value.as_str()]));
@@ -136,7 +138,7 @@ fn known_paths(service: &Service) -> Result<Vec<PathBuf>> {
     Ok(known)
 }
 
-/// A `hostPath` must have no `..`.
+/// Returns an absolute path without `..`, which a `hostPath` volume does not allow.
 fn absolute(path: &Path) -> Result<PathBuf> {
     let mut plain = PathBuf::new();
     for part in &path::absolute(Path::new(".").join(on_disk(path)))? {
@@ -149,7 +151,7 @@ fn absolute(path: &Path) -> Result<PathBuf> {
     Ok(plain)
 }
 
-/// The kubelet uses it in lowercase.
+/// Returns this host's name in lowercase, as the kubelet uses it.
 fn host_name() -> Result<String> {
     let name = fs::read_to_string("/proc/sys/kernel/hostname")
         .ok()

@@ -1,7 +1,8 @@
-//! `.env` files by the rules of python-dotenv, with which a pm2 app reads them.
+//! Reads `.env` files using the rules of python-dotenv, which is how a pm2 app reads them.
 //!
-//! These rules differ from Compose's: only `${NAME}` is expanded, also in single quotes, a variable that is not set is empty,
-//! and a line that cannot be parsed is skipped. A test compares this module with the library. No message quotes a value.
+//! These rules differ from Compose's: only `${NAME}` is expanded, even in single quotes, an unset variable is empty,
+//! and a line that cannot be parsed is skipped. A test compares this module with the library. Messages never quote a
+//! value.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,14 +13,14 @@ use super::source::{self, Place, Report};
 use super::text::{Origin, Text};
 use super::variables::{Environment, Variable, Variables, is_name};
 
-/// A line with a name. Its value is not expanded yet, and is `None` without a `=`.
+/// A line that names a variable. Its value is not expanded yet, and is `None` if the line has no `=`.
 pub(super) struct Assignment {
     name: String,
     value: Option<String>,
     pub(super) place: Place,
 }
 
-/// Reads a file, and warns about the lines that give the pod no variable.
+/// Reads a file, and warns about lines that cannot become an environment variable in the pod.
 pub(super) fn read(path: &Path, budget: &Variables, report: &mut Report) -> Result<Vec<Assignment>> {
     let text = source::read(path)?;
     budget.charge(text.len())?;
@@ -51,7 +52,8 @@ pub(super) fn read(path: &Path, budget: &Variables, report: &mut Report) -> Resu
     }
 }
 
-/// The variables that `load_dotenv()` finds. `inherited` looks up the app's own environment, which takes precedence.
+/// Returns the variables that `load_dotenv()` would find. `inherited` looks up a name in the app's own environment,
+/// which takes precedence during expansion.
 pub(super) fn expand(
     assignments: &[Assignment],
     inherited: impl Fn(&str) -> Option<String>,
@@ -94,7 +96,7 @@ fn substitute(mut rest: &str, lookup: impl Fn(&str) -> Option<String>, budget: &
     Ok(result + rest)
 }
 
-/// Python also counts the four separators of ASCII as whitespace.
+/// Returns whether Python treats `c` as whitespace, which includes the four ASCII separator characters.
 fn is_space(c: char) -> bool {
     c.is_whitespace() || ('\x1c'..='\x1f').contains(&c)
 }
@@ -108,7 +110,7 @@ enum Statement<'a> {
     Assignment(&'a str, Option<String>),
 }
 
-/// Its methods return `None` for a syntax error, and then stay at the part that is wrong.
+/// A parser whose methods return `None` on a syntax error, and leave `rest` at the invalid part.
 struct Parser<'a> {
     rest: &'a str,
 }
@@ -147,7 +149,7 @@ impl<'a> Parser<'a> {
         Some(name)
     }
 
-    /// Starts at the `=`.
+    /// Parses a value. `rest` must start at the `=`.
     fn value(&mut self) -> Option<String> {
         self.rest = &self.rest[1..];
         let has_space = !self.take_while(is_blank).is_empty();
@@ -182,7 +184,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// What a character after a backslash stands for.
+/// Returns the character that a backslash followed by `c` stands for, if that is a valid escape.
 fn unescape(c: char, quote: char) -> Option<char> {
     match (quote, c) {
         (_, '\\' | '\'') | ('"', '"') => Some(c),

@@ -1,14 +1,14 @@
-//! Finds the flags in the command of a service, also inside the script of `sh -c`.
+//! Finds the flags in a service's command, including those inside an `sh -c` script.
 
 use std::ops::Range;
 
 use super::service::Service;
 
 pub(super) struct Flag {
-    /// The name without its first dashes, and with `.` between its words: `--wallet_name` is `wallet.name`.
+    /// The name without leading dashes, and with `.` between its words: `--wallet_name` becomes `wallet.name`.
     pub(super) name: String,
     pub(super) value: String,
-    /// Index of the value's word in [`Service::words`], and the value's characters in that word.
+    /// The index of the word in [`Service::words`] that contains the value. `range` locates the value in that word.
     pub(super) word: usize,
     pub(super) range: Range<usize>,
 }

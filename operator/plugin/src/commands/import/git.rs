@@ -1,4 +1,4 @@
-//! The repository of a pm2 app, from the flags or from the clone in which its file is.
+//! Determines a pm2 app's git repository, from the flags or from the clone that contains the imported file.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -14,14 +14,14 @@ use super::source::Place;
 use super::{Args, python};
 
 pub(super) struct Repository {
-    /// Without `secretRef`.
+    /// The value for `spec.source`, without `secretRef`.
     pub(super) source: SourceSpec,
-    /// The content of the Secret, if the URL had a login.
+    /// The content of the credentials Secret, if the URL contained a login.
     pub(super) login: Option<Value>,
     pub(super) image: String,
     /// The value for `updates.versions`, if the clone is at a release tag.
     pub(super) versions: Option<String>,
-    /// The user's own work tree.
+    /// The user's local clone.
     pub(super) clone: Option<PathBuf>,
 }
 
@@ -30,7 +30,7 @@ pub(super) fn revision(text: &str) -> Result<String> {
     Ok(text.to_lowercase())
 }
 
-/// `None` if the app runs from an image.
+/// Finds the app's repository. Returns `None` if the app runs from an image.
 pub(super) fn find(args: &Args, start: &Place, directory: &Path) -> Result<Option<Repository>> {
     let branch = git(directory, &["branch", "--show-current"]);
     let of_branch = |key: &str| git(directory, &["config", &format!("branch.{}.{key}", branch.as_ref()?)]);
@@ -75,7 +75,7 @@ pub(super) fn find(args: &Args, start: &Place, directory: &Path) -> Result<Optio
     Ok(Some(Repository { source, login, image, versions, clone }))
 }
 
-/// The highest version among the tags of the clone's commit, read as the operator reads them.
+/// Returns the highest version among the tags on the clone's current commit, parsed as the operator parses them.
 fn release(directory: &Path) -> Option<Version> {
     let tags = git(directory, &["tag", "--points-at", "HEAD"])?;
     let versions = tags.lines().filter_map(|tag| tag.strip_prefix('v').unwrap_or(tag).parse::<Version>().ok());
@@ -83,8 +83,8 @@ fn release(directory: &Path) -> Option<Version> {
 }
 
 impl Repository {
-    /// Takes the versions of Python and its packages from the first of these environments that exists, or from that of the clone.
-    /// Returns whether there is one.
+    /// Takes the Python and package versions from the first of `environments` that exists, or else from the clone's
+    /// virtual environment. Returns whether an environment was found.
     pub(super) fn take_versions(&mut self, environments: &[PathBuf]) -> bool {
         let Some(clone) = &self.clone else { return false };
         let usual = [".venv", "venv"].map(|name| clone.join(name));
@@ -92,7 +92,7 @@ impl Repository {
             return false;
         };
         self.image = format!("python:3.{minor}");
-        // `uv run` leaves a lock file with one entry in a project that has only `requirements.txt`.
+        // Ignore a lock file with one entry, which `uv run` leaves in a project that only has `requirements.txt`.
         let locks = |name: &str| {
             git(clone, &["cat-file", "blob", &format!("HEAD:{name}")])
                 .is_some_and(|text| text.matches("[[package]]").count() > 1)
@@ -104,19 +104,21 @@ impl Repository {
     }
 }
 
-/// The top directory of the clone in which a directory is.
+/// Returns the top-level directory of the clone that contains `directory`.
 pub(crate) fn root(directory: &Path) -> Option<PathBuf> {
     git(directory, &["rev-parse", "--show-toplevel"]).map(PathBuf::from)
 }
 
-/// `None` without git, outside of a clone, and for an empty answer. These commands run no hook.
+/// Runs a git command that does not trigger hooks, and returns its output. Returns `None` if git is missing, the
+/// command fails (as it does outside a clone) or the output is empty.
 fn git(directory: &Path, args: &[&str]) -> Option<String> {
     let output = Command::new("git").args(args).current_dir(directory).output().ok()?;
     let text = String::from_utf8(output.stdout).ok()?.trim().to_owned();
     (output.status.success() && !text.is_empty()).then_some(text)
 }
 
-/// Forges serve the repository of an SSH address at the same path over HTTPS.
+/// Splits a git URL into a URL without credentials and the login, if any. SSH addresses are converted to HTTPS, because
+/// git hosts serve the repository at the same path over both.
 pub(crate) fn split_login(url: &str) -> (String, Option<Value>) {
     let Some((scheme, rest)) = url.split_once("://") else {
         let address = url.rsplit('@').next().and_then(|address| address.split_once(':'));
@@ -127,7 +129,7 @@ pub(crate) fn split_login(url: &str) -> (String, Option<Value>) {
         let (host, path) = address.split_once('/').unwrap_or_default();
         return (format!("https://{}/{path}", host.split(':').next().unwrap_or_default()), None);
     }
-    // A token can stand alone.
+    // A token can appear without a username.
     let parts: [&str; 2] = login.split_once(':').unwrap_or(("git", login)).into();
     let [username, password] = parts.map(|part| percent_decode_str(part).decode_utf8_lossy());
     let login = (!login.is_empty()).then(|| json!({ "username": username, "password": password }));

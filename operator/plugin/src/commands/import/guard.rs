@@ -1,7 +1,7 @@
-//! Keeps the keys of wallets out of the output, the uploaded files and the messages.
+//! Keeps wallet keys out of the output, the uploaded files and the messages.
 //!
-//! A hotkey stops the import, unless the user passes `--mount-hotkey`. A variable with a coldkey is left out. Import can edit neither a
-//! file nor a command, so a coldkey in them stops it.
+//! A hotkey stops the import, unless the user passes `--mount-hotkey`. An environment variable that contains a coldkey
+//! is left out. A coldkey in a file or a command stops the import, because `import` cannot edit those.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -18,7 +18,7 @@ use super::{Args, volumes};
 use crate::host::keys::{self, Kind};
 use crate::output::{flag, shell};
 
-/// A key, with the name that the flags use for it: a variable, a file, `command` or `healthcheck`.
+/// A detected key, with the name by which flags refer to it: a variable, a file, `command` or `healthcheck`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
     kind: Kind,
@@ -27,7 +27,8 @@ struct Key {
 
 pub(super) struct Guard<'a> {
     args: &'a Args,
-    /// Variables with keys, and their values. A seed is still a key where `${NAME}` has put it under another name.
+    /// The variables that contain keys, with their values. This detects a seed even after `${NAME}` has copied it under
+    /// another name.
     known: BTreeSet<(Key, String)>,
 }
 
@@ -39,7 +40,7 @@ impl<'a> Guard<'a> {
     pub(super) fn remember(&mut self, environment: &Environment) {
         for (name, variable) in environment {
             let value = variable.text.reveal();
-            // A short password can occur in other values by chance.
+            // Ignore short values, such as a password, which can occur in other values by chance.
             if value.len() >= keys::MIN_LENGTH
                 && let Some(key) = self.unless_overruled(name, keys::find(name, value.as_bytes()))
             {
@@ -48,7 +49,8 @@ impl<'a> Guard<'a> {
         }
     }
 
-    /// The message, or only its place if it quotes a key.
+    /// Returns the message unchanged, unless it quotes a key. In that case, keeps only its location and adds a generic
+    /// text.
     pub(super) fn redact(&self, message: &str) -> String {
         if !self.has_key(message) {
             return message.into();
@@ -57,9 +59,10 @@ impl<'a> Guard<'a> {
         format!("{place}import cannot use this value, which seems to contain a secret key: remove the key")
     }
 
-    /// Removes the variables that the service must not get, and fails for any other key that the user has not asked for.
+    /// Removes the environment variables that the service must not receive, and reports an error for any other key that
+    /// the user has not allowed.
     ///
-    /// `programs` has the flags that name the services with the wallet.
+    /// `programs` contains the `--service` flags for the services that receive the wallet.
     pub(super) fn check(&self, service: &mut Service, is_program: bool, programs: &str) -> Result<()> {
         self.visible_fields(service)?;
         for mount in &service.mounts {
@@ -86,7 +89,7 @@ impl<'a> Guard<'a> {
         Ok(())
     }
 
-    /// These fields cannot refer to a Secret.
+    /// Fails if a key appears in a field that cannot refer to a Secret.
     fn visible_fields(&self, service: &Service) -> Result<()> {
         let mut fields = vec![service.name.clone(), service.container.to_string()];
         fields.extend(service.image.iter().chain(&service.host_names).chain(service.extra_hosts.keys()).cloned());
@@ -147,7 +150,7 @@ impl<'a> Guard<'a> {
         let line = words.iter().map(|word| word.reveal()).collect::<Vec<_>>().join(" ");
         if let Some(key) = self.find(name, keys::find("", line.as_bytes()), &line) {
             self.permit(&key, name, place, is_program, "remove the key from it")?;
-            // A mnemonic can be many words.
+            // Conceal every word, because a mnemonic can span many of them.
             words.into_iter().for_each(conceal);
         }
         Ok(())
@@ -186,7 +189,7 @@ impl<'a> Guard<'a> {
         Ok(self.find(&file.to_string_lossy(), kind, &String::from_utf8_lossy(&content)))
     }
 
-    /// The most harmful key among `own` and the known keys in the text.
+    /// Returns the most harmful key among `own` and the known keys that occur in `text`.
     fn find(&self, name: &str, own: Option<Kind>, text: &str) -> Option<Key> {
         let copies = self.known.iter().filter(|(_, value)| text.contains(value)).map(|(key, _)| key.clone());
         let all = copies.chain(self.unless_overruled(name, own));
@@ -210,7 +213,7 @@ impl<'a> Guard<'a> {
         key.kind == Kind::Hotkey || (key.kind == Kind::Unknown && names.contains(&key.name))
     }
 
-    /// Fails unless the service may get this key in `field`.
+    /// Fails unless the service may receive this key in `field`.
     fn permit(&self, key: &Key, field: &str, place: &Place, is_program: bool, removal: &str) -> Result<()> {
         let (found, way_out) =
             (format!("{place}: `{field}` seems to contain {}", key.kind.description()), key.way_out());
@@ -230,7 +233,7 @@ impl<'a> Guard<'a> {
 }
 
 impl Key {
-    /// Why no flag gives this key to the service.
+    /// Returns why the service must not receive this key, even with `--mount-hotkey`.
     fn forbidden(&self, is_program: bool) -> Option<&'static str> {
         if self.kind.is_cold() {
             Some("which must never enter the cluster")
@@ -249,7 +252,7 @@ impl Key {
     }
 }
 
-/// Moves a text of the imported file into the container's Secret.
+/// Marks text from the imported file as secret, so that it is stored in the container's Secret.
 fn conceal(text: &mut Text) {
     *text = Text::new(&text.reveal(), Origin::Secret);
 }

@@ -1,4 +1,4 @@
-//! What the sockets and devices of a running program show that its pod will lack.
+//! Inspects a running process's sockets and devices to find what its pod would be missing.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -8,10 +8,11 @@ use super::service::{GPU, Service};
 use super::{Args, chain};
 use crate::host::processes::{self, Sockets};
 
-/// The ports of a chain node, which the Network's endpoint replaces.
+/// The ports of a subtensor node, which the Network's endpoint replaces.
 pub(crate) const CHAIN_PORTS: [u16; 2] = [9944, 9933];
 
-/// All sockets in the network of a container are its own.
+/// Returns a running service's sockets. Unless it is on the host network, all sockets in its network namespace count as
+/// its own.
 fn sockets(service: &Service) -> Sockets {
     match service.pid {
         None => Sockets::default(),
@@ -77,7 +78,8 @@ fn is_gpu(device: &Path) -> bool {
     ["/dev/nvidia", "/dev/kfd", "/dev/dri/"].iter().any(|start| device.to_string_lossy().starts_with(start))
 }
 
-/// The subtensor node on this machine to which it is connected, even if no setting names it. In a pod, the relay has that port.
+/// Returns the URL of the local subtensor node that the service is connected to, even if no setting names it. In a pod,
+/// the relay listens on that port instead.
 pub(super) fn local_chain(service: &Service) -> Option<String> {
     let mut servers = sockets(service).called().into_iter();
     servers
@@ -89,7 +91,8 @@ fn fixed_ports(sockets: &Sockets) -> BTreeSet<u16> {
     sockets.fixed_servers().map(|server| server.port()).collect()
 }
 
-/// The servers to which it is connected, and those that run and that a setting names: HTTP clients connect only for moments.
+/// Returns the ports of the local servers that the service uses. Besides open connections, this includes running
+/// servers that a setting names, because HTTP clients only connect briefly.
 fn local_servers(service: &Service, sockets: &Sockets) -> BTreeSet<u16> {
     let Some(pid) = service.pid else { return BTreeSet::new() };
     let connected = sockets.called().into_iter().filter(|server| server.ip().is_loopback()).map(|server| server.port());
@@ -106,7 +109,7 @@ fn local_ports(text: &str) -> Vec<u16> {
     rests.filter_map(|rest| rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()).collect()
 }
 
-/// The ports that others can reach today, and that the pod would not open.
+/// Returns the ports that others can currently reach, but that the pod would not publish.
 fn closed_ports(service: &Service, sockets: &Sockets, args: &Args) -> BTreeSet<u16> {
     let public = sockets.fixed_servers().filter(|server| !server.ip().is_loopback()).map(|server| server.port());
     let is_decided = |port: &u16| args.close_port.contains(port) || service.ports.iter().any(|own| own.target == *port);

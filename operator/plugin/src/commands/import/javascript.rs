@@ -1,4 +1,4 @@
-//! Parses JSON, and JavaScript that only exports a literal. Nothing is run.
+//! Parses JSON, and JavaScript that only exports a literal. It never runs JavaScript.
 
 use anyhow::{Error, Result};
 
@@ -116,7 +116,7 @@ impl<'a> Reader<'a> {
         self.skip_space();
         let mut chars = self.rest.chars();
         let Some(quote) = chars.next().filter(|c| "'\"`".contains(*c)) else { return Ok(None) };
-        // Escapes name units of UTF-16, and two of them can form one character.
+        // Escapes denote UTF-16 code units, and two of them can form one character.
         let mut units = Vec::new();
         loop {
             let c = match chars.next().ok_or_else(|| self.place.error("a quote is not closed: add the closing one"))? {

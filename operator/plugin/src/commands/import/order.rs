@@ -1,4 +1,4 @@
-//! Turns `depends_on` into the order of a pod's containers.
+//! Converts `depends_on` into the start order of the pod's containers.
 
 use anyhow::{Result, ensure};
 
@@ -6,9 +6,10 @@ use super::Args;
 use super::service::{Condition, RestartBehaviour, Service};
 use crate::output::flag;
 
-/// The services that start before the program, each after its own dependencies, with what others wait for.
+/// Returns the services that start before the main service, in dependency order, each with the condition that others
+/// wait for.
 ///
-/// The program is no init container, so whatever depends on it starts together with it.
+/// The main service is not an init container, so any service that depends on it starts at the same time.
 pub(super) fn init_containers(services: &mut [Service], args: &Args) -> Result<Vec<(usize, Condition)>> {
     let names: Vec<_> = services.iter().map(|service| service.name.clone()).collect();
     let index = |name: &String| names.iter().position(|other| other == name);
@@ -66,7 +67,8 @@ pub(super) fn init_containers(services: &mut [Service], args: &Args) -> Result<V
     Ok(sorted.into_iter().filter_map(|service| Some((service, awaited[service]?))).collect())
 }
 
-/// A server can have `restart: "no"` too, and the program would wait for its end for ever.
+/// Returns whether a service looks like a one-off job. `restart: "no"` is not enough: a server can have it too, and the
+/// main service would wait for ever for that server to exit.
 fn may_be_job(service: &Service, all: &[Service]) -> bool {
     let others = all.iter().filter(|other| other.name != service.name);
     let is_own = |word: &str| service.host_names.iter().any(|name| name == word);

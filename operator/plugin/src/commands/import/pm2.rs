@@ -1,4 +1,4 @@
-//! Reads the apps of pm2. A command line is first turned into the form of an ecosystem file.
+//! Reads pm2 apps. Command-line options are first converted to the keys of an ecosystem file.
 
 mod jlist;
 mod named_paths;
@@ -21,7 +21,7 @@ use super::text::Text;
 use super::tree::{Node, Value};
 use super::variables::{Environment, Variable};
 
-/// What pm2 starts.
+/// The command that pm2 runs for an app.
 #[derive(Default)]
 struct App {
     script: Text,
@@ -31,13 +31,13 @@ struct App {
     directory: Option<(String, Place)>,
 }
 
-/// The apps of an ecosystem file, or `None` for another document.
+/// Returns the apps in an ecosystem file, or `None` for any other document.
 pub(super) fn apps(root: &Node) -> Option<&[Node]> {
     let apps = root.get("apps").unwrap_or(root).items();
     apps.iter().any(|app| app.get("script").is_some()).then_some(apps)
 }
 
-/// `profiles` selects the sections `env_NAME`.
+/// Converts the apps in an ecosystem file to services. `profiles` selects the `env_NAME` sections.
 pub(super) fn services(root: &Node, profiles: &[String], context: &mut Context) -> Result<Vec<Service>> {
     if root.get("apps").is_some() {
         for (key, node) in root.entries()?.iter().filter(|(key, _)| key != "apps") {
@@ -71,12 +71,12 @@ fn of_app(node: &Node, profiles: &[String], context: &Context) -> Result<Service
     app.finish(service, context)
 }
 
-/// A service with the variables of `.env`, which the program would read from its directory.
+/// Creates a service with the variables from `.env`, which the app would read from its working directory.
 fn start(place: &Place, of_pm2: &BTreeMap<String, String>, context: &Context) -> Result<Service> {
     let environment = context.environment_of_app(of_pm2)?;
     let size = environment.iter().map(|(name, variable)| name.len() + variable.text.0.len()).sum();
     context.variables.charge(size).map_err(|error| place.error(error))?;
-    // A container has only 64 MiB of shared memory.
+    // By default, a container has only 64 MiB of shared memory.
     let mounts = vec![Mount::new(place, Source::Memory(None), "/dev/shm", false)];
     Ok(Service { environment, mounts, is_on_host_network: true, ..Service::new("", place) })
 }
@@ -122,7 +122,7 @@ impl App {
         if self.script.0.is_empty() {
             return Err(place.error("the app has no script: add one"));
         }
-        // pm2 gives a script with spaces to a shell.
+        // pm2 runs a script that contains spaces through a shell.
         let mut words = vec![self.script.clone()];
         let script = self.script.reveal();
         if script.contains(' ') {
@@ -154,13 +154,13 @@ impl App {
                            if they need more, pass --memory-limit";
             service.report.warn(&place, message);
         }
-        // As under pm2, Python's output appears at once.
+        // Make Python's output appear immediately, as it does under pm2.
         service.environment.entry("PYTHONUNBUFFERED".into()).or_insert(Variable { text: "1".into(), place });
         Ok(service)
     }
 }
 
-/// The words of a command line, or a shell that runs it.
+/// Splits a command line into words, or wraps it in `bash -c` if it uses shell syntax.
 pub(super) fn command_line(line: &Text, place: &Place) -> Result<Vec<Text>> {
     let text = line.reveal();
     if text.contains(|c| "$;&|<>*(`".contains(c)) || text.split(' ').next().is_some_and(|word| word.contains('=')) {

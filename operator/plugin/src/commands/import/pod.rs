@@ -1,4 +1,4 @@
-//! Builds the pod template, and the Secrets with its variables.
+//! Builds the pod template, and the Secrets that hold its environment variables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -14,10 +14,10 @@ use super::volumes::Volumes;
 use super::{Args, order, ports};
 use crate::cluster::state_gate;
 
-/// Annotation of the pod with the content of `/etc/hosts`.
+/// The pod annotation that holds the content of `/etc/hosts`.
 const HOSTS: &str = "etc-hosts";
 
-/// The variables of one container that are secret.
+/// One container's secret environment variables.
 type Hidden = BTreeMap<String, String>;
 
 pub(super) struct Pod {
@@ -27,7 +27,7 @@ pub(super) struct Pod {
     pub(super) secrets: Vec<(String, Hidden)>,
 }
 
-/// The first `programs` services get the wallet.
+/// Builds the pod from the services. The first `programs` services receive the wallet.
 pub(super) fn build(
     services: &mut [Service],
     volumes: &mut Volumes,
@@ -51,7 +51,8 @@ pub(super) fn build(
         container["volumeMounts"] = volumes.mounts(service, &name).into();
         let mut sources = Vec::new();
         if !hidden.is_empty() {
-            // Other values get another Secret. So they replace the pod, and a rollback finds the old ones.
+            // Name the Secret after a hash of its values, so that a change replaces the pod and a rollback finds the
+            // old values.
             let hash = Sha256::digest(json!(hidden).to_string());
             let secret = format!("{prefix}-{name}-{:08x}", u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]));
             sources.push(json!({ "secretRef": { "name": secret } }));
@@ -69,7 +70,8 @@ pub(super) fn build(
     let mut template = json!({});
     template["spec"]["volumes"] = volumes.of_pod.values().cloned().collect();
     if let Some(program) = containers.get_mut(&0) {
-        // The kubelet opens no ports of init containers, and all containers share one network.
+        // The kubelet does not publish init containers' ports. All containers share one network namespace, so the main
+        // container declares them instead.
         for port in init.iter().flat_map(|(index, _)| &services[*index].ports) {
             push(&mut program["ports"], ports::entry(port));
         }
@@ -106,7 +108,7 @@ fn set_limits(program: &mut Service, args: &Args) {
     if let Some(bytes) = args.memory_limit {
         let resources = &mut program.container["resources"];
         resources["limits"]["memory"] = json!((bytes > 0).then(|| quantity(bytes)));
-        // Kubernetes would reserve the whole limit.
+        // Without a request, Kubernetes would reserve the whole limit.
         if resources["requests"]["memory"].is_null() {
             resources["requests"]["memory"] = json!("0");
         }
@@ -123,7 +125,7 @@ fn container_name(service: &Service, taken: &[String]) -> Result<String> {
     Ok(name)
 }
 
-/// `awaited` is set for an init container.
+/// Builds a service's container and its secret variables. `awaited` is set for an init container.
 fn container(service: &mut Service, awaited: Option<Condition>) -> Result<(Value, Hidden)> {
     let (mut container, mut hidden) = (service.container.clone(), Hidden::new());
     container["image"] = json!(service.image);
@@ -148,7 +150,8 @@ fn container(service: &mut Service, awaited: Option<Condition>) -> Result<(Value
             "nothing waits for this service, because only its image can have a health check: add `healthcheck`",
         );
     } else if awaited == Some(Condition::Healthy) {
-        // The next container starts when this probe succeeds. It never gives up, because Compose ends no container either.
+        // The next container starts when this probe succeeds. The probe never gives up, because Compose does not kill
+        // an unhealthy container either.
         container["startupProbe"] = container["readinessProbe"].clone();
         container["startupProbe"]["periodSeconds"] = json!(service.health.start_interval_seconds.unwrap_or(2).max(1));
         container["startupProbe"]["failureThreshold"] = json!(i32::MAX);
@@ -172,7 +175,7 @@ fn environment(service: &mut Service, hidden: &mut Hidden) -> Vec<Value> {
     plain
 }
 
-/// Stores a part of a command in a variable, and returns the name of that variable.
+/// Stores part of a command in a secret environment variable, and returns the variable's name.
 fn hide(hidden: &mut Hidden, value: String) -> String {
     let mut names = (1..=hidden.len() + 1).map(|number| format!("IMPORTED_{number}"));
     let name = names.find(|name| hidden.get(name).is_none_or(|other| *other == value)).unwrap_or_default();
@@ -180,10 +183,10 @@ fn hide(hidden: &mut Hidden, value: String) -> String {
     name
 }
 
-/// The defaults are those of Docker.
+/// Converts a health check to a probe, using Docker's defaults.
 fn probe(health: &Health, hidden: &mut Hidden) -> Result<Value> {
     let command: Vec<String> = if health.test.iter().any(Text::has_secret) {
-        // In a probe, Kubernetes expands no variables of a Secret.
+        // Kubernetes does not expand variables from a Secret in a probe, so a shell has to.
         let words: Vec<_> = health.test.iter().map(Text::reveal).collect();
         let name = hide(hidden, shlex::try_join(words.iter().map(String::as_str))?);
         vec!["/bin/sh".into(), "-c".into(), format!("eval \"${name}\"")]
@@ -199,7 +202,8 @@ fn probe(health: &Health, hidden: &mut Hidden) -> Result<Value> {
     }))
 }
 
-/// Containers of one pod share their ports. Two with the same image and command will take the same ones.
+/// Warns about possible port conflicts, because a pod's containers share their ports. Two containers with the same
+/// image and command will listen on the same ports.
 fn warn_of_same_ports(services: &mut [Service]) {
     for index in 1..services.len() {
         let (earlier, [service, ..]) = services.split_at_mut(index) else { continue };
@@ -221,7 +225,7 @@ fn warn_of_same_ports(services: &mut [Service]) {
     }
 }
 
-/// Lets the names of all services lead to the pod itself.
+/// Makes every service's hostnames resolve to the pod itself, and adds the services' extra hosts.
 fn add_hosts<'a>(
     services: &[Service],
     pod: &str,
@@ -240,7 +244,7 @@ fn add_hosts<'a>(
         template["spec"]["hostAliases"] = aliases.collect();
         return;
     }
-    // `hostAliases` refuses names such as `redis_db`, so the containers get a file of their own.
+    // `hostAliases` rejects names such as `redis_db`, so mount a custom `/etc/hosts` instead.
     let mut file = format!("127.0.0.1 localhost {pod}\n::1 localhost\n");
     for (address, names) in hosts {
         writeln!(file, "{address} {}", names.into_iter().collect::<Vec<_>>().join(" ")).ok();

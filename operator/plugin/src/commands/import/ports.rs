@@ -1,4 +1,4 @@
-//! Keeps each published port with its number, protocol and address, and finds the axon among them.
+//! Preserves each published port's number, protocol and address, and finds the axon's port among them.
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -13,10 +13,11 @@ use super::settings::AXON_PORT;
 use super::source::Place;
 
 const DEFAULT_AXON_PORT: u16 = 8091;
-/// Each port of a range is an entry in the pod, and several rules in the machine's firewall.
+/// The largest port range that is imported. Each port becomes an entry in the pod, and several firewall rules on the
+/// Kubernetes node.
 const MAX_RANGE: usize = 256;
 
-/// Adds the ports of `[[ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL]`.
+/// Parses `[[ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL]`, and adds its ports to the service.
 pub(super) fn add(service: &mut Service, text: &str, place: &Place) -> Result<()> {
     let invalid = || place.error("the port is invalid: write it like `8091:8091` or `127.0.0.1:4001:4001/udp`");
     let (rest, protocol) = text.split_once('/').unwrap_or((text, ""));
@@ -52,7 +53,7 @@ fn range(text: &str) -> Option<RangeInclusive<u16>> {
     (0 < first && first <= last).then_some(first..=last)
 }
 
-/// Applies the flags to the ports of the services, and returns `spec.axon`.
+/// Applies the port flags to the services, and returns `spec.axon`.
 pub(super) fn open(services: &mut [Service], role: Role, args: &Args) -> Result<Option<Value>> {
     let program = &mut services[0];
     for text in &args.port {
@@ -93,12 +94,13 @@ fn is_public(port: &Port) -> bool {
     !port.is_udp && port.published.is_some() && !port.address.is_some_and(|address| address.is_loopback())
 }
 
-/// Whether it is published as `exposure: HostPort` does it.
+/// Returns whether the port is published in the same way as with `exposure: HostPort`.
 fn is_plain(port: &Port) -> bool {
     !port.is_udp && port.published == Some(port.target) && port.address.is_none()
 }
 
-/// A validator gets no default: most of them serve nothing, and only one pod of a machine can have the port.
+/// Finds the axon's port. A validator does not get the default port unless it already publishes it: most validators
+/// serve nothing, and only one pod per Kubernetes node can use the port.
 fn axon_port(program: &Service, role: Role) -> Result<Option<u16>> {
     let named = AXON_PORT.parse(program, "a port", |text| text.parse().ok().filter(|port| *port > 0))?;
     let public: Vec<_> = program.ports.iter().filter(|port| is_public(port)).map(|port| port.target).collect();
@@ -117,13 +119,15 @@ fn tidy(service: &mut Service, args: &Args) {
             Some(_) => {}
         }
     }
-    // The operator takes the first entry with the axon's number for the axon.
+    // Sort plain entries first, because the operator treats the first entry with the axon's port number as the axon.
     let key = |port: &Port| (port.target, !is_plain(port), port.is_udp, port.published, port.address);
     service.ports.sort_by_key(key);
     service.ports.dedup_by_key(|port| key(port));
 }
 
-/// A setting can also name the port of a server that the program calls. To open that one would take its connections away.
+/// Warns that services from the host network lose their access to `localhost` and their open ports. Ports named in
+/// settings are not opened automatically: such a port may belong to a server that the code calls, and opening it would
+/// divert that server's connections.
 fn warn_of_host_network(services: &mut [Service]) {
     let open: Vec<_> = services.iter().flat_map(|service| &service.ports).map(|port| port.target).collect();
     let mut named = Vec::new();
@@ -144,7 +148,7 @@ fn warn_of_host_network(services: &mut [Service]) {
             }
         }
     }
-    // The sockets of a running program show what it uses.
+    // A running process needs no warning, because its sockets show which ports it uses.
     let is_unseen = |service: &&mut Service| service.is_on_host_network && service.pid.is_none();
     let Some(service) = services.iter_mut().find(is_unseen) else { return };
     if open.is_empty() {
@@ -157,13 +161,13 @@ fn warn_of_host_network(services: &mut [Service]) {
     service.report.warn(&service.place, message);
 }
 
-/// An entry of a container's `ports`.
+/// Builds an entry for a container's `ports`.
 pub(super) fn entry(port: &Port) -> Value {
     let (address, protocol) = (port.published.and(port.address), port.is_udp.then_some("UDP"));
     json!({ "containerPort": port.target, "hostPort": port.published, "hostIP": address, "protocol": protocol })
 }
 
-/// A description of each port that the machine opens.
+/// Describes each port that is published on the Kubernetes node.
 pub(super) fn opened(services: &[Service]) -> Vec<String> {
     let mut all = Vec::new();
     for service in services {

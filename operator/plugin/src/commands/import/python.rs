@@ -1,4 +1,4 @@
-//! Chooses the version of Python for a repository, and reads what its old environment has.
+//! Chooses the Python version for a repository, and reads the packages in its existing environment.
 
 use std::fs;
 use std::path::Path;
@@ -7,9 +7,10 @@ use crds::v1alpha1::source::MAX_REQUIREMENTS;
 
 use super::source;
 
-/// Minor versions of Python 3. Most pinned dependencies of subnets have wheels for the first ones.
+/// Python 3 minor versions, in order of preference. Most of the dependencies that subnets pin have wheels for the first
+/// ones.
 const PREFERRED: [u32; 6] = [12, 11, 10, 13, 14, 9];
-/// The files that can limit the version, with their keys.
+/// The files and keys that can constrain the Python version.
 const LIMITS: [(&str, &str); 4] = [
     ("pyproject.toml", "requires-python"),
     ("pyproject.toml", "python"),
@@ -17,7 +18,7 @@ const LIMITS: [(&str, &str); 4] = [
     ("setup.cfg", "python_requires"),
 ];
 
-/// The version of `.python-version`, or else the most usual one that the project allows.
+/// Returns a minor version that the project allows: the one in `.python-version`, or else the most preferred one.
 pub(super) fn minor_version(root: &Path) -> u32 {
     let read = |name: &str| source::read(&root.join(name)).unwrap_or_default();
     let ranges: Vec<String> = LIMITS.iter().filter_map(|(file, key)| value(&read(file), key)).collect();
@@ -29,14 +30,15 @@ pub(super) fn minor_version(root: &Path) -> u32 {
     candidates.find(is_allowed).unwrap_or(PREFERRED[0])
 }
 
-/// The minor version of a virtual environment, and its packages from an index, as `NAME==VERSION`. Nothing is run.
+/// Returns a virtual environment's minor Python version, and the packages that it installed from an index, as
+/// `NAME==VERSION`. Does not run anything in the environment.
 pub(super) fn installed(environment: &Path) -> Option<(u32, Vec<String>)> {
     ["pyvenv.cfg", "conda-meta"].iter().find(|mark| environment.join(mark).exists())?;
     let list = |minor: u32| fs::read_dir(environment.join(format!("lib/python3.{minor}/site-packages"))).ok();
     let (minor, entries) = PREFERRED.into_iter().find_map(|minor| Some((minor, list(minor)?)))?;
     let requirement = |entry: fs::DirEntry| {
         let file = entry.file_name().into_string().ok()?;
-        // `+cpu` names the build of another index.
+        // Drop a local version such as `+cpu`, which names a build from another index.
         let (name, version) = file.strip_suffix(".dist-info")?.split('+').next()?.rsplit_once('-')?;
         let is_plain = |text: &str| {
             text.starts_with(|c: char| c.is_ascii_alphanumeric())
@@ -51,7 +53,7 @@ pub(super) fn installed(environment: &Path) -> Option<(u32, Vec<String>)> {
     Some((minor, packages))
 }
 
-/// Whether the project lists a package among its dependencies.
+/// Returns whether the project lists a package among its dependencies.
 pub(super) fn depends_on(root: &Path, package: &str) -> bool {
     let is_named = |entry: &str| {
         let rest = entry.trim().strip_prefix(package);
@@ -63,7 +65,7 @@ pub(super) fn depends_on(root: &Path, package: &str) -> bool {
     })
 }
 
-/// The text after `KEY =` in a line, without its quotes.
+/// Returns the unquoted value from the first `KEY = VALUE` line.
 fn value(text: &str, key: &str) -> Option<String> {
     let rest = text.lines().find_map(|line| line.trim().strip_prefix(key)?.trim_start().strip_prefix('='))?;
     Some(rest.split(['"', '\'']).nth(1).unwrap_or(rest).into())
@@ -73,7 +75,8 @@ fn numbers(version: &str) -> Vec<u32> {
     version.trim().split('.').map_while(|part| part.parse().ok()).collect()
 }
 
-/// An image has the newest patch release of its version.
+/// Returns whether a version constraint allows Python 3.`minor`. Assumes the newest patch release, which is what the
+/// image has.
 fn allows(limit: &str, minor: u32) -> bool {
     let (operator, version) = limit.split_at(limit.find(|sign: char| sign.is_ascii_digit()).unwrap_or(0));
     let [3, bound, ref patch @ ..] = numbers(version)[..] else { return true };

@@ -1,4 +1,4 @@
-//! Builds the objects: Network, Secrets, claim, and the Validator or Miner.
+//! Builds the Kubernetes objects: the Network, Secrets, PVC, and the Validator or Miner.
 
 use anyhow::{Result, bail, ensure};
 use serde_json::{Value, json};
@@ -133,7 +133,8 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
     Ok(Output { network: new_network, objects, resource, steps, decided })
 }
 
-/// The subnet's updater stops working in the pod, so only the user may decide that the commit stays as it is.
+/// Reports an obstacle if the pod would be pinned to a git commit without the user asking for it. The subnet's own
+/// updater does not work in the pod, so the code would never be updated.
 fn check_pinned_commit(program: &Service, context: &mut Context) {
     let Some(commit) = context.repository.as_ref().and_then(|repository| repository.source.commit()) else { return };
     if context.args.revision.is_none() && context.args.git_ref.is_none() {
@@ -145,7 +146,8 @@ fn check_pinned_commit(program: &Service, context: &mut Context) {
     }
 }
 
-/// The chain endpoints that the Network replaces. `adopt` can read that Network, so it makes its own check.
+/// Returns the chain endpoints that the Network replaces, and warns if one is the user's own subtensor node. `adopt`
+/// can read the Network, so it performs its own check instead.
 fn endpoints(program: &Service, context: &mut Context) -> Vec<String> {
     let mut endpoints = chain::endpoints(program);
     endpoints.extend(host_services::local_chain(program));
@@ -158,7 +160,7 @@ fn endpoints(program: &Service, context: &mut Context) -> Vec<String> {
     endpoints
 }
 
-/// Gives the services the chain of the Network, and volumes for the files that they had outside of mounts.
+/// Points the services at the Network's chain, and adds volumes for the files that they stored outside mounts.
 fn adapt(
     services: &mut [Service],
     (programs, role): (usize, Role),
@@ -204,7 +206,7 @@ fn default_name(netuid: Option<u16>, network: &str, wallet: &Wallet) -> String {
     slug(&parts.join("-"), 47)
 }
 
-/// `spec.source`, and the name and the content of its Secret.
+/// Returns `spec.source`, and the name and content of its credentials Secret.
 fn source(prefix: &str, context: &Context) -> Result<(Value, Option<(String, Value)>)> {
     let Some(repository) = &context.repository else {
         let is_unused = context.args.install.is_none() && context.args.package.is_empty();
@@ -247,7 +249,8 @@ fn prune(value: &mut Value) {
     }
 }
 
-/// A database would no longer match restored files.
+/// Builds `spec.watchdog`. Disables `restoreFiles` if there is a database, which would no longer match the restored
+/// files.
 fn watchdog(role: Role, has_database: bool) -> Value {
     let mut watchdog = Value::Null;
     if role == Role::Validator {

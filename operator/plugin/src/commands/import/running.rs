@@ -1,4 +1,4 @@
-//! The import of a program that runs on this machine, for `adopt`. It returns what `import` would print.
+//! Imports a validator or miner that is running on the host, for `adopt`. Returns what `import` would print.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -18,15 +18,15 @@ use super::text::{Origin, Text};
 use super::{Args, Context, DataOrigin, Transfer, compose, git, pm2, yaml};
 use crate::cluster::kubectl::Kubectl;
 
-/// Import reads these values itself, and they are no secrets.
+/// Environment variables that stay out of the Secret, because `import` reads their values and they are not secret.
 const VISIBLE: [&str; 2] = ["HOME", "PYTHONPATH"];
 
 pub(crate) struct Running {
-    /// The app or service that is the program.
+    /// The name of the app or service that runs the validator or miner.
     pub(crate) name: String,
     /// The output of `pm2 jlist`, or a Compose file without variables.
     pub(crate) text: String,
-    /// For Compose: the directory of the project, and the first process of each service.
+    /// For Compose, the project directory and the PID of each service's first process.
     pub(crate) project: Option<(PathBuf, BTreeMap<String, u32>)>,
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct Resource {
     pub(crate) spec: ImportedSpec,
 }
 
-/// The fields that `adopt` reads or changes. Both kinds have them.
+/// The spec fields that `adopt` reads or changes, which Validator and Miner have in common.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ImportedSpec {
     template: PodTemplateSpec,
@@ -54,7 +54,7 @@ pub(crate) struct ImportedSpec {
 }
 
 impl ImportedSpec {
-    /// The program's container comes first.
+    /// Iterates over all containers, including init containers. The main container comes first.
     pub(crate) fn containers(&mut self) -> impl Iterator<Item = &mut Container> {
         let pod = self.template.spec.get_or_insert_default();
         pod.containers.iter_mut().chain(pod.init_containers.iter_mut().flatten())
@@ -67,7 +67,7 @@ impl ImportedSpec {
 
 pub(crate) struct Imported {
     pub(crate) resource: Resource,
-    /// `None` if the user has named an existing one.
+    /// The Network to create, or `None` if the user has named an existing Network.
     pub(crate) network: Option<Value>,
     /// The Secrets and the PVC that the resource needs.
     pub(crate) objects: Vec<Value>,
@@ -76,12 +76,12 @@ pub(crate) struct Imported {
     pub(crate) workload: String,
     pub(crate) hotkey_secret: String,
     pub(crate) hotkey_file: Option<PathBuf>,
-    /// Each other Secret of files, with its value for `--from-file`.
+    /// The other Secrets to create from files, each with its `--from-file` value.
     pub(crate) files: Vec<(String, String)>,
     pub(crate) ports: Vec<String>,
     pub(crate) transfers: Vec<Transfer>,
     pub(crate) warnings: Vec<String>,
-    /// The objects must not be applied while there is one.
+    /// The failed checks. The objects must not be applied unless this is empty.
     pub(crate) questions: Vec<String>,
 }
 
@@ -173,7 +173,8 @@ impl Running {
         context.is_compose = true;
         context.read_variables(&PathBuf::new())?;
         let of_flags = context.variables.known.clone();
-        // The file only shows which words are secret. Its values may need variables of a shell that has ended.
+        // `.env` is only read to learn which values are secret. Errors are ignored, because it may depend on variables
+        // from a shell that has exited.
         let mut of_file = of_flags.clone();
         context.variables.read(&directory.join(".env"), &mut of_file).ok();
 

@@ -1,4 +1,4 @@
-//! Decides which service is the program, and which others run beside it.
+//! Selects the main service, which runs the validator or miner, and the services that run beside it.
 
 use std::collections::BTreeSet;
 
@@ -13,18 +13,18 @@ use super::watchtower::{Followed, Watchtower};
 use super::{Args, Context, flags, pm2};
 use crate::output::flag;
 
-/// Each service is a container of one pod.
+/// The maximum number of services, because each becomes a container in the same pod.
 const MAX_SERVICES: usize = 32;
 
 pub(super) struct Selection {
-    /// The first one is the program.
+    /// The services in the pod. The main service comes first.
     pub(super) services: Vec<Service>,
-    /// The number of services at the start of the list that get the wallet.
+    /// The number of services at the start of the list that receive the wallet.
     pub(super) programs: usize,
     pub(super) role: Role,
     pub(super) is_role_known: bool,
     pub(super) followed: Followed,
-    /// The services that are left out, and could start the old program again.
+    /// The services that are left out, and that could restart the old validator.
     pub(super) updaters: Vec<Service>,
 }
 
@@ -47,7 +47,7 @@ pub(super) fn select(mut others: Vec<Service>, start: &Place, context: &mut Cont
     for program in &services {
         activate(program, &mut others, &mut profiles);
     }
-    // An error in the file comes first, because other errors can follow from it.
+    // Report errors in the file first, because they can cause other errors.
     for program in &mut services {
         context.report.errors.append(&mut program.report.errors);
     }
@@ -143,7 +143,8 @@ fn profiles(context: &Context) -> Vec<String> {
     }
 }
 
-/// The names of the miners, if the file has several with different hotkeys, and no flag is meant for a single one.
+/// Returns the miners' names if the file has several miners with different hotkeys, and no flag applies to just one.
+/// Otherwise the list is empty.
 pub(super) fn miners(services: &[Service], context: &Context) -> Vec<String> {
     let args = context.args;
     let is_for_one = !args.service.is_empty()
@@ -161,7 +162,7 @@ pub(super) fn miners(services: &[Service], context: &Context) -> Vec<String> {
     candidates.iter().map(|service| service.name.clone()).collect()
 }
 
-/// The flags that choose these services as programs.
+/// Formats the `--service` flags that select these services.
 pub(super) fn flags_of(programs: &[Service]) -> String {
     programs.iter().map(|program| flag("--service", &program.name)).collect::<Vec<_>>().join(" ")
 }
@@ -173,7 +174,8 @@ fn shares_data(service: &Service, program: &Service) -> bool {
     program.mounts.iter().filter(is_data).any(|mount| service.mounts.iter().any(|own| own.source == mount.source))
 }
 
-/// Whether an app of pm2 is a helper of the program, and no node of its own. An updater can call pm2 from any other file.
+/// Returns whether a pm2 app looks like a helper of the main app rather than a separate validator or miner. Any helper
+/// may be an updater, because an updater can call pm2 from a file other than its script.
 fn may_restart(app: &Service, program: &Service, of_program: Role) -> bool {
     !uses_wallet(app)
         && !app.named_ports().iter().any(|(name, _)| name.starts_with("--"))
@@ -181,7 +183,8 @@ fn may_restart(app: &Service, program: &Service, of_program: Role) -> bool {
         && !app.words().take(2).eq(program.words().take(2))
 }
 
-/// A program whose profiles are off ran with its only one, or by its name. Compose then starts just its dependencies.
+/// Activates the services that ran with a main service whose profiles are all disabled. If it has one profile, that
+/// profile is enabled. Otherwise it was started by name, in which case Compose starts only its dependencies.
 fn activate(program: &Service, others: &mut [Service], profiles: &mut Vec<String>) {
     if is_active(program, profiles) {
         return;
@@ -226,7 +229,7 @@ fn set_command(program: &mut Service, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// All services that flags and dependencies name must exist.
+/// Checks that every service named by a flag or a dependency exists.
 fn check_names(services: &[Service], start: &Place, args: &Args) -> Result<()> {
     let of_images = args.image.iter().filter_map(|image| Some(image.split_once('=')?.0));
     let of_flags = [&args.service, &args.skip, &args.once, &args.keep_running, &args.follow]
@@ -251,12 +254,13 @@ fn is_active(service: &Service, profiles: &[String]) -> bool {
     service.profiles.is_empty() || profiles.iter().any(|profile| profile == "*" || service.profiles.contains(profile))
 }
 
-/// Variables are no sign, because services often share one `env_file`.
+/// Returns whether a service has a wallet mount or wallet flags. Environment variables are ignored, because services
+/// often share an `env_file`.
 fn uses_wallet(service: &Service) -> bool {
     settings::wallet_mount(service).is_some() || flags::of(service).iter().any(|flag| flag.name.starts_with("wallet"))
 }
 
-/// The services that can be the program. Each test narrows them, unless none of them passes it.
+/// Returns the candidates for the main service. Each test narrows the list, unless no candidate passes it.
 fn candidates<'a>(services: &'a [Service], profiles: &[String], args: &Args) -> Vec<&'a Service> {
     let is_tool = |service: &Service| ["watchtower", "autoheal", "subtensor"].iter().any(|tool| service.image_is(tool));
     let mut candidates: Vec<_> =
@@ -277,7 +281,7 @@ fn candidates<'a>(services: &'a [Service], profiles: &[String], args: &Args) -> 
     candidates
 }
 
-/// The name of the program.
+/// Returns the main service's name, or fails unless there is exactly one candidate.
 fn guess(services: &[Service], profiles: &[String], start: &Place, args: &Args) -> Result<String> {
     let candidates = candidates(services, profiles, args);
     match candidates[..] {
@@ -291,7 +295,7 @@ fn guess(services: &[Service], profiles: &[String], start: &Place, args: &Args) 
     }
 }
 
-/// The role that the command, the name or the image names, in this order.
+/// Infers the role from the service's command, name or image, in that order.
 fn role(service: &Service) -> Option<Role> {
     let words: Vec<_> = service.words().map(Text::reveal).collect();
     let command = words.join(" ").split(" --").next().map(String::from);

@@ -1,4 +1,4 @@
-//! A service of Compose or an app of pm2, in the terms that both share.
+//! A common representation of Compose services and pm2 apps.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,48 +12,48 @@ use super::text::{Origin, Text, slug};
 use super::variables::Environment;
 
 pub(super) const GPU: &str = "nvidia.com/gpu";
-/// Shorter values, such as the name of a wallet, occur in arguments by chance.
+/// The minimum length of a value to conceal. Shorter values, such as a wallet name, occur in arguments by chance.
 const MIN_SECRET_LENGTH: usize = 12;
 
 pub(super) struct Service {
     pub(super) name: String,
     pub(super) place: Place,
     pub(super) image: Option<String>,
-    /// Where the file asks to build the image.
+    /// The location of the `build` key, if there is one.
     pub(super) build: Option<Place>,
-    /// `command` of a container.
+    /// Becomes the container's `command`.
     pub(super) entrypoint: Vec<Text>,
     pub(super) args: Vec<Text>,
     pub(super) args_place: Place,
     pub(super) environment: Environment,
     pub(super) mounts: Vec<Mount>,
     pub(super) ports: Vec<Port>,
-    /// All its ports are ports of the machine.
+    /// Whether it uses the host's network, so that all its ports are host ports.
     pub(super) is_on_host_network: bool,
     pub(super) dependencies: BTreeMap<String, (Condition, Place)>,
     pub(super) health: Health,
-    /// Names at which other services reach it.
+    /// The hostnames by which other services reach it.
     pub(super) host_names: Vec<String>,
-    /// Addresses of other host names.
+    /// Additional hostnames, each with its IP address.
     pub(super) extra_hosts: BTreeMap<String, String>,
-    /// The names that Docker gives its networks, if the file sets them.
+    /// The Docker names of its networks, if the file sets them.
     pub(super) networks: Vec<String>,
     pub(super) profiles: Vec<String>,
-    /// Its labels for Watchtower, without their prefix.
+    /// Its Watchtower labels, without their prefix.
     pub(super) watchtower: BTreeMap<String, String>,
     pub(super) restart_behaviour: RestartBehaviour,
-    /// When pm2 restarts it, also after `pm2 stop`.
+    /// The cron schedule on which pm2 restarts it, even after `pm2 stop`.
     pub(super) cron: Option<String>,
-    /// Directories of the machine that may be its virtual environment, the likeliest first.
+    /// Host directories that may be its virtual environment, most likely first.
     pub(super) pythons: Vec<PathBuf>,
-    /// The paths on this machine that a running pm2 app's settings name, each with the name of its setting.
+    /// The host paths in a running pm2 app's settings, each with the name of its setting.
     pub(super) named_paths: BTreeMap<PathBuf, String>,
-    /// Its first process, if it runs on this machine.
+    /// The PID of its first process, if it is running on this host.
     pub(super) pid: Option<u32>,
     pub(super) grace_seconds: Option<u32>,
-    /// Fields of its container that need no further conversion.
+    /// Container fields that need no further conversion.
     pub(super) container: Value,
-    /// Fields of the pod, such as `hostPID`, that it sets to true.
+    /// The pod fields that it sets to true, such as `hostPID`.
     pub(super) host_namespaces: Vec<&'static str>,
     pub(super) needs_host_access: bool,
     pub(super) report: Report,
@@ -105,12 +105,13 @@ impl Service {
         self.entrypoint.iter().chain(&self.args)
     }
 
-    /// The words of its command, and the values of its variables.
+    /// Returns the words of the command, and the values of the environment variables.
     pub(super) fn values(&self) -> impl Iterator<Item = String> {
         self.words().chain(self.environment.values().map(|variable| &variable.text)).map(Text::reveal)
     }
 
-    /// A start script or Compose has expanded variables in the command. The words with these values go to a Secret.
+    /// Marks the command's words that contain one of `values` as secret. This is needed when a start script or Compose
+    /// has already expanded variables in the command.
     pub(super) fn conceal(&mut self, values: impl Iterator<Item = String>) {
         for value in values.filter(|value| value.len() >= MIN_SECRET_LENGTH) {
             let words = self.entrypoint.iter_mut().chain(&mut self.args).chain(&mut self.health.test);
@@ -120,7 +121,7 @@ impl Service {
         }
     }
 
-    /// The numbers that its flags and variables with `port` at their end name.
+    /// Returns the port numbers from flags and environment variables whose names end in `port`.
     pub(super) fn named_ports(&self) -> Vec<(String, u16)> {
         let is_port =
             |name: &str| name.rsplit(['.', '_', '-']).next().is_some_and(|word| word.eq_ignore_ascii_case("port"));
@@ -128,18 +129,18 @@ impl Service {
         ports.filter_map(|(name, value)| Some((name, value.parse().ok()?))).collect()
     }
 
-    /// Its flags and variables, each with its value.
+    /// Returns the service's flags and environment variables, each with its value.
     pub(super) fn settings(&self) -> impl Iterator<Item = (String, String)> {
         let flags = flags::of(self).into_iter().map(|flag| (format!("--{}", flag.name), flag.value));
         flags.chain(self.environment.iter().map(|(name, variable)| (name.clone(), variable.text.reveal())))
     }
 
-    /// Whether the name of the image, without its registry and owner, contains this word.
+    /// Returns whether the image name, without its registry and owner, contains `word`.
     pub(super) fn image_is(&self, word: &str) -> bool {
         self.image.as_ref().and_then(|image| image.rsplit('/').next()).is_some_and(|name| name.contains(word))
     }
 
-    /// Whether a setting that gives access to the machine is kept. If not, it gets a warning.
+    /// Returns whether to keep a setting that gives access to the Kubernetes node. If not, adds a warning.
     pub(super) fn keeps_host_access(&mut self, is_allowed: bool, place: &Place, what: &str) -> bool {
         self.needs_host_access |= is_allowed;
         if !is_allowed {
@@ -156,19 +157,19 @@ pub(super) enum RestartBehaviour {
     Restarts,
     /// It has `restart: "no"`.
     Ends,
-    /// It has no `restart`, or `on-failure`, as both servers and jobs do.
+    /// It has `restart: on-failure` or no `restart` key, which is common for both servers and jobs.
     MayEnd,
-    /// Its script starts or restarts other apps of pm2.
+    /// Its script starts or restarts other pm2 apps.
     Supervises,
 }
 
 pub(super) struct Mount {
     pub(super) place: Place,
     pub(super) source: Source,
-    /// An absolute path without repeated and final slashes.
+    /// An absolute path without repeated or trailing slashes.
     pub(super) target: String,
     pub(super) is_read_only: bool,
-    /// Whether any service of the pod can write the source.
+    /// Whether any service in the pod can write to the source.
     pub(super) is_written: bool,
 }
 
@@ -180,28 +181,28 @@ impl Mount {
 
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum Source {
-    /// A named volume. The name of an anonymous one is that of its service with its target.
+    /// A named volume. An anonymous volume is named after its service and target.
     Volume(String),
-    /// A directory of `adopt --copy`, which is data whatever it contains.
+    /// A directory passed to `adopt --copy`, which counts as data whatever it contains.
     Copied(PathBuf),
-    /// A path on the user's machine.
+    /// A bind mount of a path on the host.
     Bind(PathBuf),
-    /// A path that stays on the machine, because its Docker uses it.
+    /// A path that stays on the host, because the host's Docker daemon uses it.
     Host(PathBuf),
-    /// A directory in memory, with its size in bytes.
+    /// A tmpfs, with its size in bytes.
     Memory(Option<u64>),
 }
 
 pub(super) struct Port {
     pub(super) place: Place,
     pub(super) target: u16,
-    /// The port of the machine, and its address unless it has all of them.
+    /// The host port. It is published on all host addresses unless `address` is set.
     pub(super) published: Option<u16>,
     pub(super) address: Option<IpAddr>,
     pub(super) is_udp: bool,
 }
 
-/// What a service waits for.
+/// The `depends_on` condition that a service waits for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Condition {
     Started,
@@ -209,7 +210,7 @@ pub(super) enum Condition {
     Completed,
 }
 
-/// A health check. It has no `test` if there is none.
+/// A health check. `test` is empty if the service has none.
 #[derive(Default)]
 pub(super) struct Health {
     pub(super) test: Vec<Text>,
@@ -219,7 +220,7 @@ pub(super) struct Health {
     pub(super) retries: Option<u32>,
 }
 
-/// Bytes of a size such as `512m` or `1.5GB`. Compose and pm2 both count in powers of 1024.
+/// Parses a size such as `512m` or `1.5GB` into bytes. Compose and pm2 both use powers of 1024.
 pub(super) fn bytes(text: &str) -> Option<u64> {
     let text = text.to_lowercase();
     let (number, unit) = number_and_rest(&text)?;
@@ -227,7 +228,7 @@ pub(super) fn bytes(text: &str) -> Option<u64> {
     whole(number * 1024_f64.powi(power.try_into().ok()?))
 }
 
-/// Seconds of a duration such as `1m30s`, rounded up.
+/// Parses a duration such as `1m30s` into seconds, rounded up.
 pub(super) fn seconds(mut text: &str) -> Option<u32> {
     let mut sum = 0.0;
     while text != "0" && !text.is_empty() {
@@ -249,7 +250,7 @@ fn whole(number: f64) -> Option<u64> {
     number.ceil().to_string().parse().ok()
 }
 
-/// A quantity of Kubernetes.
+/// Formats bytes as a Kubernetes quantity, such as `512Mi`.
 pub(super) fn quantity(bytes: u64) -> String {
     let unit = [(30, "Gi"), (20, "Mi"), (10, "Ki")].into_iter().find(|(bits, _)| bytes.trailing_zeros() >= *bits);
     unit.map_or(bytes.to_string(), |(bits, unit)| format!("{}{unit}", bytes >> bits))

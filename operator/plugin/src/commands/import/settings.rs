@@ -1,4 +1,4 @@
-//! What the flags and variables of a program say about its subnet, wallet and axon.
+//! Reads the subnet, wallet and axon settings from a service's flags and environment variables.
 
 use std::path::{Path, PathBuf};
 
@@ -8,7 +8,7 @@ use super::flags;
 use super::service::{Mount, Service, Source};
 use super::source::Place;
 
-/// The flags and variables under which subnets take one setting, in order of preference.
+/// The flags and environment variables that subnets use for one setting, in order of preference.
 pub(super) struct Setting {
     flags: &'static [&'static str],
     variables: &'static [&'static str],
@@ -52,14 +52,14 @@ impl Setting {
         let flags = flags::of(service);
         let flag = self.flags.iter().find_map(|name| flags.iter().rfind(|flag| flag.name == *name));
         let flag = flag.and_then(|flag| match flag.value.strip_prefix('$') {
-            // The shell in the container expands it.
+            // The value is a variable that the container's shell would expand.
             Some(name) => variable(name.trim_matches(['{', '}']).split(':').next()?),
             None => Some((flag.value.clone(), service.args_place.clone())),
         });
         flag.or_else(|| self.variables.iter().find_map(|name| variable(name)))
     }
 
-    /// The error does not show the value, which may be a secret.
+    /// Finds and parses the setting. The error does not show the value, which may be a secret.
     pub(super) fn parse<T>(
         &self,
         service: &Service,
@@ -71,7 +71,7 @@ impl Setting {
         self.find(service).map(|(value, place)| parse(&value).ok_or_else(|| invalid(&place))).transpose()
     }
 
-    /// The name of a wallet or hotkey.
+    /// Reads the setting as a wallet or hotkey name.
     pub(super) fn name(&self, service: &Service) -> Result<Option<String>> {
         self.parse(service, "a name of letters, digits, `.`, `_` and `-`", |name| {
             is_wallet_name(name).then(|| name.into())
@@ -79,20 +79,20 @@ impl Setting {
     }
 }
 
-/// A seed has 64 characters.
+/// Returns whether `name` is a valid wallet or hotkey name. The length limit rules out a seed, which has 64 characters.
 pub(super) fn is_wallet_name(name: &str) -> bool {
     (1..64).contains(&name.len())
         && !name.starts_with(['.', '-'])
         && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
 }
 
-/// A mount of the wallets, or of a part of them.
+/// A mount of the wallets directory, or of part of it.
 pub(super) struct WalletMount {
-    /// Directory of all wallets in the container.
+    /// The wallets directory in the container.
     pub(super) path: PathBuf,
-    /// The same on the user's machine.
+    /// The wallets directory on the host.
     pub(super) on_host: Option<PathBuf>,
-    /// The mount's path in that directory: nothing, `WALLET`, or `WALLET/hotkeys/HOTKEY`.
+    /// The mount's path within the wallets directory: empty, `WALLET` or `WALLET/hotkeys/HOTKEY`.
     pub(super) below: Vec<String>,
 }
 
@@ -114,7 +114,7 @@ impl WalletMount {
     }
 }
 
-/// Whether it is all of `~/.bittensor`, where programs also keep data.
+/// Returns whether the mount is the whole of `~/.bittensor`, where validators and miners also store data.
 pub(super) fn is_bittensor_directory(mount: &Mount) -> bool {
     mount.target.ends_with("/.bittensor") || matches!(&mount.source, Source::Bind(path) if path.ends_with(".bittensor"))
 }

@@ -1,4 +1,4 @@
-//! Reads the input files, and names places in them.
+//! Reads input files, and reports messages about locations in them.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Display};
@@ -9,17 +9,18 @@ use std::rc::Rc;
 
 use anyhow::{Context as _, Error, Result, anyhow, ensure};
 
-/// The size limit of a Secret. Real files have a few kilobytes.
+/// The maximum size of an input file, equal to the size limit of a Secret. Real files are a few kilobytes.
 pub(super) const MAX_BYTES: usize = 1 << 20;
-/// The output of `pm2 jlist` has all processes of a machine, with about 7 KB each.
+/// The maximum size of `pm2 jlist` output, which lists every pm2 process on the host, at about 7 KB each.
 const LIST_BYTES_MAX: usize = 16 << 20;
-/// Real files have fewer than 10 levels. The limit protects the stack.
+/// The maximum nesting depth, which prevents stack overflows. Real files have fewer than 10 levels.
 pub(super) const MAX_DEPTH: usize = 32;
 
-/// Starts the place of a running app, which has a name and no lines. No path has this character.
+/// The prefix that marks a `Place` as a running app, which has a name but no line numbers. No path can contain this
+/// character.
 const RUNNING: char = '\0';
 
-/// A line of an input.
+/// A location in the input: a file and a line number.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place {
     pub(super) file: Rc<Path>,
@@ -47,7 +48,7 @@ impl Place {
         self.error(format!("more than {MAX_DEPTH} levels are nested: flatten this part"))
     }
 
-    /// A path that this line names.
+    /// Resolves a path named on this line, relative to the file's directory.
     pub(super) fn resolve(&self, path: &str) -> PathBuf {
         let directory = self.file.parent().filter(|_| !path.starts_with('~')).unwrap_or(Path::new(""));
         directory.join(path.strip_prefix("./").unwrap_or(path))
@@ -65,16 +66,16 @@ impl Display for Place {
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Level {
-    /// The program will not work as before, or a flag has no effect. `import` warns, and `adopt` stops.
+    /// The subnet's code will not work as before, or a flag has no effect. `import` warns, and `adopt` stops.
     Obstacle,
-    /// The program may not work as before.
+    /// The subnet's code may not work as before.
     Warning,
     Notice,
-    /// Shown only on request.
+    /// Shown only with `--verbose`.
     Harmless,
 }
 
-/// Messages, and errors that count only if their service is imported.
+/// Collected messages and errors. A service's errors only count if that service is imported.
 #[derive(Default)]
 pub(super) struct Report {
     pub(super) messages: BTreeSet<(Level, Place, String)>,
@@ -94,7 +95,7 @@ impl Report {
         self.add(Level::Obstacle, place, message);
     }
 
-    /// Keeps an error for the end, so that one run names all that is missing.
+    /// Saves an error for later, so that a single run reports every problem.
     pub(super) fn defer<T>(&mut self, result: Result<T>) -> Option<T> {
         result.map_err(|error| self.errors.push(error)).ok()
     }
@@ -103,19 +104,19 @@ impl Report {
         self.warn(place, format!("`{what}` is left out: {reason}"));
     }
 
-    /// Something is left out that the program does not need.
+    /// Notes that something is left out that the subnet's code does not need.
     pub(super) fn needless(&mut self, place: &Place, what: &str, reason: &str) {
         self.add(Level::Harmless, place, format!("`{what}` is left out: {reason}"));
     }
 
-    /// Adds the messages of another node, without those that an earlier one has caused at any place.
+    /// Adds another workload's report, skipping messages whose text was already reported for any location.
     pub(super) fn add_new(&mut self, other: Self) {
         let known: BTreeSet<String> = self.messages.iter().map(|(.., text)| text.clone()).collect();
         self.messages.extend(other.messages.into_iter().filter(|(.., text)| !known.contains(text)));
         self.errors.extend(other.errors);
     }
 
-    /// The label and the text of each message.
+    /// Returns the label and text of each message to show.
     pub(super) fn lines(&self, is_verbose: bool) -> Vec<(&'static str, String)> {
         let (mut lines, mut hidden) = (Vec::new(), 0);
         for (level, place, message) in &self.messages {
@@ -132,12 +133,12 @@ impl Report {
     }
 }
 
-/// The path with the user's home directory in place of `~`.
+/// Expands a leading `~` to the user's home directory.
 pub(super) fn on_disk(path: &Path) -> PathBuf {
     path.strip_prefix("~").ok().zip(std::env::home_dir()).map_or(path.into(), |(rest, home)| home.join(rest))
 }
 
-/// An absolute path without `..`. Symlinks are not resolved, because the pod knows the path only by this name.
+/// Returns an absolute path without `..`. Symlinks are not resolved, because the pod only knows the path by this name.
 pub(crate) fn normalised(path: &Path) -> PathBuf {
     let mut result = PathBuf::new();
     for part in std::path::absolute(path).unwrap_or(path.into()).components() {
@@ -150,23 +151,23 @@ pub(crate) fn normalised(path: &Path) -> PathBuf {
     result
 }
 
-/// Reads a text file. A file of a wallet is never opened, also not through a link.
+/// Reads a text file. Refuses to open a wallet key file, even through a symlink.
 pub(super) fn read(path: &Path) -> Result<String> {
     let name = path.display();
     let real = fs::canonicalize(on_disk(path)).with_context(|| format!("cannot read `{name}`"))?;
     let is_key = real.parent().is_some_and(|parent| parent.ends_with("hotkeys")) || real.ends_with("coldkey");
     ensure!(!is_key, "`{name}` is a wallet key, which import does not read: name another file");
-    // A pipe or a device might never end.
+    // Reading a pipe or a device might never finish.
     ensure!(real.is_file(), "`{name}` is not a regular file: name a file, or use `-` for standard input");
     let file = File::open(real).with_context(|| format!("cannot read `{name}`"))?;
     decode(file).with_context(|| format!("cannot read `{name}`"))
 }
 
-/// Text in UTF-8 or UTF-16, without byte order mark, and with Unix line ends.
+/// Decodes UTF-8 or UTF-16 text, removes the byte order mark, and converts line endings to `\n`.
 pub(super) fn decode(input: impl Read) -> Result<String> {
     let mut bytes = Vec::new();
     input.take(LIST_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
-    // Without its zeros, UTF-16 has the same bytes.
+    // Drop zero bytes, so that the search also matches ASCII text encoded as UTF-16.
     let start: Vec<u8> = bytes.iter().copied().filter(|byte| *byte != 0).take(MAX_BYTES).collect();
     if String::from_utf8_lossy(&start).contains("\"pm2_env\"") {
         let fix = "keep only the apps of one subnet, such as with `jq`";

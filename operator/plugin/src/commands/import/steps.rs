@@ -1,4 +1,5 @@
-//! What the user does with the output, in an order that keeps the scores and stops the old program as late as possible.
+//! The steps that the user follows after an import, ordered to preserve the scores and to stop the old validator as
+//! late as possible.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,11 +16,11 @@ use crate::output::shell;
 const ARCHIVE: &str = "scores.tar.gz";
 const GO_BACK: &str = "To revert the migration:";
 
-/// The commands for Compose or pm2.
+/// The Compose or pm2 commands that manage the old validator or miner.
 pub(super) struct OldProgram {
     /// `docker compose` with the user's files and profiles.
     compose: String,
-    /// Lists the files that the program has written outside its volumes.
+    /// A command that lists the files that the main container has written outside its volumes.
     diff: Option<String>,
     stop: Vec<String>,
     start: Vec<String>,
@@ -50,20 +51,20 @@ impl OldProgram {
         words.extend(args.profile.iter().map(|name| shell(["--profile", name])));
         let compose = words.join(" ");
         let diff = Some(format!("docker diff \"$({compose} ps --all --quiet {})\"", shell([services[0]])));
-        // With `restart: always`, a stopped container returns when the machine boots.
+        // With `restart: always`, a stopped container would start again when the host boots.
         let running = format!("{compose} ps --quiet {}", shell(services));
         let stop =
             vec![format!("docker update --restart=unless-stopped $({running})"), format!("{compose} stop {names}")];
         Self { start: vec![format!("{compose} start {names}")], compose, diff, stop }
     }
 
-    /// A command that prints the directory of a stopped container as a tar archive.
+    /// Returns a command that prints a stopped container's directory as a tar archive.
     fn archive(&self, service: &str, path: &str) -> String {
         format!("docker cp \"$({} ps --all --quiet {})\":{}/. -", self.compose, shell([service]), shell([path]))
     }
 }
 
-/// All directories to copy, each with its place in the pod.
+/// Returns all directories to copy, each with its destination in the pod.
 pub(super) fn data(volumes: &Volumes, program: &Service, context: &Context) -> Vec<(Origin, String)> {
     let mut data = volumes.data.clone();
     if let Some(repository) = &context.repository {
@@ -78,9 +79,9 @@ pub(super) fn data(volumes: &Volumes, program: &Service, context: &Context) -> V
 pub(super) struct Steps {
     /// `validator/NAME` or `miner/NAME`.
     pub(super) workload: String,
-    /// The Secret, and the file if import knows it.
+    /// The hotkey Secret's name, and the hotkey file if it is known.
     pub(super) hotkey: (String, Option<PathBuf>),
-    /// Each other Secret with its argument for `--from-file`: the key, and the path.
+    /// The other Secrets, each with the key and path for `--from-file`.
     pub(super) files: BTreeMap<String, (&'static str, PathBuf)>,
     pub(super) ports: Vec<String>,
     pub(super) data: Vec<(Origin, String)>,
@@ -88,18 +89,18 @@ pub(super) struct Steps {
     pub(super) old: OldProgram,
 }
 
-/// The arguments of one `copy`.
+/// The arguments for one `copy` command.
 #[derive(Clone, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Transfer {
     pub(crate) from: Origin,
     pub(crate) to: String,
     pub(crate) excluded: Vec<String>,
-    /// Not every program has the directory.
+    /// Whether the directory may be missing, because not every validator or miner has it.
     pub(crate) is_optional: bool,
 }
 
 impl Transfer {
-    /// Its directory, unless that is in a container.
+    /// Returns the source directory on the host, or `None` if it is in a container.
     pub(crate) fn local(&self) -> Option<&Path> {
         match &self.from {
             Origin::Host(path) => Some(path),
@@ -111,7 +112,7 @@ impl Transfer {
 /// A title with its commands.
 type Step = (&'static str, Vec<String>);
 
-/// The steps of all nodes together. Commands are indented.
+/// Formats the steps for all workloads as one list, with indented commands.
 pub(super) fn lines(workloads: &[Steps], kubectl: &Kubectl, args: &Args) -> Vec<String> {
     let mut lines: Vec<_> =
         workloads.iter().flat_map(|workload| &workload.ports).map(|port| format!("opens: {port}")).collect();
@@ -143,7 +144,7 @@ pub(super) fn lines(workloads: &[Steps], kubectl: &Kubectl, args: &Args) -> Vec<
 impl Steps {
     fn steps(&self, kubectl: &Kubectl, args: &Args) -> Vec<Step> {
         let workload = &self.workload;
-        // kubectl finds a plugin only if its name precedes the flags.
+        // Put the flags last, because kubectl only finds a plugin if its name precedes the flags.
         let flags = shell(kubectl.flags().iter().map(String::as_str));
         let run = |words: &str| format!("kubectl {words} {flags}").trim_end().to_owned();
         let stop = ("Stop the old process and its updater. Keep its files and the wallet:", self.old.stop.clone());
@@ -222,7 +223,7 @@ impl Steps {
 
     pub(super) fn transfers(&self) -> Vec<Transfer> {
         let transfer = |(from, to): &(Origin, String)| {
-            // The old container did not see the files below another mount.
+            // Exclude paths hidden by a nested mount, because the old container could not see those files.
             let nested = self.data.iter().filter_map(|(_, other)| other.strip_prefix(to)?.strip_prefix('/'));
             let is_cache = matches!(from, Origin::Host(path) if path == Path::new(CACHE));
             let excluded = if is_cache { vec!["pip", "uv", "pypoetry"] } else { nested.collect() };
@@ -262,13 +263,13 @@ impl Steps {
     }
 }
 
-/// The file to which the shell sends the output, for a shell.
+/// Returns the shell-quoted file that standard output is redirected to, or a placeholder.
 fn output_file() -> String {
     let file = std::fs::read_link("/proc/self/fd/1").ok().filter(|file| file.is_file());
     file.map_or("OUTPUT".into(), |file| local(&file))
 }
 
-/// A path on the user's machine, for a shell.
+/// Quotes a host path for a shell.
 fn local(path: &Path) -> String {
     let (home, path) = path.strip_prefix("~").map_or(("", path), |rest| ("\"$HOME\"/", rest));
     let text = path.to_string_lossy();

@@ -1,4 +1,4 @@
-//! What import has concluded, so that the user can check it.
+//! Summarises what `import` has detected, so that the user can check it.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,22 +15,23 @@ use crate::output;
 pub(crate) struct ImportSummary {
     pub(crate) role: Option<Role>,
     pub(crate) netuid: Option<u16>,
-    /// Name of the Network. It is empty if neither it nor the netuid is known.
+    /// The Network's name. Empty if neither the name nor the netuid is known.
     pub(crate) network: String,
     /// `WALLET/HOTKEY`.
     pub(crate) wallet: String,
-    /// The chains that the program names. They can contain API keys.
+    /// The chain endpoints in the main service's settings or connections. They can contain API keys.
     pub(crate) endpoints: Vec<String>,
     pub(crate) clone: Option<PathBuf>,
-    /// The paths on this machine that a running pm2 app's settings name, each with the name of its setting.
+    /// The host paths in a running pm2 app's settings, each with the name of its setting.
     pub(crate) named_paths: BTreeMap<PathBuf, String>,
-    /// Each service in the pod, with the name of its container. The first one is the program.
+    /// Each service in the pod, with its container name. The main service comes first.
     pub(crate) services: Vec<(String, String)>,
-    /// Each service that could start the old program again, and whether its script shows that.
+    /// Each service that could restart the old validator, and whether its script confirms that.
     pub(crate) updaters: Vec<(String, bool)>,
 }
 
-/// From the public file that newer wallets have beside a hotkey. The hotkey itself is never opened.
+/// Reads a hotkey's address from the public key file that newer wallets store beside it. The hotkey file itself is
+/// never opened.
 fn address(hotkey: &Path) -> Option<Hotkey> {
     let mut file = on_disk(hotkey).into_os_string();
     file.push("pub.txt");

@@ -1,4 +1,4 @@
-//! Text that remembers which of its characters come from variables, so that they reach only Secrets.
+//! Text that tracks which of its characters come from variables, so that those characters are only written to Secrets.
 
 use std::fmt::{self, Write as _};
 use std::ops::Range;
@@ -7,15 +7,15 @@ use anyhow::{Result, ensure};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// The imported file has it.
+    /// Written literally in the imported file.
     File,
-    /// It is the value of a variable.
+    /// Part of a variable's value.
     Secret,
-    /// It is a `$(NAME)` that Kubernetes expands.
+    /// Part of a `$(NAME)` reference that Kubernetes expands.
     Reference,
 }
 
-/// `Display` hides the secret parts.
+/// A string with the origin of each character. `Display` hides the secret parts.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct Text(pub(super) Vec<(char, Origin)>);
 
@@ -24,7 +24,7 @@ impl Text {
         Self(text.chars().map(|c| (c, origin)).collect())
     }
 
-    /// The whole text, with its secrets.
+    /// Returns the whole text, including its secret parts.
     pub(super) fn reveal(&self) -> String {
         self.0.iter().map(|(c, _)| c).collect()
     }
@@ -43,7 +43,8 @@ impl Text {
         Some((self.slice(0..equals).reveal(), self.slice(equals + 1..self.0.len())))
     }
 
-    /// The text for a field in which Kubernetes expands variables. `hide` stores a secret, and returns the name of its variable.
+    /// Formats the text for a field in which Kubernetes expands `$(NAME)`. `hide` stores a secret part, and returns the
+    /// name of the variable that holds it.
     pub(super) fn for_kubernetes(&self, mut hide: impl FnMut(String) -> String) -> String {
         let convert = |(origin, part): (Origin, String)| match origin {
             Origin::File => part.replace('$', "$$"),
@@ -57,10 +58,10 @@ impl Text {
         self.0.chunk_by(|a, b| a.1 == b.1).map(|part| (part[0].1, part.iter().map(|(c, _)| c).collect()))
     }
 
-    /// Splits at spaces outside of quotes. `shlex` would lose the origins.
+    /// Splits the text at unquoted whitespace. `shlex` is not used, because it would lose the origins.
     ///
-    /// Returns the words up to the first operator of a shell, and whether there is one. Unlike a shell, Compose obeys quotes in
-    /// the values of variables, and knows `\n` and `\t`.
+    /// Returns the words before the first shell operator, and whether there is such an operator. Unlike a shell,
+    /// Compose honours quotes inside variable values, and supports the escapes `\n` and `\t`.
     pub(super) fn words(&self, is_compose: bool) -> Result<(Vec<Self>, bool)> {
         let (mut words, mut word, mut quote) = (Vec::new(), None::<Self>, None);
         let mut chars = self.0.iter().copied().peekable();
@@ -84,7 +85,7 @@ impl Text {
                 }
                 (_, Some(open)) if is_syntax && c == open => quote = None,
                 (';' | '&' | '|' | '<' | '>', None) if is_syntax => {
-                    // The 2 of `2>` is no argument.
+                    // The 2 in `2>` is not an argument.
                     words.extend(word.filter(|word| c != '>' || word.reveal().parse::<u8>().is_err()));
                     return Ok((words, true));
                 }
@@ -112,7 +113,7 @@ impl fmt::Display for Text {
     }
 }
 
-/// A name that Kubernetes accepts, of at most `length` characters.
+/// Converts text to a valid Kubernetes name of at most `length` characters.
 pub(crate) fn slug(text: &str, length: usize) -> String {
     let words: Vec<_> = text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
     let mut name = words.join("-").to_ascii_lowercase();

@@ -1,10 +1,10 @@
-//! A parsed document with the place of each value.
+//! A parsed document that records the location of each value.
 
 use anyhow::Result;
 
 use super::source::Place;
 
-/// The place of a value in a mapping is that of its key.
+/// A value with its location. A value in a mapping has the location of its key.
 #[derive(Clone)]
 pub(super) struct Node {
     pub(super) place: Place,
@@ -26,7 +26,7 @@ impl Node {
         entries.iter().rfind(|(name, _)| name == key).map(|(_, node)| node)
     }
 
-    /// About the number of bytes that the value takes in a file.
+    /// Returns the approximate size of the value in a file, in bytes.
     pub(super) fn size(&self) -> usize {
         1 + match &self.value {
             Value::Null => 0,
@@ -36,7 +36,7 @@ impl Node {
         }
     }
 
-    /// Number of levels below this value.
+    /// Returns the number of nesting levels below this value.
     pub(super) fn depth(&self) -> usize {
         match &self.value {
             Value::List(items) => items.iter().map(|item| item.depth() + 1).max(),
@@ -69,7 +69,7 @@ impl Node {
         }
     }
 
-    /// The items of a list. Another value is a list of one.
+    /// Returns a list's items. Null counts as an empty list, and any other value as a list of one item.
     pub(super) fn items(&self) -> &[Self] {
         match &self.value {
             Value::List(items) => items,

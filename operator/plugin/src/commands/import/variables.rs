@@ -1,6 +1,7 @@
-//! `.env` files and `${NAME}`, by the rules of Compose.
+//! Reads `.env` files and interpolates `${NAME}`, using Compose's rules.
 //!
-//! `dotenvy` has other rules, and expands variables of our own environment. Errors about a file of variables never quote a value.
+//! The `dotenvy` crate is not used, because it has different rules and expands variables from the plugin's own
+//! environment. Errors about an env file never quote a value.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -23,17 +24,18 @@ pub(super) type Environment = BTreeMap<String, Variable>;
 #[derive(Default)]
 pub(super) struct Variables {
     pub(super) known: Environment,
-    /// Size of all expansions and files so far. Variables that refer to each other can grow exponentially.
+    /// The total size of all expansions and files so far. It is limited, because variables that refer to each other can
+    /// grow exponentially.
     expanded: Cell<usize>,
 }
 
-/// What an expansion knows besides [`Variables::known`].
+/// The variables that an expansion can use in addition to [`Variables::known`].
 #[derive(Clone, Copy)]
 pub(super) enum Scope<'a> {
     Value,
-    /// A path on the user's machine. `HOME` is `~`, and `PWD` is `.`.
+    /// A path on the host. `HOME` expands to `~`, and `PWD` to `.`.
     HostPath,
-    /// A value in a file of variables, with the earlier lines. It can be a path, too.
+    /// A value in an env file, which can use the variables from earlier lines, and can also be a host path.
     File(&'a Environment),
 }
 
@@ -84,7 +86,7 @@ impl Variables {
         Ok(result)
     }
 
-    /// The value of `NAME`, `NAME:-default` and the like.
+    /// Evaluates an expression such as `NAME` or `NAME:-default`.
     fn evaluate(&self, expression: &str, scope: Scope, depth: usize) -> Result<Text> {
         let (name, modifier) = expression.split_at(name_length(expression));
         let value = self.lookup(name, scope).filter(|value| !(modifier.starts_with(':') && value.0.is_empty()));
@@ -96,7 +98,7 @@ impl Variables {
             (Some('-'), None) | (Some('+'), Some(_)) => self.substitute(argument.as_str(), scope, depth + 1),
             (Some('+'), None) => Ok(Text::default()),
             (_, Some(value)) => Ok(value),
-            // The name may be the end of a password.
+            // Do not quote the name, which may be the part of a password that follows a `$`.
             (_, None) if matches!(scope, Scope::File(_)) => {
                 bail!("the value uses a variable that is not set: set it above, or put the value in single quotes")
             }
@@ -106,7 +108,7 @@ impl Variables {
         }
     }
 
-    /// Adds the variables of a file to those of earlier files.
+    /// Reads an env file, and adds its variables to those already `found`.
     pub(super) fn read(&self, path: &Path, found: &mut Environment) -> Result<()> {
         let text = source::read(path)?;
         self.charge(text.len())?;
@@ -128,10 +130,10 @@ impl Variables {
     }
 }
 
-/// A name, and its value before the expansion of variables.
+/// A variable's name, and its value before interpolation.
 type Entry<'a> = (&'a str, Option<String>);
 
-/// Parses one line, or more for a value in quotes, and returns the remaining text too.
+/// Parses one statement, which spans several lines if a quoted value does. Also returns the remaining text.
 fn statement(text: &str) -> Result<(Option<Entry<'_>>, &str)> {
     let text = text.trim_start_matches([' ', '\t']);
     let text = ["export ", "export\t"].iter().find_map(|word| text.strip_prefix(word)).unwrap_or(text);
@@ -192,7 +194,7 @@ fn name_length(text: &str) -> usize {
     text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(text.len())
 }
 
-/// Whether both a container and a Secret accept this name.
+/// Returns whether `name` is valid both as an environment variable name and as a Secret key.
 pub(super) fn is_name(name: &str) -> bool {
     (1..=253).contains(&name.len())
         && name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')

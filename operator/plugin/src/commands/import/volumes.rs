@@ -1,4 +1,5 @@
-//! Turns mounts into `spec.state` and the volumes of the pod. It looks at the kinds and names of the user's files, and reads none.
+//! Converts mounts into `spec.state` and the pod's volumes. It only looks at the types and names of the user's files,
+//! and never reads them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -16,17 +17,17 @@ use super::text::slug;
 use super::{Args, docker};
 use crate::output::flag;
 
-/// Directories of the machine itself, not of the user's data.
+/// Directories that belong to the host system rather than to the user's data.
 const SYSTEM: &str = "/var/run /run /proc /sys /dev /etc /boot /usr /lib /var/log \
     /var/lib/docker /var/lib/containerd /var/lib/containers /var/lib/kubelet /var/lib/rancher /var/lib/etcd";
 const CLAIM_VOLUME: &str = "volumes";
 pub(super) const SCORES: &str = "~/.bittensor/miners";
 pub(super) const CACHE: &str = "~/.cache";
 
-/// `state.path`, with the source that it replaces.
+/// `state.path`, and the mount source that it replaces.
 pub(super) type State = (String, Option<Source>);
 
-/// Where the old program has a directory.
+/// Where the old validator or miner stores a directory.
 #[derive(Clone, serde::Serialize, serde::Deserialize)]
 pub(crate) enum Origin {
     #[serde(rename = "Machine")]
@@ -49,32 +50,34 @@ impl Origin {
 
 #[derive(Default)]
 pub(super) struct Volumes {
-    /// Start of the names of objects.
+    /// The prefix for object names.
     prefix: String,
     allow_host_access: bool,
     with_data: bool,
-    /// Whether writable files go to the claim. `copy` would leave out one with the hotkey.
+    /// Whether writable single-file mounts are copied to the PVC. Disabled with `--mount-hotkey`, because `copy` would
+    /// leave out a file that contains the hotkey.
     copies_files: bool,
-    /// Each permanent directory, with `CONTAINER:PATH` of its first mount.
+    /// Each persistent directory, with the `CONTAINER:PATH` of its first mount.
     pub(super) data: Vec<(Origin, String)>,
     pub(super) state: Option<State>,
-    /// The name of each mount that writes, with its source.
+    /// The source and volume name of each writable mount.
     writers: Vec<(Source, String)>,
-    /// Volumes of the pod, by name.
+    /// The pod's volumes, by name.
     pub(super) of_pod: BTreeMap<String, Value>,
-    /// Each source with its directory on the claim.
+    /// Each source with its directory on the PVC.
     on_claim: Vec<(Source, String)>,
-    /// The containers that write to the claim.
+    /// The containers that write to the PVC.
     claim_writers: BTreeSet<String>,
-    /// Secrets that the user creates, each with its argument for `--from-file`: the key, and the path.
+    /// The Secrets that the user creates, each with the key and path for `--from-file`.
     pub(super) files: BTreeMap<String, (&'static str, PathBuf)>,
 }
 
-/// What becomes of a mount.
+/// The category of a mount, which determines how it is converted.
 enum Kind {
     Wallet,
     Data,
-    /// Data that never becomes the state, because the nodes of earlier imports have another directory on that volume.
+    /// Data that is never chosen as `spec.state`, because workloads from earlier imports store a different directory on
+    /// the state volume.
     MoreData,
     /// A directory in `/var/log`.
     Log,
@@ -88,7 +91,8 @@ enum Kind {
 
 impl Volumes {
     pub(super) fn new(services: &[Service], mut state: Option<State>, prefix: &str, args: &Args) -> Self {
-        // No other directory may take the place of one that stays on the machine: it would find that one's files.
+        // If the chosen state directory stays on the host, do not give the state volume to another mount, which would
+        // find the first directory's files there.
         if let Some((path, Some(source))) = &state
             && services[0].mounts.iter().all(|mount| mount.source != *source)
         {
@@ -104,7 +108,7 @@ impl Volumes {
         Self { prefix: prefix.into(), allow_host_access, with_data, copies_files, state, writers, ..Self::default() }
     }
 
-    /// Where the old program has the files of `spec.state`.
+    /// Returns where the old validator or miner stores the files for `spec.state`.
     pub(super) fn old_state(&self, program: &Service, is_compose: bool) -> Option<Origin> {
         Some(match self.state.as_ref()? {
             (path, Some(source)) => Origin::of(source, program, path),
@@ -115,17 +119,18 @@ impl Volumes {
         })
     }
 
-    /// The name of the claim for all other data, if there is any.
+    /// Returns the name of the PVC for all data outside `spec.state`, if there is any.
     pub(super) fn claim(&self) -> Option<String> {
         (!self.on_claim.is_empty()).then(|| imported_claim(&self.prefix))
     }
 
-    /// Whether another container than the programs stores data, which a rollback of the programs' files would not match.
+    /// Returns whether a container other than `programs` stores data. That data would no longer match if a rollback
+    /// restored the validator's or miner's files.
     pub(super) fn has_database(&self, programs: &[String]) -> bool {
         self.claim_writers.iter().any(|container| !programs.contains(container))
     }
 
-    /// `volumeMounts` of the container `name`.
+    /// Converts a service's mounts, and returns the `volumeMounts` for the container `name`.
     pub(super) fn mounts(&mut self, service: &mut Service, name: &str) -> Vec<Value> {
         let mounts = std::mem::take(&mut service.mounts);
         mounts.iter().filter_map(|mount| self.mount(mount, service, name)).collect()
@@ -173,7 +178,7 @@ impl Volumes {
                     format!("this mount becomes the Secret `{secret}`, so writes to it fail"),
                 );
                 self.files.insert(secret.clone(), (if is_directory { "" } else { "file=" }, path));
-                // Scripts stay executable.
+                // Mode 0555 keeps scripts executable.
                 (
                     json!({ "secret": { "secretName": secret, "defaultMode": 0o555 } }),
                     (!is_directory).then(|| "file".into()),
@@ -209,7 +214,8 @@ impl Volumes {
         )
     }
 
-    /// The directory of a source on the claim. It must not depend on the order of the services, or a later import would lose data.
+    /// Returns a source's directory on the PVC. The name must not depend on the order of the services, or a later
+    /// import would lose data.
     fn directory(&mut self, source: &Source, fallback: &str) -> String {
         if let Some((_, directory)) = self.on_claim.iter().find(|(other, _)| other == source) {
             return directory.clone();
@@ -225,7 +231,8 @@ impl Volumes {
     }
 }
 
-/// The template's directory of scores, or else the first directory that only the program writes.
+/// Chooses the directory for `spec.state`: the subnet template's scores directory, or else the first data directory
+/// that only the main service uses.
 pub(super) fn choose_state(services: &[Service]) -> Option<State> {
     let program = &services[0];
     let users = |mount: &Mount| {
@@ -251,7 +258,8 @@ fn volume_name(container: &str, mount: &Mount) -> String {
     slug(&format!("{container}{}", mount.target), 50).replace("mycelium-", "")
 }
 
-/// The directory of a database has another owner, so only Docker can read it.
+/// Returns whether the user is not permitted to read a directory. A database's directory has a different owner, so it
+/// can only be read through Docker.
 fn is_foreign(path: &Path) -> bool {
     fs::read_dir(on_disk(path)).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
 }
@@ -264,9 +272,10 @@ pub(super) fn home(program: &Service) -> String {
         .map_or("/root".into(), |home| home.text.reveal())
 }
 
-/// Under pm2, all files were permanent. Volumes at other paths would hide the files of the app's image.
+/// Adds volumes for the usual home directories of a pm2 app that runs from an image. Under pm2 all files were
+/// persistent, but volumes at other paths would hide the image's files.
 pub(super) fn keep_home(app: &mut Service, role: Role) {
-    // A miner serves nothing while it downloads its models.
+    // A miner cannot serve requests while it downloads its models.
     let kept: &[&str] = if role == Role::Miner { &["~/.bittensor", CACHE] } else { &["~/.bittensor"] };
     for path in kept {
         let target = path.replacen('~', home(app).trim_end_matches('/'), 1);
@@ -277,7 +286,8 @@ pub(super) fn keep_home(app: &mut Service, role: Role) {
     app.report.warn(&app.place, message);
 }
 
-/// The image can have models in that directory, which a volume would hide. So the user decides.
+/// Warns if a miner's `~/.cache` is not persistent. The user has to decide, because a volume would hide any models that
+/// the image has there.
 pub(super) fn mention_cache(miner: &mut Service) {
     let path = CACHE.replacen('~', home(miner).trim_end_matches('/'), 1);
     if !miner.mounts.iter().any(|mount| mount.target.contains("cache") || Path::new(&path).starts_with(&mount.target)) {
@@ -289,7 +299,7 @@ pub(super) fn mention_cache(miner: &mut Service) {
     }
 }
 
-/// Gives the subnet template's scores a volume, if another directory has become the state.
+/// Adds a volume for the subnet template's scores directory, if another directory was chosen as `spec.state`.
 pub(super) fn keep_scores(program: &mut Service, state: Option<&State>) {
     let path = SCORES.replacen('~', home(program).trim_end_matches('/'), 1);
     let is_mounted =
@@ -300,10 +310,11 @@ pub(super) fn keep_scores(program: &mut Service, state: Option<&State>) {
     }
 }
 
-/// Docker keeps the files of a container when it restarts, and Kubernetes does not. So each of these directories gets a volume.
+/// Adds a volume for each `--keep-path` directory. Docker preserves a container's files across restarts, but Kubernetes
+/// does not.
 pub(super) fn keep_paths(program: &mut Service, state: Option<&State>, paths: &[String]) {
     let state = state.map(|(path, _)| path.replacen('~', &home(program), 1));
-    // Sorted, so that the order of the flags cannot move data to another directory of the claim.
+    // Sort the paths, so that the order of the flags cannot move data to another directory on the PVC.
     for path in BTreeSet::from_iter(paths) {
         let mut mounted = program.mounts.iter().map(|mount| &mount.target).chain(&state);
         if let Some(target) = mounted.find(|target| Path::new(path).starts_with(target)) {
@@ -329,7 +340,7 @@ fn host_path(mount: &Mount, path: &Path) -> Value {
     json!({ "hostPath": { "path": path, "type": kind } })
 }
 
-/// The file or directory that the user uploads for this mount.
+/// Returns the file or directory that the user uploads as a Secret for this mount, if any.
 pub(super) fn uploaded<'a>(mount: &'a Mount, service: &Service) -> Option<&'a Path> {
     match (&mount.source, kind(mount, service)) {
         (Source::Bind(path), Kind::Files { .. }) => Some(path),

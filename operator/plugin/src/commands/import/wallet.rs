@@ -1,4 +1,4 @@
-//! The wallet of the program: its names, its directory in the container, and the hotkey's file on the user's machine.
+//! Finds the main service's wallet: its names, its directory in the container, and the hotkey file on the host.
 
 use std::path::{Path, PathBuf};
 
@@ -16,7 +16,8 @@ pub(super) struct Wallet {
     pub(super) name: String,
     pub(super) hotkey: String,
     pub(super) path: String,
-    /// `None` if a name or the directory is a guess: that file can be another key.
+    /// The hotkey file. `None` if a name or the directory is a guess, because the guessed file could be a different
+    /// key.
     pub(super) file: Option<PathBuf>,
 }
 
@@ -59,7 +60,8 @@ pub(super) fn find(program: &mut Service, args: &Args) -> Result<Wallet> {
     Ok(Wallet { file: (is_known && !is_in_volume).then_some(file), name, hotkey, path })
 }
 
-/// The operator cannot see the home directory of an image. A program that names no path finds its wallets there.
+/// Sets `HOME` from the wallet mount. Code that does not name a wallet path looks in its home directory, and the
+/// operator cannot see an image's home directory.
 pub(super) fn set_home(program: &mut Service) {
     let Some(mount) = settings::wallet_mount(program) else { return };
     let path = mount.path.to_string_lossy();
@@ -74,7 +76,7 @@ pub(super) fn set_home(program: &mut Service) {
     }
 }
 
-/// The operator adds the hook to this variable only if the template shows its value.
+/// Puts `PYTHONPATH` in the pod template as a plain value, because only then can the operator add the hook to it.
 pub(super) fn set_python_path(program: &mut Service, args: &Args, is_compose: bool) {
     let own = program.environment.get("PYTHONPATH").map(|own| own.text.reveal());
     let value = match (&args.python_path, own) {
@@ -97,7 +99,7 @@ fn check_hotkey_file(file: &Path, program: &mut Service, args: &Args) -> Result<
                 program.place
             )
         }
-        // The user may have the key only in a variable.
+        // The user may only have the key in an environment variable.
         Err(_) if args.mount_hotkey.is_some() => {
             let message = format!("the sidecar needs the file `{name}`: create it with `btcli wallet regen-hotkey`");
             program.report.warn(&program.place, message);

@@ -1,4 +1,4 @@
-//! Turns the containers that Watchtower updates, and those of `--follow`, into `spec.updates`.
+//! Builds `spec.updates` from the containers that Watchtower updates, and those named by `--follow`.
 
 use anyhow::Result;
 use serde_json::{Value, json};
@@ -8,9 +8,9 @@ use super::source::Level;
 use super::text::Text;
 use crate::output;
 
-/// The limit of `updates.additionalImages`, and the first image.
+/// The maximum number of followed images: the first image plus the limit of `updates.additionalImages`.
 const MAX_IMAGES: usize = 9;
-/// Flags that take the next word, besides those that import reads and those of notifications.
+/// Other Watchtower flags that take a value, apart from the notification flags and those that `import` reads.
 const WITH_VALUE: &str = "--schedule -s --stop-timeout -t --host -H --api-version -a --log-level --log-format -l \
     --http-api-token --warn-on-head-failure -n";
 
@@ -18,7 +18,7 @@ const WITH_VALUE: &str = "--schedule -s --stop-timeout -t --host -H --api-versio
 pub(super) struct Watchtower {
     interval: String,
     scope: String,
-    /// Names of containers. An empty `only` means all.
+    /// The names of the containers to update. Empty means all containers.
     only: Vec<String>,
     except: String,
     needs_label: bool,
@@ -66,7 +66,7 @@ impl Watchtower {
 
     pub(super) fn updates(&self, service: &Service) -> bool {
         let label = |name: &str| service.watchtower.get(name).map(String::as_str);
-        // Without `container_name`, Compose calls a container PROJECT-SERVICE-1.
+        // Without `container_name`, Compose names a container `PROJECT-SERVICE-1`.
         let is_own =
             |name: &str| service.host_names.iter().any(|own| name == own || name.ends_with(&format!("-{own}-1")));
         (self.only.is_empty() || self.only.iter().any(|name| is_own(name)))
@@ -83,15 +83,15 @@ fn is_pinned(service: &Service) -> bool {
 }
 
 pub(super) struct Followed {
-    /// One service for each image.
+    /// The index of one service for each followed image.
     services: Vec<usize>,
     interval: Option<u32>,
 }
 
 impl Followed {
-    /// `named` has the services of `--follow`.
+    /// Finds the services to auto-update. `named` lists the services passed to `--follow`.
     pub(super) fn find(watchtowers: &[Watchtower], named: &[String], services: &mut [Service]) -> Result<Self> {
-        // A label can be meant for the Watchtower of another file.
+        // Without a Watchtower in this file, honour labels that may be meant for one in another file.
         let elsewhere = [Watchtower { needs_label: true, ..Watchtower::default() }];
         let watchtowers = if watchtowers.is_empty() { &elsewhere } else { watchtowers };
         let (mut followed, mut images) = (Self { services: Vec::new(), interval: None }, Vec::new());
@@ -118,13 +118,14 @@ impl Followed {
             followed.interval = followed.interval.or(watchtower.and_then(|one| one.interval.parse().ok()));
         }
         for service in services.iter_mut().filter(|service| images.contains(&service.image)) {
-            // A pull at each restart would bypass the trial of a new image.
+            // Pulling on every restart would bypass the trial of a new image.
             service.container["imagePullPolicy"].take();
         }
         Ok(followed)
     }
 
-    /// The owner's updater can be a script or a container that import does not see.
+    /// Adds a note if the main service is not auto-updated, because the subnet owner's updater may be a script or
+    /// container that `import` cannot see.
     pub(super) fn mention_program(&self, program: &mut Service) {
         if !self.services.contains(&0) && !is_pinned(program) {
             let message = format!(
@@ -135,7 +136,7 @@ impl Followed {
         }
     }
 
-    /// `spec.updates` for these names of the containers.
+    /// Builds `spec.updates`. `names` lists the container names, in the order of the services.
     pub(super) fn spec(&self, names: &[String]) -> Option<Value> {
         let (first, others) = self.services.split_first()?;
         let others: Vec<_> = others.iter().map(|index| json!({ "container": names[*index] })).collect();

@@ -1,7 +1,7 @@
 //! Parses YAML with anchors and merge keys.
 //!
-//! It uses the events of serde-saphyr's parser. Through serde, `1.10` and `0755` would become numbers and lose their spelling,
-//! and errors would quote lines, which can have secrets.
+//! It reads the events from serde-saphyr's parser directly. Through serde, `1.10` and `0755` would become numbers and
+//! lose their spelling, and errors would quote lines, which can contain secrets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,12 +27,12 @@ struct Reader<'a> {
     events: Parser<'a, StrInput<'a>>,
     place: Place,
     anchors: BTreeMap<usize, Node>,
-    /// Size of the copies for anchors and aliases so far.
+    /// The total size of the copies made for anchors and aliases so far.
     size: usize,
 }
 
 impl<'a> Reader<'a> {
-    /// The next value, or `None` at the end of its list, mapping or file.
+    /// Reads the next value, or returns `None` at the end of the enclosing list, mapping or file.
     fn node(&mut self, depth: usize) -> Result<Option<Node>> {
         let Some(event) = self.event()? else { return Ok(None) };
         let place = self.place.clone();
@@ -113,7 +113,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Counts a copy of `node` against the limits, before it is made.
+/// Counts a copy of `node` against the size and depth limits, before the copy is made.
 fn charge(node: &Node, depth: usize, size: &mut usize, place: &Place) -> Result<()> {
     *size += node.size();
     if *size > MAX_BYTES {

@@ -1,4 +1,4 @@
-//! The output of `state pack`. The pod's code has chosen the names in it, so none of them is trusted.
+//! Reads the output of `state pack`. Code in the pod chose the file names in the archive, so they are untrusted.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -14,12 +14,12 @@ use tempfile::TempPath;
 use crate::host::checksum::sha256;
 
 pub(super) type Entry<'a> = tar::Entry<'a, GzDecoder<File>>;
-/// The pod's entries. A file without an item is unchanged, and its content is not in the archive.
+/// The entries in the pod's directory. `None` marks an unchanged file, whose content is not in the archive.
 pub(super) type Listing = BTreeMap<PathBuf, Option<Item>>;
 
 pub(super) struct Archive {
     pub(super) file: TempPath,
-    /// The start of its names.
+    /// The common prefix of the entry names.
     pub(super) prefix: PathBuf,
 }
 
@@ -62,12 +62,13 @@ impl Archive {
     }
 }
 
-/// `root` itself for the empty path, which can be a file.
+/// Joins `path` to `root`. An empty `path` yields `root` without a trailing slash, because `root` can be a file.
 pub(super) fn below(root: &Path, path: &Path) -> PathBuf {
     root.join(path).components().collect()
 }
 
-/// Saves a file in the migration's own directory. A symlink becomes a file with its target, so that nothing is written through it.
+/// Saves an entry in the migration's own directory. A symlink becomes a text file that names its target, so that
+/// nothing can be written through it.
 pub(super) fn save(entry: &mut tar::Entry<impl Read>, file: &Path) -> Result<()> {
     if entry.header().entry_type().is_dir() {
         return Ok(());

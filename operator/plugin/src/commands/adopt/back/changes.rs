@@ -1,6 +1,7 @@
-//! Decides what `--back` does with each file, from three states: as it was copied, as the pod left it, and as it is here. Pure.
+//! Decides what `--back` does with each file, without performing any I/O. It compares three versions: the file as it
+//! was copied, as the pod left it, and as it is on the host.
 //!
-//! Only the pod's changes are applied, so the same rules suit a directory that other apps keep writing to.
+//! Only the pod's changes are applied, so the same rules work for a directory that other apps keep writing to.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
@@ -12,7 +13,7 @@ use crate::host::keys;
 
 const CONFLICT: &str = "this machine has a newer version";
 
-/// What the old validator has at a path.
+/// What exists at a path in the old validator's directory.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Existing {
     Nothing,
@@ -21,27 +22,28 @@ pub(super) enum Existing {
         modified: u64,
     },
     Directory,
-    /// Also a device or a socket.
+    /// A symlink, a device or a socket.
     Link,
 }
 
-/// One copied directory. All paths are relative to it.
+/// The copied and pod versions of one directory. All paths are relative to that directory.
 pub(super) struct Comparison {
     pub(super) copied: Inventory,
     pub(super) pod: Listing,
     pub(super) excluded: Vec<PathBuf>,
-    /// Whether it is in a new container, which also needs the unchanged files.
+    /// Whether the destination is new, such as a recreated container, and so also needs the unchanged files.
     pub(super) is_new: bool,
 }
 
 #[derive(Default)]
 pub(super) struct Changes {
     pub(super) write: BTreeSet<PathBuf>,
-    /// A directory is only removed if it is empty.
+    /// The paths to remove. A directory is only removed if it is empty.
     pub(super) remove: BTreeSet<PathBuf>,
-    /// SQLite journals that the pod does not have. SQLite would apply them to the returned database.
+    /// SQLite journals to truncate because the pod does not have them. SQLite would otherwise apply them to the
+    /// database that is copied back.
     pub(super) empty: BTreeSet<PathBuf>,
-    /// The pod's files that go into the migration's directory instead, each with the reason.
+    /// The pod's files that are saved in the migration's directory instead of being copied back, each with the reason.
     pub(super) divert: BTreeMap<PathBuf, &'static str>,
 }
 
@@ -77,7 +79,7 @@ impl Comparison {
     }
 
     fn removals(&self, root: &Path, existing: Lookup) -> BTreeSet<PathBuf> {
-        // A directory without any file is on a lost volume rather than cleaned up.
+        // If the pod's directory has no files at all, a lost volume is more likely than a clean-up.
         if self.pod.values().all(|item| *item == Some(Item::Directory)) {
             return BTreeSet::new();
         }
@@ -90,14 +92,16 @@ impl Comparison {
                 (Item::Directory, None, Existing::Directory) => true,
                 _ => false,
             };
-            // A pod also loses its caches and logs in a failover, and other apps may use the same models.
+            // Only propagate deletions of data. A pod also loses its caches and logs in a failover, and other apps may
+            // use the same models.
             let is_data = || Class::of_path(&root.join(path), *item == Item::Directory) == Class::Data;
             is_gone && (self.pod.contains_key(path) || is_data()) && self.guard(root, path, existing).is_none()
         };
         self.copied.iter().filter(|(path, item)| is_removed(path, item)).map(|(path, _)| path.clone()).collect()
     }
 
-    /// Whether the pod has changed an entry, and an earlier attempt has not returned it yet.
+    /// Returns whether an entry must be written: the pod has changed it or the destination is new, and no earlier
+    /// attempt has copied it back.
     fn is_needed(&self, path: &Path, item: &Item, here: Existing) -> bool {
         let copied = self.copied.get(path);
         let is_same = match (item, copied) {
@@ -115,7 +119,8 @@ impl Comparison {
         }
     }
 
-    /// The time of a file that was written on this machine since the copy, and not by an earlier attempt.
+    /// Returns a file's modification time if it has changed on the host since the copy, other than by an earlier
+    /// revert.
     fn changed_here(&self, path: &Path, existing: Lookup) -> Option<u64> {
         let Existing::File { bytes, modified } = existing(path) else { return None };
         let mut known = self.copied.get(path).into_iter().chain(self.pod.get(path).into_iter().flatten());
@@ -132,7 +137,7 @@ impl Comparison {
             _ => None,
         };
         match (item, existing(path)) {
-            // A database and its journals come from the same side.
+            // A database and its journals must all come from the same side, either the host or the pod.
             (Item::File { .. }, Existing::File { .. } | Existing::Nothing) => {
                 let here = database(path).filter_map(|file| self.changed_here(&file, existing)).max();
                 (here > database(path).filter_map(time_in_pod).max()).then_some(CONFLICT)
@@ -149,7 +154,7 @@ impl Comparison {
         }
     }
 
-    /// Why the pod may neither write nor remove a path.
+    /// Returns the reason why a path is protected from the pod's writes and deletions, if it is.
     fn guard(&self, root: &Path, path: &Path, existing: Lookup) -> Option<&'static str> {
         let has = |directory: &Path, names: [&str; 2]| {
             names.iter().any(|name| existing(&directory.join(name)) != Existing::Nothing)
@@ -157,7 +162,8 @@ impl Comparison {
         let whole = root.join(path);
         let is_wallet = whole.ancestors().any(|part| part.ends_with(".bittensor/wallets"))
             || whole.ancestors().skip(1).any(|part| part.ends_with("hotkeys"));
-        // Validators also save the subnet's hotkeys beside their scores, in a file with that name.
+        // Only a directory named `hotkeys` indicates a wallet. Validators also save the subnet's hotkeys beside their
+        // scores, in a file with that name.
         let has_keys = |directory: &Path| {
             existing(&directory.join("hotkeys")) == Existing::Directory || has(directory, ["coldkey", "coldkeypub.txt"])
         };
@@ -188,12 +194,13 @@ fn journals(file: &Path) -> [PathBuf; 3] {
     })
 }
 
-/// A file, and all that would belong to it if it were an SQLite database or one of its journals.
+/// Returns the paths of the database and all its journals, treating `path` as an SQLite database or journal.
 fn database(path: &Path) -> impl Iterator<Item = PathBuf> {
     journals(database_file(path)).into_iter().chain([database_file(path).into()])
 }
 
-/// Where a symlink leads, unless that is the top directory or outside it. After a name, `..` could leave another symlink's target.
+/// Resolves a symlink's target without accessing the disk, or returns `None` for the top directory or anything outside
+/// it. Also rejects `..` after a name, because that name could be another symlink.
 fn resolve(link: &Path, target: &Path) -> Option<PathBuf> {
     let (mut path, mut has_name) = (link.parent()?.to_owned(), false);
     for part in target.components() {

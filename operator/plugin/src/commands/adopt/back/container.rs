@@ -1,4 +1,4 @@
-//! Applies the pod's changes to a directory of a stopped container, with the owners of the files.
+//! Applies the pod's changes to a directory in a stopped container, preserving file ownership.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -15,9 +15,9 @@ use crate::commands::adopt::worker::say;
 use crate::host;
 use crate::output::own_errors;
 
-/// How many paths one command gets.
+/// The maximum number of paths passed to one command.
 const PATHS_MAX: usize = 500;
-/// Commands that remove files and empty directories. Minimal images have only one of the two programs.
+/// Alternative commands that remove files and empty directories. A minimal image may have only a shell or only Python.
 const REMOVERS: [[&str; 3]; 2] = [
     ["sh", "-c", r#"command -v rm && for path; do rm -f "$path" || rmdir "$path" || true; done"#],
     [
@@ -32,14 +32,14 @@ for path in sys.argv[2:]:
 
 type Listing = BTreeMap<PathBuf, (Existing, tar::Header)>;
 
-/// A directory of a container.
+/// A directory in a container.
 pub(super) struct Directory<'a> {
     pub(super) container: &'a str,
     pub(super) root: &'a str,
 }
 
 impl Directory<'_> {
-    /// Saves everything that it replaces or removes in `aside`, before it changes anything.
+    /// Applies the changes. Before changing anything, saves every file that it replaces or removes in `aside`.
     pub(super) fn put(&self, archive: &Archive, comparison: &Comparison, aside: &Path) -> Result<Changes> {
         let mut listing = self.list()?;
         let existing = |path: &Path| listing.get(path).map_or(Existing::Nothing, |(existing, _)| *existing);
@@ -90,7 +90,7 @@ impl Directory<'_> {
         compose::read_directory(self.container, self.root, read).map(drop)
     }
 
-    /// Empty if the directory does not exist.
+    /// Lists the directory recursively. The listing is empty if the directory does not exist.
     fn list(&self) -> Result<Listing> {
         let mut listing = Listing::new();
         self.visit(|path, entry| {
@@ -108,8 +108,10 @@ impl Directory<'_> {
         Ok(listing)
     }
 
-    /// Docker has no command that deletes a file of a stopped container. But `docker cp` removes a file before it replaces it, and
-    /// then fails if the replacement is a hard link to itself. The caller checks the result.
+    /// Deletes a file from the container's writable layer. The caller must check the result.
+    ///
+    /// Docker has no command that deletes a file in a stopped container. However, `docker cp` removes a file before
+    /// replacing it, and then fails if the replacement is a hard link to itself.
     fn remove_from_layer(&self, path: &Path) -> Result<()> {
         let mut archive = tar::Builder::new(tempfile::tempfile()?);
         let mut header = tar::Header::new_gnu();
@@ -119,7 +121,8 @@ impl Directory<'_> {
         self.extract(archive, self.root).map(drop)
     }
 
-    /// Deletes files and empty directories from a second container with the same volumes. The caller checks the result.
+    /// Deletes files and empty directories by running a second container with the same volumes. The caller must check
+    /// the result.
     fn remove_from_volumes(&self, changes: &Changes) -> Result<()> {
         let image = compose::image_of(self.container)?;
         let paths: Vec<_> = changes.remove.iter().rev().map(|path| Path::new(self.root).join(path)).collect();
@@ -146,7 +149,7 @@ impl Directory<'_> {
 
     fn write(&self, returned: &Archive, changes: &Changes, listing: &Listing) -> Result<()> {
         let Self { container, root } = *self;
-        // Docker creates the directories in an archive, but not its destination.
+        // `docker cp` creates the directories in an archive, but not the destination directory.
         let (destination, start) = if listing.is_empty() { ("/", root.trim_start_matches('/')) } else { (root, "") };
         let mut archive = tar::Builder::new(tempfile::tempfile_in(returned.file.with_file_name(""))?);
         for (journal, (_, header)) in listing.iter().filter(|(path, _)| changes.empty.contains(*path)) {

@@ -1,4 +1,4 @@
-//! Returns the files of a stopped pod. It downloads all directories before it changes the first one.
+//! Copies a stopped pod's files back to the host. All directories are downloaded before any is changed.
 
 use std::path::{Path, PathBuf};
 
@@ -23,13 +23,13 @@ use crate::commands::adopt::worker::say;
 use crate::commands::copy::{is_package_metadata, split_container, written};
 use crate::commands::import::{DataOrigin, Transfer};
 
-/// How many diverted files are named for each directory.
+/// The maximum number of diverted files listed for each directory.
 const LISTED_MAX: usize = 20;
 
 enum Destination<'a> {
     Host(&'a Path),
     Container(container::Directory<'a>),
-    /// The directory was not copied.
+    /// The directory was not copied to the pod, so its files have no place on the host.
     Nowhere,
 }
 
@@ -41,7 +41,8 @@ struct Download<'a> {
     comparison: Comparison,
 }
 
-/// Returns the value for [`Migration::returned_generation`]. A migration without lists of its files may leave data behind.
+/// Copies the files back, and returns the value for [`Migration::returned_generation`]. That value is `None` if the
+/// migration has no file inventories, because data may then be left behind.
 pub(in crate::commands::adopt) fn return_files(kubectl: &Kubectl, record: &Migration) -> Result<Option<i64>> {
     record.old.recreate()?;
     let target = Target::find(kubectl, &record.node)?;
@@ -74,9 +75,10 @@ pub(in crate::commands::adopt) fn return_files(kubectl: &Kubectl, record: &Migra
     Ok(if is_complete { target.workload.metadata.generation } else { None })
 }
 
-/// Also returns whether the directory is in a new container.
+/// Returns where a transfer's files are copied back to, and whether that destination was recreated or deleted.
 ///
-/// The files of a service belong to its user, so Docker writes them. It cannot replace a file that is mounted by itself.
+/// A service's files belong to the container's user, so they are written through Docker. The exception is a file that
+/// is mounted on its own, which Docker cannot replace.
 fn destination<'a>(record: &'a Migration, transfer: &'a Transfer) -> Result<(Destination<'a>, bool)> {
     let containers = if let StoppedApps::Compose(containers) = &record.old { &containers[..] } else { &[] };
     let inside =

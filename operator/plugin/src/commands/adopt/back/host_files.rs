@@ -1,4 +1,4 @@
-//! Applies the pod's changes to a directory of this machine.
+//! Applies the pod's changes to a directory on the host.
 
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -12,7 +12,7 @@ use tempfile::NamedTempFile;
 use super::archive::{Archive, Entry, below};
 use super::changes::{Changes, Comparison, Existing};
 
-/// Saves everything that it replaces or removes in `aside`, before it changes anything.
+/// Applies the changes to `root`. Before changing anything, saves every file that it replaces or removes in `aside`.
 pub(super) fn put(archive: &Archive, comparison: &Comparison, root: &Path, aside: &Path) -> Result<Changes> {
     let existing = |path: &Path| match fs::symlink_metadata(below(root, path)) {
         Err(_) => Existing::Nothing,
@@ -31,7 +31,7 @@ pub(super) fn put(archive: &Archive, comparison: &Comparison, root: &Path, aside
     for path in changes.remove.iter().rev() {
         let file = below(root, path);
         if existing(path) == Existing::Directory {
-            // Another app may have put files into it.
+            // Ignore errors, because another app may have added files to the directory.
             fs::remove_dir(file).ok();
         } else {
             fs::remove_file(&file).with_context(|| format!("cannot remove `{}`", file.display()))?;
@@ -74,7 +74,7 @@ fn write(file: &Path, entry: &mut Entry) -> Result<()> {
     io::copy(entry, &mut new)?;
     if let Ok(old) = file.metadata() {
         mode = old.mode() & 0o777;
-        // Only root can do that, and only root would otherwise take the file from its owner.
+        // Preserve the owner. Only root can do this, but only root would otherwise take over another user's file.
         fchown(new.as_file(), Some(old.uid()), Some(old.gid())).ok();
     }
     new.as_file().set_permissions(Permissions::from_mode(mode))?;
@@ -101,7 +101,8 @@ mod tests {
         String::from_utf8(output.stdout).unwrap().split_whitespace().collect::<Vec<_>>().join(" ")
     }
 
-    /// Copies the directory `old` to `pod`, lets both change, and returns the files twice. Lists the diverted ones.
+    /// Copies the directory `old` to `pod`, changes both, and copies the files back twice. Also returns the diverted
+    /// files.
     fn revert(before: &str, in_pod: &str, here: &str) -> (TempDir, String) {
         let home = tempfile::tempdir().unwrap();
         let pack = || {

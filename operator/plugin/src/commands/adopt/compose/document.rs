@@ -1,14 +1,15 @@
 //! Describes running containers as a Compose file, for `import`.
 //!
-//! The files of a project may have changed since its start, and may need overlays and variables of a shell that has ended. The
-//! containers have the result. What a container has from its image is left out, so that an update can change it.
+//! A project's files may have changed since it was started, and may depend on override files and on environment
+//! variables from a shell that has exited. The containers hold the resolved settings. Settings inherited from the image
+//! are omitted, so that an image update can change them.
 
 use anyhow::{Result, ensure};
 use serde_json::{Map, Value, json};
 
 use super::{Container, inspect, items, text};
 
-/// Docker's default.
+/// Docker's default size for `/dev/shm`.
 const SHARED_MEMORY: u64 = 64 << 20;
 
 pub(super) fn of(project: &[&Container]) -> Result<Value> {
@@ -28,7 +29,7 @@ pub(super) fn of(project: &[&Container]) -> Result<Value> {
     Ok(json!({ "services": services, "networks": networks }))
 }
 
-/// No value has a variable any more.
+/// Doubles each `$`, so that values that are already resolved are not interpolated again.
 fn escape(value: &mut Value) {
     match value {
         Value::String(text) => *text = text.replace('$', "$$"),
@@ -63,7 +64,7 @@ fn service(container: &Container, image: &Value, project: &[&Container]) -> Valu
         "image": config["Image"],
         "container_name": container.name(),
         "entrypoint": own("Entrypoint"),
-        // An entrypoint removes the image's command.
+        // Overriding the entrypoint discards the image's command, so the command must then be explicit.
         "command": if own("Entrypoint").is_null() { own("Cmd") } else { &config["Cmd"] },
         "working_dir": own("WorkingDir"),
         "user": own("User"),
@@ -105,7 +106,7 @@ fn without_empty(mut value: Value) -> Value {
     value
 }
 
-/// Older versions of Docker add the start of the id.
+/// Returns the container's network aliases, without the short container ID that older Docker versions add.
 fn aliases<'a>(network: &'a Value, container: &Container) -> Vec<&'a str> {
     items(&network["Aliases"])
         .map(text)

@@ -1,4 +1,4 @@
-//! What the containers of the machine add to the plan: digests, neighbours and updaters.
+//! Adds findings from the host's containers to the plan: image digests, neighbouring containers and updaters.
 
 use std::path::Path;
 
@@ -83,21 +83,22 @@ impl Service {
     }
 }
 
-/// The length of its longest chain of dependencies.
+/// Returns the length of the container's longest dependency chain, up to `limit`.
 fn depth(container: &Container, project: &[&Container], limit: usize) -> usize {
     let needed =
         project.iter().filter(|one| limit > 0 && container.dependencies().any(|(name, _)| name == one.service()));
     needed.map(|one| depth(one, project, limit - 1) + 1).max().unwrap_or(0)
 }
 
-/// The name without tag and digest, as Docker writes it.
+/// Returns an image's repository without tag or digest, in Docker's short form.
 fn repository(image: &str) -> &str {
     let image = image.split('@').next().unwrap_or(image);
     let image = image.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(image, |(name, _)| name);
     image.trim_start_matches("docker.io/").trim_start_matches("library/")
 }
 
-/// Gives the container `name` of the pod the image that runs now, and returns that.
+/// Pins the pod's container `name` to the image that is currently running, unless the user has chosen another. Returns
+/// the image reference.
 fn pin(container: &Container, name: &str, imported: &mut Imported, summary: &mut PlanSummary) -> Result<String> {
     let spec = &mut imported.resource.spec;
     let is_followed = spec.updates.is_some();
@@ -108,7 +109,7 @@ fn pin(container: &Container, name: &str, imported: &mut Imported, summary: &mut
         return Ok(other);
     }
     let (id, image) = (text(&container.0["Image"]), inspect("image", text(&container.0["Image"]))?);
-    // With containerd's store, an image that Compose has built has a digest too.
+    // With the containerd image store, an image that Compose built locally also has a digest.
     let is_built = image["Config"]["Labels"]["com.docker.compose.project"].is_string() && !named.contains('/');
     let mut digests =
         items(&image["RepoDigests"]).map(text).filter(|digest| !is_built && repository(digest) == repository(named));
@@ -136,7 +137,8 @@ fn pin(container: &Container, name: &str, imported: &mut Imported, summary: &mut
     Ok(pinned)
 }
 
-/// The pod is in none of Docker's networks.
+/// Checks whether a container that stays in Docker depends on a migrated service or vice versa, because the pod cannot
+/// join Docker's networks. Also checks whether that container could restart the old one.
 fn check_neighbour(neighbour: &Container, in_pod: &[&Container], summary: &mut PlanSummary) {
     let calls = |client: &Container, server: &Container| {
         let networks = server.0["NetworkSettings"]["Networks"].as_object().into_iter().flatten();

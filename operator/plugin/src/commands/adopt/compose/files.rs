@@ -1,4 +1,5 @@
-//! Finds the files that a container has written outside its volumes. Docker keeps those at a restart, and Kubernetes does not.
+//! Finds the files that a container has written outside its volumes. Docker preserves them across restarts, but
+//! Kubernetes does not.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,10 +13,10 @@ use crate::commands::adopt::plan::PlanSummary;
 use crate::commands::import::{DataOrigin, Imported, container_directory};
 use crate::output::{flag, shell};
 
-/// These directories of a container have no data of the program.
+/// Container directories that do not hold validator or miner data.
 const SYSTEM: &str =
     "/dev /etc /run /tmp /usr/bin /usr/lib /usr/local/bin /usr/local/lib /usr/share /var/cache /var/log /var/tmp";
-/// The most paths that one check lists.
+/// The maximum number of paths that one check lists.
 const LISTED_MAX: usize = 10;
 
 pub(super) fn check_program(program: &Container, imported: &Imported, summary: &mut PlanSummary) -> Result<()> {
@@ -55,7 +56,8 @@ pub(super) fn check_program(program: &Container, imported: &Imported, summary: &
     Ok(())
 }
 
-/// `--keep-path` only applies to the main service, so the others need a volume in the Compose file.
+/// Checks a supporting service for files outside its volumes. `--keep-path` only applies to the main service, so the
+/// others need a volume in the Compose file.
 pub(super) fn check_supporting(container: &Container, imported: &Imported, summary: &mut PlanSummary) -> Result<()> {
     let changes = docker(&["diff", "--", container.name()])?;
     let directories = top_directories(&lost_files(&changes, &kept_paths(container, imported)));
@@ -72,7 +74,7 @@ pub(super) fn check_supporting(container: &Container, imported: &Imported, summa
     Ok(())
 }
 
-/// The container's volumes, and the other directories that the migration copies.
+/// Returns the container's mount points, and the other directories that the migration copies.
 fn kept_paths<'a>(container: &'a Container, imported: &'a Imported) -> Vec<&'a str> {
     let mut kept: Vec<&str> = items(&container.0["Mounts"]).map(|mount| text(&mount["Destination"])).collect();
     for transfer in &imported.transfers {
@@ -85,7 +87,7 @@ fn kept_paths<'a>(container: &'a Container, imported: &'a Imported) -> Vec<&'a s
     kept
 }
 
-/// The added and changed files in the output of `docker diff` that are data, and are not kept.
+/// Returns the added or changed data files in the output of `docker diff` that are outside the `kept` paths.
 fn lost_files<'a>(changes: &'a str, kept: &[&str]) -> Vec<&'a Path> {
     let all: BTreeSet<&Path> = changes.lines().filter_map(|line| line.get(2..)).map(Path::new).collect();
     let parents: BTreeSet<&Path> = all.iter().filter_map(|path| path.parent()).collect();
@@ -99,14 +101,14 @@ fn lost_files<'a>(changes: &'a str, kept: &[&str]) -> Vec<&'a Path> {
     written.map(Path::new).filter(is_lost).collect()
 }
 
-/// Whether `--keep-path` accepts the file's directory, and a volume there would not hide the directory `code`.
+/// Returns whether `--keep-path` accepts the file's directory, and a volume there would not hide the `code` directory.
 fn can_keep_directory(file: &Path, code: &Path) -> bool {
     file.parent().is_some_and(|directory| {
         !code.starts_with(directory) && container_directory(&directory.to_string_lossy()).is_ok()
     })
 }
 
-/// The directories of the files, without those that are below another one.
+/// Returns the files' directories, omitting any that is nested in another.
 fn top_directories(files: &[&Path]) -> Vec<String> {
     let directories: BTreeSet<&Path> = files.iter().filter_map(|file| file.parent()).collect();
     let is_top =
@@ -114,9 +116,10 @@ fn top_directories(files: &[&Path]) -> Vec<String> {
     directories.iter().copied().filter(is_top).take(LISTED_MAX).map(|path| path.display().to_string()).collect()
 }
 
-/// A miner serves nothing while it downloads its models again, so `~/.cache` counts too.
+/// Returns whether a path holds data. `~/.cache` counts too, because a miner cannot serve while it downloads its models
+/// again.
 fn is_worth_keeping(path: &Path) -> bool {
-    // `docker diff` does not tell an empty directory from a file.
+    // `docker diff` does not distinguish an empty directory from a file.
     [false, true].into_iter().all(|is_directory| match Class::of_path(path, is_directory) {
         Class::Data => true,
         Class::Cache => path.iter().any(|part| part == ".cache"),

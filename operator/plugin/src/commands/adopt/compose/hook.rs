@@ -1,4 +1,5 @@
-//! Finds the Python of a container, so that the hook reaches it. Otherwise the moved program would run, and could not sign.
+//! Locates a container's Python, so that it loads the hook. Without the hook, the migrated code would run but could not
+//! sign.
 
 use anyhow::Result;
 use crds::v1alpha1::PYTHON_PREFIXES;
@@ -10,7 +11,7 @@ use crate::commands::adopt::Check;
 use crate::commands::adopt::plan::PlanSummary;
 use crate::commands::import::ImportedSpec;
 
-/// With `-S`, this runs no code of the image but the standard library.
+/// Prints a `Python` as JSON. With `-S`, it runs none of the image's code except the standard library.
 const PROBE: &str = "
 import importlib.machinery, json, os, sys
 path = os.environ.get('PYTHONPATH', '')
@@ -23,7 +24,7 @@ struct Python {
     prefix: String,
     /// `PYTHONPATH`.
     path: String,
-    /// Whether it would not load a hook below its prefix.
+    /// Whether this Python would miss a hook installed under its prefix.
     is_hidden: bool,
 }
 
@@ -45,7 +46,8 @@ pub(super) fn reach(program: &Container, spec: &mut ImportedSpec, summary: &mut 
     Ok(())
 }
 
-/// Prefers an interpreter that runs, because `uv run` or a script can start one that is not on `PATH`.
+/// Probes the container's Python. Prefers a running interpreter, because `uv run` or a script can start one that is not
+/// on `PATH`.
 fn find(container: &str) -> Result<Option<Python>> {
     let processes = docker(&["top", "--", container, "-eo", "pid,args"])?;
     let programs = processes.lines().filter_map(|line| line.split_whitespace().nth(1));
@@ -55,13 +57,14 @@ fn find(container: &str) -> Result<Option<Python>> {
     }))
 }
 
-/// Returns the setting that it has added. A prefix is the first choice, because a variable also replaces that of each later image.
+/// Configures the spec so that this Python loads the hook, and returns the name of the added setting, if any. A prefix
+/// is preferred, because `PYTHONPATH` would also override the value in every later image.
 fn add_way(python: &Python, spec: &mut ImportedSpec) -> Option<&'static str> {
     let program = spec.containers().next()?;
     if program.env.iter().flatten().any(|variable| variable.name == "PYTHONPATH") {
         return None;
     }
-    // The prefixes of uv contain the version of Python, which a release can change.
+    // uv's prefixes contain the Python version, which can change with a new release.
     if python.is_hidden || python.prefix.contains("/cpython-") {
         let variable =
             EnvVar { name: "PYTHONPATH".into(), value: Some(python.path.replace('$', "$$")), value_from: None };
@@ -83,7 +86,7 @@ mod tests {
 
     use super::*;
 
-    /// The prefixes and the variables that a pod gets.
+    /// Returns the Python prefixes and environment variables that the pod receives.
     fn added(python: &Python) -> Value {
         let spec = json!({ "wallet": {}, "template": { "spec": { "containers": [{}] } } });
         let mut spec = serde_json::from_value(spec).unwrap();

@@ -1,4 +1,4 @@
-//! Stops the containers of a migration, and starts them again, also after `docker system prune` has removed them.
+//! Stops a migration's containers and starts them again, even if `docker system prune` has removed them.
 
 use std::process::Command;
 
@@ -12,33 +12,33 @@ use crate::commands::adopt::restart::{LOG_LINES, Run};
 use crate::commands::adopt::worker::say;
 use crate::output::shell;
 
-/// A container that a migration stops. Updaters come first, and a service comes before those that it depends on.
+/// A container that a migration stops. In a list, updaters come first, and a service precedes its dependencies.
 #[derive(Clone, Serialize, Deserialize)]
 pub(in crate::commands::adopt) struct Stopped {
     pub(in crate::commands::adopt) name: String,
     id: String,
     pub(in crate::commands::adopt) service: String,
     restart: String,
-    /// A job has ended already.
+    /// Whether the container was running. False for a one-off job that had already finished.
     runs: bool,
     pub(in crate::commands::adopt) moved: Option<Moved>,
-    /// `None` in a record of version 1, and for a container that is no Compose service.
+    /// `None` in a version 1 record, and for a container that is not a Compose service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     recipe: Option<Recipe>,
 }
 
-/// A service in the pod.
+/// The name and image of the pod container that replaces a service.
 #[derive(Clone, Serialize, Deserialize)]
 pub(in crate::commands::adopt) struct Moved {
     pub(in crate::commands::adopt) container: String,
     pub(in crate::commands::adopt) image: String,
 }
 
-/// How to create a container again.
+/// The information needed to recreate a removed container.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Recipe {
-    /// The arguments of `docker`. They name the project's files, and start nothing.
+    /// The `docker` arguments that create the container from the project's files without starting it.
     args: Vec<String>,
     tag: String,
     image_id: String,
@@ -100,9 +100,9 @@ impl Stopped {
         Ok(self.find()?.is_none_or(|now| now.0["Id"] != self.id))
     }
 
-    /// What has become of the container since its start at the time `started`.
+    /// Returns how the container has run since it was started at `started`.
     pub(in crate::commands::adopt) fn run(&self, started: Timestamp) -> Result<Run> {
-        // A restart resets the exit code, so only the events show it.
+        // A restart resets the exit code, so only Docker's events show a normal exit.
         let (since, until) = (format!("--since={started}"), format!("--until={}", Timestamp::now()));
         let (container, format) = (
             format!("--filter=container={}", self.name),
@@ -129,7 +129,8 @@ impl Stopped {
         Ok(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into())
     }
 
-    /// The commands that give this container the pod's image. `None` if it has that image, or gets it when it is created.
+    /// Returns the shell commands that switch this container to the pod's image. Returns `None` if the container
+    /// already has that image, or will have it once recreated.
     pub(in crate::commands::adopt) fn commands_for(&self, image: &str) -> Result<Option<String>> {
         let digest = |image: &str| image.rsplit('@').next().unwrap_or_default().to_owned();
         let now = self.find()?.as_ref().map(Recipe::of);
@@ -145,7 +146,8 @@ impl Stopped {
         Ok(Some(commands.map(|args| format!("docker {}", shell(args))).join(" && ")))
     }
 
-    /// Compose's files may have changed, or may need the variables of a shell that has ended. So the result is checked.
+    /// Recreates the container, and checks that its settings are unchanged. The Compose files may have been edited, or
+    /// may depend on environment variables from a shell that has exited.
     fn create(&self) -> Result<()> {
         let name = &self.name;
         let Some(recipe) = &self.recipe else {
@@ -164,7 +166,8 @@ impl Stopped {
     }
 }
 
-/// Whether the events show an exit with code 0 that no `docker stop` has caused. Docker's filter also matches longer names.
+/// Returns whether the events show an exit with code 0 that was not caused by `docker stop`. The name is compared again
+/// here, because Docker's filter also matches longer names.
 fn has_completed(events: &str, name: &str) -> bool {
     let (kill, exit) = (format!("kill {name} "), format!("die {name} "));
     let mut is_killed = false;
@@ -203,7 +206,7 @@ pub(in crate::commands::adopt) fn check_unchanged(containers: &[Stopped]) -> Res
 pub(in crate::commands::adopt) fn stop(containers: &[Stopped]) -> Result<()> {
     for old in containers {
         if old.exists()? {
-            // With `restart: always`, a stopped container returns when the machine boots.
+            // With `restart: always`, a stopped container would start again when the host boots.
             docker(&["update", "--restart=no", "--", &old.name])?;
             docker(&["stop", "--", &old.name])?;
         }
@@ -211,7 +214,7 @@ pub(in crate::commands::adopt) fn stop(containers: &[Stopped]) -> Result<()> {
     Ok(())
 }
 
-/// Creates the services that were removed.
+/// Recreates the containers of migrated services that have been removed.
 pub(in crate::commands::adopt) fn recreate(containers: &[Stopped]) -> Result<()> {
     for old in containers.iter().rev().filter(|old| old.moved.is_some()) {
         if !old.exists()? {
@@ -224,7 +227,7 @@ pub(in crate::commands::adopt) fn recreate(containers: &[Stopped]) -> Result<()>
 pub(in crate::commands::adopt) fn start(containers: &[Stopped]) -> Result<()> {
     recreate(containers)?;
     for old in containers.iter().rev() {
-        // The validator runs without its updater.
+        // Only warn, because the validator can run without its updater.
         if !old.exists()?
             && let Err(error) = old.create()
         {

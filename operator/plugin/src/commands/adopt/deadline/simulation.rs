@@ -1,4 +1,4 @@
-//! Plays migrations block by block on unusual subnets with commit-reveal, and starts them at every point of an epoch.
+//! Simulates migrations on unusual subnets with commit-reveal, starting them at points throughout an epoch.
 
 use serde_json::json;
 
@@ -30,7 +30,8 @@ impl Subnet {
         HotkeyState { block, age_limit, has_permit: true, has_axon: false, mechanisms }
     }
 
-    /// Returns the block of the revert. The pod commits at block `commit`, and the reveal takes a whole epoch.
+    /// Returns the block at which the migration is reverted, if any. The pod commits weights at block `commit`, and the
+    /// reveal takes a whole epoch.
     fn migrate(self, start: u64, commit: Option<u64>) -> Option<u64> {
         let subject = Subject { network: String::new(), netuid: 7, hotkey: String::new(), is_validator: true };
         let deadline = Deadline::new(&self.hotkey_state(start, LAST_WEIGHTS), true, None);
@@ -50,7 +51,7 @@ impl Subnet {
 
 #[test]
 fn healthy_pod_stays_and_a_silent_one_is_reverted() {
-    // The longest warm-up of a healthy pod, and the time after which a silent one must be reverted.
+    // Each case has a healthy pod's longest warm-up, and the blocks within which a silent pod must be reverted.
     for (subnet, warm_up, limit) in [
         (Subnet::CutoffOfOneEpoch, EPOCH + 100, 2 * EPOCH),
         (Subnet::SeparatePrograms, 6 * EPOCH, 2500),

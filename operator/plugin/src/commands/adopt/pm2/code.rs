@@ -1,4 +1,4 @@
-//! The commit and the packages of a running app, which its first pod gets too.
+//! Detects a running app's git commit and packages, so that its first pod uses the same ones.
 
 use std::collections::BTreeSet;
 use std::env;
@@ -28,7 +28,8 @@ pub(in crate::commands::adopt) fn git(clone: &Path, args: &[&str]) -> Result<Str
     Ok(host::run(Command::new("git").args(args).current_dir(clone).env("GIT_TERMINAL_PROMPT", "0"))?.trim().into())
 }
 
-/// Returns the clone and its commit, unless the pod runs an image.
+/// Pins the first pod to the app's git commit and packages. Returns the clone and its commit, or `None` if the pod runs
+/// from an image.
 pub(super) fn pin(pid: u32, imported: &mut Imported, summary: &mut PlanSummary) -> Result<Option<(PathBuf, String)>> {
     let spec = &mut imported.resource.spec;
     let Some(clone) = imported.decided.clone.clone() else {
@@ -66,11 +67,12 @@ fn untracked_modules(clone: &Path) -> Result<Vec<String>> {
     let stems = paths.filter_map(|path| Path::new(path).file_stem()?.to_str());
     let names: BTreeSet<&str> =
         stems.filter(|name| name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')).collect();
-    // The list is one argument in the pod.
+    // Limit the list, because it is passed to the pod as a single argument.
     Ok(names.into_iter().take(200).map(String::from).collect())
 }
 
-/// Asks the first Python among the app's processes, which a script or `uv run` may have started.
+/// Reads the installed packages from the first Python in the app's process tree, which a script or `uv run` may have
+/// started.
 fn environment(root: u32) -> Result<Option<Environment>> {
     let is_python = |path: &Path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("python"));
     let found = processes::tree(root)
@@ -78,7 +80,7 @@ fn environment(root: u32) -> Result<Option<Environment>> {
         .find_map(|pid| Some((pid, processes::link(pid, "exe").filter(|path| is_python(path))?)));
     let Some((pid, binary)) = found else { return Ok(None) };
     let (variables, directory) = (processes::environment(pid), processes::link(pid, "cwd").unwrap_or_default());
-    // Only the path by which it was started shows a virtual environment. A program can overwrite that with its title.
+    // Only `argv[0]` reveals a virtual environment, but a process can overwrite it with its title.
     let started = processes::words(pid, "cmdline").into_iter().next().map(PathBuf::from).filter(|path| is_python(path));
     let candidates: Vec<PathBuf> = match started {
         Some(path) if path.components().count() > 1 => vec![directory.join(path)],
@@ -113,7 +115,7 @@ fn take_packages(environment: &Environment, clone: &Path, spec: &mut ImportedSpe
                 differences.push(format!("{name} {version} is from a path or a URL that the pod cannot use"));
             }
             Origin::Index => {
-                // The build for the processor does nothing that the usual one cannot do.
+                // A `+cpu` build is not a difference, because the default build can do everything that it can.
                 if !matches!(build, "" | "cpu") {
                     differences.push(format!("{name} {version} becomes {public}"));
                 }

@@ -1,6 +1,7 @@
-//! Looks for a pm2 app's data that no copy takes, and that would therefore start empty in the pod.
+//! Finds a pm2 app's data that is not being copied, and would therefore be missing in the pod.
 //!
-//! There are three signs of such data: a setting names it, the app's code refers to it ([`home`]), or the app has it open.
+//! There are three signs of such data: a setting names it, the app's code refers to it ([`home`]), or the app has it
+//! open.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -18,13 +19,14 @@ use crate::host;
 use crate::host::processes;
 use crate::output::flag;
 
-/// The most directories in the home that the plan lists as possible state.
+/// The maximum number of paths in the home directory that the plan lists as possible state.
 const SUGGESTED_MAX: usize = 5;
-/// Nothing in these directories survives a reboot, or is meant to.
+/// Directories whose contents do not survive a reboot, or are not meant to.
 const TRANSIENT: [&str; 6] = ["/dev", "/proc", "/run", "/sys", "/var/log", "/var/run"];
-/// Programs keep scratch files open here. But a directory in them that a setting names may contain scores.
+/// Temporary directories. Open files here are ignored as scratch files, but a subdirectory that a setting names may
+/// contain scores.
 const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
-/// The image has its own version of these, so only a file that has changed while the app ran is a sign of data.
+/// System directories. The image has its own, so a file here only counts as data if it changed while the app ran.
 const SYSTEM: [&str; 5] = ["/bin", "/etc", "/lib", "/sbin", "/usr"];
 
 fn is_in(path: &Path, directories: &[impl AsRef<Path>]) -> bool {
@@ -35,12 +37,12 @@ impl App {
     pub(super) fn check_files(&self, imported: &Imported, summary: &mut PlanSummary) -> Result<()> {
         let home = &host::home()?;
         let started = self.definition()["pm_uptime"].as_i64().unwrap_or_default() / 1000;
-        // The paths that need no question, with their symlinks resolved.
+        // The paths that need no check, with their symlinks resolved.
         let mut known = vec![super::home()?, record::root()?];
         known.extend(imported.transfers.iter().filter_map(Transfer::local).map(Path::to_owned));
         known.extend(summary.args.leave_out.iter().flat_map(fs::canonicalize));
 
-        // Each path with the sign that the app uses it.
+        // Maps each path that is not copied to the evidence that the app uses it.
         let mut lost = BTreeMap::new();
         let settled = settled_paths(imported, summary, home, &known);
         for (path, setting) in imported.decided.named_paths.iter().filter(|(path, _)| !is_in(path, &settled)) {
@@ -55,7 +57,7 @@ impl App {
 
         let uses = format!("`{}` uses", self.name);
         let mut for_home = known.clone();
-        // A symlink in the home directory does not lead to such a volume in the pod.
+        // In the pod, a symlink in the home directory would not lead to a directory that has its own volume.
         let own_volumes = imported.transfers.iter().filter(|one| one.to.contains(':')).filter_map(Transfer::local);
         for directory in own_volumes.filter(|directory| !directory.starts_with(home)) {
             for_home.retain(|path| path != directory || is_linked(directory, &settled, home));
@@ -101,7 +103,7 @@ impl App {
     }
 }
 
-/// The paths that the pod has under the same name, or that the user has dismissed.
+/// Returns the paths that exist under the same name in the pod, or that the user has dismissed.
 fn settled_paths(imported: &Imported, summary: &PlanSummary, home: &Path, copied: &[PathBuf]) -> Vec<PathBuf> {
     let usual = [".bittensor", ".cache"].map(|name| home.join(name));
     let is_copied = |path: &PathBuf| fs::canonicalize(path).is_ok_and(|real| copied.contains(&real));
@@ -109,7 +111,7 @@ fn settled_paths(imported: &Imported, summary: &PlanSummary, home: &Path, copied
     usual.into_iter().filter(is_copied).chain(imported.decided.clone.clone()).chain(of_flags).collect()
 }
 
-/// Whether the user has also decided about a symlink in the home directory that leads to this directory.
+/// Returns whether one of the `settled` paths is a symlink in the home directory that leads to `directory`.
 fn is_linked(directory: &Path, settled: &[PathBuf], home: &Path) -> bool {
     let mut in_home = settled.iter().filter(|path| path.starts_with(home)).flat_map(fs::canonicalize);
     in_home.any(|real| real == directory)
@@ -118,13 +120,13 @@ fn is_linked(directory: &Path, settled: &[PathBuf], home: &Path) -> bool {
 #[derive(Debug, PartialEq, Eq)]
 enum Content {
     Data,
-    /// The app may need it, but it has no data: a program, a cache or logs.
+    /// A program, a cache or logs. The app may need it, but it is not data.
     Other,
     /// It belongs to the system, the shell or Python.
     Irrelevant,
 }
 
-/// What is at a path that a setting names. `started` is the Unix time at which the app started.
+/// Classifies the contents of a path that a setting names. `started` is the Unix time at which the app started.
 fn content(path: &Path, home: &Path, started: i64) -> Content {
     let is_of_python =
         path.ancestors().any(|above| above.join("pyvenv.cfg").exists() || above.join("conda-meta").exists());
@@ -142,18 +144,19 @@ fn content(path: &Path, home: &Path, started: i64) -> Content {
         return if last_change >= Some(started) { Content::Data } else { Content::Irrelevant };
     }
     let is_program = metadata.is_file() && metadata.permissions().mode() & 0o111 != 0 && path.extension().is_none();
-    // The app may not have written its first scores yet, and the pod would lose them at every restart.
+    // An empty directory counts: the app may not have written scores yet, and the pod would lose them on every restart.
     let is_empty = !path.starts_with(home) && fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none());
     let has_data = last_change.is_some() || is_empty || path.join(".git").exists();
     if has_data && !is_program { Content::Data } else { Content::Other }
 }
 
-/// A file is copied with its directory, because a database has several. The home directory is too large for that.
+/// Returns the path to copy. For a file this is its directory, because a database consists of several files, unless
+/// that would copy the whole home directory.
 fn to_copy(path: &Path, home: &Path) -> PathBuf {
     path.parent().filter(|directory| path.is_file() && !home.starts_with(directory)).unwrap_or(path).into()
 }
 
-/// The failed check, with only the flags that `adopt` accepts for this path.
+/// Formats the failed check, suggesting only the flags that `adopt` accepts for this path.
 fn describe(path: &Path, sign: &str, runs_from_git: bool) -> String {
     let name = path.to_string_lossy();
     let (copy, leave_out) = (flag("--copy", &name), flag("--leave-out", &name));

@@ -1,7 +1,7 @@
 //! Finds directories in the user's home that may contain an app's state.
 //!
-//! Most validators close a file after each write, so their open files show little. Two signs remain: the app's code names the
-//! directory, or a file in it has changed since the app started.
+//! Most validators close a file after each write, so their open files reveal little. Two other signs are used: the
+//! app's code names the directory, or a file in it has changed since the app started.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,12 +12,12 @@ use super::git;
 
 /// Directories in which each program has its own subdirectory.
 const SHARED: [&str; 4] = ["", ".config", ".local/share", ".local/state"];
-/// What shells, editors and tools write. A name may continue after a dot, a dash or an underscore.
+/// Names that shells, editors and tools use. A hidden name also matches with a suffix after `.`, `-` or `_`.
 const TOOLS: &str = "anaconda3 ansible aws bash bashrc bin bittensor btop cache cargo claude codex conda config containers cursor \
     docker emacs fish gcloud gh git gitconfig gnupg go helm htop ipython jupyter k9s keras kube lesshst local logs miniconda3 \
     miniforge3 mycelium mysql nano netrc node nohup npm nv nvim nvm oh-my-zsh pip pipx pm2 procps profile psql pyenv python \
     rustup snap sqlite ssh sudo systemd tmux uv vim viminfo vscode wandb wget Xauthority zcompdump zsh zshrc";
-/// How many entries of one directory are examined.
+/// The maximum number of entries examined under one directory.
 const ENTRIES_MAX: usize = 20_000;
 
 pub(super) struct Search<'a> {
@@ -34,17 +34,17 @@ pub(super) struct Search<'a> {
 #[derive(Default)]
 pub(super) struct Candidates {
     pub(super) named: Vec<PathBuf>,
-    /// The most recently changed one comes first.
+    /// The paths that have changed since the app started, most recent first.
     pub(super) changed: Vec<PathBuf>,
 }
 
-/// The lines of a repository's Python code that refer to the home directory.
+/// Returns the lines of a repository's Python code that refer to the home directory.
 pub(super) fn references(clone: &Path) -> String {
     let pattern = r#"["']~[/"']|home\(\)|HOME["'}/]"#;
     git(clone, &["grep", "-hIE", "-e", pattern, "--", "*.py", ":!*tests/*"]).unwrap_or_default()
 }
 
-/// Whether code has this name as a part of a path, or as a whole string.
+/// Returns whether `code` contains `name` as a path component or as a whole string.
 fn names(code: &str, name: &str) -> bool {
     let is_edge = |c: char| "/\"'".contains(c);
     // Paths such as `~/.bittensor/data` say nothing about `~/data`.
@@ -61,7 +61,8 @@ pub(super) fn is_tool(name: &str) -> bool {
         || name == "nohup.out"
 }
 
-/// The Unix time of the newest data file in a directory, outside of git repositories and known paths.
+/// Returns the Unix modification time of the newest data file under `path`. Ignores git repositories, virtual
+/// environments and `known` paths.
 pub(super) fn last_change(path: &Path, known: &[PathBuf]) -> Option<i64> {
     let (mut newest, mut count) = (None, 0);
     let mut root = Entry::root(&path.canonicalize().ok()?, path).ok()?;

@@ -1,4 +1,4 @@
-//! Where a package came from, in the form of `source.initialRequirements`.
+//! Determines where a package was installed from, in the format of `source.initialRequirements`.
 
 use std::path::{Path, PathBuf};
 
@@ -9,12 +9,12 @@ use serde::Deserialize;
 use super::git;
 use crate::commands::import::{clone_of, split_login};
 
-/// From `packages.py`.
+/// An installed package, as reported by `packages.py`.
 #[derive(Default, Deserialize)]
 pub(super) struct Package {
     pub(super) name: String,
     pub(super) version: String,
-    /// A URL or a directory, unless it is from an index.
+    /// The URL or directory that it was installed from, or `None` for a package index.
     origin: Option<String>,
     commit: Option<String>,
     subdirectory: Option<String>,
@@ -23,7 +23,7 @@ pub(super) struct Package {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Origin {
     Index,
-    /// The repository's own installation provides it.
+    /// Installing the subnet's repository provides the package.
     Repository,
     /// `./PATH` or a URL.
     Direct(String),
@@ -38,7 +38,7 @@ impl Package {
         let source = match (path.canonicalize(), &self.commit) {
             (Ok(path), _) if path == clone || path == clone.join("src") => return Origin::Repository,
             (Ok(path), _) => of_path(&path, clone),
-            // Conda names the directory of its build, and the index has the same release.
+            // Conda records its build directory as the origin, but the index has the same release.
             (Err(_), _) if path.has_root() && !path.starts_with(clone) => return Origin::Index,
             (Err(_), Some(commit)) => Some(of_git(url, commit, subdirectory)),
             (Err(_), None) => Some(url.into()),
@@ -54,9 +54,10 @@ impl Package {
     }
 }
 
-/// A path that the subnet's repository tracks, or an unedited clone of another repository.
+/// Returns the requirement source for a path that is tracked in the subnet's repository, or is in an unmodified clone
+/// of another repository.
 fn of_path(path: &Path, clone: &Path) -> Option<String> {
-    // `setup.py develop` only shows the directory of the modules.
+    // `setup.py develop` only records the modules' directory, so the project may be one level up.
     let is_project =
         |path: &&Path| path.is_file() || ["pyproject.toml", "setup.py"].iter().any(|file| path.join(file).exists());
     let path = path.ancestors().take(2).find(is_project)?;
@@ -72,13 +73,13 @@ fn of_path(path: &Path, clone: &Path) -> Option<String> {
     Some(of_git(&url, &commit, path.strip_prefix(&other).ok()?.to_str()?))
 }
 
-/// A login never enters the spec.
+/// Formats a git requirement. Strips credentials from the URL, because they must never appear in the spec.
 fn of_git(url: &str, commit: &str, subdirectory: &str) -> String {
     let fragment = if subdirectory.is_empty() { "" } else { "#subdirectory=" };
     format!("git+{}@{commit}{fragment}{subdirectory}", split_login(url).0)
 }
 
-/// Whether the CRD accepts it.
+/// Returns whether the CRD accepts this requirement source.
 fn is_valid(source: &str) -> bool {
     let has_only = |text: &str, signs: &str| {
         !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || signs.contains(c))

@@ -1,4 +1,4 @@
-//! What pm2 knows about an app that a revert has started.
+//! Reads the state and logs of a pm2 app that a revert has started.
 
 use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};
@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::{home, list, name};
 use crate::commands::adopt::restart::{LOG_LINES, Run};
 
-/// How much is read from the end of a log, which can have gigabytes.
+/// How much to read from the end of a log, which can be gigabytes in size.
 const TAIL_BYTES: u64 = 64 << 10;
 
 fn find(app: &str) -> Result<Value> {
@@ -33,8 +33,10 @@ pub(in crate::commands::adopt) fn run(app: &str) -> Result<Run> {
     })
 }
 
+/// Returns whether the app's last exit was caused by a signal or by pm2 stopping it.
+///
 /// pm2 also records exit code 0 after a signal, such as a segmentation fault or an updater's `pm2 restart`. Only the
-/// daemon's log tells those from a normal exit, for which it shows `SIGINT`.
+/// daemon's log distinguishes those from a normal exit, which it logs with `SIGINT`.
 fn was_killed(daemon_log: &str, app: &str, id: &str) -> bool {
     let (exit, stop) = (format!("App [{app}:{id}] exited with code"), format!("Stopping app:{app} id:{id}"));
     let events = daemon_log.lines().rev().filter(|line| line.contains(&exit) || line.ends_with(&stop));
@@ -43,7 +45,7 @@ fn was_killed(daemon_log: &str, app: &str, id: &str) -> bool {
     !last_exit.ends_with("[0] via signal [SIGINT]") || events.next().is_some_and(|line| line.ends_with(&stop))
 }
 
-/// The end of the app's output, followed by that of its errors.
+/// Returns the last lines of the app's stdout log, followed by those of its stderr log.
 pub(in crate::commands::adopt) fn log(app: &str) -> Result<String> {
     let entry = find(app)?;
     let mut files: Vec<_> =

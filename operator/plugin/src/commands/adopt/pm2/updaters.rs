@@ -1,4 +1,4 @@
-//! Finds what could start an app of pm2 again after its move.
+//! Finds updaters that could restart a pm2 app after its migration.
 
 use std::path::Path;
 
@@ -11,7 +11,8 @@ use crate::commands::adopt::scripts::{self, Mentions, Script};
 use crate::commands::import::{Imported, clone_of};
 use crate::output::flag;
 
-/// The updaters that belong to this program alone, and those of `--stop`. Each other one is a question.
+/// Returns the apps to stop: the updaters that only serve this app, and those named by `--stop`. Any other possible
+/// updater fails a preflight check.
 pub(super) fn to_stop(all: &[Value], imported: &Imported, summary: &mut PlanSummary) -> Vec<String> {
     let (decided, args) = (&imported.decided, summary.args);
     let program = decided.services[0].0.as_str();

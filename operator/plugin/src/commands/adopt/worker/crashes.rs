@@ -1,22 +1,23 @@
-//! Tells a crash loop from a container that exits now and then, which pm2 and Docker have always restarted.
+//! Distinguishes a crash loop from occasional exits, after which pm2 and Docker also restarted the process.
 
 use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus};
 
-/// A run of this length is no part of a crash loop, however it ends.
+/// A run that lasts this long is not part of a crash loop, however it ends.
 const STABLE_AFTER: SignedDuration = SignedDuration::from_mins(1);
-/// How long a container may keep crashing. The subnet owner's API may refuse a new session until the old one has expired.
+/// How long a container may keep crashing. The subnet owner's API may refuse a new session until the old one has
+/// expired.
 const CRASH_LOOP_MAX: SignedDuration = SignedDuration::from_mins(5);
 
-/// The time of the first crash in each container's current series.
+/// The time of the first crash in each container's current series of crashes.
 #[derive(Default)]
 pub(super) struct Crashes(BTreeMap<String, Timestamp>);
 
 impl Crashes {
-    /// Returns whether the container has crashed again after crashing for five minutes. So it always gets a start after that
-    /// time, however long the kubelet waits.
+    /// Returns whether the container has crashed again at least five minutes after its first crash. It therefore always
+    /// gets one more attempt after that time, however long the kubelet's backoff is.
     pub(super) fn is_looping(&mut self, container: &ContainerStatus, now: Timestamp) -> bool {
         let is_stable = running_since(container).is_some_and(|start| now.duration_since(start) >= STABLE_AFTER);
         let crash = last_end(container).filter(|end| is_crash(end) && !is_stable);
@@ -33,7 +34,7 @@ pub(super) fn running_since(container: &ContainerStatus) -> Option<Timestamp> {
     Some(container.state.as_ref()?.running.as_ref()?.started_at.as_ref()?.0)
 }
 
-/// Whether the container has finished a round of work.
+/// Returns whether the container's last run ended without a crash, as after a round of work.
 pub(super) fn has_ended_normally(container: &ContainerStatus) -> bool {
     last_end(container).is_some_and(|end| !is_crash(end))
 }
@@ -43,7 +44,7 @@ pub(super) fn last_end(container: &ContainerStatus) -> Option<&ContainerStateTer
 }
 
 fn is_crash(end: &ContainerStateTerminated) -> bool {
-    // The start of a process that could not be created is in 1970.
+    // If the process could not be created, its start time is the Unix epoch.
     let started = end.started_at.as_ref().map(|time| time.0).filter(|time| *time > Timestamp::UNIX_EPOCH);
     let lasted = started.zip(end.finished_at.as_ref()).map(|(started, finished)| finished.0.duration_since(started));
     end.exit_code != 0 && lasted.is_none_or(|lasted| lasted < STABLE_AFTER)
@@ -55,8 +56,8 @@ mod tests {
 
     use super::*;
 
-    /// Plays an hour with the kubelet's backoff. `run` gives the length and the exit code of a run that starts at a second.
-    /// Returns the second at which the migration is reverted.
+    /// Simulates an hour with the kubelet's backoff, and returns the second at which the migration is reverted. `run`
+    /// maps a run's start time to its duration and exit code.
     fn reverted_at(run: impl Fn(i64) -> (i64, i32)) -> Option<i64> {
         let time = |second: i64| Timestamp::from_second(1_000_000 + second).unwrap();
         let (mut crashes, mut last, mut start, mut backoff) = (Crashes::default(), json!(null), 0, 0);

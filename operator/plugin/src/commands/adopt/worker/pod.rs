@@ -1,4 +1,4 @@
-//! Observes, starts and stops the pod of a migration.
+//! Observes, starts and stops a migration's pod.
 
 use std::time::{Duration, Instant};
 
@@ -23,13 +23,14 @@ use crate::output;
 
 /// How long the container must stay up before it counts as started. Most startup crashes happen sooner.
 const RUNS_AFTER: SignedDuration = SignedDuration::from_secs(30);
-/// Everything is downloaded and installed, so a pod in which nothing runs after this time will not start.
+/// Time limit for the pod to start. Everything is already downloaded and installed, so a pod in which nothing runs by
+/// then will not start.
 const START: Duration = Duration::from_mins(10);
-/// A running operator acts on a suspension within this time, and creates no pod afterwards.
+/// A running operator acts on a suspension within this time, and does not create a pod afterwards.
 const OPERATOR_DELAY: Duration = Duration::from_secs(30);
-/// The limit for each group of requests, so that a frozen API server cannot block a revert that does not need it.
+/// Time limit for each group of API requests, so that a frozen API server cannot block a revert that does not need it.
 const REQUESTS: Duration = Duration::from_secs(30);
-/// Annotation that tells a suspension by `adopt` from one by the user or by a backup.
+/// Annotation that distinguishes a suspension by `adopt` from one by the user or by a backup.
 const REVERTED: &str = "mycelium.network/migration-reverted";
 
 pub(super) struct Pod {
@@ -44,7 +45,7 @@ pub(super) struct Pod {
     crashes: Crashes,
     /// The Validator or Miner at the last observation.
     pub(super) workload: Option<Workload>,
-    /// That observation, for people.
+    /// A human-readable description of the last observation.
     pub(super) state: String,
 }
 
@@ -113,7 +114,7 @@ impl Pod {
             return (PodState::Running, format!("{}. `{why}` shows its progress", self.awaited()));
         }
         let text = unready_reason(pod).unwrap_or("the container is starting".into());
-        // A database can take long before the program starts, and a program that has crashed is judged above.
+        // A database can take a long time before the main container starts, and crash loops are handled above.
         let is_active = statuses(pod).any(|one| one.name != "sidecar" && crashes::running_since(one).is_some())
             || program(pod).is_some_and(|program| crashes::last_end(program).is_some());
         if stage == Stage::Starting && self.started.elapsed() > START && !is_active {
@@ -125,14 +126,14 @@ impl Pod {
     fn works(&self, target: &Target) -> bool {
         let Some(watchdog) = &target.workload.status.watchdog else { return false };
         if target.workload.is_validator() {
-            // An update that has waited for the first weights resets the proof at once.
+            // An update that was waiting for the first weights resets the proof immediately, so also check the history.
             let has_worked = watchdog.applied_block.is_some() && target.workload.status.history.len() > 1;
             return watchdog.proof == Some(Proof::Weights) || has_worked;
         }
         watchdog.proof.is_some() && (!self.serves || target.current(SERVING).is_some_and(|one| one.status == "True"))
     }
 
-    /// Such as `for the first weights`.
+    /// Describes what the migration is waiting for, such as `for the first weights`.
     pub(super) fn awaited(&self) -> String {
         let awaited = match &self.workload {
             Some(workload) if workload.is_validator() => "for the first weights",
@@ -163,7 +164,7 @@ impl Pod {
             self.suspend(true)?;
             pods.push(format!("pod/{}", prepare::pod_name(&workload)));
         }
-        // The operator may be down.
+        // Delete the pods directly, because the operator may be down.
         let delete = ["delete", "--wait=false", "--ignore-not-found"].into_iter();
         kubectl.run(&delete.chain(pods.iter().map(String::as_str)).collect::<Vec<_>>()).map(drop)
     }
@@ -172,7 +173,8 @@ impl Pod {
         self.suspend(false)
     }
 
-    /// Waits until the program of a resumed pod runs. The status of the Validator may still describe the previous pod.
+    /// Waits until the resumed pod's main container runs. Reads the pod, because the workload's status may still
+    /// describe the previous pod.
     pub(super) fn until_running(&mut self) -> Result<()> {
         Timeout::new(START).until(|| {
             let pod = match self.kubectl().find::<core::Pod>(&self.object) {
@@ -190,7 +192,7 @@ impl Pod {
         })
     }
 
-    /// Whether the operator has ever seen the chain apply this validator's weights.
+    /// Returns whether the operator has ever seen the chain apply this validator's weights.
     pub(super) fn has_set_weights(&self) -> bool {
         let watchdog = self.workload.as_ref().and_then(|workload| workload.status.watchdog.as_ref());
         watchdog.is_some_and(|watchdog| watchdog.applied_block.is_some())
@@ -212,13 +214,13 @@ impl Pod {
     }
 }
 
-/// The status of the container with the validator or miner.
+/// Returns the status of the validator's or miner's container.
 fn program(pod: &core::Pod) -> Option<&ContainerStatus> {
     let name = &pod.spec.as_ref()?.containers.first()?.name;
     statuses(pod).find(|container| container.name == *name)
 }
 
-/// Whether the program has stayed up for a while, or has finished a round.
+/// Returns whether the main container has stayed up for `RUNS_AFTER`, or has finished a round of work.
 fn has_started(pod: &core::Pod) -> bool {
     let Some(program) = program(pod) else { return false };
     let is_up =

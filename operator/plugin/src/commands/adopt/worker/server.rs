@@ -1,4 +1,4 @@
-//! The worker's actions on the real machine and cluster.
+//! Performs the worker's actions on the real host and cluster.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
@@ -18,9 +18,9 @@ use crate::commands::adopt::decide::{Action, Observation, OldState, PodState, Re
 use crate::commands::adopt::record::{INTERRUPTED, Migration, Stage, TAKEN_OVER};
 use crate::commands::adopt::{back, pm2, restart, transfer, verify};
 
-/// How long an answer of pm2 or Docker is reused. Each `pm2` command starts Node.js.
+/// How long the state reported by pm2 or Docker is cached. Each `pm2` command has to start Node.js.
 const OLD_STATE_AGE: Duration = Duration::from_secs(30);
-/// How long to retry an action without which nothing would run.
+/// How long to retry starting the old validator or resuming the pod, because giving up leaves neither running.
 const RETRIES: Timeout = Timeout::new(Duration::from_mins(5));
 
 pub(super) struct Server {
@@ -32,11 +32,11 @@ pub(super) struct Server {
     pacer: Pacer,
     has_resumed: bool,
     has_worked: bool,
-    /// Whether the last attempt to start the old validator or the pod has ended with neither running.
+    /// Whether the last attempt to start the old validator or the pod left neither running.
     is_down: bool,
-    /// Why the old validator could not start, if the pod has failed.
+    /// The files that the old validator is missing. Only checked when the pod is failing or overdue.
     missing: Vec<String>,
-    /// The error of the last step that has failed.
+    /// The error from the last failed step.
     error: Option<Error>,
 }
 
@@ -60,7 +60,7 @@ impl Server {
 
     fn signal(&self) -> Option<Signal> {
         let exists = |file| self.record.path(file).is_ok_and(|path| path.exists());
-        // A takeover creates both files, this one last.
+        // A takeover creates `TAKEN_OVER` first and `INTERRUPTED` last, so it cannot be mistaken for Ctrl-C.
         if !exists(INTERRUPTED) {
             return None;
         }
@@ -69,12 +69,13 @@ impl Server {
 
     fn old_state(&mut self) -> OldState {
         self.old.take_if(|(_, time)| time.elapsed() > OLD_STATE_AGE);
-        // A pm2 or Docker that is down runs nothing.
+        // If pm2 or Docker is down, assume that the old validator is stopped.
         let read = || (self.record.old.state(self.record.name()).unwrap_or(OldState::Stopped), Instant::now());
         self.old.get_or_insert_with(read).0
     }
 
-    /// A copy can hang in kubectl, so it runs in a thread that can be left behind. It only writes to a pod that cannot start.
+    /// Runs the final copy. It can hang in kubectl, so it runs in a thread that can be abandoned. This is safe because
+    /// the copy only writes to a pod that cannot start yet.
     fn copy(&mut self) -> Result<()> {
         let (kubectl, record, (sender, result)) = (self.kubectl.clone(), self.record.clone(), mpsc::channel());
         thread::spawn(move || sender.send(transfer::copy_all(&kubectl, &record)));
@@ -110,7 +111,7 @@ impl Server {
             started = Timestamp::now();
             self.record.old.start()
         })?;
-        // The validator runs without its updater.
+        // Only warn, because the validator can run without its updater.
         if let Some(Err(error)) = self.record.pm2_updaters.as_ref().map(pm2::Stopped::start) {
             say(&format!("warning: an updater was not started: {error:#}"));
         }
@@ -127,7 +128,7 @@ impl Server {
         self.record.failure = None;
         self.is_down = true;
         RETRIES.retry(|| self.pod.resume())?;
-        // Any other pod is judged as at its first start.
+        // A pod that was never verified goes through the checks for a first start instead.
         if self.record.verdict.is_some() {
             self.pod.until_running().inspect_err(|_| self.pod.show_log())?;
             say(&format!("{} runs again, and {} is stopped.", self.record.node, self.record.name()));
@@ -167,7 +168,7 @@ impl Server {
         Ok(())
     }
 
-    /// Prints the last lines.
+    /// Prints the final message, or returns it as an error.
     pub(super) fn conclude(self, stage: Stage) -> Result<()> {
         let (name, workload) = (self.record.name(), &self.record.node);
         match (stage, self.error) {
@@ -223,7 +224,7 @@ impl Host for Server {
     }
 
     fn perform(&mut self, action: Action) -> bool {
-        // The last wait is over.
+        // Any previous wait is over, so reset the pacer.
         self.pacer = Pacer::default();
         let Err(error) = self.run(action) else { return true };
         self.error = Some(error);

@@ -1,4 +1,4 @@
-//! Runs the worker against a model of the machine and the cluster, with seeded failures, crashes and Ctrl-C.
+//! Runs the worker against a model of the host and the cluster, with seeded failures, crashes and Ctrl-C.
 //!
 //! Each running copy of the validator keeps adding scores to its own files.
 
@@ -37,17 +37,17 @@ struct Model {
     old: OldState,
     is_gate_open: bool,
     is_suspended: bool,
-    /// The ticks for which the pod has run.
+    /// The number of ticks for which the pod has run.
     pod_age: Option<u32>,
-    /// What becomes of the pod: `Running` is a pod that stays silent.
+    /// The state that the pod eventually reaches. `Running` means that it never sets weights.
     fate: PodState,
     old_fate: OldFate,
     host: Scores,
     volume: Scores,
-    /// The files that a return has replaced.
+    /// The host's files that were saved before the pod's files replaced them.
     saved: Scores,
     written: u32,
-    /// Whether the old validator must get all of the pod's scores.
+    /// Whether the old validator must receive all of the pod's scores.
     wants_files: bool,
     has_pod_started: bool,
     /// The action of the current step, and whether it has failed.
@@ -91,7 +91,7 @@ impl Model {
         assert!(holds, "{rule}:\n{}", self.trace.join("\n"));
     }
 
-    /// The cluster follows its spec with a delay.
+    /// Advances time and checks the invariants. The cluster applies spec changes after a random delay.
     fn tick(&mut self) {
         let follows = self.random.random_bool(0.5);
         match self.pod_age {
@@ -142,7 +142,7 @@ impl Model {
             if is_interrupted {
                 self.signal = Some(if self.random.random() { Signal::CtrlC } else { Signal::TakeOver });
             }
-            // `docker system prune` during the wait for weights.
+            // Simulate `docker system prune` while the worker waits for weights.
             let is_waiting = worker.stage == Stage::Started && self.old == OldState::Stopped && !self.is_suspended;
             if is_waiting && self.volume.is_superset(&self.host) && self.has_fault() {
                 self.old = OldState::Removed;
@@ -179,7 +179,7 @@ impl Host for Model {
         }
     }
 
-    /// An action that fails can have had its effect, or a part of it.
+    /// Performs an action. A failed action may still have taken effect, fully or partly.
     fn perform(&mut self, action: Action) -> bool {
         let fails = self.has_fault() || (action == Action::StartOld && self.old_fate != OldFate::Runs);
         self.performed = Some((action, fails));
@@ -201,7 +201,7 @@ impl Host for Model {
             }
             Action::ReturnFiles => {
                 self.saved.append(&mut self.host);
-                // A return that fails has written all files but the newest.
+                // A failed copy writes every file except the newest.
                 self.host = self.volume.iter().copied().rev().skip(fails.into()).chain([0]).collect();
             }
             Action::StartOld => {

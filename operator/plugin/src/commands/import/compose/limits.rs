@@ -1,4 +1,4 @@
-//! Resources and privileges of a service.
+//! Reads a Compose service's resource limits and privileges.
 
 use anyhow::Result;
 use serde_json::json;
@@ -12,7 +12,7 @@ const HOST_CAPABILITIES: [&str; 8] =
     ["ALL", "BPF", "DAC_READ_SEARCH", "PERFMON", "SYS_ADMIN", "SYS_MODULE", "SYS_PTRACE", "SYS_RAWIO"];
 
 impl Reader<'_, '_> {
-    /// Returns whether the key is one of this module.
+    /// Reads a resource or privilege key. Returns `false` if `key` is not one.
     pub(super) fn limits(&mut self, key: &str, node: &Node) -> Result<bool> {
         match key {
             "mem_limit" => self.resource("limits", "memory", node)?,
@@ -35,7 +35,7 @@ impl Reader<'_, '_> {
             }
             "cap_add" | "cap_drop" => node.items().iter().try_for_each(|item| self.capability(&key[4..], item))?,
             "ipc" if !self.context.args.allow_host_access && self.string(node)? == "host" => {
-                // PyTorch needs more than the 64 MiB of a container.
+                // PyTorch needs more than a container's default 64 MiB of shared memory.
                 if self.service.mounts.iter().all(|mount| mount.target != "/dev/shm") {
                     self.service.mounts.push(Mount::new(&node.place, Source::Memory(None), "/dev/shm", false));
                 }
@@ -87,7 +87,7 @@ impl Reader<'_, '_> {
         if let Some(amount) = amount {
             let resources = &mut self.service.container["resources"];
             resources[bound][name] = json!(amount);
-            // Kubernetes would reserve the whole limit, and Docker reserves nothing.
+            // Without a request, Kubernetes would reserve the whole limit, whereas Docker reserves nothing.
             if resources["requests"][name].is_null() {
                 resources["requests"][name] = json!("0");
             }

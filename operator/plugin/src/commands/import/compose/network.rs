@@ -1,4 +1,4 @@
-//! Ports and host names of a service.
+//! Reads a Compose service's ports and hostnames.
 
 use std::net::IpAddr;
 
@@ -11,11 +11,11 @@ use crate::commands::import::tree::Node;
 use crate::output::flag;
 
 impl Reader<'_, '_> {
-    /// Returns whether the key is one of this module.
+    /// Reads a networking key. Returns `false` if `key` is not one.
     pub(super) fn network(&mut self, key: &str, node: &Node) -> Result<bool> {
         match key {
             "ports" => node.items().iter().try_for_each(|port| self.port(port))?,
-            // All containers of a pod reach each other's ports.
+            // All containers in a pod can already reach each other's ports.
             "expose" => {}
             "container_name" | "hostname" => {
                 let name = self.string(node)?;

@@ -1,4 +1,4 @@
-//! Mounts of a service.
+//! Reads a Compose service's mounts.
 
 use std::env;
 use std::path::{Component, Path, PathBuf};
@@ -11,7 +11,7 @@ use crate::commands::import::tree::Node;
 use crate::commands::import::variables::Scope;
 
 impl Reader<'_, '_> {
-    /// Returns whether the key is one of this module.
+    /// Reads a storage key. Returns `false` if `key` is not one.
     pub(super) fn storage(&mut self, key: &str, node: &Node) -> Result<bool> {
         match key {
             "volumes" => node.items().iter().try_for_each(|volume| self.volume(volume))?,
@@ -64,7 +64,7 @@ impl Reader<'_, '_> {
     }
 
     fn mount(&mut self, node: &Node, source: Source, target: &str, is_read_only: bool) -> Result<()> {
-        // People write `~/.bittensor:~/.bittensor`, and mean the home directory in the container.
+        // Users write `~/.bittensor:~/.bittensor`, where the second `~` means the container's home directory.
         let written = node.get("target").unwrap_or(node).scalar().unwrap_or_default();
         if target.starts_with("~/")
             && !written.contains('~')

@@ -1,4 +1,5 @@
-//! Values of Compose. Variables are expanded when a value is read, so that a key that is left out needs none.
+//! Reads values in a Compose file. Variables are only interpolated when a value is read, so a key that is left out does
+//! not need its variables to be set.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -21,7 +22,7 @@ impl Reader<'_, '_> {
         self.service.report.needless(&node.place, key, reason);
     }
 
-    /// Reports the keys of a mapping that are not `known`.
+    /// Warns about the keys of a mapping that are not in `known`.
     pub(super) fn only(&mut self, node: &Node, parent: &str, known: &[&str]) {
         for (key, node) in node.entries().unwrap_or_default().iter().filter(|(key, _)| !known.contains(&key.as_str())) {
             self.left_out(node, &format!("{parent}.{key}"), UNKNOWN);
@@ -36,7 +37,7 @@ impl Reader<'_, '_> {
         self.expand(node, Scope::Value)
     }
 
-    /// A value for a field that cannot refer to a Secret.
+    /// Reads a value as plain text, for a field that cannot refer to a Secret.
     pub(super) fn string(&mut self, node: &Node) -> Result<String> {
         Ok(self.text(node)?.reveal())
     }
@@ -74,7 +75,7 @@ impl Reader<'_, '_> {
         self.parse(node, "a size such as `512m`", service::bytes)
     }
 
-    /// The entries of a mapping, or of a list of `NAME=VALUE`.
+    /// Reads the entries of a mapping, or of a list of `NAME=VALUE` items.
     pub(super) fn pairs(&mut self, node: &Node) -> Vec<(String, Option<Text>, Place)> {
         let mut pairs = Vec::new();
         for (name, node) in node.entries().unwrap_or_default() {
@@ -90,7 +91,7 @@ impl Reader<'_, '_> {
         pairs
     }
 
-    /// The entries of a mapping, or the names in a list.
+    /// Reads the entries of a mapping, or the names in a list.
     pub(super) fn named<'n>(&mut self, node: &'n Node) -> Result<Vec<(String, &'n Node)>> {
         if node.is_map() {
             return Ok(node.entries()?.iter().map(|(name, node)| (name.clone(), node)).collect());

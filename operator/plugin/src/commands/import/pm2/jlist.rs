@@ -1,6 +1,7 @@
-//! Reads the output of `pm2 jlist`: the processes that run, whichever script has started them.
+//! Reads the output of `pm2 jlist`, which shows the running processes regardless of which script started them.
 //!
-//! The list has all subnets of the machine, and each process has all variables of the shell that started it.
+//! The list covers every subnet on the host, and each process has all the environment variables of the shell that
+//! started it.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -18,12 +19,12 @@ use crate::commands::import::variables::{Variable, is_name};
 use crate::commands::import::{Args, Context, git};
 use crate::host::processes;
 
-/// Variables of the machine, of a login and of pm2. `*` stands for any text.
+/// Environment variables that belong to the host, the login session or pm2. A trailing `*` matches any text.
 const OF_HOST: &str = "_ _CE_* BASH* COLORTERM CONDA_* CUDA_HOME CUDA_VISIBLE_DEVICES DBUS_* DISPLAY DOCKER_HOST EDITOR HOME HOSTNAME \
     INVOCATION_ID JOURNAL_STREAM KUBECONFIG LANG LANGUAGE LC_* LD_* LESS* LOGNAME LS_COLORS MAIL MOTD_SHOWN NODE_APP_INSTANCE NVM_* \
     OLDPWD PAGER PATH PM2_* PS1 PWD PYENV_* PYTHONHOME SHELL SHLVL SSH_AGENT_PID SSH_AUTH_SOCK SSH_CLIENT SSH_CONNECTION SSH_TTY STY \
     SUDO_* SYSTEMD_* TERM TERMCAP TERM_* TMPDIR TMUX* USER UV VIRTUAL_ENV* VSCODE_* XDG_* unique_id";
-/// Fields of a process, which become variables of the apps that it starts.
+/// Fields of a pm2 process, which the apps that it starts inherit as environment variables.
 const OF_PARENT: &str = "pm_* axm_* exec_* kill_retry_time restart_time args automation autorestart autostart created_at cwd env exit_code filter_env instance_var \
     instances km_link merge_logs name namespace node_args pmx status treekill unstable_restarts username version vizion* watch windowsHide";
 
@@ -46,11 +47,11 @@ struct Process {
     fields: Value,
 }
 
-/// The processes of one subnet. There is at least one.
+/// The processes of one subnet. Never empty.
 pub(in crate::commands::import) struct Processes(Vec<Process>);
 
 impl Processes {
-    /// `None` for another kind of input.
+    /// Parses the list and selects one subnet's processes. Returns `None` if the input is not `pm2 jlist` output.
     pub(in crate::commands::import) fn read(text: &str, start: &Place, args: &Args) -> Result<Option<Self>> {
         ensure!(
             text.lines().last() != Some("[]"),
@@ -63,7 +64,7 @@ impl Processes {
         else {
             return Ok(None);
         };
-        // The parser's message could quote a secret.
+        // Discard the parser's error message, which could quote a secret.
         let list = Vec::<Entry>::deserialize(&mut serde_json::Deserializer::from_str(&text[begin..])).ok();
         let list = list
             .ok_or_else(|| start.error("the pm2 process list is incomplete: save the whole output of `pm2 jlist`"))?;
@@ -97,7 +98,7 @@ fn narrow<T>(items: &mut Vec<T>, test: impl Fn(&T) -> bool) {
     }
 }
 
-/// The directory of the subnet that the flags or the current directory select.
+/// Returns the root directory of the subnet that the flags or the current directory select.
 fn choose(all: &[Process], start: &Place, args: &Args) -> Result<PathBuf> {
     let (mut candidates, here) = (Vec::from_iter(all), git::root(Path::new(".")));
     narrow(&mut candidates, |process| args.service.first() == Some(&process.name));
@@ -134,12 +135,12 @@ impl Process {
         !matches!(self.fields["status"].as_str(), Some("stopped" | "errored")) || self.setting("cron_restart").is_some()
     }
 
-    /// 0 turns a setting off.
+    /// Returns a setting's value, or `None` if it is unset or disabled with 0.
     fn setting(&self, key: &str) -> Option<String> {
         scalar(&self.fields[key]).filter(|value| value != "0")
     }
 
-    /// Its clone, or else its directory.
+    /// Returns the process's git clone, or else its working directory.
     fn root(&self) -> PathBuf {
         git::root(&self.pm_cwd).or_else(|| git::root(self.pm_exec_path.parent()?)).unwrap_or(self.pm_cwd.clone())
     }
@@ -175,12 +176,13 @@ impl Process {
 
         let mut service = app.finish(service, context)?;
         service.conceal(self.env.values().filter_map(scalar).chain(of_files));
-        // The list can be old, or from another machine.
+        // Verify the PID, because the list may be stale or from another host.
         service.pid = self.pid.filter(|pid| processes::environment(*pid).get("name") == Some(&self.name));
         Ok(service)
     }
 
-    /// pm2 has resolved each program to a path of the machine. The container finds its own by the name.
+    /// Reconstructs the app's command. pm2 has resolved executables to host paths, so they are reduced to names that
+    /// the container can look up.
     fn app(&self, place: &Place) -> App {
         let name = |path: &Path| path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let texts = |field: &str| self.words(field).iter().map(|word| word.as_str().into()).collect();
@@ -219,7 +221,7 @@ impl Process {
         let (mut of_host, mut of_shell) = (Vec::new(), Vec::new());
         for (name, value) in &self.env {
             let is_set_by_flag = args.env.iter().any(|flag| flag.split('=').next() == Some(name));
-            // pm2 adds an empty object with the name of the app.
+            // Skip the empty object that pm2 adds under the app's name.
             let Some(value) = scalar(value).filter(|_| *name != self.name && !is_set_by_flag) else { continue };
             let is_kept = args.keep_env.contains(name);
             if !is_kept && (!is_name(name) || is_listed(OF_HOST, name) || is_listed(OF_PARENT, name)) {

@@ -1,4 +1,4 @@
-//! Finds the paths on this machine that a running app's command and variables name, so that `adopt` can check them for data.
+//! Finds the host paths in a running app's command and environment variables, so that `adopt` can check them for data.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use crate::commands::import::settings::WALLET_PATH;
 use crate::commands::import::source::{normalised, on_disk};
 use crate::commands::import::text::Text;
 
-/// What can stand beside a path in a URL, a list or a shell command.
+/// The characters that can delimit a path in a URL, a list or a shell command.
 const SEPARATORS: [char; 11] = [' ', '=', ':', ',', ';', '?', '"', '\'', '<', '>', '&'];
 
 /// Fills in `service.named_paths`. `directory` is the app's working directory.
@@ -26,7 +26,7 @@ pub(super) fn collect(words: &mut [Text], service: &mut Service, directory: &Pat
     }
 }
 
-/// In the pod, a relative path that leaves the clone would lead somewhere else.
+/// Makes a relative path absolute if it leads out of the clone, because it would lead somewhere else in the pod.
 fn make_absolute(text: &mut Text, directory: &Path, clone: Option<&Path>) {
     let value = text.assignment().map_or(text.clone(), |(_, value)| value);
     let path = normalised(&directory.join(value.reveal()));
@@ -36,19 +36,19 @@ fn make_absolute(text: &mut Text, directory: &Path, clone: Option<&Path>) {
     }
 }
 
-/// The paths in a text that exist.
+/// Returns the paths in `text` that exist on the host.
 fn paths_in(text: &str) -> BTreeSet<PathBuf> {
     let text = text.replace("${HOME}", "~").replace("$HOME", "~");
     let mut paths = BTreeSet::new();
     let mut starts = [0].into_iter().chain(text.match_indices(SEPARATORS).map(|(at, _)| at + 1)).peekable();
     while let Some(start) = starts.next() {
         let rest = &text[start..];
-        // In a URL, two slashes start the name of a host.
+        // In a URL, two slashes introduce a hostname.
         let is_host = rest.starts_with("//") && !rest.starts_with("///");
         if is_host || !(rest.starts_with('/') || rest.starts_with("~/")) {
             continue;
         }
-        // A name can contain a separator, so the longest path that exists is meant.
+        // A file name can contain a separator, so take the longest path that exists.
         let ends: Vec<_> = rest.match_indices(SEPARATORS).map(|(at, _)| at).chain([rest.len()]).take(8).collect();
         let mut candidates = ends.into_iter().rev().map(|end| (end, normalised(&on_disk(Path::new(&rest[..end])))));
         if let Some((end, path)) = candidates.find(|(_, path)| path.exists()) {

@@ -1,4 +1,4 @@
-//! Replaces the paths of the user's machine in an app by those in the container, or warns about them.
+//! Rewrites the host paths in a pm2 app to container paths, or warns about them.
 
 use std::collections::BTreeSet;
 use std::env;
@@ -14,7 +14,7 @@ use crate::commands::import::settings::WALLET_PATH;
 use crate::commands::import::source::{Level, Place, on_disk};
 use crate::commands::import::text::Text;
 
-/// The image has these directories, or the printed steps copy them.
+/// Directories that exist in the pod, because the image has them or the printed steps copy them.
 const PRESENT: [&str; 8] =
     [WORK_TREE, "/code/home/.bittensor", "/code/home/.cache", "/bin", "/dev", "/etc", "/tmp", "/usr"];
 
@@ -45,7 +45,7 @@ pub(super) fn relocate(
         let in_clone =
             |path: &str| Some(on_disk(Path::new(path)).strip_prefix(clone).ok()?.to_string_lossy().into_owned());
         let left = move_to_pod(words, service, clone);
-        // `adopt` checks what these paths contain.
+        // `adopt` needs no warning, because it checks the contents of these paths itself.
         if !left.is_empty() && !context.is_running {
             let names = Vec::from_iter(left).join(", ");
             let message = format!(
@@ -62,7 +62,7 @@ pub(super) fn relocate(
         for word in words.iter_mut().filter(|word| is_absolute && word.reveal().starts_with(&prefix)) {
             *word = word.slice(prefix.chars().count()..word.0.len());
         }
-        // A relative directory is one of the repository. An absolute one may exist in the image.
+        // A relative directory is inside the repository. An absolute directory may exist in the image.
         let is_kept = if context.repository.is_some() { !is_absolute } else { is_absolute && !is_on_host(&prefix) };
         if is_kept {
             service.container["workingDir"] = json!(Path::new(WORK_TREE).join(directory.trim_start_matches("./")));
@@ -80,14 +80,14 @@ pub(super) fn relocate(
     }
 }
 
-/// Replaces a directory wherever a path starts with it, also inside a flag, a URL or a script.
+/// Replaces the directory `old` wherever a path starts with it, including inside a flag, a URL or a script.
 fn replace(text: &mut Text, old: &Path, new: &str) {
     let old: Vec<char> = old.to_string_lossy().chars().collect();
     let is_part = |sign: Option<&(char, _)>| sign.is_some_and(|(c, _)| c.is_alphanumeric() || "._-".contains(*c));
     for start in (0..text.0.len()).rev() {
         let end = start + old.len();
         let is_there = text.0[start..].iter().map(|(c, _)| c).take(old.len()).eq(&old);
-        // In `mysql://root:password@db`, `/root` is no directory.
+        // In `mysql://root:password@db`, `/root` is not a directory.
         let is_login = matches!(text.0[..start], [.., (':', _), ('/', _)]);
         if old.len() > 1 && is_there && !is_login && !is_part(text.0[..start].last()) && !is_part(text.0.get(end)) {
             text.0.splice(start..end, Text::new(new, text.0[start].1).0);
@@ -95,7 +95,7 @@ fn replace(text: &mut Text, old: &Path, new: &str) {
     }
 }
 
-/// Whether a text has a path that this machine has, and the pod does not.
+/// Returns whether the text contains a path that exists on the host but not in the pod.
 fn is_left_behind(text: &Text) -> bool {
     text.reveal().split([' ', '=', ':']).map(Path::new).any(|path| {
         let exists = path.has_root() && path.parent().is_some() && path.exists();
@@ -103,7 +103,8 @@ fn is_left_behind(text: &Text) -> bool {
     })
 }
 
-/// Returns the settings with a path that the pod lacks.
+/// Rewrites paths in the clone and the home directory to their locations in the pod. Returns the settings that still
+/// name a path that the pod does not have.
 fn move_to_pod(words: &mut [Text], service: &mut Service, clone: &Path) -> BTreeSet<String> {
     let home = if service.environment.contains_key("HOME") { None } else { env::home_dir() };
     let rewrite = |text: &mut Text| {
@@ -119,13 +120,13 @@ fn move_to_pod(words: &mut [Text], service: &mut Service, clone: &Path) -> BTree
     let variables = service.environment.iter_mut().map(|(name, variable)| (name.as_str(), &mut variable.text));
     let mut left = BTreeSet::new();
     for (name, text) in words.iter_mut().map(|word| ("the command", word)).chain(variables) {
-        // The wallet is mounted at the path that the program names.
+        // Leave the wallet path unchanged, because the wallet is mounted at the path that the app names.
         let is_wallet = wallets.as_ref().is_some_and(|(path, _)| text.reveal().contains(path));
         if is_wallet && !text.reveal().contains(' ') {
             continue;
         }
         rewrite(text);
-        // A whole command line can have other paths beside the wallet's.
+        // A whole command line can contain other paths too, so it was rewritten. Restore the wallet path.
         if let Some((path, _)) = wallets.as_ref().filter(|_| is_wallet) {
             let mut rewritten = Text::from(path.as_str());
             rewrite(&mut rewritten);

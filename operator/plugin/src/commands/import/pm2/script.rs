@@ -1,4 +1,4 @@
-//! Finds `pm2 start` in a command line or a shell script. Nothing is run.
+//! Finds `pm2 start` in a command line or a shell script, without running anything.
 
 use std::collections::BTreeMap;
 
@@ -58,8 +58,8 @@ fn assignment(word: &Text) -> Option<(String, Text)> {
     word.assignment().filter(|(name, _)| is_name(name))
 }
 
-/// The commands of a script with their lines, without comments. `$` is doubled where the shell does not expand it, and a NUL
-/// marks the substitution of a command.
+/// Splits a script into commands with their line numbers, and strips comments. `$` is doubled where the shell would not
+/// expand it, and a NUL character marks a command substitution.
 fn commands(text: &str) -> Vec<(usize, String)> {
     let (mut commands, mut line, mut quote) = (vec![(1, String::new())], 1, None);
     let mut chars = text.chars().peekable();
@@ -74,7 +74,7 @@ fn commands(text: &str) -> Vec<(usize, String)> {
             },
             ('`', None | Some('"')) => command.push('\0'),
             ('$', _) if chars.peek() == Some(&'(') => command.push('\0'),
-            // The prompt in a copied command.
+            // Skip the shell prompt in a pasted command.
             ('$', None) if command.is_empty() && chars.peek() == Some(&' ') => {}
             ('#', None) if command.is_empty() || command.ends_with([' ', '\t']) => {
                 while chars.next_if(|c| *c != '\n').is_some() {}
@@ -93,7 +93,7 @@ fn commands(text: &str) -> Vec<(usize, String)> {
     commands
 }
 
-/// The apps of the arguments after `pm2 start`.
+/// Converts the arguments after `pm2 start` to services.
 fn started(mut words: impl Iterator<Item = Text>, place: &Place, context: &mut Context) -> Result<Vec<Service>> {
     let (mut service, mut app) = (start(place, &BTreeMap::new(), context)?, App::default());
     let (mut only, mut profiles) = (None, context.args.profile.clone());

@@ -1,4 +1,5 @@
-//! Recognises an owner's script that runs the program through pm2. It has the program's flags, so only its text tells them apart.
+//! Recognises a subnet owner's script that runs the validator or miner through pm2. The script takes the same flags as
+//! the validator or miner, so only its source code distinguishes them.
 
 use std::path::Path;
 
@@ -21,7 +22,7 @@ pub(super) fn recognise(app: &mut Service, repository: &Repository) {
         app.report.warn(&app.place, message);
         return;
     };
-    // A program can restart itself, or explain how pm2 starts it.
+    // A validator or miner can also mention pm2, to restart itself or to explain how to start it.
     let is_program =
         text.lines().any(|line| line.starts_with("import bittensor") || line.starts_with("from bittensor"));
     let name = script.file_name().unwrap_or_default().to_string_lossy();
