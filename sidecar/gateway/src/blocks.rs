@@ -1,4 +1,4 @@
-//! The recent blocks of the chain, in memory.
+//! An in-memory record of the chain's recent blocks.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,17 +7,17 @@ use sidecar_util::BlockHash;
 
 use crate::header::Header;
 
-/// Number of headers in memory. Nodes keep the state of as many blocks by default.
+/// Maximum number of headers in memory. By default, subtensor nodes keep the state of the same number of blocks.
 const BLOCKS_MAX: usize = 256;
 
-/// Size of the headers in memory, apart from the newest one. A header lists all EVM transactions of its block, so it can
-/// have more than 200 KiB.
+/// Maximum total size of the headers in memory, excluding the newest. A header lists all EVM transactions in its block,
+/// so it can exceed 200 KiB.
 const BYTES_MAX: usize = 8 << 20;
 
 #[derive(Debug)]
 pub(crate) struct Block {
     pub(crate) header: Header,
-    /// The first known block with the same runtime. Blocks with equal values here have equal metadata.
+    /// Identifies the runtime by the first known block that uses it. Blocks with the same value have the same metadata.
     pub(crate) runtime: BlockHash,
 }
 
@@ -30,7 +30,7 @@ pub(crate) struct Heads {
 
 #[derive(Debug, Default)]
 pub(crate) struct Blocks {
-    /// Blocks of all forks. The last one that arrived is first, and parents arrive before their children.
+    /// Blocks from all forks, most recently received first. Parents are received before their children.
     recent: VecDeque<Arc<Block>>,
     /// `None` before the first connection.
     pub(crate) heads: Option<Heads>,
@@ -57,7 +57,8 @@ impl Blocks {
         block
     }
 
-    /// Moves the heads. Finality never goes back, and the best block is never older than the final one.
+    /// Records a new best or finalised head. The finalised head never moves backwards, and the best head is never older
+    /// than the finalised head.
     pub(crate) fn advance(&mut self, header: Header, is_final: bool) {
         let block = self.insert(header);
         let number = block.header.number;
@@ -70,7 +71,7 @@ impl Blocks {
         }
     }
 
-    /// Hash of the block with this number on the best chain, if memory has it.
+    /// Returns the hash of the block with this number on the best chain, if it is in memory.
     pub(crate) fn hash_of(&self, number: u32) -> Option<BlockHash> {
         let heads = self.heads.as_ref()?;
         if number == 0 {
@@ -85,9 +86,9 @@ impl Blocks {
         (ancestor.0 == number).then_some(ancestor.1)
     }
 
-    /// See [`Block::runtime`]. An unknown block stands for its own runtime.
+    /// Returns the [`Block::runtime`] of a block. An unknown block is treated as having a runtime of its own.
     pub(crate) fn runtime_of(&self, hash: BlockHash) -> BlockHash {
-        // Clients decode a block with the runtime of its parent, which can be older than all blocks in memory.
+        // Clients decode a block with its parent's runtime, and that parent may be older than every block in memory.
         let child = || self.recent.iter().find(|block| block.header.parent == hash && !block.header.upgrades);
         self.get(hash).or_else(child).map_or(hash, |block| block.runtime)
     }

@@ -1,4 +1,4 @@
-//! Settings of a gateway.
+//! Gateway settings.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -8,7 +8,7 @@ use sidecar_util::{BlockHash, Endpoint, ValueError};
 
 use crate::StartError;
 
-/// With a lower rate, a call waits longer than any client does.
+/// Lowest allowed `--rate`. Below it, calls would be queued for longer than any client waits.
 const RATE_MIN: f64 = 0.1;
 
 /// Settings of a gateway.
@@ -18,30 +18,32 @@ pub struct Config {
     pub listen: SocketAddr,
     /// Endpoints in order of preference.
     pub endpoints: Vec<Endpoint>,
-    /// Genesis hash of the chain. Without it, the first endpoint that answers decides.
+    /// Expected genesis hash of the chain. If unset, it is taken from the first endpoint that answers.
     pub genesis_hash: Option<BlockHash>,
-    /// Maximum number of calls a second to each endpoint. Without it, only refusals slow the gateway down.
+    /// Maximum number of calls per second to each endpoint. If unset, the gateway slows down only when an endpoint
+    /// refuses calls.
     pub rate: Option<f64>,
-    /// Number of calls that may exceed the rate after an idle time.
+    /// Number of calls that may exceed the rate after an idle period.
     pub burst: u32,
     /// Maximum size of all cached results.
     pub cache_bytes: usize,
-    /// Time between two comparisons of the endpoint in use with the other ones.
+    /// Interval at which the current endpoint is compared with the others.
     pub probe_interval: Duration,
-    /// Time after which a read is sent again, and a call with a time limit fails. With a usual wait in the queue, the default
-    /// stays below the 60 s that the SDKs wait.
+    /// How long to wait for the endpoint's answer. After that, a call that has a deadline fails, and any other read is
+    /// retried. Together with a typical wait in the queue, the default stays below the SDKs' 60 s timeout.
     pub call_timeout: Duration,
-    /// Time after which a WebSocket that has had a single call counts as abandoned.
+    /// Idle time after which a WebSocket that has made only one call is considered abandoned.
     pub abandoned_after: Duration,
-    /// Whether the gateway lacks the methods `author_*` and `eth_sendRawTransaction`, so that no client can submit an extrinsic.
+    /// Whether to disable `author_*` and `eth_sendRawTransaction`, so that clients cannot submit extrinsics.
     pub read_only: bool,
-    /// Whether a WebSocket gets errors with a reason as an HTTP request does, for a client that reports problems. The SDKs take an error
-    /// for an empty value, so their reads must wait, or end with a closed connection.
+    /// Whether WebSocket clients receive the gateway's errors, as HTTP clients do. This is meant for clients that
+    /// report problems. The SDKs mistake an error for an empty value, so their reads must either wait or end with a
+    /// closed connection.
     pub errors_on_websockets: bool,
 }
 
 impl Config {
-    /// The defaults. They have no endpoint.
+    /// The default settings, which contain no endpoints.
     pub const DEFAULT: Self = Self {
         listen: SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 9944),
         endpoints: Vec::new(),
@@ -71,7 +73,7 @@ impl Config {
     }
 }
 
-/// Parses a file with one endpoint in each line. Empty lines, and lines that start with `#`, are ignored.
+/// Parses a file with one endpoint per line. Empty lines and lines that start with `#` are ignored.
 pub fn parse_endpoints(path: &Path, content: std::io::Result<Vec<u8>>) -> Result<Vec<Endpoint>, StartError> {
     let content = content.map_err(|source| StartError::Read { path: path.into(), source })?;
     let text = String::from_utf8_lossy(sidecar_util::without_bom(&content));

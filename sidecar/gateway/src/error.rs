@@ -1,4 +1,4 @@
-//! Errors of the start, and the errors that the gateway itself sends to clients.
+//! Startup errors, and the JSON-RPC errors that the gateway itself returns to clients.
 
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use jsonrpsee::types::error::INVALID_PARAMS_CODE;
 use sidecar_transport::refusal::{GATEWAY_OUTCOME_UNKNOWN, GATEWAY_UNAVAILABLE};
 use sidecar_util::ValueError;
 
-/// The gateway cannot start.
+/// An error that prevents the gateway from starting.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum StartError {
@@ -25,20 +25,21 @@ pub enum StartError {
     Listen { address: SocketAddr, source: std::io::Error },
 }
 
-/// The answer to a client.
+/// The result or error that is returned to a client.
 pub(crate) type RpcResult<T> = Result<T, ErrorObjectOwned>;
 
-/// The call was not executed because of a limit. Public endpoints use the same code, so clients know it.
+/// Returns the error for a call that was not executed because of a limit. Public endpoints use the same code, so
+/// clients already recognise it.
 pub(crate) fn busy(reason: &str) -> ErrorObjectOwned {
     error(-32005, format_args!("The gateway is busy: {reason}"))
 }
 
-/// No endpoint has answered. A submission with this error was not sent.
+/// Returns the error for a call that no endpoint has answered. A submission that fails with this error was not sent.
 pub(crate) fn unavailable(reason: impl Display) -> ErrorObjectOwned {
     error(GATEWAY_UNAVAILABLE, format_args!("The gateway cannot reach the chain: {reason}"))
 }
 
-/// A submission was sent, but not answered.
+/// Returns the error for a submission that was sent but not answered.
 pub(crate) fn outcome_unknown() -> ErrorObjectOwned {
     error(
         GATEWAY_OUTCOME_UNKNOWN,

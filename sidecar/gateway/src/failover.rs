@@ -1,9 +1,10 @@
-//! Keeps a session to the endpoint that [`Endpoints`] chooses.
+//! Maintains a session with the endpoint that [`Endpoints`] chooses.
 //!
-//! Each round opens a session to all endpoints that are not in use and not in backoff. The best session stays, and the
-//! other ones are closed. A round starts when the endpoint in use fails, and after each probe interval.
+//! Each round opens a session to every endpoint that is neither in use nor in backoff, keeps the best session and
+//! closes the rest. A round starts when the current endpoint fails, and after each probe interval.
 //!
-//! A probe costs four requests, and two names can share one rate limit. So fallbacks are rarely probed while the endpoint in use works.
+//! A probe costs four requests, and two host names can share one rate limit. Fallback endpoints are therefore rarely
+//! probed while the current endpoint works.
 
 mod session;
 
@@ -27,17 +28,18 @@ use crate::metrics::Metrics;
 use crate::upstream::{Link, Provider, Upstream};
 use session::{Opened, Session};
 
-/// A failure is not logged if the previous one had the same reason, and is more recent than this.
+/// A failure is not logged if the previous failure had the same reason and happened within this time.
 const REPEAT_TIME: Duration = Duration::from_mins(3);
 
-/// Time without any endpoint after which one is accepted that is behind the last final block. A test chain that has
-/// been reset never reaches this block.
+/// After this long without any endpoint, the gateway accepts an endpoint that is behind the last finalised block. A
+/// test chain that has been reset would never reach that block.
 const FINALITY_KEPT: Duration = Duration::from_mins(5);
 
-/// Time for which clients without an endpoint wait for a better one, when the first one has answered.
+/// When clients are waiting and one endpoint has answered, how much longer to wait for a better endpoint.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Fallbacks are probed in one of this many rounds anyway, because an endpoint can announce blocks and still be behind.
+/// Fallback endpoints are probed once in this many rounds even if the current endpoint works, because an endpoint can
+/// announce blocks and still lag behind.
 const FALLBACK_ROUNDS: u64 = 20;
 
 /// An endpoint with its last failure.
@@ -49,7 +51,7 @@ struct Candidate {
 struct Failure {
     reason: String,
     at: Instant,
-    /// Whether a rate limit has refused a call of the attempt, or forbids the next one.
+    /// Whether a rate limit refused a call during the attempt, or is blocking the next attempt.
     is_limited: bool,
 }
 
@@ -66,7 +68,7 @@ pub(crate) struct Failover {
     probe_interval: Duration,
     /// The last time at which an endpoint was in use.
     served_at: Instant,
-    /// Start of the attempts of the present round.
+    /// When the connection attempts of the current round started.
     attempted_at: Instant,
     upstream: Arc<Upstream>,
     blocks: watch::Sender<Blocks>,
@@ -139,10 +141,10 @@ impl Failover {
         self.blocks.borrow().heads.as_ref().map_or(0, |heads| heads.finalized.header.number)
     }
 
-    /// Opens a session to each of the first `count` endpoints.
+    /// Opens a session to each of the first `count` endpoints, skipping those that are in use or in backoff.
     async fn open_others(&self, in_use: Option<usize>, count: usize) -> Vec<(usize, Opened)> {
-        // An endpoint that hangs must not turn a lost connection into an outage. So a round for waiting clients includes the
-        // endpoints in a short backoff, and ends soon after its first success.
+        // One hanging endpoint must not turn a lost connection into an outage. While clients are waiting, a round
+        // therefore includes the endpoints in a short backoff, and ends soon after the first success.
         let is_urgent = in_use.is_none() && self.blocks.borrow().heads.is_some();
         let now = Instant::now();
         let latest = if is_urgent { now + BACKOFF.1 } else { now };
@@ -174,7 +176,7 @@ impl Failover {
         opened
     }
 
-    /// Records the failures of a round, and returns the best session that is left.
+    /// Records a round's failures, and returns the best remaining session.
     fn choose(&mut self, current: Option<Open>, opened: Vec<(usize, Opened)>) -> Option<Open> {
         let in_use = current.as_ref().map(|(index, _)| *index);
         let mut usable = BTreeMap::from_iter(current);
@@ -229,10 +231,10 @@ impl Failover {
         Ok(session)
     }
 
-    /// Sends all further calls to the chosen session.
+    /// Routes all further calls to the chosen session, or records why there is none.
     async fn switch(&self, before: Option<usize>, chosen: Option<&Open>) {
         if let Some((_, session)) = chosen {
-            // This also covers a head whose gap was being filled when the round ended.
+            // This also publishes a head whose missing ancestors were still being fetched when the round ended.
             session.publish(&self.blocks).await;
         }
         for candidate in &self.candidates {

@@ -1,4 +1,4 @@
-//! Block headers. Subscriptions announce a header without its hash, so the gateway computes the hash and saves a call.
+//! Block headers. Subscriptions deliver a header without its hash, so the gateway computes the hash to save a call.
 
 use serde::Deserialize;
 use sidecar_util::BlockHash;
@@ -8,13 +8,13 @@ use crate::Json;
 /// Encoding of the digest item `RuntimeEnvironmentUpdated`.
 const RUNTIME_UPDATED: [u8; 1] = [8];
 
-/// A header, with the values that the gateway needs from it.
+/// A block header, together with the fields that the gateway needs from it.
 #[derive(Debug, Clone)]
 pub(crate) struct Header {
     pub(crate) hash: BlockHash,
     pub(crate) parent: BlockHash,
     pub(crate) number: u32,
-    /// Whether the state of this block has another runtime than that of its parent.
+    /// Whether this block's state contains a different runtime from its parent's.
     pub(crate) upgrades: bool,
     pub(crate) json: Json,
 }
@@ -35,7 +35,7 @@ struct Digest {
 }
 
 impl Header {
-    /// `None` if the JSON is not a header.
+    /// Parses a header and computes its hash. Returns `None` if the JSON is not a header.
     pub(crate) fn parse(json: Json) -> Option<Self> {
         let fields: Fields = serde_json::from_str(json.get()).ok()?;
         let number = hex_number(&fields.number)?;
@@ -57,13 +57,13 @@ pub(crate) fn hex_number(text: &str) -> Option<u32> {
     u32::from_str_radix(text.strip_prefix("0x")?, 16).ok()
 }
 
-/// The hash function of blocks and extrinsics.
+/// Computes the 256-bit Blake2 hash, which the chain uses for blocks and extrinsics.
 pub(crate) fn blake2(bytes: &[u8]) -> [u8; 32] {
     let hash = blake2b_simd::Params::new().hash_length(32).hash(bytes);
     hash.as_bytes().try_into().expect("the hash has the requested length")
 }
 
-/// SCALE's compact encoding.
+/// Encodes a number as a SCALE compact integer.
 fn compact(number: u32) -> Vec<u8> {
     let shifted = u64::from(number) << 2;
     let (value, length) = match number {

@@ -1,13 +1,14 @@
 //! A JSON-RPC gateway through which many clients share the endpoints of one chain.
 //!
-//! A public endpoint allows about one call a second for each address, and all pods of a cluster have one address. The
-//! gateway keeps one connection to one endpoint, answers what it can from memory, and spends the endpoint's budget on
-//! submissions first. `docs/gateway.md` is the manual.
+//! A public endpoint allows about one call per second from each IP address, and all pods in a cluster share one
+//! outgoing address. The gateway keeps a single connection to one endpoint, answers from memory where it can, and
+//! spends the endpoint's budget (the calls that its rate limit allows) on submissions first. See `docs/gateway.md` for
+//! the manual.
 //!
-//! Imports point from left to right: `server` → `methods` → `failover` → `upstream` → `origin`, `blocks`.
+//! Modules import from left to right: `server` → `methods` → `failover` → `upstream` → `origin`, `blocks`.
 //!
-//! The gateway does not decode state and needs no metadata, so a runtime upgrade cannot break it. It stores nothing on
-//! disk.
+//! The gateway does not decode state or need runtime metadata, so a runtime upgrade cannot break it. It stores nothing
+//! on disk.
 
 mod blocks;
 mod config;
@@ -40,14 +41,14 @@ use methods::{Backend, Reads};
 use metrics::Metrics;
 use upstream::{Provider, Spares, Upstream};
 
-/// Directives that a log filter must end with, besides [`sidecar_transport::LOG_DIRECTIVE`]. The libraries' own logs show
-/// whole URLs with their API keys, and have a warning for each bad request of a client.
+/// Directives that every log filter must end with, in addition to [`sidecar_transport::LOG_DIRECTIVE`]. Without them,
+/// these libraries log full URLs, including API keys, and a warning for every bad client request.
 pub const LOG_DIRECTIVES: &str = "jsonrpsee=error,soketto=error";
 
-/// A result as the endpoint has encoded it. The cache and all callers share one copy.
+/// A JSON-RPC result, exactly as the endpoint encoded it. The cache and all callers share one copy.
 type Json = Arc<serde_json::value::RawValue>;
 
-/// A gateway with an open port.
+/// A gateway that is bound to its port.
 pub struct Gateway {
     config: Config,
     listener: TcpListener,
@@ -57,12 +58,12 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Checks the settings and opens the port. No endpoint has to be available yet.
+    /// Validates the settings and binds the port. Succeeds even if no endpoint is reachable yet.
     pub async fn bind(config: Config) -> Result<Self, StartError> {
         config.check()?;
         let failed = |source| StartError::Listen { address: config.listen, source };
         let listener = match TcpListener::bind(config.listen).await {
-            // `[::]` stands for all addresses, also on machines without IPv6.
+            // `[::]` means all addresses, so fall back to `0.0.0.0` on hosts without IPv6.
             Err(_) if config.listen.ip() == Ipv6Addr::UNSPECIFIED => {
                 TcpListener::bind((Ipv4Addr::UNSPECIFIED, config.listen.port())).await
             }
@@ -73,22 +74,23 @@ impl Gateway {
         Ok(Self { config, listener, address, unanswered_reads: Arc::default(), key: None })
     }
 
-    /// Also accepts TLS, with this key.
+    /// Enables TLS with this key. Plain-text connections are still accepted.
     pub fn set_key(&mut self, key: Key) {
         self.key = Some(key);
     }
 
-    /// The address on which the gateway listens.
+    /// Returns the address on which the gateway listens.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Counts the reads that have ended without the node's answer, because of a limit or a failure of the endpoint.
+    /// Returns a counter of the reads that ended without an answer from the subtensor node, because of a limit or an
+    /// endpoint failure.
     pub fn unanswered_reads(&self) -> Arc<AtomicU64> {
         self.unanswered_reads.clone()
     }
 
-    /// Serves clients. Dropping the future closes the port and the connections of all clients.
+    /// Serves clients. Dropping the future closes the port and all client connections.
     pub async fn run(self) -> Infallible {
         let metrics = Arc::new(Metrics::default());
         let upstream = Arc::new(Upstream::new(metrics.clone()));

@@ -1,6 +1,7 @@
-//! The methods that the gateway offers, and how it answers each one.
+//! The RPC methods that the gateway serves, and how each is answered.
 //!
-//! These are Substrate's legacy methods, and those of [`evm`]. Clients that also know `chainHead_v1_*` look at `rpc_methods` first.
+//! These are Substrate's legacy methods and the Ethereum methods in [`evm`]. Clients that also support `chainHead_v1_*`
+//! check `rpc_methods` first.
 
 mod cache;
 mod evm;
@@ -29,7 +30,7 @@ use crate::origin::Origin;
 use crate::upstream::{Link, Spares, Upstream};
 use subscriptions::Topic;
 
-/// Pause before the gateway repeats a failed read of its own.
+/// Delay before the gateway retries one of its own reads.
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy)]
@@ -46,7 +47,7 @@ enum Call {
     SubmitToEvm,
 }
 
-/// Each method with its aliases.
+/// Each method's name, aliases and handling.
 const CALLS: &[(&str, &[&str], Call)] = &[
     ("author_pendingExtrinsics", &[], Call::Pool),
     ("author_submitExtrinsic", &[], Call::Submit),
@@ -77,7 +78,7 @@ const CALLS: &[(&str, &[&str], Call)] = &[
     ("system_version", &[], Call::Property),
 ];
 
-/// The names for subscribing, for notifications and for unsubscribing.
+/// Each subscription's method names (subscribe, notification, unsubscribe) and topic.
 const SUBSCRIPTIONS: &[([&str; 3], Topic)] = &[
     (["chain_subscribeNewHeads", "chain_newHead", "chain_unsubscribeNewHeads"], Topic::BestHeads),
     (["chain_subscribeNewHead", "chain_newHead", "chain_unsubscribeNewHead"], Topic::BestHeads),
@@ -92,7 +93,7 @@ const SUBSCRIPTIONS: &[([&str; 3], Topic)] = &[
 
 const SUBMIT_AND_WATCH: &str = "author_submitAndWatchExtrinsic";
 
-/// What all methods share. The modules below add the methods of their subject.
+/// State shared by all methods. Each submodule implements its own methods on this type.
 pub(crate) struct Backend {
     pub(crate) upstream: Arc<Upstream>,
     pub(crate) metrics: Arc<Metrics>,
@@ -113,7 +114,8 @@ impl Backend {
         Self { upstream, metrics, spares, blocks, reads, turns: turns::Turns::default() }
     }
 
-    /// The reason why new clients should not come. A rate limit is one only until the gateway has reached the chain.
+    /// Returns why the gateway is not ready for new clients, if it is not. A rate limit counts only until the gateway
+    /// has reached the chain for the first time.
     pub(crate) fn problem(&self) -> Option<String> {
         match self.upstream.link.borrow().clone() {
             Link::Connected(_) => None,
@@ -122,7 +124,7 @@ impl Backend {
         }
     }
 
-    /// The metrics in the text format of Prometheus.
+    /// Returns the metrics in the Prometheus text format.
     pub(crate) fn report(&self) -> String {
         self.upstream.measure();
         self.metrics.cache_bytes.set(self.reads.bytes().try_into().unwrap_or(i64::MAX));
@@ -134,7 +136,7 @@ impl Backend {
         self.metrics.encode()
     }
 
-    /// The current heads. Without an endpoint this fails, because a client cannot see that a head is old.
+    /// Returns the current heads. Fails during an outage, because a client could not tell that the heads are stale.
     async fn heads(&self, origin: &Origin) -> RpcResult<Heads> {
         self.upstream.available(origin).await.map_err(|error| origin.give_up(error))?;
         Ok(self.heads_when(|_| true).await)
@@ -145,7 +147,7 @@ impl Backend {
         let found = blocks.wait_for(|blocks| blocks.heads.as_ref().is_some_and(&condition)).await;
         match found.ok().and_then(|blocks| blocks.heads.clone()) {
             Some(heads) => heads,
-            // The gateway is stopping, and closes the connection of the caller.
+            // The gateway is shutting down, which closes the caller's connection.
             None => std::future::pending().await,
         }
     }
@@ -175,7 +177,7 @@ impl Backend {
     }
 }
 
-/// All methods. The extensions of a request must contain its [`Origin`].
+/// Builds the RPC module with all methods. Each request's extensions must contain its [`Origin`].
 pub(crate) fn module(backend: Arc<Backend>, read_only: bool) -> Result<RpcModule<Backend>, RegisterMethodError> {
     let mut module = RpcModule::from_arc(backend);
     for &(method, aliases, call) in CALLS.iter().chain(evm::CALLS) {
@@ -221,7 +223,7 @@ fn origin(from: &Extensions) -> &Origin {
     from.get().expect("the server adds the origin to each request")
 }
 
-/// Named parameters become a list, so both forms share the cache.
+/// Returns the parameters as a list. Named parameters are converted, so that both forms share cache entries.
 fn list(method: &str, params: &Params<'_>) -> RpcResult<Vec<Value>> {
     match params.parse() {
         Ok(Value::Null) => Ok(Vec::new()),

@@ -1,4 +1,4 @@
-//! Metrics for Prometheus. `docs/gateway.md` lists them.
+//! Prometheus metrics. They are listed in `docs/gateway.md`.
 
 mod clients;
 
@@ -10,7 +10,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// A metric with one label. Its values come from the gateway's own tables and settings, never from a request.
+/// A metric with one label. Label values come from the gateway's own tables and settings, never from a request.
 type Labelled<V, M> = Family<[(&'static str, V); 1], M>;
 
 #[derive(Default)]

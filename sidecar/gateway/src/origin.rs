@@ -1,8 +1,9 @@
-//! The client of a call, and what happens if the gateway cannot give it the chain's answer.
+//! Identifies the client behind a call, and decides what happens when the gateway cannot get the chain's answer.
 //!
-//! The Bittensor SDKs repair a broken connection, but take an error for an empty value: a program then learns that its
-//! hotkey is not registered. So a read on a WebSocket waits as long as its client does. If the gateway must give up, it
-//! closes the WebSocket. Only HTTP requests and submissions have a time limit, and get errors of the gateway.
+//! The Bittensor SDKs reconnect after a broken connection, but mistake an error for an empty value. A validator or
+//! miner might then conclude that its hotkey is not registered. A read over a WebSocket therefore waits for as long as
+//! its client does, and if the gateway has to give up, it closes the WebSocket. Only HTTP requests and submissions have
+//! a deadline and receive the gateway's own errors.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use std::sync::atomic::AtomicBool;
 use jsonrpsee::types::ErrorObjectOwned;
 use tokio::sync::watch;
 
-/// WebSocket close codes. The SDKs connect again after these, but not after 1008.
+/// WebSocket close codes. The SDKs reconnect after these codes, but not after 1008.
 pub(crate) const TOO_BIG: u16 = 1009;
 pub(crate) const TRY_AGAIN_LATER: u16 = 1013;
 
@@ -21,12 +22,12 @@ pub(crate) struct Close {
     pub(crate) reason: String,
 }
 
-/// Closes a WebSocket. No message that is sent afterwards reaches the client.
+/// A handle for closing a WebSocket. Messages that are sent after the close do not reach the client.
 #[derive(Default)]
 pub(crate) struct Hangup(watch::Sender<Option<Close>>);
 
 impl Hangup {
-    /// The first reason counts.
+    /// Closes the WebSocket. If this is called more than once, the first code and reason are kept.
     pub(crate) fn close(&self, code: u16, reason: &str) {
         self.0.send_modify(|close| {
             close.get_or_insert_with(|| Close { code, reason: reason.to_owned() });
@@ -45,14 +46,14 @@ impl Hangup {
 #[derive(Clone)]
 pub(crate) struct Origin {
     pub(crate) address: IpAddr,
-    /// `None` for a caller that gets errors.
+    /// Closes the client's WebSocket. `None` if the client receives errors instead.
     pub(crate) hangup: Option<Arc<Hangup>>,
-    /// Whether the connection has subscribed to final blocks, as sidecars and the operator do.
+    /// Whether the connection has subscribed to finalised heads, as sidecars and the operator do.
     pub(crate) follows_finality: Arc<AtomicBool>,
 }
 
 impl Origin {
-    /// A caller whose calls have a time limit, and end with an error.
+    /// Creates an origin whose calls have a deadline and fail with an error.
     pub(crate) fn with_errors(address: IpAddr) -> Self {
         Self { address, hangup: None, follows_finality: Arc::default() }
     }
@@ -61,7 +62,8 @@ impl Origin {
         self.hangup.is_none()
     }
 
-    /// Ends a read with an error that is not the chain's. A WebSocket is closed before the error can be sent.
+    /// Fails a read with an error that did not come from the chain. If the client must not receive errors, its
+    /// WebSocket is closed before the error can be sent.
     pub(crate) fn give_up(&self, error: ErrorObjectOwned) -> ErrorObjectOwned {
         if let Some(hangup) = &self.hangup {
             hangup.close(TRY_AGAIN_LATER, error.message());
@@ -69,7 +71,7 @@ impl Origin {
         error
     }
 
-    /// Waits until the client of a call without a time limit is gone.
+    /// Waits until the client's WebSocket is closed. Never returns for a client that receives errors.
     pub(crate) async fn gone(&self) {
         match &self.hangup {
             Some(hangup) => hangup.closed().await,

@@ -1,4 +1,4 @@
-//! The listener: JSON-RPC over WebSocket and HTTP, and the routes for health and metrics.
+//! The server: JSON-RPC over WebSocket and HTTP, plus the health and metrics routes.
 
 mod frames;
 mod limits;
@@ -37,31 +37,33 @@ use limits::Limits;
 use socket::{BUFFER_BYTES, Client, Socket};
 pub use tls::Key;
 
-/// Maximum number of sockets. A pod has a few, but all programs of a machine share its loopback address.
+/// Maximum number of sockets, in total and per client address. A pod needs only a few, but all processes on a host
+/// share its loopback address.
 const SOCKETS_MAX: u32 = 4096;
 const SOCKETS_PER_ADDRESS_MAX: usize = 256;
 
-/// Maximum size of a request. It fits a read of 10,000 storage keys.
+/// Maximum size of a request, enough for a read of 10,000 storage keys.
 const REQUEST_BYTES_MAX: u32 = 4 << 20;
 
-/// Maximum size of a response, a little above the default of a node.
+/// Maximum size of a response, slightly above a subtensor node's default.
 const RESPONSE_BYTES_MAX: u32 = 16 << 20;
 
-/// Maximum number of calls in a batch: one for each neuron of a usual subnet.
+/// Maximum number of calls in a JSON-RPC batch: one for each neuron in a typical subnet.
 const BATCH_CALLS_MAX: u32 = 256;
 
-/// Maximum number of subscriptions of a socket, and of the messages in its buffer.
+/// Maximum number of subscriptions and of buffered messages per socket.
 const SUBSCRIPTIONS_MAX: u32 = 128;
 const MESSAGES_MAX: u32 = 16;
 
-/// Pause after a failure to accept a socket, which usually means that no file descriptor is left.
+/// Delay after `accept` fails, which usually means that the process has run out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 
-/// Idle time after which the kernel checks that a client still exists. Pings would close clients that do not read while
-/// they are idle.
+/// Idle time before TCP keepalive checks that a client still exists. WebSocket pings are not used, because they would
+/// disconnect clients that do not read while idle.
 const KEEPALIVE: Duration = Duration::from_mins(1);
 
-/// Number of sockets beyond the limits that wait for their refusal, and the time for their handshake. Further ones are only closed.
+/// How many sockets over the limit may wait for their HTTP 429 response, and how long they have for the handshake. Any
+/// further sockets are closed without a response.
 const REFUSALS_MAX: usize = 64;
 const REFUSAL_DEADLINE: Duration = Duration::from_secs(2);
 
@@ -92,7 +94,7 @@ pub(crate) async fn serve(
         .set_batch_request_config(BatchRequestConfig::Limit(BATCH_CALLS_MAX))
         .max_subscriptions_per_connection(SUBSCRIPTIONS_MAX)
         .set_message_buffer_capacity(MESSAGES_MAX)
-        // The SDKs expect strings, as nodes send them.
+        // The SDKs expect string subscription IDs, which is what subtensor nodes send.
         .set_id_provider(RandomStringIdProvider::new(16));
     let builder = jsonrpsee::server::Server::builder().set_config(config.build()).to_service_builder();
     let methods =
@@ -132,7 +134,7 @@ async fn refuse(acceptor: Option<TlsAcceptor>, socket: TcpStream) -> io::Result<
     let mut stream = tls::accept(acceptor.as_ref(), socket).await?;
     stream.write_all(TOO_MANY_SOCKETS).await?;
     stream.shutdown().await?;
-    // Closing a socket with an unread request could destroy the response.
+    // Drain the request, because closing a socket with unread data could discard the response.
     tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.map(drop)
 }
 
@@ -144,7 +146,7 @@ impl Server {
     }
 
     async fn connection(self, stream: TcpStream, socket: Arc<Socket>) {
-        // A client reports its failed handshake itself.
+        // A failed handshake is not logged, because the client reports it.
         let Ok(stream) = self.open(stream).await else { return };
         let (metrics, upstream) = (self.backend.metrics.clone(), self.backend.upstream.clone());
         let limits = {
@@ -156,7 +158,7 @@ impl Server {
         let served = socket.clone();
         let service = tower::service_fn(move |mut request: Request<Incoming>| {
             let hangs_up = is_upgrade_request(&request) && !self.errors_on_websockets;
-            // A refused handshake lets the client's own fallback work.
+            // During an outage, reject the WebSocket handshake so that the client can use its own fallback endpoint.
             let page = match self.backend.upstream.outage() {
                 Some(reason) if hangs_up => text(StatusCode::SERVICE_UNAVAILABLE, error::unavailable(reason).message()),
                 _ => page(&self.backend, &request),
@@ -174,7 +176,7 @@ impl Server {
 
         metrics.connections.inc();
         let (near, far) = tokio::io::duplex(BUFFER_BYTES);
-        // Errors of the protocol are the client's, and it gets them as responses.
+        // Protocol errors are the client's fault, and it receives them as responses.
         let serving = async { drop(jsonrpsee::server::serve(far, service).await) };
         let closing = async {
             loop {
@@ -183,7 +185,7 @@ impl Server {
                     () = socket.abandoned(self.abandoned_after) => error::busy("this address has many unused connections"),
                 };
                 socket.origin().give_up(error);
-                // An HTTP connection stays open, and can become a WebSocket later.
+                // Keep watching, because an HTTP connection stays open and may be upgraded to a WebSocket later.
                 let _ = upstream.link.subscribe().changed().await;
             }
         };
@@ -207,7 +209,7 @@ impl Server {
     }
 }
 
-/// The response to a request for health or metrics.
+/// Returns the response to a health or metrics request, or `None` for any other request.
 fn page(backend: &Backend, request: &Request<Incoming>) -> Option<HttpResponse> {
     match (request.method(), request.uri().path()) {
         (&Method::GET, "/readyz") if let Some(problem) = backend.problem() => {

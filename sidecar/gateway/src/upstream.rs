@@ -1,4 +1,4 @@
-//! Hands out the budget of the endpoint in use to the calls of clients, in a fair order.
+//! Shares the current endpoint's budget fairly between the clients' calls.
 
 mod attempts;
 mod connection;
@@ -28,29 +28,31 @@ use crate::metrics::Metrics;
 use crate::origin::Origin;
 use queue::Queue;
 
-/// Longest wait for the budget, for a caller that gets errors. The SDKs give up after 60 s.
+/// Maximum wait for the budget, for callers that receive errors. The SDKs give up after 60 s.
 pub(crate) const QUEUE_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// Time for which one long wait shows in the metrics. It spans several scrapes.
+/// How long the `budget_short` metric stays set after a long wait. This spans several scrapes.
 const SHORTAGE_SHOWN: Duration = Duration::from_mins(2);
 
-/// Longest wait for a connection. It covers a change of the endpoint, and lets clients turn to their own fallback soon.
+/// Maximum wait for a connection: long enough for a failover to another endpoint, but short enough that clients soon
+/// turn to their own fallback.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Maximum number of unanswered calls. The other ones wait in the fair queue, and not in the node's.
+/// Maximum number of unanswered calls. Further calls wait in the gateway's fair queue instead of the subtensor node's
+/// queue.
 const IN_FLIGHT_MAX: usize = 32;
 
-/// Time after a pause in which reads are still joined, so that the backlog does not cause the next refusal.
+/// How long reads are still batched after a rate-limit pause, so that the backlog does not cause another refusal.
 const BACKLOG_TIME: Duration = Duration::from_secs(5);
 
-/// Time between two log lines about refusals of one method.
+/// Minimum interval between log lines about refusals of the same method.
 const LOG_INTERVAL: Duration = Duration::from_mins(1);
 
-/// Whether the gateway has an endpoint.
+/// The state of the gateway's connection to an endpoint.
 #[derive(Clone)]
 pub(crate) enum Link {
     Connected(Arc<Connection>),
-    /// A rate limit refuses the connection. Clients wait, because a fallback of their own would get the same refusal.
+    /// A rate limit is refusing the connection. Clients keep waiting, because their own fallback would be refused too.
     Limited {
         reason: String,
     },
@@ -60,7 +62,8 @@ pub(crate) enum Link {
     },
 }
 
-/// A call's place in the queue, with the clients that wait there. A client that sends its call again gets the same ticket.
+/// A call's place in the queue, and the clients that are waiting on it. A client that retries its call gets the same
+/// ticket.
 #[derive(Default)]
 pub(crate) struct Ticket(Mutex<Vec<Waiter>>);
 
@@ -91,10 +94,10 @@ impl queue::Call for Ticket {
     }
 }
 
-/// The right to send one call. The next grant follows when this one is spent or dropped, so that its call can serve other reads
-/// of the queue before they get one.
+/// Permission to send one call. The next grant is issued only after this grant is spent or dropped, so that its call
+/// can take on other queued reads before they receive grants of their own.
 pub(crate) struct Grant {
-    /// Whether calls have waited for the budget.
+    /// Whether the budget is short: calls had to wait for it, or the endpoint recently imposed a pause.
     pub(crate) is_short: bool,
     connection: Arc<Connection>,
     in_flight: OwnedSemaphorePermit,
@@ -102,7 +105,7 @@ pub(crate) struct Grant {
 }
 
 impl Grant {
-    /// Takes the call from the budget. The caller keeps the permit until it has the answer.
+    /// Charges the call to the budget. The caller must hold the returned permit until the answer arrives.
     pub(crate) fn spend(self) -> (Arc<Connection>, OwnedSemaphorePermit) {
         self.connection.provider.limiter.budget().spend(Instant::now());
         (self.connection, self.in_flight)
@@ -131,7 +134,7 @@ impl Upstream {
         }
     }
 
-    /// The reason why there has been no endpoint for longer than clients should wait.
+    /// Returns the reason for the outage if there has been no endpoint for longer than clients should wait.
     pub(crate) fn outage(&self) -> Option<String> {
         match &*self.link.borrow() {
             Link::Missing { reason, since } if since.elapsed() >= CONNECTION_TIMEOUT => Some(reason.clone()),
@@ -164,7 +167,7 @@ impl Upstream {
         self.unless_failed(connected, Attempts::new(origin, Instant::now()).deadline).await
     }
 
-    /// Waits in the queue.
+    /// Queues a call and waits for permission to send it.
     pub(crate) async fn wait(
         &self,
         (lane, address): (Lane, IpAddr),
@@ -182,10 +185,10 @@ impl Upstream {
         Ok(grant.expect("a ticket keeps its open senders, and the caller keeps the ticket"))
     }
 
-    /// Waits for something that needs the endpoint, until the deadline or an outage.
+    /// Waits for `ready`, which depends on the endpoint. Fails at the deadline or on an outage.
     async fn unless_failed<T>(&self, ready: impl Future<Output = T>, deadline: Option<Instant>) -> RpcResult<T> {
         let outage = async {
-            // An error is final, so its caller gets the whole time for a connection.
+            // An error is final, so wait the full connection timeout even if the outage began earlier.
             if deadline.is_some() {
                 sleep(CONNECTION_TIMEOUT).await;
             }
@@ -219,8 +222,8 @@ impl Upstream {
         }
     }
 
-    /// Makes a call that the node executes at most once. It is repeated only after a refusal by the rate limit. The second value
-    /// is the endpoint of the last send.
+    /// Makes a call that the subtensor node must execute at most once, retrying only if the rate limit refuses it.
+    /// Returns the answer and the endpoint to which the call was last sent.
     pub(crate) async fn submit<T, F: Future<Output = Result<T, CallError>>>(
         &self,
         address: IpAddr,
@@ -245,7 +248,8 @@ impl Upstream {
         }
     }
 
-    /// Waits after a refusal of one call. The pause does not apply to another endpoint.
+    /// Waits after a single call was refused. Returns early if the endpoint changes, because the pause does not apply
+    /// to other endpoints.
     pub(crate) async fn pause(&self, pause: Duration) {
         if !pause.is_zero() {
             let _ = timeout(pause, self.link.subscribe().changed()).await;
@@ -260,12 +264,12 @@ impl Upstream {
         }
     }
 
-    /// Hands out the budget to the calls in the queue.
+    /// Issues grants to the queued calls as the budget allows.
     pub(crate) async fn dispatch(&self) -> Infallible {
         let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
         loop {
             let in_flight = permits.clone().acquire_owned().await.expect("the semaphore is never closed");
-            // The call is chosen after the wait, so that an urgent one can still overtake.
+            // Pick the call only after the wait, so that an urgent call can still overtake.
             let (connection, is_short) = self.wait_for_budget().await;
             let Some(ticket) = self.queue.lock().next() else { continue };
             let client = std::iter::from_fn(|| ticket.0.lock().pop()).find(|client| !client.grant.is_closed());
@@ -277,7 +281,7 @@ impl Upstream {
         }
     }
 
-    /// Waits until the next call of the queue may be sent. Returns the connection, and whether its budget has caused a wait.
+    /// Waits until the next queued call may be sent. Returns the connection, and whether the budget is short.
     async fn wait_for_budget(&self) -> (Arc<Connection>, bool) {
         let mut link = self.link.subscribe();
         let mut is_short = false;
@@ -307,7 +311,7 @@ impl Upstream {
         }
     }
 
-    /// Sets the metrics that describe the present.
+    /// Updates the gauges for the budget and the queue.
     pub(crate) fn measure(&self) {
         let is_short = self.long_wait_at.lock().is_some_and(|at| at.elapsed() < SHORTAGE_SHOWN);
         self.metrics.budget_short.set(is_short.into());
@@ -323,7 +327,7 @@ impl Upstream {
     }
 }
 
-/// Without a time, this never returns.
+/// Sleeps until `time`, or forever if it is `None`.
 async fn sleep_until_some(time: Option<Instant>) {
     match time {
         Some(time) => sleep_until(time).await,

@@ -1,11 +1,11 @@
-//! A map whose values exist only while somebody uses them.
+//! A map whose values live only as long as they are in use.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-/// Gives concurrent users of a key the same value.
+/// A map that gives all concurrent users of a key the same value.
 pub(crate) struct WeakMap<K, V>(Mutex<BTreeMap<K, Weak<V>>>);
 
 impl<K, V> Default for WeakMap<K, V> {
@@ -15,7 +15,7 @@ impl<K, V> Default for WeakMap<K, V> {
 }
 
 impl<K: Ord, V: Default> WeakMap<K, V> {
-    /// The value that is in use for the key, or a new one.
+    /// Returns the value that is in use for `key`, or creates a default value.
     pub(crate) fn get(&self, key: K) -> Arc<V> {
         let mut values = self.0.lock();
         values.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {

@@ -1,4 +1,5 @@
-//! A connection with its two subscriptions, from which all heads in memory come.
+//! A connection with subscriptions to the best and finalised heads. These supply all heads that the gateway keeps in
+//! memory.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,19 +17,19 @@ use crate::blocks::{Blocks, Heads};
 use crate::header::Header;
 use crate::upstream::{CallError, Connection, Provider, Subscription};
 
-/// Time limit for the handshake and three calls, apart from their wait for the budget.
+/// Timeout for the handshake and the first three calls, excluding their wait for the budget.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 const OPEN_CALLS: f64 = 4.0;
 
-/// Limits for fetching the headers that a subscription has skipped. A gap that stays costs one more read of the
-/// metadata, so it is not worth many calls or a late head.
+/// Limits for fetching headers that a subscription has skipped. An unfilled gap costs only one extra metadata read, so
+/// filling it is not worth many calls or a delayed head.
 const GAP_BLOCKS_MAX: u32 = 8;
 const GAP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Time without a head after which the gateway asks for it. That is more than two blocks.
+/// How long a subscription may be silent before the gateway polls for the head. This is longer than two blocks.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
-/// Pause before the question is repeated, if the end of a round has cancelled it.
+/// Delay before polling again if the end of a round cancelled the previous poll.
 const ASK_PAUSE: Duration = Duration::from_secs(3);
 
 const BEST_HEADS: [&str; 3] = ["chain_subscribeNewHeads", "chain_unsubscribeNewHeads", "chain_getHead"];
@@ -44,10 +45,10 @@ pub(super) struct Session {
     pub(super) finalized: Feed,
 }
 
-/// A subscription with its last header.
+/// A subscription to heads, and the last header that it delivered.
 pub(super) struct Feed {
     subscription: Subscription,
-    /// The method that returns the hash of the same head.
+    /// The RPC method that polls for the hash of the same head.
     ask: &'static str,
     ask_at: Instant,
     pub(super) last: Header,
@@ -66,11 +67,11 @@ impl Feed {
                 break item;
             }
             self.ask_at = Instant::now() + ASK_PAUSE;
-            // A cancelled question keeps its share of the budget, so repeated ones could take all of a small one.
+            // A cancelled poll still uses up budget, so repeated polls could consume all of a small budget.
             if connection.provider.limiter.wait() > PAUSE_MIN {
                 continue;
             }
-            // Either the chain has stalled, or a proxy has lost the subscription and still answers pings.
+            // Either the chain has stalled, or a proxy has lost the subscription but still answers pings.
             let head = timeout(OPEN_TIMEOUT, paced(connection, || connection.call(self.ask, &[]))).await;
             let head = head.ok().and_then(|head| serde_json::from_str::<BlockHash>(head.ok()?.get()).ok());
             if head.is_some_and(|head| head != self.last.hash) {
@@ -85,7 +86,7 @@ impl Feed {
 }
 
 impl Session {
-    /// The error has the reason, without the API key.
+    /// Connects, reads the genesis hash and subscribes to the heads. Errors never contain the API key.
     pub(super) async fn open(provider: Arc<Provider>) -> Opened {
         let pacing = provider.limiter.budget().rate().map_or(0.0, |rate| OPEN_CALLS / rate);
         let opening = async {
@@ -113,7 +114,7 @@ impl Session {
         }
     }
 
-    /// Writes the last heads to memory.
+    /// Stores the session's latest heads in `blocks`.
     pub(super) async fn publish(&self, blocks: &watch::Sender<Blocks>) {
         self.fill_gap(&self.finalized.last, blocks).await;
         blocks.send_modify(|blocks| {
@@ -127,7 +128,7 @@ impl Session {
         });
     }
 
-    /// Writes each new head to memory until the session fails, and returns the reason.
+    /// Stores each new head in `blocks` until the session fails, and then returns the reason.
     pub(super) async fn follow(&mut self, blocks: &watch::Sender<Blocks>) -> String {
         loop {
             let (received, is_final) = tokio::select! {
@@ -145,7 +146,7 @@ impl Session {
         }
     }
 
-    /// Fetches the unknown ancestors of a header, back to the final block.
+    /// Fetches the missing ancestors of a header, at most back to the finalised block.
     async fn fill_gap(&self, header: &Header, blocks: &watch::Sender<Blocks>) {
         let Some(heads) = blocks.borrow().heads.clone() else { return };
         if header.number > heads.best.header.number.saturating_add(GAP_BLOCKS_MAX) {
@@ -171,7 +172,8 @@ impl Session {
     }
 }
 
-/// Makes a call of the gateway itself, and repeats it after a refusal with a short pause. The caller has a time limit.
+/// Makes one of the gateway's own calls, and retries after refusals that impose only a short pause. The caller must
+/// apply a timeout.
 async fn paced<T, F>(connection: &Connection, call: impl Fn() -> F) -> Result<T, String>
 where
     F: Future<Output = Result<T, CallError>>,
@@ -180,7 +182,7 @@ where
         connection.provider.pace().await;
         match call().await {
             Err(CallError::NotExecuted(_)) if !connection.is_impaired() => {}
-            // No call is cheaper than the gateway's own, so this refusal applies to all calls.
+            // The gateway's own calls are the cheapest possible, so this refusal applies to all calls.
             Err(CallError::TooExpensive(error, pause)) => {
                 connection.provider.limiter.back_off(pause);
                 if connection.is_impaired() {

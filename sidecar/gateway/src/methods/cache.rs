@@ -1,15 +1,15 @@
-//! Results by key, with a limit in bytes. The least recently used result is evicted first.
+//! A least-recently-used (LRU) cache of results, with a size limit in bytes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
 
 use crate::Json;
 
-/// Approximate memory of an entry without its result, so that many small results also reach the limit.
+/// Approximate memory overhead of an entry, counted so that many small results also reach the limit.
 const ENTRY_BYTES: usize = 320;
 
 pub(super) struct Cache<Key> {
-    /// Each result with the number of its last use.
+    /// Each result, with the sequence number of its last use.
     entries: HashMap<Key, (Json, u64)>,
     by_use: BTreeMap<u64, Key>,
     uses: u64,

@@ -1,7 +1,7 @@
-//! Ethereum's methods, for subnets that use the chain's EVM. Their results are never cached.
+//! Ethereum RPC methods, for subnets that use the chain's EVM. Their results are never cached.
 //!
-//! Filters and subscriptions are missing, because they would not survive a change of the endpoint. So are the methods that use a
-//! node's own accounts.
+//! Filters and subscriptions are not supported, because they would not survive a failover to another endpoint. Methods
+//! that use the subtensor node's own accounts are not supported either.
 
 use std::net::IpAddr;
 use std::sync::Arc;

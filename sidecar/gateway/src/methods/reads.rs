@@ -1,7 +1,9 @@
-//! Reads. Each one is bound to a block hash, so that its result never changes and the cache needs no invalidation.
+//! Chain reads. Cached reads are pinned to a block hash, so their results never change and the cache needs no
+//! invalidation.
 //!
-//! A read without a hash gets its block when it is sent. So it is as new as a node's answer, however long it has waited. If a
-//! call that the gateway has changed or joined fails, the client's own call follows: each error is the answer to that call.
+//! A read without a block hash is pinned to the best block at the moment it is sent, so its result is as fresh as a
+//! subtensor node's answer, however long it was queued. If a call that the gateway has modified or batched fails, the
+//! client's original call is sent next, so that the client only sees errors that its own call causes.
 
 mod batch_limit;
 mod batcher;
@@ -34,16 +36,17 @@ use crate::weak_map::WeakMap;
 use batcher::{Call, Enqueued, Outcome, PendingRead, ReadBatcher};
 use read::{Id, Read, Scope};
 
-/// Functions of the runtime whose results do not depend on the state.
+/// Runtime API functions whose results do not depend on the chain's state.
 const RUNTIME_CONSTANTS: [&str; 4] =
     ["Core_version", "Metadata_metadata", "Metadata_metadata_at_version", "Metadata_metadata_versions"];
 
-/// Time for which a read keeps its place in the queue without a client. The SDKs connect again within a few seconds.
+/// How long a read keeps its place in the queue after its client disconnects. The SDKs reconnect within a few seconds.
 const PLACE_KEPT: Duration = Duration::from_secs(15);
 
 pub(crate) struct Reads {
     batcher: Arc<Mutex<ReadBatcher>>,
-    /// An address has one place for equal reads, so a read that is sent again on a new connection continues there.
+    /// Identical reads from one address share a place in the queue, so a read that is retried on a new connection keeps
+    /// its position.
     places: WeakMap<(IpAddr, Id, Scope), Ticket>,
     unanswered: Arc<AtomicU64>,
 }
@@ -58,7 +61,7 @@ impl Reads {
     }
 }
 
-/// Keeps a ticket for a while if its client leaves.
+/// A guard that keeps a ticket alive for a while if the client disconnects before its read ends.
 struct Place {
     ticket: Arc<Ticket>,
     has_ended: bool,
@@ -77,7 +80,8 @@ impl Drop for Place {
 }
 
 impl Backend {
-    /// Reads at the block whose hash is the parameter at `position`. The default is the best block.
+    /// Reads at the block whose hash is the parameter at `position`, or at the best block if there is no such
+    /// parameter.
     pub(super) async fn read_at(
         &self,
         origin: &Origin,
@@ -115,14 +119,14 @@ impl Backend {
             Err(error) => matches!(error, CallError::Node(_)),
         };
         if is_missing && !has_block {
-            // The node may have discarded the block that the gateway chose.
+            // The subtensor node may have discarded the block that the gateway chose, so retry without a block.
             let unchanged = Read::new(method, read.params[..position].to_vec(), Scope::Now);
             answer = self.read(origin, Arc::new(unchanged)).await;
         }
         self.respond(origin, answer)
     }
 
-    /// Reads a property of the chain or the node, once for each runtime.
+    /// Reads a property of the chain or the subtensor node. The result is cached per runtime.
     pub(super) async fn read_property(&self, origin: &Origin, method: &'static str) -> RpcResult<Json> {
         let scope = Scope::Runtime(self.heads(origin).await?.best.runtime);
         self.answer(origin, self.prioritize(Read::new(method, Vec::new(), scope))).await
@@ -133,12 +137,12 @@ impl Backend {
         self.answer(origin, Read::new(method, params, Scope::Now)).await
     }
 
-    /// Reads from the pool, for a submission.
+    /// Reads from the transaction pool. Such reads prepare a submission, so they are urgent.
     pub(super) async fn read_pool(&self, origin: &Origin, method: &'static str, params: Vec<Value>) -> RpcResult<Json> {
         self.answer(origin, Read::new(method, params, Scope::Pool)).await
     }
 
-    /// `chain_getBlockHash` of a number, of a list of numbers, or of the best block.
+    /// Handles `chain_getBlockHash` for a block number, a list of numbers or the best block.
     pub(super) async fn block_hash(&self, origin: &Origin, number: &Value) -> RpcResult<Json> {
         let heads = self.heads(origin).await?;
         let parsed = match number {
@@ -153,14 +157,15 @@ impl Backend {
                 return Ok(to_json(&known));
             }
             if number <= heads.finalized.header.number {
-                // A final hash changes only if a test chain is reset, and the runtime then counts as a new one.
+                // A finalised hash changes only if a test chain is reset, and the runtime then counts as new.
                 scope = Scope::Runtime(heads.finalized.runtime);
             }
         }
         self.answer(origin, Read::new("chain_getBlockHash", vec![number.clone()], scope)).await
     }
 
-    /// Nobody can sign without the constants of the present runtime, and a sidecar that gets none in time leaves the gateway.
+    /// Marks a read as urgent if it is cached for the current runtime. Clients cannot sign without the runtime's
+    /// constants, and a sidecar that does not receive them in time leaves the gateway.
     fn prioritize(&self, mut read: Read) -> Read {
         if let Some(heads) = &self.blocks.borrow().heads
             && [&heads.best, &heads.finalized].iter().any(|block| read.scope == Scope::Runtime(block.runtime))
@@ -184,7 +189,7 @@ impl Backend {
         })
     }
 
-    /// Answers from the cache, or waits for a call that has the result.
+    /// Answers a read from the cache, or waits for a call that provides the result.
     async fn read(&self, origin: &Origin, read: Arc<Read>) -> Result<Json, CallError> {
         let ticket = self.reads.places.get((origin.address, read.id, read.scope));
         let mut place = Place { ticket, has_ended: false };
@@ -197,7 +202,7 @@ impl Backend {
     }
 
     async fn repeat_read(&self, origin: &Origin, read: Arc<Read>, ticket: &Arc<Ticket>) -> Result<Json, CallError> {
-        // A read gets at most two outcomes for each of its attempts.
+        // The channel cannot grow without bound: a read receives at most two outcomes per attempt.
         let (sender, mut outcomes) = mpsc::unbounded_channel();
         let mut pending_read =
             PendingRead { address: origin.address, read: read.clone(), is_alone: false, outcomes: sender };
@@ -216,7 +221,7 @@ impl Backend {
                     Some(result) => return Ok(result),
                     None => pending_read.is_alone = true,
                 },
-                // The next joined call is smaller. A pause that the endpoint names is not for that one.
+                // The next batch will be smaller, so any pause that the endpoint asked for does not apply to it.
                 Err(CallError::TooExpensive(..)) if call.batch_size.is_some() => sleep(PAUSE_MIN).await,
                 Err(CallError::Node(_) | CallError::TooExpensive(..)) if !is_own => pending_read.is_alone = true,
                 Err(error) => {
@@ -233,7 +238,8 @@ impl Backend {
         }
     }
 
-    /// Makes sure that a call serves the read. Returns only with a cached result, or if the read gets no turn.
+    /// Ensures that some call serves the read. Returns only if the result is cached or the read cannot get a turn. All
+    /// other outcomes arrive on the read's channel.
     async fn attempt(&self, pending_read: &PendingRead, ticket: &Arc<Ticket>, attempts: &Attempts) -> RpcResult<Json> {
         let best = self.best_hash();
         let enqueued = self.reads.batcher.lock().enqueue(pending_read, best);
@@ -249,7 +255,8 @@ impl Backend {
         std::future::pending().await
     }
 
-    /// Sends the call for a waiting read. It continues if its clients leave, so that its result reaches the cache.
+    /// Sends the call for a waiting read. The call continues even if its clients disconnect, so that the result is
+    /// cached.
     fn send(&self, number: u64, grant: Grant) {
         let (batcher, best) = (self.reads.batcher.clone(), self.best_hash());
         let Some(call) = batcher.lock().start_call(number, best, grant.is_short) else { return };
@@ -271,7 +278,8 @@ impl Backend {
     }
 }
 
-/// Gives the outcome of a call to the board, to its reads and to `riders`. Returns all that have got it.
+/// Delivers a call's outcome to the batcher, to the reads that the call serves, and to `pending_reads`. Returns all
+/// reads that were notified.
 fn finish_call(
     batcher: &Mutex<ReadBatcher>,
     call: &Arc<Call>,
@@ -281,7 +289,7 @@ fn finish_call(
     let outcome = Arc::new(Outcome { call: call.clone(), results: answer.map(|result| call.read.split(result)) });
     pending_reads.extend(batcher.lock().finish_call(&outcome));
     for pending_read in &pending_reads {
-        // The client may have left.
+        // The client may have disconnected.
         let _ = pending_read.outcomes.send(outcome.clone());
     }
     pending_reads

@@ -1,12 +1,15 @@
-//! Submissions. Each one goes to the node, also with known bytes: clients repair a lost extrinsic by sending it again,
-//! and the pool's answer can change. Equal bytes have one nonce, so they cannot take effect twice.
+//! Extrinsic submissions.
 //!
-//! The gateway itself repeats nothing that the node may have. A second send could be refused although the first one is
-//! included, and its caller would sign the request again. So a watch that loses its endpoint is not renewed. The
-//! gateway looks for the extrinsic in the final blocks instead.
+//! Every submission is forwarded to the subtensor node, even if the gateway has seen the same bytes before: clients
+//! recover a lost extrinsic by resending it, and the transaction pool's answer can change. Identical bytes have the
+//! same nonce, so they cannot take effect twice.
 //!
-//! An error that is neither the pool's verdict nor a rate limit comes from an endpoint that takes no submissions, such as a
-//! read-only proxy. The same bytes then go to the other endpoints.
+//! The gateway never retries an extrinsic that the subtensor node may already have. The retry could be rejected even
+//! though the first copy is included, and the caller would then sign the request again. For the same reason, a watch
+//! that loses its endpoint is not restarted. The gateway searches the finalised blocks for the extrinsic instead.
+//!
+//! An error that comes from neither the transaction pool nor a rate limit means that the endpoint does not accept
+//! submissions, for example because it is a read-only proxy. The same bytes are then sent to the other endpoints.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -32,26 +35,26 @@ use crate::upstream::{CallError, Connection, Provider, Subscription};
 
 const SUBMIT: &str = "author_submitExtrinsic";
 
-/// Statuses that no other status follows.
+/// The statuses that end a watch.
 const LAST_STATUSES: [&str; 5] = ["finalized", "finalityTimeout", "usurped", "dropped", "invalid"];
 
-/// Number of blocks in which an extrinsic is searched. It covers the SDKs' era of 128 blocks.
+/// Number of blocks to search for an extrinsic. This covers the SDKs' era of 128 blocks.
 const SEARCH_BLOCKS: u32 = 140;
 
-/// Longest time for which a status waits for the head of its block.
+/// Maximum time for which a status is held back until the gateway has seen the block that it names.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// An extrinsic that the node has accepted.
+/// An extrinsic that the subtensor node has accepted.
 struct Watch {
     extrinsic: String,
-    /// The final block before the submission. Only later blocks can contain the extrinsic.
+    /// The last finalised block before the submission. Only later blocks can contain the extrinsic.
     after_block: u32,
     statuses: Subscription,
     provider: Arc<Provider>,
 }
 
 impl Backend {
-    /// `author_submitExtrinsic`. The submission continues if its caller leaves.
+    /// Handles `author_submitExtrinsic`. The submission continues even if the caller disconnects.
     pub(super) async fn submit(self: &Arc<Self>, address: IpAddr, params: &[Value]) -> RpcResult<Json> {
         let (backend, extrinsic) = (self.clone(), extrinsic(params)?);
         let sending = tokio::spawn(async move {
@@ -63,7 +66,8 @@ impl Backend {
         sending.await.map_err(|_| error::outcome_unknown())?
     }
 
-    /// Sends an extrinsic to the endpoint in use, and to the other ones until one takes submissions.
+    /// Sends an extrinsic to the current endpoint. If that endpoint does not accept submissions, tries the others in
+    /// order.
     async fn deliver<T, F>(
         &self,
         address: IpAddr,
@@ -88,7 +92,7 @@ impl Backend {
                     may_have_it |= error.code() != METHOD_NOT_FOUND_CODE;
                 }
                 Err(CallError::NotExecuted(_) | CallError::TooExpensive(..)) => {}
-                // An earlier send may be what has used the nonce. The caller must not sign again.
+                // An earlier attempt may have used the nonce, so the caller must not sign again.
                 Err(CallError::Node(error)) if may_have_it && is_outdated(&error) => {
                     return Err(error::outcome_unknown());
                 }
@@ -98,7 +102,7 @@ impl Backend {
         Err(refusal)
     }
 
-    /// `author_submitAndWatchExtrinsic`.
+    /// Handles `author_submitAndWatchExtrinsic`.
     pub(super) async fn submit_and_watch(
         &self,
         address: IpAddr,
@@ -118,7 +122,7 @@ impl Backend {
             () = sink.closed() => Ok(()),
         };
         drop(sink);
-        // Dropping the node's subscription sends a call.
+        // Dropping the upstream subscription sends an unsubscribe call, so wait for the budget first.
         watch.provider.pace().await;
         ended
     }
@@ -157,7 +161,7 @@ impl Backend {
         Ok(())
     }
 
-    /// The final block that contains an extrinsic.
+    /// Searches the finalised blocks for an extrinsic, and returns the hash of the block that contains it.
     async fn search(&self, address: IpAddr, extrinsic: &str, after_block: u32) -> Option<Value> {
         for number in (after_block..=u32::MAX).skip(1).take(SEARCH_BLOCKS as usize) {
             self.heads_when(|heads| heads.finalized.header.number >= number).await;
@@ -174,7 +178,7 @@ impl Backend {
         None
     }
 
-    /// Hash and content of a block.
+    /// Returns the hash and contents of the block with this number.
     async fn block(&self, address: IpAddr, number: u32) -> Option<(Value, Value)> {
         let parse = |result: RpcResult<Json>| {
             serde_json::from_str(result.ok()?.get()).ok().filter(|value: &Value| !value.is_null())
@@ -206,7 +210,7 @@ fn is_last(status: &Value) -> bool {
     LAST_STATUSES.iter().any(|name| status == name || status.get(name).is_some())
 }
 
-/// Whether the heads in memory are at least as new as the block that a status names.
+/// Returns whether the heads in memory have reached the block that `status` names.
 fn has_reached(blocks: &Blocks, status: &Value) -> bool {
     let Some(heads) = &blocks.heads else { return false };
     [("inBlock", &heads.best), ("finalized", &heads.finalized)].into_iter().all(|(name, head)| {

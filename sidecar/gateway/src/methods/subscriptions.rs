@@ -1,6 +1,6 @@
-//! Subscriptions of clients. All of them follow the heads in memory, so they continue on another endpoint.
+//! Client subscriptions. They are all driven by the heads in memory, so they survive a failover to another endpoint.
 //!
-//! A client that reads slowly skips heads, as it does on a node.
+//! A slow client skips heads, as it would on a subtensor node.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -25,7 +25,7 @@ pub(super) enum Topic {
     Storage,
 }
 
-/// What a subscriber has been sent.
+/// The values that were last sent to a subscriber.
 #[derive(Default)]
 struct Sent {
     block: Option<BlockHash>,
@@ -53,7 +53,7 @@ impl Backend {
         }
         let mut sent = Sent::default();
         let first = async { self.change(origin, topic, params, &self.heads(origin).await?, &mut sent).await };
-        // jsonrpsee does not end the task of a subscription with its connection.
+        // jsonrpsee does not cancel a subscription's task when the connection closes.
         let first = tokio::select! {
             first = first => first,
             () = origin.gone() => return Ok(()),
@@ -72,7 +72,7 @@ impl Backend {
             }
             let next = async {
                 let heads = self.heads_when(|heads| Some(topic.head(heads).header.hash) != sent.block).await;
-                // After an error, the next block brings the change.
+                // Ignore errors: the change is picked up at the next block.
                 self.change(origin, topic, params, &heads, &mut sent).await.ok().flatten()
             };
             change = tokio::select! {
@@ -82,7 +82,7 @@ impl Backend {
         }
     }
 
-    /// The notification for a head, unless nothing has changed.
+    /// Returns the notification for the current head, or `None` if nothing has changed.
     async fn change(
         &self,
         origin: &Origin,

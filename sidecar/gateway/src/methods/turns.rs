@@ -1,11 +1,12 @@
-//! Lets the signers of one account take turns.
+//! Makes the signers of an account take turns, so that they do not use the same nonce.
 //!
-//! Two signers that ask for the next index at the same time get the same nonce, and the pool refuses the second
-//! extrinsic. So the gateway holds back an account's next index until the previous caller's submission is answered. A
-//! turn only saves calls: nothing unsafe follows if it ends too early.
+//! Two signers that ask for an account's next index at the same time get the same nonce, and the transaction pool
+//! rejects the second extrinsic. The gateway therefore withholds the next index until the previous caller's submission
+//! has been answered. Turns only save calls: it is safe for a turn to end too early.
 //!
-//! The Bittensor SDKs read the index also when their sidecar signs. So a sidecar continues the turn of an SDK at its
-//! address. Otherwise all weights of such a program would wait until that turn has expired.
+//! The Bittensor SDKs read the index even when their sidecar does the signing, so a sidecar takes over the turn of an
+//! SDK at the same address. Otherwise that validator would have to wait for the SDK's turn to expire whenever it sets
+//! weights.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -25,13 +26,13 @@ use crate::origin::Origin;
 use crate::upstream::QUEUE_TIMEOUT;
 use crate::weak_map::WeakMap;
 
-/// Time that a caller has to sign and submit. Some callers only read the index.
+/// How long a caller has to sign and submit. Turns must expire because some callers only read the index.
 const TURN: Duration = Duration::from_secs(3);
 
-/// The version byte of a signed extrinsic, and the tag of an address that is an account id.
+/// The version byte of a signed extrinsic, followed by the tag for an address that is an account ID.
 const SIGNED_BY_ACCOUNT: [u8; 2] = [0x84, 0];
 
-/// The kind of a caller, by its name for the method.
+/// The kind of caller, recognised by the method name that it uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Client {
     /// `account_nextIndex`, which the Bittensor SDKs use.
@@ -53,7 +54,7 @@ impl Caller {
     }
 }
 
-/// The next caller gets its index when this is dropped.
+/// One caller's turn. Dropping it lets the next caller read the index.
 pub(super) struct Turn {
     caller: Caller,
     _locks: [OwnedMutexGuard<()>; 2],
@@ -61,15 +62,16 @@ pub(super) struct Turn {
 
 #[derive(Default)]
 pub(super) struct Turns {
-    /// A lock for each account, and one for each of its client addresses. An address so has one place in the line of the
-    /// account, however many calls it makes.
+    /// One lock per account, and one per account and client address. An address therefore holds only one place in the
+    /// account's queue, however many calls it makes.
     locks: WeakMap<([u8; 32], Option<IpAddr>), AsyncMutex<()>>,
-    /// The turns that wait for a submission. Each one is owned by its timer.
+    /// The turns that are waiting for a submission. Each entry is kept alive by its expiry timer.
     open: WeakMap<[u8; 32], Mutex<Option<Arc<Turn>>>>,
 }
 
 impl Turns {
-    /// Takes over the turn of an extrinsic's signer. The turn then has no time limit.
+    /// Takes over the open turn of the account that signed `extrinsic`. The turn no longer expires, and lasts until it
+    /// is dropped.
     pub(super) fn claim(&self, extrinsic: &[u8]) -> Option<Arc<Turn>> {
         // The two low bits give the size of the length prefix.
         let body = extrinsic.get(1 << (extrinsic.first()? & 3)..)?;
@@ -85,12 +87,12 @@ impl Turns {
 }
 
 impl Backend {
-    /// `system_accountNextIndex`.
+    /// Handles `system_accountNextIndex` and `account_nextIndex`.
     pub(super) async fn next_index(&self, origin: &Origin, caller: Caller, params: Vec<Value>) -> RpcResult<Json> {
         let account =
             params.first().and_then(Value::as_str).and_then(|text| AccountId::parse_any("account", text).ok());
         let ask = self.read_pool(origin, "system_accountNextIndex", params);
-        // The node has the error for an invalid account.
+        // Let the subtensor node return the error for an invalid account.
         let Some((AccountId(account), _)) = account else { return ask.await };
         let open = self.turns.open.get(account);
         if open.lock().as_ref().is_some_and(|turn| turn.caller.connection == caller.connection) {

@@ -1,20 +1,21 @@
-//! How much of the endpoint each client has used in the last minutes. `kubectl mycelium status` shows it without Prometheus.
+//! Tracks each client's recent call rate to the endpoint, so that `kubectl mycelium status` can show it without
+//! Prometheus.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use tokio::time::Instant;
 
-/// Time constant of the moving average. It covers the pauses of a program that reads in bursts.
+/// Time constant of the moving average, long enough to span the pauses of a client that reads in bursts.
 const WINDOW_S: f64 = 300.0;
 
-/// A client with fewer calls a second is forgotten. One call falls below this after six minutes.
+/// Clients below this many calls per second are forgotten. A single call decays to this rate in six minutes.
 const RATE_MIN: f64 = 0.001;
 
-/// Each client is a series in the metrics.
+/// Maximum number of tracked clients, because each client adds a time series to the metrics.
 const CLIENTS_MAX: usize = 256;
 
-/// The rate of each address at its last call.
+/// The call rate of each address as of its last call, and the time of that call.
 #[derive(Default)]
 pub(crate) struct ClientRates(BTreeMap<IpAddr, (f64, Instant)>);
 
@@ -30,7 +31,7 @@ impl ClientRates {
         }
     }
 
-    /// Calls a second.
+    /// Returns each client's current rate in calls per second.
     pub(super) fn current(&self) -> Vec<(IpAddr, f64)> {
         self.0.iter().map(|(address, last)| (*address, decayed(*last))).filter(|(_, rate)| *rate >= RATE_MIN).collect()
     }

@@ -1,5 +1,8 @@
-//! The WebSocket frames that jsonrpsee sends. It cannot close a connection with a code and a reason, and answers a message beyond
-//! its limits with an error that no middleware sees. So the gateway reads its frames, and replaces one by a close frame.
+//! Inspects the WebSocket frames that jsonrpsee sends.
+//!
+//! jsonrpsee cannot close a connection with a code and a reason, and when a message exceeds its limits, it replies with
+//! an error that bypasses all middleware. The gateway therefore reads the outgoing frames, and replaces a frame with a
+//! close frame where necessary.
 
 use std::io;
 
@@ -14,10 +17,11 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use super::{BATCH_CALLS_MAX, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX, SUBSCRIPTIONS_MAX};
 use crate::origin::{Close, TOO_BIG, TRY_AGAIN_LATER};
 
-/// The payload of a control frame has at most 125 bytes, and the code takes two.
+/// Maximum length of a close reason. A control frame holds at most 125 bytes, and the close code takes two.
 const REASON_BYTES_MAX: usize = 123;
 
-/// jsonrpsee's errors, each with the limit that it names, and the close code. A node has the same errors with its own limits.
+/// jsonrpsee's limit errors, as error code, the limit that the error quotes, and WebSocket close code. The limit is
+/// compared too, because a subtensor node returns the same errors for its own limits.
 const LIMITS: [(i32, u32, u16); 5] = [
     (OVERSIZED_REQUEST_CODE, REQUEST_BYTES_MAX, TOO_BIG),
     (OVERSIZED_RESPONSE_CODE, RESPONSE_BYTES_MAX, TOO_BIG),
@@ -26,7 +30,7 @@ const LIMITS: [(i32, u32, u16); 5] = [
     (TOO_MANY_SUBSCRIPTIONS_CODE, SUBSCRIPTIONS_MAX, TRY_AGAIN_LATER),
 ];
 
-/// Reads the header of a frame into the buffer, and returns the length of the payload. Frames of a server have no mask.
+/// Reads a frame header into `buffer` and returns the payload length. Frames from a server are never masked.
 pub(super) async fn read_header(from: &mut (impl AsyncRead + Unpin), buffer: &mut Vec<u8>) -> io::Result<u64> {
     let start = from.read_u16().await?.to_be_bytes();
     buffer.extend(start);
@@ -37,7 +41,7 @@ pub(super) async fn read_header(from: &mut (impl AsyncRead + Unpin), buffer: &mu
     }
 }
 
-/// The reason to close the connection, if this payload is the error of one of the gateway's limits.
+/// Returns the close code and reason if `payload` is an error about one of the gateway's own limits.
 pub(super) fn exceeded_limit(payload: &[u8]) -> Option<Close> {
     #[derive(Deserialize)]
     struct Failure {

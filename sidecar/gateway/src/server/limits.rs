@@ -1,4 +1,4 @@
-//! Middleware that applies the limits of a client's address to its calls.
+//! Middleware that applies the per-address limits to each call.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -11,7 +11,8 @@ use super::socket::Socket;
 use crate::error;
 use crate::metrics::Metrics;
 
-/// A call counts once more for each such part of its parameters, so that the limit of calls also limits their memory.
+/// A call counts as one extra call for every this many bytes of parameters, so that the limit on open calls also bounds
+/// their memory.
 const BYTES_PER_CALL: usize = 16 << 10;
 
 #[derive(Clone)]
@@ -54,7 +55,7 @@ impl RpcServiceT for Limits {
         self.metrics.requests.inc();
         let this = self.clone();
         let (id, weight) = (request.id.clone(), weight(request.params.as_deref()));
-        // jsonrpsee starts a subscription when `call` is called, and not when its future is polled.
+        // Defer `call` until admission: jsonrpsee starts a subscription at once, not when the future is polled.
         async move { this.admit(id, weight, async { this.service.call(request).await }).await }
     }
 

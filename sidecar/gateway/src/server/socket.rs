@@ -1,7 +1,8 @@
-//! The socket of a client, and the limits that all sockets of its address share.
+//! A client's socket, and the limits that all sockets from the same address share.
 //!
-//! jsonrpsee reads each request at once, and keeps its response until the client takes it. A client that never reads
-//! would fill the memory. So the gateway relays the bytes between the socket and jsonrpsee, and counts them.
+//! jsonrpsee reads every request immediately and buffers the response until the client reads it, so a client that never
+//! reads could exhaust the gateway's memory. The gateway therefore relays the bytes between the socket and jsonrpsee,
+//! and counts them.
 
 use std::io;
 use std::net::IpAddr;
@@ -18,30 +19,30 @@ use super::frames;
 use super::tls::Stream;
 use crate::origin::{Close, Hangup, Origin, TRY_AGAIN_LATER};
 
-/// Maximum number of open calls of an address. Asynchronous SDKs send one for each of 256 neurons at once.
+/// Maximum number of open calls per address. Asynchronous SDKs send a call for each of 256 neurons at once.
 const CALLS_MAX: usize = 1024;
 
-/// Number of batches of an address that run at the same time. Each one collects its whole response in memory.
+/// Maximum number of concurrent JSON-RPC batches per address. Each batch collects its whole response in memory.
 const BATCHES_MAX: usize = 4;
 
-/// Maximum size of the responses that an address has not read yet.
+/// Maximum size of the unread responses per address.
 const UNREAD_BYTES_MAX: usize = 64 << 20;
 
 /// Time in which a client must read the next part of a response.
 const WRITE_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Number of sockets of an address from which abandoned ones are closed. A pod needs fewer.
+/// Abandoned sockets are closed only if their address has more sockets than this. A pod normally needs fewer.
 const SOCKETS_USUAL: usize = 16;
 
-/// Time in which a client ends its connection after a close frame. Ending it first could destroy the frame.
+/// How long to wait for the client to disconnect after a close frame. Disconnecting first could discard the frame.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Start of the response after which a connection has frames.
+/// Start of the HTTP response that upgrades a connection to a WebSocket.
 const SWITCHING_PROTOCOLS: &[u8] = b"HTTP/1.1 101";
 
 pub(super) const BUFFER_BYTES: usize = 16 << 10;
 
-/// What the sockets of one address share.
+/// The limits that all sockets from one address share.
 pub(super) struct Client {
     pub(super) calls: Semaphore,
     pub(super) batches: Semaphore,
@@ -58,13 +59,13 @@ pub(super) struct Socket {
     address: IpAddr,
     pub(super) client: Arc<Client>,
     pub(super) hangup: Arc<Hangup>,
-    /// Whether this is a WebSocket that is closed instead of getting an error of the gateway.
+    /// Whether this socket is a WebSocket that the gateway closes instead of sending its own errors.
     pub(super) hangs_up: AtomicBool,
     follows_finality: Arc<AtomicBool>,
-    /// Number of requests, and of responses that have not started a subscription.
+    /// Number of requests, and number of responses that did not start a subscription.
     pub(super) requests: AtomicUsize,
     pub(super) responses: AtomicUsize,
-    /// This socket's part of the client's unread bytes.
+    /// This socket's share of the client's unread bytes.
     unread: AtomicUsize,
     pub(super) overflow: CancellationToken,
 }
@@ -89,10 +90,10 @@ impl Socket {
         Origin { address: self.address, hangup, follows_finality: self.follows_finality.clone() }
     }
 
-    /// Waits until the client has probably forgotten this socket.
+    /// Waits until the client appears to have abandoned this socket.
     ///
-    /// The blocking SDK opens a connection for each call that it sends again, and never closes it. Behind a short rate limit, a
-    /// program would reach the limit of connections within days.
+    /// The synchronous SDK opens a new connection for every call that it retries, and never closes it. Under a tight
+    /// rate limit, a validator or miner would reach the connection limit within days.
     pub(super) async fn abandoned(&self, after: Duration) {
         while self.requests.load(Relaxed) <= 1 {
             let was_answered = self.responses.load(Relaxed) == 1;
@@ -104,9 +105,9 @@ impl Socket {
         std::future::pending::<()>().await;
     }
 
-    /// Counts a response. Returns false and closes the socket if the client is too far behind.
+    /// Counts a response as unread. Closes the socket and returns `false` if the client has too much unread data.
     pub(super) fn reserve(&self, bytes: usize) -> bool {
-        // A socket that has read its responses is not closed for the other sockets of its address.
+        // A socket that keeps up with its responses is not closed because of other sockets from the same address.
         if self.client.unread.load(Relaxed) > UNREAD_BYTES_MAX && self.unread.load(Relaxed) > BUFFER_BYTES {
             self.overflow.cancel();
             return false;
@@ -116,14 +117,15 @@ impl Socket {
         true
     }
 
-    /// Notifications and headers are written without a reservation, so `bytes` can be more than is reserved.
+    /// Stops counting `bytes` as unread. This may be more than was reserved, because notifications and headers are
+    /// written without a reservation.
     fn release(&self, bytes: usize) {
         let before = self.unread.update(Relaxed, Relaxed, |unread| unread.saturating_sub(bytes));
         self.client.unread.fetch_sub(before.min(bytes), Relaxed);
     }
 
-    /// Copies bytes in both directions until the connection ends. Returns the reason if the gateway has closed a WebSocket. Fails
-    /// with `TimedOut` if the client does not read.
+    /// Copies bytes in both directions until the connection ends. Returns the close reason if the gateway closed a
+    /// WebSocket. Fails with `TimedOut` if the client stops reading.
     pub(super) async fn relay(&self, client: Stream, server: DuplexStream) -> io::Result<Option<Close>> {
         let (mut from_client, to_client) = tokio::io::split(client);
         let (from_server, mut to_server) = tokio::io::split(server);
@@ -131,10 +133,10 @@ impl Socket {
         let requests = async {
             let mut buffer = Vec::with_capacity(BUFFER_BYTES);
             while from_client.read_buf(&mut buffer).await? > 0 {
-                // Backpressure: no request is passed on while a response is stuck.
+                // Backpressure: do not forward requests while a response is blocked.
                 drop(to_client.lock().await);
                 if self.hangup.get().is_none() {
-                    // If the server has stopped reading, its last response must still arrive.
+                    // Ignore write errors: even if the server has stopped reading, its last response must be delivered.
                     let _ = to_server.write_all(&buffer).await;
                 }
                 buffer.clear();
@@ -147,7 +149,7 @@ impl Socket {
             () = self.overflow.cancelled() => Err(io::ErrorKind::TimedOut.into()),
         };
         let close = self.hangup.get();
-        // This ends the reads of subscriptions.
+        // Cancel any reads that this socket's subscriptions are still waiting for.
         self.hangup.close(TRY_AGAIN_LATER, "the client has left");
         match ended {
             Err(error) if close.is_none() || error.kind() == io::ErrorKind::TimedOut => Err(error),
@@ -214,7 +216,7 @@ impl Socket {
 
 type FromServer = BufReader<ReadHalf<DuplexStream>>;
 
-/// Appends the next part of a payload, of which `left` bytes are unread.
+/// Appends the next chunk of a payload to `buffer`, and subtracts its length from the `left` unread bytes.
 async fn read_part(from: &mut FromServer, buffer: &mut Vec<u8>, left: &mut u64) -> io::Result<()> {
     let (start, length) = (buffer.len(), usize::try_from(*left).unwrap_or(usize::MAX).min(BUFFER_BYTES));
     buffer.resize(start + length, 0);

@@ -1,5 +1,7 @@
-//! TLS for clients that know the gateway's key, on the same port as plain text. So Services, network policies and the addresses of
-//! running pods stay the same.
+//! TLS for clients that know the gateway's key.
+//!
+//! TLS and plain text share one port, so enabling TLS does not change Services, network policies or the address that
+//! running pods use.
 
 use std::io;
 use std::sync::Arc;
@@ -17,7 +19,7 @@ use tokio_util::either::Either;
 /// First byte of a TLS handshake. No HTTP request starts with it.
 const HANDSHAKE: u8 = 0x16;
 
-/// The gateway's key. It can arrive and change while the gateway runs, and connections that are open stay.
+/// The gateway's TLS key. It can be set or replaced while the gateway runs, without affecting open connections.
 pub type Key = watch::Receiver<Arc<Option<Identity>>>;
 
 pub(super) type Stream = Either<TcpStream, TlsStream<TcpStream>>;
@@ -36,7 +38,8 @@ pub(super) fn acceptor(key: Key) -> TlsAcceptor {
     TlsAcceptor::from(Arc::new(config))
 }
 
-/// Waits for the client's first byte, and for its handshake if it starts one.
+/// Performs a TLS handshake if TLS is enabled and the client's first byte starts one. Otherwise returns the plain
+/// socket.
 pub(super) async fn accept(acceptor: Option<&TlsAcceptor>, socket: TcpStream) -> io::Result<Stream> {
     let Some(acceptor) = acceptor else { return Ok(Either::Left(socket)) };
     let mut first = [0];

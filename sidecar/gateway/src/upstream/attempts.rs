@@ -1,4 +1,4 @@
-//! Whether a call is sent again after a failure, and when. The code is pure.
+//! Decides whether and when a failed call is retried. This module does no I/O.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -10,33 +10,37 @@ use tokio::time::Instant;
 use super::{CallError, QUEUE_TIMEOUT};
 use crate::origin::Origin;
 
-/// Maximum number of sends that a rate limit refuses, for a call with a time limit.
+/// Maximum number of attempts that a rate limit may refuse, for a call with a deadline.
 const REFUSED_SENDS_MAX: u32 = 5;
 
-/// Maximum number of sends of a call that is too expensive, with a time limit and without one. Its budget may refill, but
-/// some calls are never accepted. Twenty sends take a quarter of an hour, which is three times as long as the SDKs wait.
+/// Maximum number of attempts for a call that is refused as too expensive, with and without a deadline. The endpoint's
+/// allowance may refill, but some calls are never accepted. Twenty attempts take 15 minutes, three times as long as the
+/// SDKs wait.
 const EXPENSIVE_SENDS_MAX: u32 = 4;
 const EXPENSIVE_SENDS_MAX_WITHOUT_LIMIT: u32 = 20;
 
-/// Longest pause after such a refusal, unless the endpoint names a longer one.
+/// Maximum backoff after a call is refused as too expensive, unless the endpoint asks for a longer pause.
 const EXPENSIVE_PAUSE_MAX: Duration = Duration::from_mins(1);
 
-/// Maximum number of connections that break during a read, and of sends without an answer. The read itself can be the cause.
+/// Maximum number of lost connections, and of timeouts, for one read. They are limited because the read itself may be
+/// the cause.
 const LOSSES_MAX: u32 = 3;
 
-/// The same for connections that the endpoint closes with code 1008. A full window does that several times in a row.
+/// Maximum number of times that the endpoint may close the connection with code 1008 during one read. An exhausted
+/// rate-limit window causes several such closes in a row.
 const CLOSES_MAX: u32 = 10;
 
-/// The part of its wait in which a sidecar's read overtakes other reads. A sidecar gives up after 45 s, and leaves a gateway from
-/// which it gets no metagraph for 15 minutes. The wait before still tells it that the budget is short, so it reads less often.
+/// The period of its wait during which a sidecar's read overtakes other reads. A sidecar abandons a read after 45 s,
+/// and leaves the gateway after 15 minutes without a metagraph. The initial wait still signals to the sidecar that the
+/// budget is short, so that it reads less often.
 const OVERDUE: Range<Duration> = Duration::from_secs(25)..Duration::from_secs(45);
 
-/// The failures of one call.
+/// The retry state of one call.
 #[derive(Default)]
 pub(crate) struct Attempts {
-    /// End of the wait for the budget, for a caller that gets errors.
+    /// When the call stops waiting for the budget. Set only for callers that receive errors.
     pub(super) deadline: Option<Instant>,
-    /// The time in which the call overtakes other reads.
+    /// The period during which the call overtakes other reads.
     pub(super) overdue: Option<Range<Instant>>,
     refusals: u32,
     expensive: u32,
@@ -51,12 +55,13 @@ impl Attempts {
         Self { deadline: origin.gets_errors().then_some(now + QUEUE_TIMEOUT), overdue, ..Self::default() }
     }
 
-    /// Whether the call has failed so often that it may be the cause. It then must not delay other calls.
+    /// Returns whether the call has failed so often that it may itself be the cause. Such a call must not delay other
+    /// calls.
     pub(crate) fn is_suspect(&self) -> bool {
         self.refusals + self.expensive + self.closes + self.losses + self.timeouts >= 2
     }
 
-    /// Counts a failure. Returns the pause before the next send, or `None` if there is no further one.
+    /// Records a failure. Returns the delay before the next attempt, or `None` if the call must not be retried.
     pub(crate) fn pause_after(&mut self, error: &CallError, now: Instant) -> Option<Duration> {
         let has_limit = self.deadline.is_some();
         let (count, max) = match error {
@@ -72,7 +77,7 @@ impl Attempts {
         if *count >= max {
             return None;
         }
-        // Other refusals have paused the whole budget.
+        // Only a call that is too expensive needs its own delay. Other refusals have already paused the whole budget.
         let mut pause = Duration::ZERO;
         if let CallError::TooExpensive(_, asked) = error {
             let backoff = (PAUSE_MIN * 2_u32.pow(*count - 1)).min(EXPENSIVE_PAUSE_MAX);
@@ -89,7 +94,7 @@ mod tests {
     use super::*;
     use crate::error;
 
-    /// Number of sends of a call that always has this failure, up to 100.
+    /// Returns how many times a call is sent if it always fails with `error`, up to 100.
     fn sends(error: &CallError, gets_errors: bool) -> usize {
         let origin = Origin { hangup: (!gets_errors).then(Arc::default), ..Origin::with_errors([10, 0, 0, 1].into()) };
         let now = Instant::now();

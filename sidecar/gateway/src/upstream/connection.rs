@@ -1,4 +1,4 @@
-//! A connection to an endpoint. It reports each answer to the budget, and removes the API key from all errors.
+//! A connection to an endpoint. It reports every answer to the budget, and redacts the API key from all errors.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -24,19 +24,21 @@ use tracing::{info, warn};
 use crate::metrics::Metrics;
 use crate::{Config, Json, error};
 
-/// A larger message closes the connection, so this is well above the 15 MiB that nodes send by default.
+/// Maximum size of a message from the endpoint. A larger message closes the connection, so this is well above the
+/// default limit of subtensor nodes, 15 MiB.
 const MESSAGE_BYTES_MAX: u32 = 64 << 20;
 
-/// One slow call can be the client's fault. This many timeouts in a row are the endpoint's.
+/// Number of consecutive timeouts after which the endpoint is blamed. A single slow call may be the client's fault.
 const TIMEOUTS_MAX: u32 = 3;
 
-/// An answer is still used if it takes this many times the time limit of a call.
+/// A late answer is still used if it arrives within this multiple of the call timeout.
 const LATE_FACTOR: u32 = 4;
 
-/// An endpoint that calls this many different methods too expensive, and accepts nothing in between, refuses all calls.
+/// An endpoint that rejects this many different methods as too expensive, without accepting a call in between, is
+/// treated as refusing all calls.
 const EXPENSIVE_METHODS_MAX: usize = 3;
 
-/// Length to which the reason of a failure is cut, because it can quote whatever the endpoint has sent.
+/// Maximum length of a failure reason. Reasons are truncated because they can quote anything that the endpoint sent.
 const REASON_CHARS_MAX: usize = 200;
 
 pub(crate) type Subscription = jsonrpsee::core::client::Subscription<Box<RawValue>>;
@@ -46,15 +48,15 @@ pub(crate) enum CallError {
     /// The call was not executed: a rate limit refused it, or it never left the gateway.
     #[error("{}", .0.message())]
     NotExecuted(ErrorObjectOwned),
-    /// The endpoint refused only this call, and may have named a pause.
+    /// The endpoint refused only this call, possibly with a delay before the next attempt.
     #[error("{}", .0.message())]
     TooExpensive(ErrorObjectOwned, Option<Duration>),
-    /// The node's own answer.
+    /// An error from the subtensor node itself.
     #[error("{}", .0.message())]
     Node(ErrorObjectOwned),
     #[error("the endpoint did not answer in time")]
     Timeout,
-    /// The rate limit has closed the connection. The node may have executed the call.
+    /// The rate limit closed the connection. The subtensor node may have executed the call.
     #[error("{0}")]
     Closed(String),
     #[error("{0}")]
@@ -62,7 +64,7 @@ pub(crate) enum CallError {
 }
 
 impl CallError {
-    /// The text for a log. The API key is already removed.
+    /// Returns the message to log. The API key has already been redacted.
     pub(crate) fn reason(&self) -> String {
         printable(&self.to_string())
     }
@@ -78,18 +80,18 @@ impl From<CallError> for ErrorObjectOwned {
     }
 }
 
-/// An endpoint with its budget, which outlives connections.
+/// An endpoint and its budget. The budget is kept across connections.
 pub(crate) struct Provider {
     pub(crate) endpoint: Endpoint,
     pub(crate) call_timeout: Duration,
     pub(crate) limiter: Arc<RequestLimiter>,
     pub(crate) metrics: Arc<Metrics>,
-    /// What the log last said about throttling.
+    /// Whether the last log line about throttling said that it had started.
     is_throttled: AtomicBool,
 }
 
 impl Provider {
-    /// The endpoints of the settings, in their order.
+    /// Creates a provider for each configured endpoint, in order of preference.
     pub(crate) fn all(config: &Config, limiters: &RequestLimiters, metrics: &Arc<Metrics>) -> Vec<Arc<Self>> {
         let provider = |endpoint: &Endpoint| {
             let limiter = limiters.of(endpoint);
@@ -105,7 +107,7 @@ impl Provider {
         config.endpoints.iter().map(provider).collect()
     }
 
-    /// Waits for the budget, ahead of all calls of clients.
+    /// Waits until the budget allows one call, ahead of all queued client calls.
     pub(crate) async fn pace(&self) {
         let at = self.limiter.budget().spend(Instant::now());
         sleep_until(at).await;
@@ -122,7 +124,8 @@ impl Provider {
         }
     }
 
-    /// A text from the endpoint, in a form that logs and clients may see.
+    /// Makes text from the endpoint safe for logs and clients: redacts the API key, removes control characters and
+    /// truncates it.
     pub(crate) fn reason(&self, text: impl Display) -> String {
         printable(&self.endpoint.redact(&text.to_string()))
     }
@@ -136,9 +139,9 @@ pub(crate) struct Connection {
     pub(crate) provider: Arc<Provider>,
     client: WsClient,
     timeouts_in_a_row: AtomicU32,
-    /// Whether the budget knows that the rate limit has closed this connection.
+    /// Whether the budget has already recorded that the rate limit closed this connection.
     is_close_counted: AtomicBool,
-    /// The methods that were too expensive since the last accepted call.
+    /// The methods that were rejected as too expensive since the last accepted call.
     expensive: Mutex<BTreeSet<&'static str>>,
 }
 
@@ -172,7 +175,7 @@ impl Connection {
         self.client.is_connected()
     }
 
-    /// Waits for the end of the connection, and returns the reason.
+    /// Waits until the connection closes, and returns the reason.
     pub(crate) async fn closed(&self) -> String {
         self.lost(self.client.on_disconnect().await).to_string()
     }
@@ -192,19 +195,20 @@ impl Connection {
         }
     }
 
-    /// Whether the connection is open, but of no use for calls.
+    /// Returns whether the connection is unusable even though it is open, because calls keep timing out or being
+    /// refused.
     pub(crate) fn is_impaired(&self) -> bool {
         self.timeouts_in_a_row.load(Ordering::Relaxed) >= TIMEOUTS_MAX
             || self.expensive.lock().len() >= EXPENSIVE_METHODS_MAX
             || self.provider.limiter.budget().is_blocked(Instant::now())
     }
 
-    /// Sends a call at once. The caller has waited for the budget.
+    /// Sends a call immediately. The caller must already have waited for the budget.
     pub(crate) async fn call(&self, method: &'static str, params: &[Value]) -> Result<Json, CallError> {
         self.in_time(self.call_until_late(method, params)).await
     }
 
-    /// Applies the time limit of a call.
+    /// Applies the call timeout to `call`, and counts the timeout if it expires.
     pub(crate) async fn in_time<T>(&self, call: impl Future<Output = Result<T, CallError>>) -> Result<T, CallError> {
         timeout(self.provider.call_timeout, call).await.unwrap_or_else(|_| {
             self.timeouts_in_a_row.fetch_add(1, Ordering::Relaxed);
@@ -218,7 +222,7 @@ impl Connection {
         self.classify(method, self.client.request::<Box<RawValue>, _>(method, params).await).map(Json::from)
     }
 
-    /// Like [`Self::call`]. Dropping the subscription sends `unsubscribe`.
+    /// Starts a subscription, like [`Self::call`]. Dropping the subscription sends `unsubscribe`.
     pub(crate) async fn subscribe(
         &self,
         method: &'static str,

@@ -1,13 +1,14 @@
-//! The order in which calls get the endpoint's budget. The code is pure.
+//! Decides the order in which calls may use the endpoint's budget. This module does no I/O.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
-/// After this many urgent calls in a row, one read follows. Otherwise a client could stop all reads with urgent calls.
+/// After this many consecutive urgent calls, one read is served. Otherwise a client could starve all reads with urgent
+/// calls.
 const URGENT_IN_A_ROW_MAX: u32 = 8;
 
-/// Maximum number of calls of one address in a lane.
+/// Maximum number of calls per address in each lane.
 const WAITING_MAX: usize = 1024;
 
 #[derive(Debug, Clone, Copy)]
@@ -18,22 +19,23 @@ pub(crate) enum Lane {
 }
 
 pub(super) trait Call {
-    /// False while the call is being sent, has a pause, or has no client.
+    /// Returns whether the call is waiting for its turn. It is not while it is in flight, paused or without a client.
     fn is_waiting(&self) -> bool;
 
-    /// Whether the call waits, and its client is about to give up. Every second read can be such a call, out of turn.
+    /// Returns whether the call is waiting and its client is about to give up. Such calls may skip the queue, but only
+    /// for every second read that is served.
     fn is_overdue(&self) -> bool;
 }
 
-/// Two lanes, in each of which the client addresses take turns. A call keeps its place until its owner drops it, also while it
-/// does not wait.
+/// A queue with two lanes, each of which serves the client addresses round-robin. A call keeps its place until its
+/// owner drops it, even while it is not waiting.
 pub(super) struct Queue<T> {
     lanes: [VecDeque<Line<T>>; 2],
     urgent_in_a_row: u32,
     last_read_was_overdue: bool,
 }
 
-/// The calls of an address.
+/// The queued calls from one address.
 struct Line<T> {
     address: IpAddr,
     calls: VecDeque<Weak<T>>,
@@ -48,12 +50,13 @@ impl<T: Call> Queue<T> {
         Self { lanes: Default::default(), urgent_in_a_row: 0, last_read_was_overdue: false }
     }
 
-    /// Number of calls that wait.
+    /// Returns the number of waiting calls.
     pub(super) fn len(&self) -> usize {
         self.lanes.iter().flatten().flat_map(|line| &line.calls).filter_map(waiting).count()
     }
 
-    /// Adds a call after the other ones of its address. Returns false if the address has too many.
+    /// Adds a call behind the other calls from its address. A call that is already queued stays where it is if
+    /// `keeps_place` is set. Returns `false` if the address has too many calls.
     pub(super) fn push(&mut self, lane: Lane, address: IpAddr, call: &Arc<T>, keeps_place: bool) -> bool {
         let lane = &mut self.lanes[lane as usize];
         let index = lane.iter().position(|line| line.address == address).unwrap_or_else(|| {
@@ -77,12 +80,13 @@ impl<T: Call> Queue<T> {
         has_room
     }
 
-    /// The lane of the next call.
+    /// Returns the lane of the next call.
     pub(super) fn next_lane(&self) -> Option<Lane> {
         self.find().map(|(lane, ..)| lane)
     }
 
-    /// The next call. Its address goes to the end of the lane.
+    /// Returns the next call and moves its address to the back of the lane, unless the call is overdue and skips the
+    /// queue.
     pub(super) fn next(&mut self) -> Option<Arc<T>> {
         for lane in &mut self.lanes {
             lane.retain_mut(|line| {
@@ -131,7 +135,7 @@ mod tests {
 
     use super::*;
 
-    /// A call of the address with this letter. It is urgent if the letter is in upper case, and overdue if it is `z`.
+    /// A test call whose letter identifies its address. An upper-case letter is urgent, and `z` is overdue.
     struct Letter(u8, AtomicBool);
 
     impl Call for Letter {
@@ -163,7 +167,7 @@ mod tests {
         queue.next().inspect(|call| call.1.store(false, Relaxed))
     }
 
-    /// The order in which calls leave.
+    /// Returns the order in which the calls are served.
     fn order(letters: &str) -> String {
         let (mut queue, _calls) = queue_of(letters);
         std::iter::from_fn(|| serve(&mut queue)).map(|call| char::from(call.0)).collect()

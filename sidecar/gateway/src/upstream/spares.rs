@@ -1,6 +1,7 @@
-//! Connections to the endpoints that are not in use, for the submissions that the one in use does not take.
+//! Connections to the other endpoints, for submissions that the current endpoint does not accept.
 //!
-//! Reads stay where they are: a read-only endpoint often has a much higher limit than the next one.
+//! Reads stay on the current endpoint, because a read-only endpoint often has a much higher rate limit than the next
+//! endpoint.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{Connection, Provider};
 
-/// Time limit for the handshake and the wait for the budget. A sidecar waits 45 s for the answer to its submission.
+/// Timeout for the handshake and the wait for the budget. A sidecar waits 45 s for the answer to a submission.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// All endpoints, in order of preference.
@@ -20,7 +21,7 @@ pub(crate) struct Spares(Vec<Spare>);
 
 pub(crate) struct Spare {
     provider: Arc<Provider>,
-    /// It is opened for the first submission, and stays open for the next ones.
+    /// Opened for the first submission and reused for later submissions.
     connection: Mutex<Option<Arc<Connection>>>,
 }
 
@@ -40,7 +41,8 @@ impl Spares {
 }
 
 impl Spare {
-    /// A connection to this chain on which one call may be sent now.
+    /// Waits until one call may be sent, and returns the connection. Returns `None` if the endpoint is blocked,
+    /// unreachable, too slow or on another chain.
     pub(crate) async fn ready(&self, genesis: BlockHash) -> Option<Arc<Connection>> {
         if self.provider.limiter.budget().is_blocked(Instant::now()) {
             return None;
@@ -56,7 +58,7 @@ impl Spare {
         timeout(READY_TIMEOUT, ready).await.ok()?
     }
 
-    /// The probes of the failover log the reason of a failure.
+    /// Connects and verifies the genesis hash. Failures are not logged here, because the failover probes log them.
     async fn open(&self, genesis: BlockHash) -> Option<Arc<Connection>> {
         let connection = Connection::open(self.provider.clone()).await.ok()?;
         self.provider.pace().await;

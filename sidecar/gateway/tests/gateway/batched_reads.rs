@@ -1,4 +1,5 @@
-//! Storage reads that wait for the budget share calls, and get the values and errors that they would get alone.
+//! Tests that storage reads are batched while they wait for the budget, and return the same values and errors as
+//! unbatched reads.
 
 use futures::future::join_all;
 use serde_json::{Value, json};
@@ -11,7 +12,7 @@ const NETWORKS_ADDED: &str = "0x658faa385070e074c85bf6b568cf05550e30450fc4d507a8
 
 type Call = (&'static str, Value);
 
-/// A chain at block 3, and a gateway without a limit.
+/// Starts a chain at block 3, and a gateway without a rate limit.
 async fn start() -> (Chain, Server) {
     let chain = Chain::start().await;
     chain.blocks(3).await;
@@ -19,7 +20,7 @@ async fn start() -> (Chain, Server) {
     (chain, gateway)
 }
 
-/// Makes the endpoint demand a pause, in which the next reads wait.
+/// Makes the endpoint demand a pause, during which the next reads are queued.
 async fn pause(chain: &Chain, gateway: Server) {
     let before = gateway.metric(&["upstream_refusals"]).await;
     chain.fault(json!({"kind": "rate_limit", "per_second": 0, "retry_after": 3, "times": 1})).await;
@@ -28,7 +29,8 @@ async fn pause(chain: &Chain, gateway: Server) {
     until("the pause", async || gateway.metric(&["upstream_refusals"]).await > before).await;
 }
 
-/// Makes each call from an address of its own while the budget is short, and compares the answers with those of the node.
+/// Makes each call from a separate address while the budget is short, and compares the answers with the subtensor
+/// node's.
 async fn compare(chain: &Chain, gateway: Server, calls: &[Call], fault: Option<Value>) {
     let clients: Vec<Client> = join_all((1..).zip(calls).map(|(host, _)| gateway.client_at(host))).await;
     pause(chain, gateway).await;
@@ -119,7 +121,7 @@ async fn a_budget_for_storage_work_gets_smaller_calls() {
     let gateway = chain.gateway_with(|config| config.rate = Some(1.0)).await;
     let mut reads = single_reads(7);
     reads.push(("state_getStorage", json!([format!("{TEMPO}0100")])));
-    // Only calls with up to four keys pass. A read that waited for the pause of a larger one would never end.
+    // Only calls with up to four keys succeed. A read that obeyed the pause for a larger batch would never finish.
     let methods = ["state_queryStorageAt"];
     let fault =
         json!({"kind": "storage_limit", "methods": methods, "per_second": 1000, "burst": 4, "retry_after": 600});

@@ -1,4 +1,5 @@
-//! A client that exceeds a limit gets an error over HTTP, or loses its WebSocket, and the other ones continue.
+//! Tests that a client that exceeds a limit receives an HTTP error or loses its WebSocket, without affecting other
+//! clients.
 
 use std::time::Duration;
 

@@ -34,7 +34,7 @@ async fn an_endpoint_that_denies_access_gets_a_long_pause() {
     let (mut socket, _) = listener.accept().await.unwrap();
     socket.write_all(b"HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n").await.unwrap();
     until("the gateway names the status", async || gateway.get("/readyz").await.1.contains("403")).await;
-    // After other failures, the first pause is a quarter of a second.
+    // After any other kind of failure, the gateway would reconnect within a quarter of a second.
     assert!(tokio::time::timeout(Duration::from_secs(2), listener.accept()).await.is_err());
 }
 
@@ -262,7 +262,7 @@ async fn garbage_is_logged_once_and_without_the_api_key() {
     chain.blocks(1).await;
     gateway.wait_for_endpoint(proxy).await;
 
-    // The node repeats the name of an unknown function.
+    // The subtensor node echoes the name of an unknown function in its error.
     let error = gateway.client().await.try_call("state_call", json!([API_KEY, "0x"])).await.unwrap_err();
     assert!(error.message().contains('…'), "{error}");
     let log = std::fs::read_to_string(log).unwrap();

@@ -1,4 +1,4 @@
-//! Ethereum's methods, against a mock node. The development chain has no EVM.
+//! Tests the Ethereum methods against a mock subtensor node, because the development chain has no EVM.
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
@@ -18,7 +18,8 @@ const BLOCKED: [&str; 6] =
     ["eth_newFilter", "eth_subscribe", "eth_sendTransaction", "eth_sign", "debug_traceCall", "author_insertKey"];
 const REVERT: &str = "VM Exception while processing transaction: revert rate limit of the contract";
 
-/// A node at block 0 that answers each method with the number of earlier calls and its parameters.
+/// Starts a mock subtensor node at block 0. It answers each call with the number of earlier calls and the call's
+/// parameters.
 async fn node() -> (String, ServerHandle) {
     let mut module = RpcModule::new(AtomicU32::new(0));
     let hash = || format!("0x{:064}", 0);

@@ -18,7 +18,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
-/// Time limit of every wait, for a busy machine.
+/// Timeout for every wait, long enough for a busy host.
 pub(crate) const DEADLINE: Duration = Duration::from_mins(2);
 
 /// Storage key of `System.Number`.
@@ -60,12 +60,12 @@ impl Server {
         serde_json::from_str(&http(Method::POST, format!("http://{}", self.0), body).await.1).unwrap()
     }
 
-    /// The error that a call gets over HTTP.
+    /// Makes a call over HTTP and returns its error.
     pub(crate) async fn error_over_http(self, method: &str, params: Value) -> Value {
         self.post(&json!({"jsonrpc": "2.0", "id": 1, "method": method, "params": params})).await["error"].take()
     }
 
-    /// The response to a WebSocket handshake, and the socket.
+    /// Sends a WebSocket handshake, and returns the response and the socket.
     pub(crate) async fn handshake(self) -> (String, BufReader<TcpStream>) {
         let request = "GET / HTTP/1.1\r\nHost: gateway\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
                        Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
@@ -75,7 +75,7 @@ impl Server {
         (head, socket)
     }
 
-    /// Sum of the samples whose line contains all parts.
+    /// Returns the sum of the metric samples whose line contains all of `parts`.
     pub(crate) async fn metric(self, parts: &[&str]) -> u64 {
         let (_, text) = self.get("/metrics").await;
         let samples =
@@ -83,7 +83,7 @@ impl Server {
         samples.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
     }
 
-    /// A socket whose source is the loopback address with this last byte.
+    /// Connects from the loopback address whose last byte is `host`.
     pub(crate) async fn socket(self, host: u8) -> TcpStream {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind(([127, 0, 0, host], 0).into()).unwrap();
@@ -109,7 +109,7 @@ impl Server {
     }
 }
 
-/// Settings with a free port and frequent probes.
+/// Returns settings with a free port and frequent probes.
 pub(crate) fn config(urls: &[String]) -> Config {
     let endpoints = urls.iter().map(|url| url.as_str().into()).collect();
     let probe_interval = Duration::from_millis(200);
@@ -134,7 +134,7 @@ impl Client {
         })
     }
 
-    /// The reason why the connection ends before a call has its answer.
+    /// Makes a call that must end with a closed connection, and returns the close reason.
     pub(crate) async fn closed_during(&self, method: &str, params: Value) -> String {
         match self.0.request::<Value, _>(method, params.as_array().unwrap().as_slice()).await {
             Err(Error::RestartNeeded(reason)) => reason.to_string(),
@@ -156,7 +156,7 @@ impl Client {
     }
 }
 
-/// A development chain that makes blocks only on request. They are final after two more.
+/// A development chain that produces blocks only on request. A block is finalised two blocks later.
 pub(crate) struct Chain {
     pub(crate) server: Server,
     admin: String,
@@ -168,7 +168,7 @@ impl Chain {
         Self::with_balance("1000").await
     }
 
-    /// Chains have the same genesis hash if [`signer`] has the same balance.
+    /// Starts a chain on which [`signer`] has this balance. Chains with the same balance have the same genesis hash.
     pub(crate) async fn with_balance(tao: &str) -> Self {
         let genesis = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&genesis, json!({"accounts": [{"account": account(), "balance": tao}]}).to_string()).unwrap();
@@ -195,7 +195,7 @@ impl Chain {
         Self { server, admin, process }
     }
 
-    /// A gateway that is connected to this chain.
+    /// Starts a gateway that is connected to this chain.
     pub(crate) async fn gateway(&self) -> Server {
         self.gateway_with(|_| {}).await
     }
@@ -221,12 +221,12 @@ impl Chain {
         self.admin(Method::PUT, "/faults", fault).await;
     }
 
-    /// Number of executed calls whose method starts with this text.
+    /// Returns the number of executed calls whose method name starts with `method`.
     pub(crate) async fn calls(&self, method: &str) -> u64 {
         self.server.metric(&["rpc_calls_finished", &format!("method=\"{method}")]).await
     }
 
-    /// A signed and immortal `System.remark`. The nonce is below 64.
+    /// Returns a signed, immortal `System.remark` extrinsic. `nonce` must be below 64.
     pub(crate) async fn remark(&self, nonce: u64) -> String {
         let client = self.server.client().await;
         let version = client.call("state_getRuntimeVersion", json!([])).await;
@@ -234,7 +234,7 @@ impl Chain {
         let versions = versions.map(|version| u32::try_from(version).unwrap().to_le_bytes()).concat();
         let genesis = hex::decode(client.call("chain_getBlockHash", json!([0])).await.as_str().unwrap()).unwrap();
 
-        // Pallet, call and an empty text. Then era, nonce, tip and the mode of the metadata hash.
+        // `call` is the pallet, call index and an empty remark. `extra` is the era, nonce, tip and metadata hash mode.
         let (call, extra) = ([0, 0, 0], [0, u8::try_from(nonce << 2).unwrap(), 0, 0]);
         let payload = [&call[..], &extra, &versions, &genesis, &genesis, &[0]].concat();
         let signature = signer().sign_simple(b"substrate", &payload).to_bytes();
@@ -252,7 +252,7 @@ pub(crate) fn account() -> String {
     AccountId(signer().public.to_bytes()).to_string()
 }
 
-/// A text frame whose mask is zero.
+/// Encodes a WebSocket text frame with an all-zero mask.
 pub(crate) fn frame(text: &str) -> Vec<u8> {
     let length = match text.len() {
         short @ 0..126 => vec![0x80 | u8::try_from(short).unwrap()],
@@ -262,7 +262,7 @@ pub(crate) fn frame(text: &str) -> Vec<u8> {
     [&[0x81][..], &length, &[0; 4], text.as_bytes()].concat()
 }
 
-/// Parameters of a read that no other number shares.
+/// Returns the parameters for reading a storage key that is unique to `number`.
 pub(crate) fn distinct_key(number: u32) -> Value {
     json!([format!("0x{number:08x}")])
 }

@@ -1,4 +1,4 @@
-//! The gateway between real sockets: jsonrpsee's client on one side, and the development chain on the other.
+//! Tests the gateway over real sockets, between a jsonrpsee client and the development chain.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "the helpers of tests may fail")]
 

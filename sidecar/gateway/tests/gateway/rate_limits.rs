@@ -1,4 +1,4 @@
-//! The gateway keeps to the limit of an endpoint, and shares it fairly.
+//! Tests that the gateway respects an endpoint's rate limit and shares it fairly.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -89,7 +89,7 @@ async fn close_code_1008_is_a_refusal_and_no_outage() {
     chain.blocks(1).await;
     let gateway = chain.gateway().await;
     let client = gateway.client().await;
-    // The pauses are 1, 2, 4 and 8 seconds, which is longer than an outage may take.
+    // The pauses last 1, 2, 4 and 8 seconds, which in total is longer than clients wait during an outage.
     chain.fault(json!({"kind": "rate_limit", "per_window": 0, "code": 1008, "times": 4})).await;
     let watch = async {
         until("the shortage is reported", async || gateway.metric(&["budget_short"]).await == 1).await;
@@ -114,7 +114,7 @@ async fn a_read_that_is_sent_again_keeps_its_place_and_gets_the_newest_block() {
     let chain = Chain::start().await;
     let gateway = chain.gateway_with(|config| config.rate = Some(1.0)).await;
     let (first, others) = (gateway.client().await, gateway.client().await);
-    // Nothing is sent until the test has queued all reads, and one call a second afterwards.
+    // Nothing is sent until the test has queued all reads. After that, one call is sent per second.
     chain.fault(json!({"kind": "rate_limit", "per_second": 0, "retry_after": 5, "times": 1})).await;
     let queued = async |calls| until("the queue", async || gateway.metric(&["queued_calls"]).await == calls).await;
     let leaving = async {
@@ -190,7 +190,7 @@ async fn a_flood_delays_neither_submissions_nor_other_addresses() {
         until("the flood waits", async || gateway.metric(&["queued_calls"]).await > 400).await;
         greedy.call("account_nextIndex", json!([account()])).await;
         greedy.call("author_submitExtrinsic", json!([remark])).await;
-        // The second read is merged with one at the end of the flood.
+        // The second read is merged with an identical read at the end of the flood.
         for number in [1000, 499] {
             modest.call("state_getStorageHash", distinct_key(number)).await;
         }
@@ -220,7 +220,7 @@ async fn a_sidecar_gets_its_read_before_it_gives_up() {
     }
 }
 
-/// The development chain's refusals name no pause, so the first endpoint is a server that only refuses.
+/// The development chain's refusals do not specify a pause, so the first endpoint is a mock that refuses every call.
 #[tokio::test]
 async fn an_endpoint_gets_no_call_during_the_pause_that_it_names() {
     for code in [-32004, -32005, -32999, -1] {

@@ -1,4 +1,4 @@
-//! Reads have the node's results, and cost few calls.
+//! Tests that reads return the same results as the subtensor node, with few calls to the endpoint.
 
 use futures::future::join_all;
 use reqwest::Method;

@@ -1,4 +1,4 @@
-//! Each submission reaches the node once, and the signers of an account take turns.
+//! Tests that each submission reaches the subtensor node once, and that an account's signers take turns.
 
 use std::time::{Duration, Instant};
 
@@ -57,7 +57,7 @@ async fn an_endpoint_that_takes_no_submissions_keeps_the_reads() {
     assert_eq!(last.server.client().await.call("author_pendingExtrinsics", json!([])).await, json!([first, second]));
     assert_eq!(other_chain.calls("author_").await, 0);
 
-    // The first endpoint may have passed the extrinsic on before its error.
+    // The first endpoint may have forwarded the extrinsic before it returned its error.
     last.blocks(1).await;
     read_only.fault(json!({"kind": "reject", "methods": ["author_"], "code": -32603})).await;
     last.fault(json!({"kind": "pool_error", "code": 1010})).await;

@@ -1,7 +1,8 @@
-//! How much the gateway joins. The code is pure.
+//! Adapts the size of batched reads to what the endpoint accepts. This module does no I/O.
 //!
-//! Public endpoints have a budget for storage work whose size is unknown, and a proxy may lack the method. So each failure
-//! takes one step towards single reads: first the forecast goes, and then half of the keys. Each quiet minute takes a step back.
+//! Public endpoints have an unpublished limit on storage work, and a proxy may not support `state_queryStorageAt`.
+//! Failures therefore shrink the batches step by step: first the forecast is disabled, and then the number of keys is
+//! halved. Each minute without a failure reverses one step.
 
 use std::time::Duration;
 
@@ -11,19 +12,19 @@ use tokio::time::Instant;
 use super::read::KEYS_MAX;
 use crate::upstream::CallError;
 
-/// Time without a failure after which the next larger call is tried. A failure costs one call.
+/// Time without a failure after which the next larger batch is tried. A failed try costs one call.
 const RECOVERY: Duration = Duration::from_mins(1);
 
 pub(super) struct BatchLimit {
-    /// Maximum number of keys in a joined call.
+    /// Maximum number of keys in a batch.
     pub(super) keys: usize,
-    /// Whether keys are added that nobody has asked for yet.
+    /// Whether batches include forecast keys, which no client has requested yet.
     pub(super) has_forecast: bool,
     last_has_failed: bool,
     changed_at: Instant,
 }
 
-/// The size of a joined call.
+/// The size of a batch that was sent.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct BatchSize {
     pub(super) keys: usize,
@@ -47,13 +48,13 @@ impl BatchLimit {
         self.last_has_failed = false;
     }
 
-    /// `None` stands for a result without the values.
+    /// Records a failed batch. `error` is `None` if the call succeeded but its result did not contain the values.
     pub(super) fn record_failure(&mut self, batch_size: BatchSize, error: Option<&CallError>, now: Instant) {
         let keys = match error {
-            // The rate limit counts calls, whatever their size.
+            // The rate limit counts calls regardless of their size, so a smaller batch would not help.
             Some(CallError::NotExecuted(_)) => return,
             Some(CallError::Node(error)) if error.code() == METHOD_NOT_FOUND_CODE => 1,
-            // One bad key or block of a client must not end the joining for all.
+            // Tolerate one failure, so that one client's bad key or block does not stop batching for everyone.
             _ if !self.last_has_failed && !matches!(error, Some(CallError::TooExpensive(..))) => {
                 self.last_has_failed = true;
                 return;

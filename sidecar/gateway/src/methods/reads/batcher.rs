@@ -1,7 +1,7 @@
-//! The reads that wait, and the calls in flight. The code does no IO.
+//! Matches waiting reads with calls to the endpoint. This module does no I/O.
 //!
-//! Each read has its own place in the queue. The read that gets its turn makes a call, and that call serves each read whose
-//! result it contains: equal reads, and while the budget is short, storage reads of the same block.
+//! Each read has its own place in the queue. When a read gets its turn, it makes a call, which also serves every other
+//! read whose result it contains: identical reads and, while the budget is short, storage reads at the same block.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -22,11 +22,11 @@ use crate::upstream::CallError;
 pub(super) struct Call {
     number: u64,
     pub(super) read: Read,
-    /// `None` for the call of a client.
+    /// `None` if this is a client's own call rather than a batch.
     pub(super) batch_size: Option<BatchSize>,
 }
 
-/// The end of a call. After [`CallError::Timeout`], a late answer can follow.
+/// The outcome of a call. A [`CallError::Timeout`] may be followed by a second outcome with the late answer.
 pub(super) struct Outcome {
     pub(super) call: Arc<Call>,
     pub(super) results: Result<Results, CallError>,
@@ -37,7 +37,7 @@ pub(super) struct Outcome {
 pub(super) struct PendingRead {
     pub(super) address: IpAddr,
     pub(super) read: Arc<Read>,
-    /// Whether only an equal call may serve the read, because a larger one has failed.
+    /// Whether only an identical call may serve this read, because an earlier call for it has failed.
     pub(super) is_alone: bool,
     pub(super) outcomes: mpsc::UnboundedSender<Arc<Outcome>>,
 }
@@ -51,9 +51,9 @@ impl PendingRead {
 
 pub(super) enum Enqueued {
     Cached(Json),
-    /// A call in flight will bring the result.
+    /// A call that is already in flight will provide the result.
     Sent,
-    /// The read needs a place in the queue, until it has its turn or another call serves it.
+    /// The read must wait in the queue until it gets its turn or another call serves it.
     Waiting {
         number: u64,
         sent: oneshot::Receiver<()>,
@@ -62,9 +62,9 @@ pub(super) enum Enqueued {
 
 pub(super) struct ReadBatcher {
     by_block: Cache<(Id, Scope)>,
-    /// A cache of its own, so that the state of each new block does not evict the metadata.
+    /// A separate cache, so that the state of each new block does not evict the metadata.
     by_runtime: Cache<(Id, Scope)>,
-    /// In the order of their arrival.
+    /// The waiting reads, in order of arrival.
     waiting: BTreeMap<u64, (PendingRead, oneshot::Sender<()>)>,
     in_flight: BTreeMap<u64, (Arc<Call>, Vec<PendingRead>)>,
     next_number: u64,
@@ -118,7 +118,7 @@ impl ReadBatcher {
         Enqueued::Waiting { number: self.next_number, sent }
     }
 
-    /// The call for a read that has its turn. `None` if another call has just taken the read.
+    /// Builds the call for a read that has got its turn. Returns `None` if another call has just taken on the read.
     pub(super) fn start_call(&mut self, number: u64, best: Option<BlockHash>, is_short: bool) -> Option<Arc<Call>> {
         let (own, _) = self.waiting.remove(&number)?;
         self.waiting.retain(|_, (_, taken)| !taken.is_closed());
@@ -138,8 +138,8 @@ impl ReadBatcher {
         Some(call)
     }
 
-    /// One call with the keys of this read, those of the waiting reads of its block, and those that their clients will read next.
-    /// `None` if there is nothing to add.
+    /// Builds a batch from this read's keys, the keys of other waiting reads at the same block, and the keys forecast
+    /// for their clients. Returns `None` if there is nothing to add.
     fn batch(&mut self, own: &PendingRead, best: Option<BlockHash>) -> Option<(Read, BatchSize)> {
         let scope = own.read.scope_at(best);
         let Scope::Block(block) = scope else { return None };
@@ -160,7 +160,7 @@ impl ReadBatcher {
                 continue;
             }
             keys.extend(new.into_iter().cloned());
-            // A client that reads several keys at once needs no help.
+            // A client that reads several keys at once does not need a forecast.
             if let Some(key) = pending_read.read.single_key().filter(|_| self.limit.has_forecast) {
                 next.push(self.forecast.after(pending_read.address, key));
             }
@@ -178,11 +178,11 @@ impl ReadBatcher {
         (keys.len() > own.read.keys.len()).then(|| (Read::of_keys(&keys, block), batch_size))
     }
 
-    /// Keeps what a call has brought, and returns the reads that it serves.
+    /// Caches a call's results, and returns the reads that the call serves.
     pub(super) fn finish_call(&mut self, outcome: &Outcome) -> Vec<PendingRead> {
         let Outcome { call, results } = outcome;
         if let (Ok(results), Some(cache)) = (results, self.cache(call.read.scope)) {
-            // An empty storage item stays empty, but a block that the node does not know can still arrive.
+            // A `null` storage value is permanent, but a block that the subtensor node does not know may still arrive.
             let is_lasting = |result: &Json| result.get() != "null" || call.read.method.starts_with("state_");
             for (id, result) in results.iter().filter(|(_, result)| is_lasting(result)) {
                 cache.insert((*id, call.read.scope), result.clone());
@@ -195,7 +195,7 @@ impl ReadBatcher {
             (Some(batch_size), _) => self.limit.record_failure(batch_size, results.as_ref().err(), Instant::now()),
         }
         if call.batch_size.is_some() && matches!(results, Err(CallError::Node(_))) {
-            // The bad key may be one of the forecast.
+            // The bad key may have come from the forecast.
             for pending_read in &pending_reads {
                 self.forecast.forget(pending_read.address);
             }

@@ -1,7 +1,8 @@
-//! The storage keys that a client will probably read next. The code is pure.
+//! Predicts the storage keys that a client will read next, so that they can be prefetched. This module does no I/O.
 //!
-//! A program has one open call, and each call waits for a round of all clients. Its weights need about fifteen storage reads in
-//! a row. If the first one also fetches the other keys, these come from the cache. A wrong forecast changes no value.
+//! A validator makes one call at a time, and each call waits until all other clients have had their turn. Setting
+//! weights takes about fifteen consecutive storage reads. If the first read also fetches the other keys, the rest are
+//! answered from the cache. A wrong forecast never changes a result.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
@@ -10,13 +11,13 @@ use std::sync::LazyLock;
 use sp_crypto_hashing::{twox_64, twox_128};
 use tokio::time::Instant;
 
-/// Number of keys that are remembered for an address. The loop of a validator has fewer.
+/// Number of keys that are remembered per address. A validator's main loop reads fewer.
 const KEYS_MAX: usize = 32;
 
 /// Number of addresses that are remembered.
 const ADDRESSES_MAX: usize = 256;
 
-/// Largest value that is fetched without a request, as text. It fits a number for each of 1,024 neurons.
+/// Largest value that is prefetched, measured as text. It is enough for one number for each of 1,024 neurons.
 const VALUE_BYTES_MAX: usize = 20 << 10;
 
 #[derive(Clone, Copy)]
@@ -25,7 +26,8 @@ enum Hasher {
     Twox64Concat,
 }
 
-/// The maps by netuid that the SDKs read for a metagraph and for weights. They cover what a program does for the first time.
+/// The storage maps, keyed by netuid, that the SDKs read to build a metagraph and to set weights. They allow a forecast
+/// for a client that has no history yet.
 const SUBNET_MAPS: [(&str, Hasher); 12] = [
     ("BlocksSinceLastStep", Hasher::Identity),
     ("CommitRevealWeightsEnabled", Hasher::Identity),
@@ -44,12 +46,12 @@ const SUBNET_MAPS: [(&str, Hasher); 12] = [
 static PREFIXES: LazyLock<Vec<(Vec<u8>, Hasher)>> =
     LazyLock::new(|| SUBNET_MAPS.iter().map(|(name, hasher)| (prefix(name), *hasher)).collect());
 
-/// The last keys of each address, newest first, with the time of its last read.
+/// For each address, the time of its last read and its recent keys, newest first.
 #[derive(Default)]
 pub(super) struct Forecast(BTreeMap<IpAddr, (Instant, VecDeque<String>)>);
 
 impl Forecast {
-    /// Records a read that has its answer.
+    /// Records a read that has been answered.
     pub(super) fn record(&mut self, address: IpAddr, key: &str, value_bytes: usize, now: Instant) {
         let (_, mut keys) = self.0.remove(&address).unwrap_or((now, VecDeque::new()));
         keys.retain(|known| known != key);
@@ -69,7 +71,7 @@ impl Forecast {
         self.0.remove(&address);
     }
 
-    /// The keys that may follow this one, the most likely ones first.
+    /// Returns the keys that the client may read after `key`, most likely first.
     pub(super) fn after(&self, address: IpAddr, key: &str) -> Vec<String> {
         let mut keys = netuid_of(key).map(subnet_keys).unwrap_or_default();
         keys.extend(self.0.get(&address).into_iter().flat_map(|(_, keys)| keys).cloned());
@@ -89,7 +91,8 @@ fn subnet_keys(netuid: [u8; 2]) -> Vec<String> {
     PREFIXES.iter().map(key).collect()
 }
 
-/// The encoded netuid in a key of one of the maps, or of `Uids`, with which weights begin.
+/// Extracts the encoded netuid from a key in one of `SUBNET_MAPS`, or in `Uids`, which is read first when setting
+/// weights.
 fn netuid_of(key: &str) -> Option<[u8; 2]> {
     let key = hex::decode(key).ok()?;
     if let Some(netuid_and_hotkey) = key.strip_prefix(&prefix("Uids")[..]) {

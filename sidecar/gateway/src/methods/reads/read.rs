@@ -1,4 +1,4 @@
-//! A read: what identifies it, and how its result follows from that of another call. The code is pure.
+//! Identifies a read, and derives its result from the result of another call. This module does no I/O.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -14,13 +14,13 @@ use crate::upstream::Lane;
 const GET_STORAGE: &str = "state_getStorage";
 const QUERY_STORAGE: &str = "state_queryStorageAt";
 
-/// Maximum number of keys in a call that the gateway joins or splits.
+/// Maximum number of keys in a call that the gateway batches or splits.
 pub(super) const KEYS_MAX: usize = 256;
 
-/// Longest key that is joined, as text. The chain's keys have up to about 300 characters.
+/// Maximum length of a batched key, as text. The chain's keys have up to about 300 characters.
 const KEY_CHARS_MAX: usize = 512;
 
-/// Hash of a method and its parameters, apart from the block.
+/// Hash of a method and its parameters, excluding the block.
 pub(super) type Id = [u8; 32];
 
 /// Results of calls at one block.
@@ -29,14 +29,14 @@ pub(super) type Results = HashMap<Id, Json>;
 /// What a result depends on, apart from the parameters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Scope {
-    /// The block that is the best one when the call is sent. The last parameter gets its hash.
+    /// The best block at the time when the call is sent. Its hash is filled in as the last parameter.
     BestBlock,
     Block(BlockHash),
-    /// The runtime, given as in [`crate::blocks::Block::runtime`].
+    /// The runtime, identified as in [`crate::blocks::Block::runtime`].
     Runtime(BlockHash),
-    /// The time. Equal calls in flight are merged, but the result is not kept.
+    /// The current time. Identical calls in flight are merged, but the result is not cached.
     Now,
-    /// The pool, which each submission changes. Each such read is a call of its own.
+    /// The transaction pool, which changes with every submission. Such reads are never merged.
     Pool,
 }
 
@@ -54,19 +54,19 @@ pub(super) struct Read {
     pub(super) scope: Scope,
     pub(super) lane: Lane,
     pub(super) id: Id,
-    /// The keys of a storage read, each with the id of a read of that key alone. Empty for other reads, and for keys that a node
-    /// may reject or answer in another form.
+    /// The keys of a storage read, each with the ID that a read of that key alone would have. Empty for other reads,
+    /// and if a subtensor node might reject a key or return it in a different form.
     pub(super) keys: Vec<(String, Id)>,
 }
 
 impl Read {
-    /// A read without a block among its parameters.
+    /// Creates a read that has no block parameter.
     pub(super) fn new(method: &'static str, params: Vec<Value>, scope: Scope) -> Self {
         let lane = if scope == Scope::Pool { Lane::Urgent } else { Lane::Read };
         Self { method, id: id(method, &params), params, scope, lane, keys: Vec::new() }
     }
 
-    /// A read whose last parameter is a block.
+    /// Creates a read whose last parameter is a block hash.
     pub(super) fn at(method: &'static str, params: Vec<Value>, scope: Scope) -> Self {
         let (_, keyed) = params.split_last().expect("the block is a parameter");
         let keys = match (method, keyed) {
@@ -77,17 +77,17 @@ impl Read {
         Self { method, id: id(method, keyed), params, scope, lane: Lane::Read, keys }
     }
 
-    /// One call for these keys.
+    /// Creates a single `state_queryStorageAt` call for all of `keys`.
     pub(super) fn of_keys(keys: &[String], block: BlockHash) -> Self {
         Self::at(QUERY_STORAGE, vec![json!(keys), json!(block)], Scope::Block(block))
     }
 
-    /// The key of a read of one storage value.
+    /// Returns the key if this is a read of a single storage value.
     pub(super) fn single_key(&self) -> Option<&str> {
         self.keys.first().filter(|_| self.method == GET_STORAGE).map(|(key, _)| key.as_str())
     }
 
-    /// The scope of a call that is sent while this block is the best one.
+    /// Returns the scope that this read has if it is sent while `best` is the best block.
     pub(super) fn scope_at(&self, best: Option<BlockHash>) -> Scope {
         match (self.scope, best) {
             (Scope::BestBlock, Some(best)) => Scope::Block(best),
@@ -96,7 +96,7 @@ impl Read {
         }
     }
 
-    /// The call that is sent while this block is the best one.
+    /// Returns the call to send while `best` is the best block.
     pub(super) fn bind(&self, best: Option<BlockHash>) -> Self {
         let mut call = Self { scope: self.scope_at(best), ..self.clone() };
         if let (Scope::BestBlock, Some(block)) = (self.scope, call.params.last_mut()) {
@@ -105,12 +105,12 @@ impl Read {
         call
     }
 
-    /// Whether the result of this call has all keys of a storage read.
+    /// Returns whether `other` is a storage read whose keys are all included in this call.
     pub(super) fn has_keys_of(&self, other: &Self) -> bool {
         !other.keys.is_empty() && other.keys.iter().all(|key| self.keys.contains(key))
     }
 
-    /// What the node's result says: the value of each key, or else the whole.
+    /// Splits the subtensor node's result into one value per key. A result that cannot be split is returned whole.
     pub(super) fn split(&self, result: Json) -> Results {
         self.values(&result).unwrap_or_else(|| [(self.id, result)].into())
     }
@@ -127,7 +127,7 @@ impl Read {
         self.keys.iter().map(|(key, id)| Some((*id, to_json(values.get(key)?)))).collect()
     }
 
-    /// The result of this read, if `get` has the whole or each of its keys.
+    /// Builds this read's result, if `get` provides either the whole result or the value of every key.
     pub(super) fn assemble(&self, scope: Scope, mut get: impl FnMut(&Id) -> Option<Json>) -> Option<Json> {
         if let Some(whole) = get(&self.id) {
             return Some(whole);
@@ -141,7 +141,7 @@ impl Read {
     }
 }
 
-/// The id of a read of this key alone.
+/// Returns the ID of a read of this key alone.
 pub(super) fn id_of_key(key: &str) -> Id {
     id(GET_STORAGE, &[json!(key)])
 }
@@ -150,7 +150,8 @@ fn id(method: &str, params: &[Value]) -> Id {
     blake2(to_json(&(method, params)).get().as_bytes())
 }
 
-/// The keys with their ids, if all of them differ, and are written as a node writes them.
+/// Returns the keys with their IDs if they are all distinct and in a subtensor node's canonical form. Otherwise, or if
+/// there are too many, returns an empty list.
 fn storage_keys(keys: &[Value]) -> Vec<(String, Id)> {
     let is_canonical = |key: &&str| {
         let is_hex = |digits: &str| digits.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
