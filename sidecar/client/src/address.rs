@@ -1,4 +1,4 @@
-//! Address of a sidecar.
+//! The address of a sidecar's HTTP API.
 
 use std::fmt;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! One HTTP/1 connection for one request.
+//! An HTTP/1 connection that is used for a single request.
 
 use std::error::Error;
 use std::pin::{Pin, pin};

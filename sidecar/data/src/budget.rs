@@ -1,7 +1,7 @@
-//! Chooses what to skip when not all data fits a limit.
+//! Chooses which files to skip when the data exceeds a limit.
 //!
-//! Scores are small and models are large, so the smallest files and directories are taken first. A database is taken or
-//! skipped as a whole.
+//! Scores are small and models are large, so the smallest files and directories are included first. A database is
+//! included or skipped as a whole.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! What is known not to be data. Add a name here only if no subnet could store its scores under it.
+//! Classifies files, using lists of names that are known not to be validator data. Add a name only if no subnet could
+//! store its scores under it.
 
 use std::ffi::OsStr;
 use std::fs;

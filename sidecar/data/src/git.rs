@@ -1,8 +1,8 @@
-//! Tells a checkout's code from its edited and untracked files.
+//! Distinguishes the unmodified files in a git checkout from edited and untracked files.
 //!
-//! The sidecar's image has no git, and git would run commands from a configuration that the validator can write. So this
-//! module reads the index, as `gitformat-index(5)` describes it. `gix-index` would add much of gitoxide for one table.
-//! If the index cannot be read, every file counts as data.
+//! The sidecar image does not contain git, and git would run commands from a configuration that the validator can
+//! write. This module therefore parses the index itself, following `gitformat-index(5)`. The `gix-index` crate would
+//! pull in much of gitoxide for one table. If the index cannot be read, every file counts as data.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;

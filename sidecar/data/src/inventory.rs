@@ -1,4 +1,4 @@
-//! The list of the files that a migration has copied, from which `adopt --back` learns what the pod has changed.
+//! The list of files that a migration copied. `adopt --back` uses it to find out what the pod has changed since.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! What a copy reports to the user.
+//! Tells the user which data a copy skipped, and why.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

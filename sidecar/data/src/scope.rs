@@ -1,4 +1,5 @@
-//! What a copy contains. The scope is stored with the copy, so that a restore leaves everything else alone.
+//! The scope of a copy: which files it covers. The scope is stored with the copy, so that a restore leaves all other
+//! files alone.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! The files of a tree that belong to a scope.
+//! Selects the files in a directory tree that belong to a scope.
 
 use std::collections::BTreeSet;
 

@@ -1,14 +1,14 @@
-//! Rate limits per client, checked before any expensive work.
+//! Per-client rate limits, checked before any expensive work.
 //!
-//! The limits are token buckets that follow the generic cell rate algorithm: one timestamp per key, and no timer. The
-//! caller passes the time, so tests can repeat every decision. The number of buckets is limited. When a table is full,
-//! the keys in it keep their buckets and all new keys share one bucket. An attacker with a million addresses therefore
-//! slows down other new clients, but not the known ones. (`governor` has the same algorithm, but does not show whether
-//! a key is known.)
+//! The limits are token buckets that use the generic cell rate algorithm (GCRA): one timestamp per key, and no timer.
+//! The caller passes in the time, so tests can reproduce every decision. The number of buckets is limited. When a table
+//! is full, existing keys keep their buckets and all new keys share one bucket. An attacker with a million addresses
+//! therefore slows down other new clients, but not known clients. (`governor` uses the same algorithm, but does not
+//! reveal whether a key is known.)
 //!
-//! An address that sends only garbage loses its connections: after [`GARBAGE_BURST`] refused requests, it gets one new
-//! connection per [`GARBAGE_INTERVAL`]. Addresses of verified senders and private addresses are exempt, because many
-//! clients can share them.
+//! Connections are throttled for an address that sends only garbage: after [`GARBAGE_BURST`] rejected requests, it may
+//! open one new connection per [`GARBAGE_INTERVAL`]. Private addresses and the addresses of verified senders are
+//! exempt, because many clients can share them.
 
 use std::collections::HashMap;
 use std::hash::Hash;

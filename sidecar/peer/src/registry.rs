@@ -1,4 +1,4 @@
-//! The registry: all validators and miners of the subnet with their state. Threads can share it.
+//! The registry: a thread-safe list of the subnet's validators and miners, with their state.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;

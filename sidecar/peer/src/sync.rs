@@ -1,4 +1,4 @@
-//! Locks for this crate. In its tests, shuttle can switch threads at every lock. The tests therefore explore
+//! The locks that this crate uses. In tests, shuttle can switch threads at every lock, so the tests explore
 //! interleavings of the production code.
 
 #[cfg(not(test))]

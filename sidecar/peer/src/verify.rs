@@ -1,9 +1,9 @@
 //! Checks whether a hotkey is a validator with enough stake.
 //!
-//! Every result comes from the newest metagraph. The metagraph in memory is used if it is younger than the TTL. Otherwise
-//! the source reads the chain, or confirms that there is no newer block. While the chain cannot be read, the last
-//! metagraph stays valid for [`OUTAGE_MAX`], because an outage of the chain must not stop the traffic between peers. No
-//! result is stored, so callers that leave or ask for unknown hotkeys use no memory.
+//! Every check uses the newest metagraph. The metagraph in memory is used if it is younger than the TTL. Otherwise the
+//! source reads the chain, or confirms that there is no newer block. While the chain is unreachable, the last metagraph
+//! stays valid for [`OUTAGE_MAX`], because a chain outage must not stop traffic between peers. Results are not cached,
+//! so callers that disconnect or ask about unknown hotkeys use no memory.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,14 +1,16 @@
-//! The rate at which an endpoint accepts calls. The code is pure and gets the time as an argument.
+//! Estimates the rate at which an endpoint accepts calls. This module does no I/O, and takes the time as an argument.
 //!
-//! Endpoints do not publish their limits, and they also refuse calls when they are overloaded or when other programs share the
-//! address. So a single refusal only causes a pause. If refusals repeat under load, the budget becomes a token bucket. Its rate
-//! falls with each such refusal, stays for a while, grows to find a raised limit, and finally expires.
+//! Endpoints do not publish their exact limits, and they also refuse calls when they are overloaded or when other
+//! processes share the IP address. A single refusal therefore only causes a pause. If refusals repeat under load, the
+//! budget becomes a token bucket. Its rate drops with each such refusal, holds for a while, grows again in case the
+//! limit was raised, and eventually expires.
 //!
-//! The cost of a refusal decides how the rate is estimated:
+//! How the rate is estimated depends on what a refusal costs:
 //!
-//! - An error costs a second, so the budget searches for the limit in steps, like the congestion window of TCP.
-//! - A long pause or a closed connection delays weights. Such limits count the calls of a window. So the budget counts them
-//!   too, stays below that number, and tries a higher rate rarely.
+//! - An error response costs only a second, so the budget searches for the limit in steps, like TCP's congestion
+//!   window.
+//! - A long pause or a closed connection delays weights. Such limits count calls per time window, so the budget counts
+//!   them too, stays below that number, and only rarely tries a higher rate.
 
 use std::collections::VecDeque;
 use std::time::Duration;

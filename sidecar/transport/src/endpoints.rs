@@ -1,13 +1,14 @@
-//! Health of the endpoints, and the choice between them, for the querier, the gateway and the Python package.
+//! Tracks the health of chain endpoints and chooses between them, for the querier, the gateway and the Python package.
 //!
-//! Endpoints are listed in the order of preference. The number of consecutive failures and the lag behind the newest
-//! known block give a score, and the endpoint with the highest score is used. After a failure, a preferred endpoint is
-//! used again only after several successful probes in a row. Otherwise an unstable endpoint would interrupt the
-//! connection each time. An endpoint of another chain is not tried for a while.
+//! Endpoints are listed in order of preference. Each is scored by its consecutive failures and its lag behind the
+//! newest known block, and the endpoint with the highest score is used. After a failure, a preferred endpoint must pass
+//! several probes in a row before it is used again, so that a flapping endpoint does not keep interrupting the
+//! connection. An endpoint that serves a different chain is skipped for a while.
 //!
-//! Latency is only reported. A gateway is slow when its clients need it most, and all of them would leave it together.
+//! Latency is reported but does not affect the choice. A gateway is slowest when its clients need it most, and they
+//! would all leave it at once.
 //!
-//! This module is pure: the time is an argument, and the caller connects and waits.
+//! This module does no I/O: the time is an argument, and the caller does the connecting and waiting.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! TLS keys that prove who connects to whom. The peer knows the hash of the public key, so that no certificate authority is
-//! needed and nothing expires.
+//! TLS keys that authenticate the ends of a connection. The peer pins the hash of the public key, so no certificate
+//! authority is needed and nothing expires.
 
 use std::fmt;
 use std::str::FromStr;

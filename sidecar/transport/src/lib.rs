@@ -1,14 +1,15 @@
-//! Connections to the endpoints of a chain, for the chain client, the gateway and the relay.
+//! Connections to chain endpoints, for the chain client, the gateway and the relay.
 //!
-//! Each step uses the one before it: `stream` opens a socket, [`websocket`] makes a JSON-RPC client of it, and [`relay`]
-//! lends it to another program.
+//! `stream` opens a socket to an endpoint. [`websocket`] builds a JSON-RPC client on that socket, and [`relay`]
+//! forwards another process's connection over it.
 //!
-//! [`refusal`] reads the errors of rate limits, [`budget`] learns a rate from them, and [`request_limiter`] makes calls
-//! wait for it. [`endpoints`] chooses the endpoint, and [`measure`] finds its limit on request.
+//! [`refusal`] recognises rate-limit errors, [`budget`] estimates the allowed rate from them, and [`request_limiter`]
+//! delays calls to match that rate. [`endpoints`] chooses the endpoint, and [`measure`] measures its limit on request.
 //!
 //! [`tls`] and [`identity`] connect processes that know each other's keys.
 //!
-//! Apart from [`measure`], no function has a time limit for connecting. The caller's limit covers name resolution, proxy, TLS and handshake.
+//! Except in [`measure`], no function has a connection timeout. The caller's timeout must cover name resolution, the
+//! proxy, TLS and the handshake.
 
 pub mod budget;
 pub mod endpoints;

@@ -1,4 +1,4 @@
-//! Measures whether an endpoint limits the calls on one WebSocket.
+//! Measures whether an endpoint rate-limits the calls on a single WebSocket.
 
 use std::time::Duration;
 
@@ -13,9 +13,10 @@ use tokio::time::{Instant, timeout};
 use crate::refusal::Refusal;
 use crate::websocket;
 
-/// Half as many again as the HTTP requests that public endpoints are reported to allow in a minute.
+/// Maximum number of calls in a measurement: 1.5 times the HTTP requests per minute that public endpoints reportedly
+/// allow.
 pub const CALLS_MAX: u32 = 150;
-/// Later calls would fall into the next window of such a limit.
+/// Maximum duration of a measurement. Later calls would fall into the next window of a per-minute limit.
 const DURATION_MAX: Duration = Duration::from_mins(1);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 

@@ -1,4 +1,4 @@
-//! The forms in which endpoints refuse a call because of a rate limit.
+//! Recognises the various errors with which endpoints refuse a call because of a rate limit.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! Connects a client of a local port to an endpoint.
+//! Relays a connection from a local port to an endpoint.
 //!
-//! The relay rewrites the head of the client's HTTP request for the endpoint's URL, and then copies bytes in both
-//! directions. So it needs no memory for messages, and all methods of the endpoint work.
+//! The relay rewrites the head of the client's HTTP request to match the endpoint's URL, and then copies bytes in both
+//! directions. It therefore does not buffer whole messages, and supports every method that the endpoint offers.
 
 use std::fmt::Write as _;
 use std::io;

@@ -1,7 +1,8 @@
-//! Makes calls wait for the [`Budget`] of their endpoint, and counts them.
+//! Delays calls until their endpoint's [`Budget`] allows them, and counts them.
 //!
-//! Public endpoints block clients that continue to send after a refusal. So a [`RequestLimiter`] outlives connections. A
-//! process has one [`RequestLimiters`], because its querier and its submitter call from the same address.
+//! Public endpoints block clients that keep sending after a refusal, so a [`RequestLimiter`] is kept across
+//! connections. Each process has a single [`RequestLimiters`], because its querier and its submitter call from the same
+//! IP address.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,9 @@
-//! Opens the socket to an endpoint. A `wss` endpoint gets TLS, and is reached through `HTTPS_PROXY` if that is set.
+//! Opens a socket to an endpoint. A `wss` endpoint uses TLS, and is reached through `HTTPS_PROXY` if that is set.
 //!
-//! `ws` endpoints never use a proxy: they are in the same network, and a `NO_PROXY` that lacks them is a common mistake.
+//! `ws` endpoints never use a proxy: they are on the local network, and omitting them from `NO_PROXY` is a common
+//! mistake.
 //!
-//! An endpoint with the id of a key gets TLS with that key, whatever its scheme.
+//! An endpoint with a key ID always uses TLS, whatever its scheme, and the server must authenticate with that key.
 
 use std::io;
 use std::net::IpAddr;
@@ -34,7 +35,7 @@ pub(crate) type Stream = Either<TcpStream, TlsStream<TcpStream>>;
 )]
 struct UntrustedCertificate(#[source] rustls::Error);
 
-/// The server has not proved the key that its endpoint names.
+/// The server did not authenticate with the key that the endpoint specifies.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the server has not proved that it is the gateway ({0}): if this lasts for five minutes, check whether a program has \
@@ -50,7 +51,7 @@ impl NotTheGateway {
     }
 }
 
-/// Opens a socket and closes it again, to learn whether the server proves the endpoint's key.
+/// Opens and closes a socket, to check that the server authenticates with the endpoint's key.
 pub async fn try_handshake(endpoint: &Endpoint) -> Result<(), Cause> {
     open(endpoint).await.map(drop)
 }

@@ -1,7 +1,7 @@
 //! Opens a JSON-RPC client on a WebSocket.
 //!
-//! jsonrpsee can open the socket itself, but it then resolves the name on the runtime's thread, follows redirects, uses no
-//! proxy, and hides the `Retry-After` header of a refusal.
+//! jsonrpsee could open the socket itself, but it would resolve the host name on the async runtime's thread, follow
+//! redirects, ignore proxies, and hide the `Retry-After` header of a refusal.
 
 use std::sync::Arc;
 use std::time::Duration;

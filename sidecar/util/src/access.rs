@@ -1,4 +1,4 @@
-//! The rules of the store's access control, as users write them: in the Network, and in the file of a store on its own.
+//! The store's access control rules, as users write them in a Network or in the file for a standalone store.
 
 use std::fmt;
 use std::ops::RangeInclusive;

@@ -1,4 +1,4 @@
-//! Accounts of the chain, and their SS58 addresses.
+//! Chain accounts and their SS58 addresses.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,4 @@
-//! Axons, ports and IP addresses, in the formats of the chain and of users.
+//! Axons, ports and IP addresses, in both their on-chain and human-readable formats.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

@@ -1,4 +1,4 @@
-//! Chain data apart from the metagraph.
+//! Chain data other than the metagraph.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,8 @@ use utoipa::ToSchema;
 
 use crate::{Alpha, BlockHash, Coldkey, Hotkey, NetUid, Tao, Uid};
 
-/// Whether the call with this name sets, commits or reveals weights. Runtimes keep adding such calls, so a list would miss them.
+/// Returns whether the named call sets, commits or reveals weights. This matches on the name because new runtimes keep
+/// adding such calls, which a fixed list would miss.
 pub fn is_weights_call(name: &str) -> bool {
     name.contains("weights")
 }

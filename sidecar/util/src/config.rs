@@ -1,8 +1,8 @@
-//! The configuration that the operator gives to all sidecars of a Network: the file `network.json`.
+//! `network.json`, the configuration that the operator provides to all sidecars in a Network.
 //!
-//! The operator writes the file to a `ConfigMap`, and the kubelet copies it into the pods. Without Kubernetes, users
-//! write the file themselves. The file can change while a sidecar runs. Settings of a single node are flags of the
-//! sidecar. [`NodeSettings`] contains those that change without a restart.
+//! The operator writes the file to a ConfigMap, and the kubelet copies it into the pods. Without Kubernetes, users
+//! write the file themselves. The file can change while a sidecar runs. Settings for an individual validator or miner
+//! are sidecar flags, except for those in [`NodeSettings`], which can change without a restart.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The ranking of the validators in their group, and the changes of its leadership.
+//! The ranking of validators in their Raft group, and changes of the group's leader.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

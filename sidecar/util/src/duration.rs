@@ -1,4 +1,4 @@
-//! Durations in tables.
+//! Formats durations for tables.
 
 /// A duration with the precision of kubectl's ages, such as `45s`, `12m` or `3h20m`.
 pub fn short_duration(seconds: u64) -> String {

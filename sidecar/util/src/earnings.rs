@@ -1,11 +1,12 @@
-//! What a neuron is paid. The values are rates of the last epoch, and no forecast.
+//! Computes a neuron's earnings. The values are rates based on the last epoch, not forecasts.
 //!
-//! With several mechanisms, the chain's `Emission` is no income: it has the amount of each mechanism times that mechanism's share once
-//! more. So the pay is computed from the total of the epoch, of which miners get half by incentive and validators half by dividends.
+//! On a subnet with several mechanisms, the chain's `Emission` value is not what the neuron earns, because each
+//! mechanism's amount is multiplied by that mechanism's share a second time. Earnings are therefore computed from the
+//! epoch's total emission: half goes to miners by incentive, and half to validators by dividends.
 
 use crate::{Alpha, Coldkey, EpochConsensus, Metagraph, Neuron, RAO_PER_TAO, Score, Tao};
 
-/// With the block time of the public chain.
+/// Number of blocks per day at the mainnet block time.
 const BLOCKS_PER_DAY: f64 = 7200.0;
 
 /// The price of a subnet's alpha, and its owner.

@@ -1,4 +1,4 @@
-//! Address of a chain endpoint. It has its own type because it can contain a secret.
+//! The URL of a chain endpoint. It has its own type because it can contain a secret, such as an API key.
 
 use std::fmt;
 

@@ -1,7 +1,8 @@
-//! Stored files: writes that survive a power failure, and the check of a file's version.
+//! Helpers for persistent files: writes that survive a power failure, and format version checks.
 //!
 //! A reader checks the version before it decodes anything else, so that a newer file is not reported as damaged. A file
-//! without a version has version 1. A writer uses the oldest version that can express the content, so that a rollback works.
+//! without a version is version 1. A writer uses the oldest version that can represent the content, so that an older
+//! release can still read the file after a rollback.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write as _;

@@ -1,18 +1,22 @@
-//! The life of a group of validators, as one state machine that operator and sidecars share. This module has no I/O.
+//! The lifecycle of a validator group, as a state machine that the operator and the sidecars share. This module does no
+//! I/O.
 //!
-//! | state | meaning | next state |
-//! |---|---|---|
-//! | [`State::Absent`] | The Network has no group. | `Named`, as soon as a validator is registered on the subnet. `Formed`, if the validators already have a group: a Network that was deleted and created again finds it |
-//! | [`State::Named`] | One validator may bootstrap the group. | `Formed`, as soon as this validator has done so. `Named` with a new id, if this validator was deleted or does not respond |
-//! | [`State::Formed`] | Validators join and leave. No validator bootstraps the group again. | `Lost` |
-//! | [`State::Lost`] | There is no leader, and a majority of the last voters is gone. | `Formed`, if enough voters return. `Named` with a new id, if the store has no keys, or if the user gives up the group |
+//! - [`State::Absent`]: the Network has no group. The state becomes `Named` as soon as a validator is registered on the
+//!   subnet, or `Formed` if the validators already have a group, as when a Network is deleted and recreated.
+//! - [`State::Named`]: one validator may bootstrap the group. The state becomes `Formed` as soon as it has done so, or
+//!   `Named` with a new ID if that validator was deleted or does not respond.
+//! - [`State::Formed`]: validators join and leave, and no validator bootstraps the group again. The state can become
+//!   `Lost`.
+//! - [`State::Lost`]: there is no leader, and a majority of the last voters is gone. The state becomes `Formed` if
+//!   enough voters return, or `Named` with a new ID if the store has no keys or the user abandons the group.
 //!
-//! A group of another owner is *joined*. It is never bootstrapped or replaced here. The validators move into it, or out of it, only if
-//! their current store has no keys, or if the user gives it up.
+//! A group that another owner founded is *joined*, and is never bootstrapped or replaced here. Validators join or leave
+//! such a group only if their current store has no keys, or if the user abandons their current group.
 //!
-//! The operator keeps a [`GroupRecord`] and moves it on with [`next`]. It writes the record before a sidecar can read the id.
-//! A sidecar takes part in the group of the network file only. [`disk_plan`] decides what happens to the data of another group
-//! on its disk. A new id always names the ids before it in `previous`, so that every disk finds its way into the new group.
+//! The operator stores a [`GroupRecord`] and advances it with [`next`]. It saves the record before any sidecar can read
+//! the group ID. A sidecar only takes part in the group that the network file names. If its disk holds another group's
+//! data, [`disk_plan`] decides what happens to that data. A new record always lists the earlier IDs in `previous`, so
+//! that a sidecar with data from an earlier group can still join the new group.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,12 +26,12 @@ use crate::config::GroupConfig;
 use crate::http::{GroupRole, GroupStatus};
 use crate::{Hotkey, MemberId, Tao};
 
-/// Time without a leader after which another validator may bootstrap the group, if the named one does not respond. Pulling an
-/// image and attaching a volume take less.
+/// How long the group may lack a leader before another validator may bootstrap it, if the named validator does not
+/// respond. Pulling an image and attaching a volume take less time.
 pub const BOOTSTRAP_PATIENCE: Duration = Duration::from_mins(2);
 /// Time without a leader after which a group can be lost. Elections take seconds, and a restarted pod returns within a minute.
 pub const LEADERLESS_MAX: Duration = Duration::from_mins(1);
-/// Maximum number of earlier ids on record. There is a new one only after a failure or a user's decision.
+/// Maximum number of earlier group IDs in the record. An ID is only added after a failure or a user's decision.
 const PREVIOUS_MAX: usize = 32;
 
 /// What the operator has on record of a group.
@@ -58,9 +62,10 @@ pub struct Observation {
     pub undecided: bool,
     /// The sidecars that respond, with their view of the group. Includes validators that are being deleted.
     pub reports: BTreeMap<Hotkey, Option<GroupStatus>>,
-    /// Whether every sidecar was asked. After a start of the operator, silence means nothing until then.
+    /// Whether every sidecar has been polled. Until then, such as just after the operator starts, a missing report
+    /// means nothing.
     pub all_asked: bool,
-    /// Whether the volume of a validator exists, be it of a deleted one.
+    /// Whether any validator's volume exists, even if that validator was deleted.
     pub volumes_kept: bool,
     /// Ids of groups on these volumes.
     pub claimed: Vec<String>,
@@ -99,7 +104,8 @@ impl State {
     }
 }
 
-/// The group after this observation. `None` if there is no validator that can bootstrap one. `new_id` creates a unique id.
+/// Returns the group's record after this observation, or `None` if no validator can bootstrap a group. `new_id` must
+/// create a unique ID.
 pub fn next(record: Option<&GroupRecord>, seen: &Observation, new_id: impl FnOnce() -> String) -> Option<GroupRecord> {
     let state = State::of(record, seen);
     let record = record.filter(|_| state != State::Absent);

@@ -1,4 +1,4 @@
-//! Ids on the chain: netuid, uid and block hash.
+//! On-chain identifiers: netuid, UID and block hash.
 
 use std::fmt;
 use std::str::FromStr;

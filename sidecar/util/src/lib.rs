@@ -1,6 +1,6 @@
 //! Types that all crates of Mycelium share: ids, accounts, amounts, addresses, neurons and HTTP bodies.
 //!
-//! This crate depends on no chain client, no Kubernetes and no Raft. Programs convert external values to
+//! This crate does not depend on a chain client, Kubernetes or Raft. Other crates convert external values to
 //! these types as early as possible, and the types guarantee that the values are valid.
 
 mod account;

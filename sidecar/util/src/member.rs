@@ -1,4 +1,4 @@
-//! The identity of a member of the group.
+//! The identity of a Raft group member.
 
 use std::fmt;
 

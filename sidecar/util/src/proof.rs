@@ -1,4 +1,5 @@
-//! The author of a value in the store, with a proof that everybody can check. `sidecar-store` creates and checks proofs.
+//! The author of a value in the store, with a proof that anyone can verify. `sidecar-store` creates and verifies
+//! proofs.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -1,19 +1,20 @@
-//! Random values for keys, nonces, tokens and ids.
+//! Random values for keys, nonces, tokens and IDs.
 //!
-//! Each one comes from the operating system. A generator in memory is copied by a fork, so the workers of a server would get the same
-//! secrets. `clippy.toml` forbids the one of `rand`, except for `random_range`, which serves jitter.
+//! Every value comes from the operating system. A fork copies an in-memory generator, so a server's worker processes
+//! would all generate the same secrets. `clippy.toml` therefore forbids the thread-local generator in `rand`, except
+//! through `random_range`, which is for values that are not secret, such as jitter.
 
 use rand::distr::{Distribution, StandardUniform};
 use rand::rand_core::UnwrapErr;
 use rand::rngs::OsRng;
 use rand::{Rng as _, TryRngCore as _};
 
-/// A generator without a state. It panics if the operating system has no random numbers.
+/// Returns a stateless generator, which panics if the operating system cannot provide random numbers.
 pub fn generator() -> UnwrapErr<OsRng> {
     OsRng.unwrap_err()
 }
 
-/// A number or an array.
+/// Returns a random number or array.
 pub fn value<T>() -> T
 where
     StandardUniform: Distribution<T>,

@@ -1,4 +1,5 @@
-//! Named parameters of Substrate's legacy JSON-RPC methods. A node accepts them in place of a list, and turbobt sends them.
+//! Named parameters for Substrate's legacy JSON-RPC methods. Subtensor nodes accept them instead of a positional list,
+//! and turbobt sends them.
 
 use serde_json::{Map, Value};
 

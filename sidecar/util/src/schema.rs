@@ -1,4 +1,4 @@
-//! `OpenAPI` schemas for types with their own serialization, with patterns and ranges of their values.
+//! `OpenAPI` schemas, including value patterns and ranges, for types with custom serialisation.
 
 use std::borrow::Cow;
 

@@ -1,7 +1,7 @@
 //! The text that `--version` prints, such as `0.2.0 (2f496c57)`.
 //!
-//! The Makefile sets `MYCELIUM_COMMIT`, and only the `main.rs` of each program reads it. A build script would recompile the
-//! libraries after every commit.
+//! The Makefile sets `MYCELIUM_COMMIT`, and only each binary's `main.rs` reads it. Using a build script instead would
+//! recompile the libraries after every git commit.
 
 use std::sync::OnceLock;
 

@@ -1,4 +1,5 @@
-//! The wallet of a program that knows nothing of Mycelium: its status, and the bodies of the routes that the hook uses.
+//! The wallet for subnet code that was not written for Mycelium: its status, and the request and response bodies of the
+//! routes that the Python hook calls.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

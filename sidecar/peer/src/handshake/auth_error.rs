@@ -1,8 +1,8 @@
-//! Reasons for rejecting a signed request, and the error response of each scheme.
+//! Reasons for rejecting a signed request, and each scheme's error response.
 //!
-//! Fiber's clients evaluate the status and the field `detail`, so both are part of its protocol. They are therefore
-//! defined here and not with the sidecar's own API errors. Where Fiber's server returns 500, this one returns 4xx in
-//! the same format.
+//! Fiber clients inspect the HTTP status and the `detail` field, so both are part of Fiber's protocol. That is why
+//! these errors are defined here instead of with the sidecar's own API errors. Where Fiber's server returns 500, this
+//! implementation returns a 4xx status in the same format.
 
 use std::time::Duration;
 

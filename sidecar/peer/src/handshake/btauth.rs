@@ -15,8 +15,8 @@
 //!
 //! No part can contain a line feed, so two different requests never have the same text.
 //!
-//! This receiver is stricter than the SDK's where the SDK accepts several spellings of one value. It rejects nonces with
-//! other characters than digits or with leading zeros, addresses with another SS58 prefix than 42, and signatures of
+//! This receiver is stricter than the SDK's where the SDK accepts several spellings of one value. It rejects nonces
+//! with non-digit characters or leading zeros, addresses with an SS58 prefix other than 42, and signatures of
 //! `<Bytes>text</Bytes>`.
 
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,8 +1,8 @@
-//! Requests of a Dendrite to an Axon, in the Bittensor SDK 9 and 10.
+//! Requests from a Dendrite to an Axon, as sent by versions 9 and 10 of the Bittensor SDK.
 //!
 //! The signed text is `{nonce}.{sender}.{receiver}.{uuid}.{hash}`. The hash comes from a header. It covers only the
-//! `required_hash_fields` of the Synapse, in Python's notation, so only the Axon can compare it with the body. The
-//! signature therefore proves neither method, path nor body.
+//! Synapse's `required_hash_fields`, formatted as Python values, so only the Axon can compare it with the body. The
+//! signature therefore does not authenticate the method, path or body.
 
 /// Prefix of the headers that describe the Dendrite, the Axon and the required fields of the Synapse.
 pub const PREFIX: &str = "bt_header_";

@@ -9,8 +9,8 @@
 //!   signed, and the sender chooses it. Mycelium's uuid is the prefix [`BOUND_PREFIX`] and a hash of the symmetric key
 //!   and the public key. If a uuid has this prefix, the receiver checks the hash. Fiber's receivers treat the uuid as
 //!   any other string.
-//! - **The public key is not signed.** Mycelium's receivers also sign the two fields that Fiber reads. A signature is valid
-//!   for two minutes.
+//! - **The public key is not signed.** Mycelium's receivers also sign the two fields that Fiber reads. A signature is
+//!   valid for two minutes.
 //! - **The body is not signed**, so a recorded body could be sent again with the headers of a later request. The
 //!   receiver therefore applies the time window of nonces to tokens, and accepts the nonce inside the body only once.
 //! - **Expired keys stay valid** until Fiber's next cleanup. This module checks the age of a key at each use. It keeps

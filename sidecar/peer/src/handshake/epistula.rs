@@ -1,8 +1,8 @@
-//! Epistula, version 2, which some subnets use with ordinary HTTP servers.
+//! Epistula version 2, a signing scheme that some subnets use with ordinary HTTP servers.
 //!
-//! The signed text is `{sha256 of the body}.{uuid}.{timestamp}.{receiver}`, and the receiver can be empty. The signature
-//! covers neither method nor path. The headers `Epistula-Secret-Signature-*` do not depend on the request, and are not
-//! verified.
+//! The signed text is `{sha256 of the body}.{uuid}.{timestamp}.{receiver}`, where the receiver may be empty. The
+//! signature covers neither the method nor the path. The `Epistula-Secret-Signature-*` headers do not depend on the
+//! request, and are not verified.
 
 /// Prefix of all headers of the scheme, in lower case.
 pub const PREFIX: &str = "epistula-";

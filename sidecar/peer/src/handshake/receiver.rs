@@ -1,8 +1,8 @@
-//! Verifies signed requests of all schemes, from the headers to the proven sender.
+//! Verifies a signed request in any scheme, and returns its authenticated sender.
 //!
-//! The order of the checks is that of `btauth/1`: headers, receiver, time, signature, and then whether the nonce is new.
-//! The nonce is stored last, so an unproven request does not change the receiver's state. The caller checks the sender's
-//! stake before the signature, because the signature is the most expensive check.
+//! The checks run in the order that `btauth/1` uses: headers, receiver, time, signature, and finally whether the nonce
+//! is new. The nonce is stored last, so an unauthenticated request does not change the receiver's state. The caller
+//! checks the sender's stake before the signature, because the signature is the most expensive check.
 
 use std::collections::HashSet;
 use std::net::IpAddr;

@@ -1,11 +1,11 @@
-//! Verification of signatures, fast for sr25519.
+//! Signature verification, with batching for sr25519.
 //!
-//! The cost of a single verification, a double scalar multiplication, cannot be reduced much. Under load, however,
+//! A single verification is a double scalar multiplication, whose cost cannot be reduced much. Under load, however,
 //! requests queue up, and a batch of sr25519 signatures costs about half as much per signature. Signatures therefore go
-//! through worker tasks. A worker takes all signatures in its queue, up to [`BATCH_MAX`], and never waits for more, so a
-//! single signature is verified immediately. If a batch contains an invalid signature, the worker verifies each of its
-//! signatures separately, which takes three times as long. Signatures of unknown clients are therefore never part of a
-//! batch ([`SignedMessage::may_batch`]).
+//! through worker tasks. A worker takes all signatures in its queue, up to [`BATCH_MAX`], and never waits for more, so
+//! a single signature is verified immediately. If a batch contains an invalid signature, the worker verifies each
+//! signature separately, which takes three times as long. Signatures from unknown clients are therefore never batched
+//! ([`SignedMessage::may_batch`]).
 
 use std::collections::HashMap;
 use std::sync::LazyLock;

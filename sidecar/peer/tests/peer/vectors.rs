@@ -1,9 +1,14 @@
-//! Tests the request schemes against an independent implementation, in both directions.
+//! Tests the request schemes against independent implementations, in both directions.
 //!
-//! `vectors/btauth.json` contains requests of the Bittensor SDK 11.3.0. `vectors/generate.py` writes `vectors/fiber.json`, the requests of a Fiber client. The tests here verify
-//! both. With `UPDATE_GOLDEN=1`, the tests write `vectors/mycelium.json`, the requests of this crate. `generate.py
-//! --check` verifies those. Signatures of sr25519 are random, so the tests verify them instead of comparing them with the file.
-//! `vectors/dendrite.py` writes `vectors/dendrite.json`, the requests of a Dendrite and of an Epistula client.
+//! The tests verify the requests in these files:
+//!
+//! - `vectors/btauth.json`: requests from Bittensor SDK 11.3.0.
+//! - `vectors/fiber.json`: requests from a Fiber client, written by `vectors/generate.py`.
+//! - `vectors/dendrite.json`: requests from a Dendrite and an Epistula client, written by `vectors/dendrite.py`.
+//!
+//! With `UPDATE_GOLDEN=1`, the tests write this crate's requests to `vectors/mycelium.json`, which
+//! `generate.py --check` verifies. Because sr25519 signatures are randomised, the tests verify them instead of
+//! comparing them with the file.
 
 #![expect(clippy::unwrap_used, reason = "clippy treats helpers of integration tests as production code")]
 

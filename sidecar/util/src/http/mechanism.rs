@@ -1,4 +1,4 @@
-//! The weights of a node in each mechanism of its subnet, and the results of their commits.
+//! The state of a hotkey's weights in each mechanism of its subnet, and the results of its weight commits.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -1,4 +1,4 @@
-//! Whether a miner's program serves validators.
+//! Whether a miner is answering validators' requests.
 
 use std::collections::BTreeMap;
 
