@@ -1,4 +1,4 @@
-//! Values that are kept as text.
+//! Values that are stored as JSON text to save memory.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A value as JSON text. The types of Kubernetes need several times as much memory.
+/// A value stored as JSON text. The parsed Kubernetes types use several times as much memory.
 pub struct Json<T>(Box<str>, PhantomData<fn() -> T>);
 
 impl<T: Serialize + DeserializeOwned> Json<T> {

@@ -1,7 +1,7 @@
-//! The Kubernetes resources of Mycelium.
+//! Mycelium's Kubernetes custom resources.
 //!
 //! `make generate` writes the CRDs from the types in this crate. `kubectl explain` prints the doc comments of their
-//! fields, so these comments are written for people who run nodes.
+//! fields, so those comments are written for people who run validators and miners.
 
 #![expect(unreachable_pub, reason = "the schema derive of kube emits private twins of our public structs")]
 #![expect(clippy::duplicated_attributes, reason = "printer columns repeat their type")]

@@ -1,4 +1,4 @@
-//! Amounts as Kubernetes writes them, such as `1Gi` and `500m`.
+//! Kubernetes resource quantities, such as `1Gi` and `500m`.
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 

@@ -1,8 +1,10 @@
-//! Removes secrets from what leaves the cluster: the plugin's report, and the operator's messages. Pure.
+//! Redacts secrets from data that leaves the cluster: the plugin's report and the operator's notifications. This module
+//! does no I/O.
 //!
-//! The first pass empties the free texts of a spec. Nobody can tell a key from other words, so it keeps only the fields and words
-//! that are known to be harmless. The second pass removes the same secrets, the output of containers, and the paths and logins of all
-//! URLs, from every text: messages and logs quote them.
+//! The first pass hides the free-text fields of a spec. A key cannot be reliably told apart from other words, so this
+//! pass keeps only the fields and words that are known to be harmless. The second pass covers all text, because
+//! messages and logs can quote secrets. It removes the secrets found in the first pass, container output, and the paths
+//! and credentials in URLs.
 
 use std::collections::BTreeSet;
 
@@ -12,29 +14,31 @@ use sidecar_util::{Endpoint, Hotkey};
 use crate::v1alpha1::GROUP;
 
 const HIDDEN: &str = "[hidden]";
-/// Parts of the names of variables and flags whose values are secret, however they look.
+/// If the name of an environment variable or flag contains one of these, its value is secret, whatever it looks like.
 const SECRET_NAMES: [&str; 9] = ["key", "token", "secret", "pass", "pwd", "auth", "credential", "mnemonic", "seed"];
-/// Shorter values occur in texts by chance.
+/// Minimum lengths of secrets to search for. Shorter values would match other text by chance.
 const NAMED_LENGTH_MIN: usize = 6;
 const RANDOM_LENGTH_MIN: usize = 16;
-/// Start of a text of [`container_fault`].
+/// Prefix of the messages that [`container_fault`] builds.
 const FAULT: &str = "container `";
-/// Reasons for which the kubelet gives its own text, and not the output of the container.
+/// Container failure reasons whose message comes from the kubelet, and not from the container's output.
 pub const REASONS_WITHOUT_OUTPUT: [&str; 5] =
     ["ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName", "CreateContainerConfigError"];
 
-/// Fields of a spec with names, addresses, amounts or choices, by the end of their name in lower case. They can be lists or maps of texts.
+/// Lower-case name suffixes of spec fields that hold only names, addresses, amounts or enum values. Such a field may
+/// also be a list or map of strings.
 const HARMLESS: &str = "name names key ref image path policy mode type protocol scheme exposure grant proof retention timing form kind \
     operator effect medium propagation apiversion resource signal unsatisfiable labels selector values limits requests size \
     sizelimit add drop accessmodes serviceaccount hotkey coldkey owners to id abandon group hash stake address ip ips \
     ipfamilies affinity repository packages requirements paths tag versions container containers calls schemes days workingdir";
 
-/// Says why a container fails. A reader outside of the cluster gets nothing after the reason, because `detail` can be its output.
+/// Formats the message for a failing container. `detail` may contain the container's output, so redaction can remove
+/// everything after the reason.
 pub fn container_fault(container: &str, reason: &str, detail: &str) -> String {
     format!("{FAULT}{container}`: {reason}: {detail}")
 }
 
-/// The start of a text, up to the first output of a container other than the sidecar.
+/// Returns the part of `text` before the first output of a container other than the sidecar, if there is such output.
 fn before_output(text: &str) -> Option<&str> {
     text.match_indices(FAULT).find_map(|(start, _)| {
         let (container, rest) = text[start + FAULT.len()..].split_once('`')?;
@@ -44,7 +48,7 @@ fn before_output(text: &str) -> Option<&str> {
     })
 }
 
-/// Where a value of an object is.
+/// Where in an object a value is located, which decides whether it is hidden.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Place {
     /// Kubernetes or the operator has written it.
@@ -67,7 +71,8 @@ impl Place {
         }
     }
 
-    /// A name has no spaces, so a harmless field with one was misused.
+    /// Returns whether `text` must be hidden. Names contain no spaces, so a harmless field with a space has been
+    /// misused.
     fn hides(self, text: &str) -> bool {
         self == Self::FreeText || (self == Self::Harmless && text.contains(char::is_whitespace))
     }
@@ -80,7 +85,7 @@ fn ends_with_word(name: &str, lower: &str, word: &str) -> bool {
         .is_some_and(|start| start.is_empty() || name[start.len()..].starts_with(char::is_uppercase))
 }
 
-/// Whether a value has no fields of a schema below it, other than a map or list of texts.
+/// Returns whether `value` is a scalar, or a list or map of strings.
 fn is_flat(value: &Value) -> bool {
     match value {
         Value::Array(items) => items.iter().all(Value::is_string),
@@ -89,19 +94,19 @@ fn is_flat(value: &Value) -> bool {
     }
 }
 
-/// Remembers the secrets that it has seen.
+/// Redacts objects and text, and remembers the secrets that it has found.
 pub struct Redactor {
     secrets: BTreeSet<String>,
     keeps_program_output: bool,
 }
 
 impl Redactor {
-    /// `keeps_program_output` is for a user who asks for the logs of the programs.
+    /// Creates a redactor. Set `keeps_program_output` if the user has asked for the logs of their containers.
     pub fn new(keeps_program_output: bool) -> Self {
         Self { secrets: BTreeSet::new(), keeps_program_output }
     }
 
-    /// The first pass.
+    /// Runs the first pass: hides the free text in `value` and remembers its secrets.
     pub fn strip(&mut self, value: &mut Value) {
         self.strip_at(Place::OutsideSpec, value);
     }
@@ -151,7 +156,7 @@ impl Redactor {
         }
     }
 
-    /// An argument can be a whole script, so each of its words counts.
+    /// Redacts command-line arguments word by word, because one argument can be a whole script.
     fn strip_arguments(&mut self, arguments: &mut [Value]) {
         let mut flag = String::new();
         for argument in arguments {
@@ -173,7 +178,7 @@ impl Redactor {
         }
     }
 
-    /// Small numbers after a long flag, scripts and their interpreters stay.
+    /// Redacts a value unless it is a small number after a long flag, a script name, an interpreter or a boolean.
     fn value(&mut self, name: &str, value: &str) -> String {
         self.note(name, value);
         let is_number = name.starts_with("--") && value.parse::<u16>().is_ok();
@@ -207,7 +212,7 @@ impl Redactor {
         self.secrets.extend(words.filter(is_key).map(String::from));
     }
 
-    /// The second pass, for a value that has passed the first one.
+    /// Runs the second pass on a value that has been through the first pass.
     pub fn json(&self, value: Value) -> Value {
         match value {
             Value::String(text) => self.text(&text).into(),
@@ -217,13 +222,13 @@ impl Redactor {
         }
     }
 
-    /// The second pass, for one text.
+    /// Runs the second pass on a string.
     pub fn text(&self, text: &str) -> String {
         let text = match before_output(text) {
             Some(start) if !self.keeps_program_output => format!("{start}{HIDDEN}"),
             _ => text.to_owned(),
         };
-        // In this order, a secret comes before those with which it starts.
+        // Reverse order replaces a secret before any shorter secret that is a prefix of it.
         let text = self.secrets.iter().rev().fold(text, |text, secret| text.replace(secret, HIDDEN));
         text.split_inclusive(|c: char| c.is_whitespace() || "\"`<>".contains(c)).map(without_url_secrets).collect()
     }

@@ -1,4 +1,4 @@
-//! The annotations that operator and plugin share.
+//! Annotations that the operator and the plugin share.
 
 /// Of a Validator: the replica that runs the program. Users can change it to move the program.
 pub const ACTIVE_REPLICA: &str = "mycelium.network/active-replica";

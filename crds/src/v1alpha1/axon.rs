@@ -1,4 +1,4 @@
-//! The axon of a node: how peers reach it, and what the sidecar does for it.
+//! A workload's axon: how peers reach it, and what the sidecar does for it.
 
 use std::collections::BTreeMap;
 

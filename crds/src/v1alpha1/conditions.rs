@@ -1,4 +1,4 @@
-//! Types and reasons of conditions. Operator and tests share these constants.
+//! Condition types and reasons. The operator and the tests share these constants.
 
 /// The Validator, Miner or Network is healthy. For a validator, this means that it can sign, its weights are current
 /// and it holds a permit. When false, the reason and message identify the first problem to fix.

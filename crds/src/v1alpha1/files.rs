@@ -1,13 +1,14 @@
-//! Where the operator keeps what an earlier pod has left.
+//! Names of the volumes, directories and Secrets in which the operator keeps the files and logs of earlier pods.
 
-/// Name of the init container that copies and exchanges the program's files.
+/// Name of the init container that copies and swaps the files of the user's validator or miner.
 pub const CONTAINER: &str = "mycelium-files";
-/// The directory in the program's containers that has the copy, and the files that were put aside.
+/// Directory in the user's containers that holds the copy and the files that were set aside.
 pub const SETS_DIR: &str = "/var/run/mycelium-files";
 
 /// The pod's volume for `spec.state`.
 pub const DATA_VOLUME: &str = "mycelium-data";
-/// The name of that volume's claim is this and the name of the pod. Standbys and failovers append `.REPLICA.GENERATION`.
+/// Prefix of that volume's PVC name, which continues with the pod name. Standbys and failovers append
+/// `.REPLICA.GENERATION`.
 pub const DATA_CLAIM_PREFIX: &str = "data-";
 /// The sidecar's user and group, and the default `fsGroup` of a pod.
 pub const SIDECAR_ID: i64 = 65532;
@@ -22,7 +23,7 @@ pub fn imported_claim(pod: &str) -> String {
     format!("{pod}-volumes")
 }
 
-/// Name of the Secret with the last lines of the pods that were removed. `pod` is the name of the node's pod.
+/// Name of the Secret that holds the last log lines of removed pods. `pod` is the name of the workload's pod.
 pub fn logs_secret(pod: &str) -> String {
     format!("{pod}-last-lines")
 }

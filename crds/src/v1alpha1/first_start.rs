@@ -1,7 +1,8 @@
-//! The parts of a spec that are only meant for the first start after a migration or a restore.
+//! Spec fields that are meant only for the first start after a migration or restore.
 //!
-//! They would apply again whenever a validator loses its history, for example in a new cluster, and start old code. So
-//! backups omit them, and the command that added them removes them at its end.
+//! If they stayed in the spec, they would apply again whenever a validator loses its history, for example in a new
+//! cluster, and would start old code. Backups therefore omit them, and the command that added them removes them when it
+//! finishes.
 
 use serde_json::Value;
 
@@ -9,14 +10,14 @@ use super::annotations::FIRST_START_VOLUME;
 
 const GATE_SUFFIX: &str = "-state-restored";
 
-/// The ConfigMap for which the pod with this name waits until its data is in place.
+/// Returns the name of the ConfigMap that the pod waits for, so that it does not start before its data is in place.
 pub fn gate(pod: &str) -> String {
     format!("{pod}{GATE_SUFFIX}")
 }
 
 /// Removes `source.initialCommit`, `updates.waitForFirstPod` and the references to the [`gate`].
 ///
-/// The spec is JSON, so that the fields of a newer release stay.
+/// The spec is handled as raw JSON, so that fields from a newer release are preserved.
 pub fn remove_instructions(spec: &mut Value) {
     for (section, field) in [("source", "initialCommit"), ("updates", "waitForFirstPod")] {
         if let Some(Value::Object(fields)) = spec.get_mut(section) {
@@ -33,7 +34,8 @@ pub fn remove_instructions(spec: &mut Value) {
     }
 }
 
-/// Returns whether the list had such an item. A list that becomes empty is removed too.
+/// Removes the matching items from a list, and returns whether there were any. A list that becomes empty is removed
+/// too.
 fn remove_items(object: &mut Value, list: &str, is_meant: impl Fn(&Value) -> bool) -> bool {
     let Some(fields) = object.as_object_mut() else { return false };
     let Some(Value::Array(items)) = fields.get_mut(list) else { return false };

@@ -1,4 +1,4 @@
-//! The values of a neuron as a status shows them. Pure.
+//! Converts a neuron's on-chain values to the form shown in a status. This module does no I/O.
 
 use std::net::SocketAddr;
 
@@ -6,10 +6,11 @@ use sidecar_util::{Metagraph, Neuron, NeuronMechanism, Score};
 
 use super::{AxonStatus, NeuronMechanismStatus, NeuronStatus};
 
-/// Validators find a new neuron, ask it and commit their weights, and the chain reveals them an epoch later.
+/// Number of epochs for which a neuron counts as new. Validators must find it, query it and commit their weights, which
+/// the chain reveals an epoch later.
 const NEW_EPOCHS: u64 = 3;
 
-/// The chain's values as people read them.
+/// Builds a human-readable status from a neuron's on-chain values.
 pub fn neuron_status(neuron: &Neuron, metagraph: &Metagraph) -> NeuronStatus {
     let share = |score: Score| format!("{:.4}", score.as_f64());
     let age = |values: NeuronMechanism| metagraph.block.saturating_sub(values.last_update);

@@ -1,8 +1,8 @@
-//! The problems of a node, with causes before their results.
+//! Ranks a workload's problems, listing causes before their effects.
 //!
-//! The condition `Ready` is not enough. It stays true until the chain ignores the weights, which takes hours, and then it names the
-//! old weights instead of their cause. The operator writes the result of [`rank`] to `status.problems`. The plugin calls it only for a
-//! status that no operator of this release keeps up to date.
+//! The `Ready` condition is not enough for this. It stays true until the chain ignores the weights, which takes hours,
+//! and then reports the stale weights instead of their cause. The operator writes the result of [`rank`] to
+//! `status.problems`. The plugin calls that function itself only if no operator of this release is updating the status.
 
 pub mod chain;
 mod miner;
@@ -17,9 +17,9 @@ use super::conditions::{self as c, reason};
 use super::week::FallCause;
 use super::{NeuronStatus, Phase, WorkloadStatus};
 
-/// Block time of the public chain.
+/// Block time on mainnet.
 pub const BLOCK_SECONDS: u64 = 12;
-/// A pod can start for this time without counting as failed. Images of subnets have gigabytes.
+/// How long a pod may take to start before it counts as failed. Subnet images are gigabytes in size.
 pub const START: SignedDuration = SignedDuration::from_mins(15);
 
 /// Reason of a sidecar that has found another signer of its hotkey.
@@ -30,7 +30,7 @@ pub const NO_STATUS: &str = "NoStatus";
 pub const SIDECAR_NOT_SYNCED: &str = "SidecarNotSynced";
 /// The last submission failed, because the account cannot pay the fee.
 pub const FEE_UNPAID: &str = "FeeUnpaid";
-/// The last weights of the hotkey are from before the start of this node.
+/// The hotkey's last weights were set before this workload started.
 pub const NO_OWN_WEIGHTS: &str = "NoOwnWeights";
 /// The chain has passed `neuron.weightsDueBlock`.
 pub const WEIGHTS_LATE: &str = "WeightsLate";
@@ -43,20 +43,20 @@ pub const NO_INCENTIVE: &str = "NoIncentive";
 pub const VTRUST_LOW: &str = "VtrustLow";
 /// The earnings have been far below the usual ones for [`LOW_EPOCHS`].
 pub const EARNINGS_FELL: &str = "EarningsFell";
-/// Fewer bad epochs in a row are noise.
+/// Number of consecutive bad epochs that counts as a problem. Fewer are treated as noise.
 pub const LOW_EPOCHS: u32 = 3;
-/// A subnet that burns this part of the miners' emission pays practically no miner.
+/// A subnet that burns this fraction of miner emissions pays practically nothing to miners.
 pub const FULL_BURN: f64 = 0.99;
 /// The disk of the sidecar's volume will soon be full.
 pub const DISK_FILLING: &str = "DiskFilling";
 
-/// The miner answers no verified request, much fewer than it did, or none of the validators with most of the stake.
+/// The miner answers no verified requests, far fewer than before, or none from the validators with most of the stake.
 pub const REQUESTS_LOST: &str = "RequestsLost";
-/// A miner gets no known request, and the operator cannot connect to its address on the chain.
+/// The miner is not known to receive any requests, and the operator cannot connect to its on-chain address.
 pub const AXON_UNREACHABLE: &str = "AxonUnreachable";
 /// The axon gate has recently refused a request for its size.
 pub const REQUESTS_TOO_LARGE: &str = "RequestsTooLarge";
-/// Fewer than [`PRUNING_NEAR`] registrations replace other neurons before this one.
+/// Fewer than [`PRUNING_NEAR`] other neurons would be deregistered before this neuron.
 pub const CLOSE_TO_PRUNING: &str = "CloseToPruning";
 /// The alert `MyceliumCloseToPruning` has the same limit.
 pub const PRUNING_NEAR: u32 = 5;

@@ -1,6 +1,7 @@
-//! What has become of the requests of validators to a miner.
+//! The outcomes of validators' requests to a miner.
 //!
-//! The counts are in a text, because the operator keeps the status of each node in memory. Parts that cannot be read are left out.
+//! The counts are encoded in a string to save memory, because the operator caches the status of every workload. Parts
+//! that cannot be parsed are skipped.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -11,7 +12,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use sidecar_util::http::request_result as result;
 
-/// A node chooses the image of its sidecar, so results have a limit in number and length.
+/// Limits on the number of results and the length of their names. They are needed because a workload can choose its own
+/// sidecar image.
 const RESULTS_MAX: usize = 40;
 const NAME_BYTES_MAX: usize = 32;
 

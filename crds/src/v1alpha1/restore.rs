@@ -1,7 +1,8 @@
-//! How a backup carries the running revision to a new cluster.
+//! Carries the running revision to a new cluster as part of a backup.
 //!
-//! The operator's whole history cannot move, because its pods name the old cluster's sidecar image and objects. So the plugin
-//! extracts [`Revisions`] from it, and later writes them into an otherwise empty history ConfigMap.
+//! The operator's full history cannot be copied, because the pods in it refer to the old cluster's sidecar image and
+//! objects. The plugin therefore extracts [`Revisions`] from the history, and on restore writes them to an otherwise
+//! empty history ConfigMap.
 
 use std::collections::BTreeMap;
 
@@ -15,10 +16,10 @@ pub const REVISIONS: &str = "restored.v1.json";
 pub const HISTORY: &str = "history.v2.json";
 /// The key of a history of version 1.
 pub const HISTORY_V1: &str = "history.v1.json";
-/// The name of that ConfigMap is the name of the pod, a dash and this.
+/// Suffix of that ConfigMap's name, which is `POD-last-good`.
 pub const HISTORY_SUFFIX: &str = "last-good";
 
-/// An exact image or commit in place of one that the spec names.
+/// The exact image or git commit that replaces a reference in the spec.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pin {
     /// The image in the pod template, or `git+URL:REF`.
@@ -32,7 +33,7 @@ pub struct Pin {
 pub struct Revisions {
     /// The commit, and the images that `spec.updates` has installed.
     pub updates: Vec<Pin>,
-    /// What the image tags stood for. Images that did not come from a registry are missing.
+    /// The digests that the image tags resolved to. Images that did not come from a registry are omitted.
     pub images: Vec<Pin>,
     /// The releases that the user has undone.
     pub undone: Vec<Vec<Pin>>,

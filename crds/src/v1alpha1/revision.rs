@@ -1,4 +1,4 @@
-//! The revisions of a node, as its status shows them.
+//! A workload's revisions, as shown in its status.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;

@@ -1,4 +1,4 @@
-//! What a node signs with, and what it signs.
+//! Signer settings: which key a workload signs with, and what it may sign.
 
 use kube::KubeSchema;
 use schemars::JsonSchema;

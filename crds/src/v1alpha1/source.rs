@@ -1,4 +1,4 @@
-//! A program that runs from a git repository.
+//! Settings for running a validator or miner from a git repository.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

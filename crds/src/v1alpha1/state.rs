@@ -1,4 +1,4 @@
-//! The volume for the files of a node's program.
+//! The volume that stores the files of the user's validator or miner.
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::KubeSchema;

@@ -1,4 +1,4 @@
-//! Guarded updates of a container's image.
+//! Automatic updates of a container's image, with a rollback if the new image does not work.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::KubeSchema;

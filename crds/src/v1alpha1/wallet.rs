@@ -1,10 +1,11 @@
-//! The wallet of a program that was not written for Mycelium.
+//! The wallet for subnet code that was not written for Mycelium.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The prefixes that always get the hook: those of Python's official images, of Linux distributions, and of conda and `PyTorch`.
+/// Python installation prefixes in which the hook is always installed: those of the official Python images, Linux
+/// distributions, and conda and `PyTorch` images.
 pub const PYTHON_PREFIXES: [&str; 3] = ["/usr/local", "/usr", "/opt/conda"];
 
 /// The wallet that your program finds in its container, and the variables that point the Bittensor SDK and Fiber to the

@@ -1,4 +1,4 @@
-//! When a pod counts as working, and when it is replaced because it does not work.
+//! Watchdog settings: when a pod counts as working, and when a pod that does not work is replaced.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;

@@ -1,7 +1,8 @@
-//! The last week of a node, by epoch.
+//! A workload's history of the last week, by epoch.
 //!
-//! It is part of the status, which is written once in an epoch anyway, and which the plugin gets with the list of nodes. The epochs are
-//! in a text, because the operator keeps each status in memory. Later releases may add columns, and rows that cannot be read are left out.
+//! The history is part of the status, which is written once per epoch anyway, and which the plugin receives when it
+//! lists workloads. The epochs are encoded in a string to save memory, because the operator caches every status. Later
+//! releases may add columns, and rows that cannot be parsed are skipped.
 
 use std::ops::Range;
 
@@ -13,9 +14,9 @@ use serde::{Deserialize, Serialize};
 use super::WorkloadStatus;
 
 const DAY: SignedDuration = SignedDuration::from_hours(24);
-/// One epoch is too noisy for a comparison, so "yesterday" reaches this far to both sides.
+/// A single epoch is too noisy to compare against, so "yesterday" extends this far in both directions.
 const AROUND: SignedDuration = SignedDuration::from_hours(6);
-/// A fall is shown while the earnings are below this part of the usual ones.
+/// A drop in earnings is shown while earnings are below this fraction of their usual level.
 const STILL_LOW: f64 = 0.6;
 
 /// The last week of the node, and what the operator has found in it.

@@ -1,4 +1,4 @@
-//! Resources of release 77bb755 keep their meaning.
+//! Tests that resources written for release 77bb755 keep their meaning.
 
 use crds::v1alpha1::{AxonStatus, NetworkGroupStatus, NetworkSpec};
 use serde_json::{Value, from_value, json};
@@ -17,7 +17,7 @@ fn private_addresses_are_allowed_if_either_name_is_true() {
     assert!(!allows(json!({})));
 }
 
-/// One resource that cannot be decoded fails the operator's whole list.
+/// A single resource that cannot be decoded would fail the operator's whole list request.
 #[test]
 fn old_statuses_are_decoded() {
     from_value::<NetworkGroupStatus>(json!({ "clusterId": "a", "founder": "b", "founded": true })).unwrap();

@@ -1,4 +1,4 @@
-//! The committed CRDs and examples match the types.
+//! Tests that the committed CRDs and examples match the Rust types.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The rules that need only a metagraph. The operator's conditions and `mycelium-sidecar subnets` share them.
+//! Problem checks that need only a metagraph. The operator's conditions and `mycelium-sidecar subnets` share them.
 
 use jiff::Timestamp;
 use sidecar_util::{EpochConsensus, Metagraph, Neuron, Score};
@@ -7,15 +7,16 @@ use super::{Health, Problem, VTRUST_LOW, close_to_pruning, late_at_age, miner};
 use crate::v1alpha1::conditions::reason;
 use crate::v1alpha1::{WorkloadStatus, neuron_status};
 
-/// Vtrust is low below this part of the other validators' median.
+/// A vtrust below this fraction of the other validators' median counts as low.
 pub const VTRUST_LIMIT: f64 = 0.8;
-/// A new validator's scores need this many epochs.
+/// Number of epochs that a new validator needs to build up its scores.
 pub const NEW_VALIDATOR_EPOCHS: u64 = 10;
 /// The message of `NoValidatorPermit`.
 pub const NO_PERMIT: &str = "the hotkey did not receive a validator permit in the last epoch: add stake, \
     because permits go to the hotkeys with the most stake";
 
-/// The median of the validators whose weights count. The stake does not weight it: one with half of the stake always has a vtrust of 1.
+/// Returns the median vtrust of the other validators whose weights count. The median is not stake-weighted, because a
+/// validator with half of the stake always has a vtrust of 1.
 pub fn others_vtrust(metagraph: &Metagraph, own: &Neuron) -> Option<f64> {
     let counts =
         |other: &&Neuron| other.uid != own.uid && other.validator_permit && other.active && other.vtrust > Score(0);

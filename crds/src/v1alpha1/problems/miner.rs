@@ -1,4 +1,4 @@
-//! Why a miner that serves loses requests, or earns nothing. On the public chain, most miners earn nothing.
+//! Explains why a running miner loses requests or earns nothing. On mainnet, most miners earn nothing.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -9,9 +9,9 @@ use crate::v1alpha1::requests::{Fate, explain_result};
 use crate::v1alpha1::week::FallCause;
 use crate::v1alpha1::{NeuronStatus, WorkloadStatus};
 
-/// Validators ask at least once in this time, or the miner cannot expect weights from them. It has five epochs.
+/// A miner that validators have not queried within this time (five epochs) cannot expect weights from them.
 const RECENT: SignedDuration = SignedDuration::from_hours(6);
-/// With so few paid miners, the subnet pays only its winners.
+/// A subnet that pays at most this many miners is treated as winner-takes-all.
 const WINNERS_MAX: u32 = 2;
 
 fn is_recent(time: Option<&Time>, now: Timestamp) -> bool {
@@ -22,7 +22,7 @@ pub(super) fn is_paid(neuron: &NeuronStatus) -> bool {
     !neuron.emission.chars().all(|digit| matches!(digit, '0' | '.'))
 }
 
-/// False for a miner that is paid without a server.
+/// Returns whether the miner needs an axon. It does not if it earns emissions without ever having opened its port.
 pub(super) fn needs_axon(workload: &WorkloadStatus) -> bool {
     let has_no_server = workload.condition(SERVING).is_some_and(|serving| serving.reason == reason::NEVER_LISTENED);
     !(has_no_server && workload.neuron.as_ref().is_some_and(is_paid))

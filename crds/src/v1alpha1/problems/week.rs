@@ -1,4 +1,4 @@
-//! The problems that the operator finds in the week of a node.
+//! Problems that the operator detects in a workload's history of the last week.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
