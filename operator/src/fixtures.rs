@@ -1,4 +1,4 @@
-//! Objects that tests start from.
+//! Fixtures that tests start from.
 
 pub(crate) mod api_server;
 
@@ -46,7 +46,7 @@ pub(crate) fn member(number: u8) -> MemberStatus {
     }
 }
 
-/// A metagraph of neurons given by hotkey and stake in TAO.
+/// Returns a metagraph with one neuron for each pair of hotkey number and stake in TAO.
 pub(crate) fn metagraph(stakes: &[(u8, u64)]) -> Metagraph {
     let neuron = |(uid, (number, stake)): (usize, &(u8, u64))| Neuron {
         uid: Uid(u16::try_from(uid).unwrap()),
@@ -138,7 +138,7 @@ pub(crate) fn network() -> Network {
     .unwrap()
 }
 
-/// A Validator with hotkey 1, changed by `change` before it is read.
+/// Returns a Validator with hotkey 1. `change` can edit its JSON before it is parsed.
 pub(crate) fn validator(change: impl FnOnce(&mut serde_json::Value)) -> Workload {
     let mut value = json!({
         "apiVersion": "mycelium.network/v1alpha1",
@@ -153,12 +153,12 @@ pub(crate) fn validator(change: impl FnOnce(&mut serde_json::Value)) -> Workload
     serde_json::from_value::<Validator>(value).unwrap().to_object()
 }
 
-/// The hotkey file of [`validator`] cannot be used.
+/// Returns a problem with the hotkey file of [`validator`].
 pub(crate) fn bad_hotkey_file(cause: FileCause) -> FileProblem {
     FileProblem { file: validator(|_| {}).spec.key_files().remove(0), cause }
 }
 
-/// All is well around [`validator`], and nothing was made yet.
+/// Returns a healthy observed state for [`validator`], which holds its reservation but has no other objects yet.
 pub(crate) fn observed() -> Observed {
     Observed {
         network: Some(Arc::new(network())),
@@ -176,7 +176,8 @@ pub(crate) fn observed() -> Observed {
     }
 }
 
-/// Name and content of the reservation with which earlier releases gave a node the right to sign on all subnets.
+/// Returns the name and manifest of a shared reservation, with which earlier releases allowed a workload to sign on all
+/// subnets.
 pub(crate) fn shared_reservation(workload: &serde_json::Value, number: u8) -> (String, serde_json::Value) {
     let name = crate::resources::reservation::name(GENESIS, None, &hotkey(number));
     let meta = &workload["metadata"];
@@ -191,7 +192,7 @@ pub(crate) fn shared_reservation(workload: &serde_json::Value, number: u8) -> (S
     (name, reservation)
 }
 
-/// A kind of which these objects exist.
+/// Returns a synced watch store that contains these objects.
 pub(crate) fn watched<K>(objects: Vec<K>) -> Watched<K>
 where
     K: kube::Resource<DynamicType = ()> + Clone + std::fmt::Debug,

@@ -1,14 +1,15 @@
-//! The whole operator against an API server in memory, on a clock that jumps from one event to the next.
+//! Runs the whole operator against an in-memory API server, on a simulated clock that jumps from event to event.
 //!
-//! The operator is the real one, from its watches to its Lease. Around it, operators end between any two requests, the API server
-//! refuses requests and loses responses, machines disappear, the chain stops, and users edit everything. A seed is a schedule:
-//! `SEED=n` repeats one, `make simulate SEEDS=n` plays n of them, starting at `TEST_SEED`.
+//! The operator code is real, from its watches to its leader election Lease. The simulation injects faults around it:
+//! operators are killed between any two requests, the API server rejects requests and loses responses, Kubernetes nodes
+//! disappear, the chain stalls, and users edit everything. Each seed determines a schedule of such events. `SEED=n`
+//! replays one schedule, and `make simulate SEEDS=n` runs n of them, starting at `TEST_SEED`.
 //!
-//! # What must hold
-//! 1. No two pods sign with the same hotkey on the same subnet.
-//! 2. The operator deletes a pod that works only if somebody has changed what the pod was made from.
-//! 3. Some time after the last event, all objects are as if nothing had happened, and then the operator writes nothing more, also
-//!    after it starts again.
+//! # Invariants
+//! 1. Two pods never sign with the same hotkey on the same subnet.
+//! 2. The operator deletes a working pod only if someone has changed the inputs that the pod was created from.
+//! 3. Some time after the last event, all objects converge to the state that they would have had without any events.
+//!    After that, the operator makes no more writes, even if it restarts.
 
 mod cluster;
 mod failover;
@@ -56,9 +57,10 @@ use cluster::{BROKEN, Cluster, change, is_download};
 
 const WORKLOADS: &str = "/apis/mycelium.network/v1alpha1/namespaces/default";
 const NETWORK: &str = "/apis/mycelium.network/v1alpha1/networks/default";
-/// A Network whose subnet the chain does not have. Its pods run all the same.
+/// A Network whose subnet does not exist on the chain. Its pods run regardless.
 const SECOND_NETWORK: &str = "/apis/mycelium.network/v1alpha1/networks/second";
-/// Two endpoints of the first chain, and the one of a chain with the second subnet. All others refuse connections.
+/// Two endpoints of the first chain, and one of a chain that has the second subnet. Any other endpoint refuses
+/// connections.
 const CHAIN: &str = "ws://chain:9944";
 const MIRROR: &str = "ws://mirror:9944";
 const SECOND_CHAIN: &str = "ws://second:9944";
@@ -68,12 +70,13 @@ const CORE: &str = "/api/v1/namespaces/default";
 /// The API server refuses pods with this image.
 const FORBIDDEN: &str = "example/forbidden";
 const BLOCK_TIME: Duration = Duration::from_secs(30);
-/// Time in which everything is as it should be after the last event. A pod that does not start is given up after 15 minutes.
+/// Time allowed for convergence after the last event. It includes the 15 minutes after which the operator gives up on a
+/// pod that does not start.
 const CONVERGED_AFTER: Duration = Duration::from_mins(40);
-/// Each node is reconciled in this time.
+/// How long to watch an idle operator. Every workload is resynced within this time.
 const IDLE: Duration = Duration::from_mins(12);
 
-/// Names, numbers of the hotkeys, and kinds.
+/// The name, hotkey number and kind of each workload.
 const FLEET: [(&str, u8, &str); 6] = [
     ("v1", 1, "Validator"),
     ("v2", 2, "Validator"),
@@ -85,13 +88,13 @@ const FLEET: [(&str, u8, &str); 6] = [
 const ON_SECOND_SUBNET: &str = "m3";
 const KUBE_NODES: [&str; 3] = ["a", "b", "c"];
 
-/// Probabilities of faults of a request.
+/// The probability of each fault that can hit a request.
 #[derive(Clone, Copy, Default)]
 struct Faults {
     refused: f64,
     lost: f64,
     killed: f64,
-    /// The next write whose path ends with this is refused.
+    /// Rejects the next write whose path ends with this suffix.
     refused_once: Option<&'static str>,
 }
 
@@ -120,22 +123,23 @@ struct World {
     server: Arc<ApiServer>,
     chain: FakeChain,
     second_chain: FakeChain,
-    /// Whether the scenario makes the blocks.
+    /// Whether the scenario produces blocks itself, instead of `keep_chain`.
     own_blocks: AtomicBool,
-    /// The newest image of all repositories, and the number of checks.
+    /// The registry's response for every repository, and the number of checks so far.
     registry: Mutex<(Option<Answer>, u32)>,
     start: Instant,
-    /// Decides what happens.
+    /// Randomness for the schedule of events.
     events: Dice,
-    /// Decides about requests and machines. The order of requests can differ between two runs of a seed, the events cannot.
+    /// Randomness for requests and Kubernetes nodes. It is separate because the order of requests can differ between
+    /// two runs of a seed, while the events must not.
     chance: Dice,
     cluster: Mutex<Cluster>,
     faults: Mutex<Faults>,
-    /// Image of the sidecar that new operators bring.
+    /// The default sidecar image of operators that start from this point on.
     sidecar_image: Mutex<&'static str>,
-    /// The operators that run, and the token that ends each.
+    /// The running operators, each with the token that kills it.
     operators: Mutex<BTreeMap<String, CancellationToken>>,
-    /// By pod: the generations of its node and of its Network at its creation.
+    /// The inputs that each pod was created from, by pod UID. See `source`.
     made_from: Mutex<BTreeMap<String, Value>>,
     last_event: Mutex<Instant>,
     trace: Mutex<Vec<String>>,
@@ -173,7 +177,7 @@ impl World {
         self.trace.lock().push(format!("{:9.3} {}", self.start.elapsed().as_secs_f64(), text.as_ref()));
     }
 
-    /// Starts an operator again whenever it ends, as Kubernetes does.
+    /// Runs an operator and restarts it whenever it exits, as Kubernetes does.
     async fn keep_operator(self: Arc<Self>, replica: &'static str) {
         for life in 0.. {
             // A restarted container keeps the name of its pod.
@@ -208,7 +212,7 @@ impl World {
             let watches = Arc::new(Watches::default());
             let ended = killed.run_until_cancelled(operate(&args, clients, Metrics::new(), watches, &stop)).await;
             self.log(format!("operator {replica} has ended: {ended:?}"));
-            // What it has left behind cannot reach the API server.
+            // Cut off any tasks that the operator left running from the API server.
             killed.cancel();
             stop.cancel();
             sleep(Duration::from_millis(self.chance.draw(200..10_000))).await;
@@ -221,7 +225,7 @@ impl World {
         Client::new(service, "default")
     }
 
-    /// Takes a request of an operator to the API server, or does not.
+    /// Forwards an operator's request to the API server, injecting faults at random.
     async fn request(
         self: Arc<Self>,
         operator: &'static str,
@@ -285,7 +289,8 @@ impl World {
         Ok(response)
     }
 
-    /// What a pod is made from, by its labels: the node, its generation, and the generation of its Network.
+    /// Returns the inputs whose change justifies replacing a pod, such as the generations of its workload and of the
+    /// Network. The workload is found through the pod's labels.
     fn source(&self, pod: &Value) -> Value {
         let labels = &pod["metadata"]["labels"];
         let (kind, name) =
@@ -295,7 +300,7 @@ impl World {
         let account = self.server.get(&format!("{CORE}/serviceaccounts/{kind}-{name}")).unwrap_or_default();
         let kube_node =
             pod["spec"]["nodeName"].as_str().and_then(|name| self.server.get(&format!("/api/v1/nodes/{name}")));
-        // Only the history knows a pod with another image than that of the spec.
+        // A pod whose image differs from the spec was created from the history, so the history is an input too.
         let is_from_spec =
             pod["spec"]["containers"][0]["image"] == workload["spec"]["template"]["spec"]["containers"][0]["image"];
         let history = self.server.get(&format!("{CORE}/configmaps/{kind}-{name}-last-good")).filter(|_| !is_from_spec);
@@ -307,14 +312,15 @@ impl World {
             account["metadata"]["uid"],
             history.unwrap_or_default()["metadata"]["uid"],
             kube_node.is_some_and(|kube_node| kube_node["spec"]["unschedulable"] == true),
-            // With another sidecar, a pod that has failed gets another chance.
+            // A new sidecar image gives a failed pod another chance.
             *self.sidecar_image.lock(),
         ])
     }
 
-    /// Records what a new pod was made from. Right after an event, the operator may not know the event yet.
+    /// Records the inputs of a new pod. Skips pods that are created right after an event, which the operator may not
+    /// have seen yet.
     fn remember_source(&self, pod: &Value) {
-        // The last working pod stands in until the one of the spec may run.
+        // A restored pod only stands in until the pod from the spec may run, so it can be deleted without a change.
         if pod["metadata"]["annotations"][labels::RESTORED].is_string() || is_download(pod) {
             return;
         }
@@ -325,7 +331,7 @@ impl World {
         }
     }
 
-    /// Whether the volume of a pod belongs to the hotkey that its Secret has now.
+    /// Returns whether a pod's volume belongs to the hotkey that is currently in its Secret.
     fn has_its_hotkey(&self, pod: &Value) -> bool {
         let pod: Pod = serde_json::from_value(pod.clone()).unwrap();
         let claim =
@@ -338,7 +344,7 @@ impl World {
         })
     }
 
-    /// Whether the user has chosen another replica, or has asked for a volume back.
+    /// Returns whether the user has switched to another replica, or has asked to return to an earlier volume.
     fn is_moved_by_user(&self, pod: &Value) -> bool {
         let pod: Pod = serde_json::from_value(pod.clone()).unwrap();
         let annotation = |path: String, name: &str| {
@@ -350,7 +356,7 @@ impl World {
             || annotation(claim, labels::LEFT_BEHIND).is_string()
     }
 
-    /// A pod that works may only be deleted for a reason.
+    /// Records a problem if the operator deletes a working pod whose inputs have not changed.
     fn check_deletion(&self, path: &str, body: &[u8]) {
         let Some(pod) = self.server.get(path) else { return };
         let asked: Value = serde_json::from_slice(body).unwrap_or_default();
@@ -371,7 +377,7 @@ impl World {
         }
     }
 
-    /// Machines, kubelets, sidecars and the chain.
+    /// Keeps running the model of Kubernetes nodes, kubelets and sidecars.
     async fn keep_cluster(self: Arc<Self>) {
         let mut seen = 0;
         loop {
@@ -393,7 +399,7 @@ impl World {
         }
     }
 
-    /// Puts everything there as its users want it in the end.
+    /// Applies the manifests that describe the desired final state.
     fn apply_manifests(&self) {
         let server = &self.server;
         for kube_node in KUBE_NODES {
@@ -409,7 +415,7 @@ impl World {
         let group = &network["status"]["group"];
         let since = group["leaderlessSince"].as_str().and_then(|since| since.parse::<Timestamp>().ok());
         let advised = network["status"]["conditions"].to_string().contains("abandon");
-        // A patient user does what the condition says.
+        // After waiting 10 minutes, the user follows the condition's advice to abandon the group.
         let gives_up = advised && since.is_some_and(|since| clock::now() > since + Duration::from_mins(10));
         let abandon = if gives_up { &group["clusterId"] } else { &network["spec"]["group"]["abandon"] };
         self.apply(
@@ -427,7 +433,7 @@ impl World {
         server.delete(&path_of("copy", "Validator"));
     }
 
-    /// `kubectl apply` of the whole spec. An object that is being deleted is left alone.
+    /// Simulates `kubectl apply` of a whole spec. An object that is being deleted is left alone.
     fn apply(&self, path: &str, kind: &str, spec: &Value) {
         match self.server.get(path) {
             None => {
@@ -445,7 +451,7 @@ impl World {
         }
     }
 
-    /// `kubectl edit` of a spec.
+    /// Simulates `kubectl edit` of a spec.
     fn edit(&self, path: &str, edit: impl FnOnce(&mut Value)) {
         change(&self.server, path, |object| {
             let before = object["spec"].clone();
@@ -466,7 +472,7 @@ impl World {
         }
     }
 
-    /// Something happens.
+    /// Triggers one random event.
     fn happen(&self) {
         *self.last_event.lock() = Instant::now();
         let (name, number, kind) = self.events.pick(&FLEET);
@@ -565,10 +571,10 @@ impl World {
         self.operators.lock().values().for_each(CancellationToken::cancel);
     }
 
-    /// Everything that users can see, without times and without what depends on the past.
+    /// Returns everything that users can see, without timestamps and other values that depend on past events.
     fn snapshot(&self) -> BTreeMap<String, Value> {
-        // Leases stay, because extrinsics of their hotkeys can still reach the chain. Which volumes there are, and which of them a
-        // node uses, depends on the hotkeys that it had.
+        // Old Leases remain, because extrinsics from their hotkeys can still reach the chain. Which PVCs exist, and
+        // which of them a workload uses, depends on its previous hotkeys.
         let hidden = ["/events/", "/leases/", "/persistentvolumeclaims/"];
         let mut names = BTreeMap::new();
         let objects = self.server.select(|path, object| {
@@ -587,7 +593,7 @@ impl World {
         renamed.collect()
     }
 
-    /// Waits until the objects are as they were without faults.
+    /// Waits until the objects match `wanted`, the snapshot of a run without faults.
     async fn converge(&self, wanted: &BTreeMap<String, Value>) -> Result<(), String> {
         let until = Instant::now() + CONVERGED_AFTER;
         loop {
@@ -609,7 +615,7 @@ impl World {
         self.cluster.lock().problem.clone().map_or(Ok(()), Err)
     }
 
-    /// Watches an operator that has nothing to do.
+    /// Checks that the operator makes no writes for this long, apart from those for leader election.
     async fn idle(&self, time: Duration) -> Result<(), String> {
         self.server.take_writes();
         let before = self.server.all_with_paths("/apis/mycelium.network/");
@@ -638,7 +644,7 @@ fn spec_of(name: &str, image: &str) -> Value {
     })
 }
 
-/// The part of an object that does not depend on the past.
+/// Returns the part of an object that does not depend on past events.
 fn visible(mut object: Value) -> Value {
     let metadata = object["metadata"].take();
     let annotation = |name: &str| metadata["annotations"][name].clone();
@@ -648,14 +654,14 @@ fn visible(mut object: Value) -> Value {
     }
     if let Some(spec) = object["spec"].as_object_mut() {
         spec.remove("nodeName");
-        // The preference for the machine on which the program has run last.
+        // This affinity prefers the Kubernetes node on which the user's container last ran.
         spec.get_mut("affinity").and_then(Value::as_object_mut).map(|affinity| affinity.remove("nodeAffinity"));
-        // The group that the user gave up.
+        // This names the group that the user abandoned.
         spec.remove("group");
     }
     let mut data = object["data"].take();
     if let Some(record) = data.as_object_mut() {
-        // The earlier pods.
+        // These records describe earlier pods.
         record.retain(|field, _| !["history.v2.json", "previous.json"].contains(&field.as_str()));
     }
     for file in data.as_object_mut().into_iter().flat_map(|files| files.values_mut()) {
@@ -663,7 +669,7 @@ fn visible(mut object: Value) -> Value {
             if let Some(group) = content["group"].as_object_mut() {
                 group.retain(|field, _| !["cluster_id", "bootstrap_member", "previous"].contains(&field.as_str()));
             }
-            // The record of a working pod.
+            // From the record of a working pod, keep only the pod spec.
             *file = if content["spec"].is_object() { content["spec"].take() } else { content };
         }
     }
@@ -685,7 +691,7 @@ fn visible(mut object: Value) -> Value {
     })
 }
 
-/// Replaces all texts that are names which depend on the past.
+/// Recursively replaces each string that is a key of `names`, to hide UIDs and names that depend on past events.
 fn rename(value: &mut Value, names: &BTreeMap<String, String>) {
     match value {
         Value::String(text) => {
@@ -699,7 +705,7 @@ fn rename(value: &mut Value, names: &BTreeMap<String, String>) {
     }
 }
 
-/// The first difference between two snapshots.
+/// Describes the first difference between two snapshots.
 fn difference(wanted: &BTreeMap<String, Value>, found: &BTreeMap<String, Value>) -> Option<String> {
     let paths = wanted.keys().chain(found.keys());
     let path = paths.into_iter().find(|path| wanted.get(*path) != found.get(*path))?;
@@ -712,7 +718,7 @@ fn difference(wanted: &BTreeMap<String, Value>, found: &BTreeMap<String, Value>)
     Some(format!("{path}:{}", fields.collect::<String>()))
 }
 
-/// The objects of a fleet to which nothing happens.
+/// Returns the snapshot of a fleet that runs without any events, which every schedule must converge to.
 fn calm_fleet() -> &'static BTreeMap<String, Value> {
     static FLEET: OnceLock<BTreeMap<String, Value>> = OnceLock::new();
     FLEET.get_or_init(|| {
@@ -740,9 +746,10 @@ fn on_paused_clock<T>(seed: u64, play: impl AsyncFnOnce(Arc<World>) -> T) -> (Ar
     })
 }
 
-/// Plays one schedule.
+/// Runs one schedule.
 async fn play(world: Arc<World>) -> Result<(), String> {
-    // This chain has no activity cutoff, so the weights of block 1 are late from block 2 on. An idle operator would write that.
+    // This chain has no activity cutoff, so the weights from block 1 are late from block 2 onwards. Advance it first,
+    // or the operator would write that change when it is expected to be idle.
     world.chain.advance();
     world.apply_manifests();
     tokio::spawn(Arc::clone(&world).keep_operator("a"));
@@ -769,7 +776,7 @@ async fn play(world: Arc<World>) -> Result<(), String> {
     *world.sidecar_image.lock() = "example/sidecar:2";
     world.kill_operators();
     world.converge(calm_fleet()).await?;
-    // Time for the operator's last writes.
+    // Allow time for the operator's last writes.
     sleep(Duration::from_mins(2)).await;
     world.idle(IDLE).await?;
     world.log("the operators start again");

@@ -1,8 +1,8 @@
-//! The reconcile of a Validator or Miner.
+//! Reconciles a workload, which is a Validator or a Miner.
 //!
 //! [`reconcile`] adds the finalizer, and then runs [`observe`], [`plan`] (pure), [`apply`] and [`status`] (pure).
-//! [`finalize`] handles a deleted node. An invalid spec changes nothing: the last working pod keeps running, and the
-//! condition `InvalidSpec` has the reason and the fix.
+//! [`finalize`] cleans up after a deleted workload. An invalid spec is not applied: the last working pod keeps running,
+//! and the `InvalidSpec` condition reports the problem and how to fix it.
 
 pub(crate) mod apply;
 mod axon_address;

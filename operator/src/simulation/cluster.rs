@@ -1,5 +1,5 @@
-//! What a cluster does besides the API server: machines run pods, the garbage collector removes what has no owner, and the sidecars
-//! of the validators form a group.
+//! Models the cluster outside the API server: Kubernetes nodes run pods, the garbage collector deletes orphaned
+//! objects, and the validators' sidecars form a Raft group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -39,19 +39,19 @@ enum Stage {
     Ending,
 }
 
-/// A pod as its machine knows it.
+/// The kubelet's view of a pod.
 #[derive(Debug)]
 struct Pod {
     stage: Stage,
-    /// Time of the next step.
+    /// When the pod's next transition is due.
     due: Option<Instant>,
     ip: IpAddr,
     kube_node: String,
     sidecar: Option<Sidecar>,
-    /// Images that run.
+    /// The images that are running.
     images: Vec<Value>,
     ready: bool,
-    /// Whether the program runs and does nothing.
+    /// Whether the user's container is running but doing no work.
     hangs: bool,
     started: Timestamp,
 }
@@ -66,7 +66,7 @@ struct Sidecar {
     volume: String,
     /// Name of the signing Lease.
     lease: String,
-    /// Whether that is the Lease of its hotkey. The Secret may have changed since the pod was made.
+    /// Whether `lease` is the Lease of the sidecar's hotkey. The Secret may have changed since the pod was created.
     signs: bool,
     has_lease: bool,
     is_standby: bool,
@@ -75,7 +75,8 @@ struct Sidecar {
 }
 
 impl Sidecar {
-    /// The model has only the group of the first Network, with one member for each hotkey.
+    /// Returns whether the sidecar belongs to the group. Only the first Network's group is modelled, with one member
+    /// per hotkey.
     fn is_in_group(&self) -> bool {
         self.kind == NodeKind::Validator && self.netuid == NetUid(1) && !self.is_standby
     }
@@ -91,7 +92,7 @@ struct Volume {
 /// A Raft group, as far as the operator can see it.
 #[derive(Default, Debug)]
 struct Group {
-    /// Voters and their volumes.
+    /// The voters, each with its volume.
     voters: BTreeMap<Hotkey, String>,
     leader: Option<Hotkey>,
     term: u64,
@@ -103,23 +104,23 @@ pub(super) struct Cluster {
     pods: BTreeMap<String, Pod>,
     volumes: BTreeMap<String, Volume>,
     groups: BTreeMap<String, Group>,
-    /// The group of the network file.
+    /// The cluster ID in the Network's config file.
     named_group: Option<String>,
     /// Number of keys that the validators have stored.
     pub(super) keys: u64,
     addresses: u16,
-    /// Without the chain, no sidecar is ready.
+    /// Whether the chain has stalled, in which case no sidecar is ready.
     pub(super) chain_stalled: bool,
-    /// Image of the sidecar of an earlier release.
+    /// The sidecar image that behaves like an earlier release.
     earlier_image: Option<&'static str>,
-    /// Pods of miners whose requests fail, with any image.
+    /// Names of miner pods whose requests fail regardless of their image.
     pub(super) broken_gpus: BTreeSet<String>,
-    /// What must never happen, and did.
+    /// The first invariant violation, if there has been one.
     pub(super) problem: Option<String>,
 }
 
 impl Cluster {
-    /// Time of the next step that needs no change on the API server.
+    /// Returns when the next step is due, even if nothing changes on the API server.
     pub(super) fn due(&self) -> Option<Instant> {
         self.kube_nodes
             .has_local_volumes
@@ -127,7 +128,7 @@ impl Cluster {
             .or_else(|| self.pods.values().filter_map(|pod| pod.due).min())
     }
 
-    /// Does what is due.
+    /// Advances the model by performing everything that is due.
     pub(super) fn step(&mut self, server: &ApiServer, rng: &mut StdRng) {
         Self::collect_garbage(server, rng);
         let unbound = |path: &str, claim: &Value| {
@@ -137,7 +138,7 @@ impl Cluster {
             change(server, &path, |claim| claim["status"] = json!({ "phase": "Bound" }));
         }
         let pods = server.all_with_paths(&format!("{NAMESPACE}/pods/"));
-        // A silent kubelet does not learn that a pod was removed by force.
+        // An unresponsive kubelet does not learn that a pod was force-deleted.
         let is_silent = |pod: &Pod| self.kube_nodes.failure(&pod.kube_node).is_some();
         self.pods.retain(|uid, pod| is_silent(pod) || pods.iter().any(|(_, pod)| pod["metadata"]["uid"] == **uid));
         let marked = self.kube_nodes.mark_silent(server);
@@ -159,7 +160,7 @@ impl Cluster {
     }
 
     fn collect_garbage(server: &ApiServer, rng: &mut StdRng) {
-        // It is in no hurry.
+        // The garbage collector runs with a random delay.
         if !rng.random_bool(0.3) {
             return;
         }
@@ -258,7 +259,7 @@ impl Cluster {
         }
     }
 
-    /// A machine disappears with all that ran on it. Some time later nobody waits for its pods any more.
+    /// Removes a Kubernetes node and everything that ran on it. Its pod objects disappear 20 seconds later.
     pub(super) fn lose(&mut self, server: &ApiServer, kube_node: &str) {
         server.remove(&format!("{KUBE_NODES}{kube_node}"));
         for pod in self.pods.values_mut().filter(|pod| pod.kube_node == kube_node) {
@@ -271,7 +272,7 @@ impl Cluster {
         }
     }
 
-    /// A machine returns, and its kubelet reports again.
+    /// Brings a failed Kubernetes node back, so that its kubelet reports again.
     pub(super) fn repair(&mut self, server: &ApiServer, kube_node: &str) {
         self.kube_nodes.repair(server, kube_node);
         self.pods.values_mut().filter(|pod| pod.kube_node == kube_node).for_each(|pod| pod.ready = false);
@@ -284,7 +285,7 @@ impl Cluster {
             let is_earlier = pod.ready && pod.images.first().and_then(Value::as_str) == self.earlier_image;
             let collides = |other: &Sidecar| {
                 let both_sign = one.has_lease && other.has_lease;
-                // A pod that was removed by force runs on, and only its Lease stops it.
+                // A force-deleted pod keeps running, and only its Lease stops it from signing.
                 (other.netuid == one.netuid && (both_sign || !self.kube_nodes.has_local_volumes))
                     || (both_sign && (is_earlier || other.lease == one.lease))
             };
@@ -297,7 +298,8 @@ impl Cluster {
         }
     }
 
-    /// Restarts all sidecars with the flags that their pods have now. From now on, `image` tolerates no other signer on any subnet.
+    /// Restarts all sidecars with the current flags of their pods. Afterwards, a sidecar with `image` does not tolerate
+    /// another signer on any subnet.
     pub(super) fn restart_as_earlier_release(&mut self, server: &ApiServer, image: &'static str) {
         for object in server.all(&format!("{NAMESPACE}/pods/")) {
             self.pods.get_mut(object["metadata"]["uid"].as_str().unwrap()).unwrap().sidecar = sidecar(server, &object);
@@ -314,7 +316,7 @@ impl Cluster {
             let may_update = right["resourceNames"][0] == sidecar.lease && right["verbs"][1] == "update";
             sidecar.has_lease =
                 sidecar.signs && may_update && server.get(&format!("{LEASES}/{}", sidecar.lease)).is_some();
-            // Renewals make a schedule much slower, and matter only if machines fail.
+            // Renewals slow a schedule down considerably, and only matter in scenarios in which Kubernetes nodes fail.
             if self.kube_nodes.has_local_volumes && sidecar.has_lease {
                 if self.kube_nodes.is_connected(&pod.kube_node) {
                     sidecar.holder.step(server, &format!("{LEASES}/{}", sidecar.lease), uid);
@@ -324,18 +326,19 @@ impl Cluster {
         }
     }
 
-    /// Uids of the pods whose sidecars hold their Leases.
+    /// Returns the UIDs of the pods whose sidecars hold their Leases.
     pub(super) fn lease_holders(&self) -> BTreeSet<String> {
         let holders = self.pods.iter().filter(|(_, pod)| pod.sidecar.as_ref().is_some_and(|sidecar| sidecar.has_lease));
         holders.map(|(uid, _)| uid.clone()).collect()
     }
 
-    /// Whether the sidecar of a pod can sign.
+    /// Returns whether a pod's sidecar can sign.
     pub(super) fn signs(&self, uid: &str) -> bool {
         self.pods.get(uid).and_then(|pod| pod.sidecar.as_ref()).is_some_and(|sidecar| sidecar.signs)
     }
 
-    /// The image of the program that works in a node's pod, beside a sidecar that signs.
+    /// Returns the image of the user's container in the named pod, if the container works and the sidecar holds its
+    /// Lease.
     pub(super) fn program(&self, workload: &str) -> Option<String> {
         let signs =
             |pod: &&Pod| pod.sidecar.as_ref().is_some_and(|sidecar| sidecar.workload == workload && sidecar.has_lease);
@@ -344,14 +347,14 @@ impl Cluster {
         Some(pod.images.last()?.as_str()?.to_owned())
     }
 
-    /// The program of a node's pod does nothing any more.
+    /// Makes the user's container in the named pod hang.
     pub(super) fn hang(&mut self, workload: &str) {
         for pod in self.pods.values_mut() {
             pod.hangs |= pod.sidecar.as_ref().is_some_and(|sidecar| sidecar.workload == workload);
         }
     }
 
-    /// The state of a node's program becomes too large for further checkpoints.
+    /// Makes the named pod's sidecar report that the state has become too large for further checkpoints.
     pub(super) fn outgrow(&mut self, workload: &str, reason: &str) {
         let own = self
             .pods
@@ -363,7 +366,7 @@ impl Cluster {
         }
     }
 
-    /// What the sidecar at an address says.
+    /// Returns the status that the sidecar at this address reports.
     pub(super) fn poll(&self, ip: IpAddr) -> Option<StatusBody> {
         let pod = self.pods.values().find(|pod| pod.ip == ip && self.kube_nodes.is_connected(&pod.kube_node))?;
         let sidecar = pod.sidecar.as_ref()?;
@@ -394,7 +397,7 @@ impl Cluster {
         miners::verdict(pod.images.last()?.as_str()?, pod.started, is_broken)
     }
 
-    /// The image and the state of each miner's program that runs, by its pod.
+    /// Returns the image and serving state of each running miner, by pod name.
     pub(super) fn axons(&self) -> BTreeMap<String, (String, ServingState)> {
         let running = self.pods.values().filter(|pod| pod.stage == Stage::Running);
         let of = |pod: &Pod| {
@@ -476,7 +479,7 @@ impl Cluster {
         }
     }
 
-    /// Whether a member takes part in the group of the file, after it has dealt with the data on its disk.
+    /// Applies a member's disk plan, and returns whether the member takes part in the group that `config` describes.
     fn takes_part(&mut self, config: &GroupConfig, hotkey: Hotkey, volume: &str) -> bool {
         let disk = &mut self.volumes.get_mut(volume).unwrap().group;
         match disk.as_ref().map(|id| disk_plan(config, hotkey.into(), id, true)) {
@@ -488,7 +491,7 @@ impl Cluster {
     }
 }
 
-/// Changes an object if it is there.
+/// Edits an object, if it exists.
 pub(super) fn change(server: &ApiServer, path: &str, change: impl FnOnce(&mut Value)) {
     if let Some(mut object) = server.get(path) {
         change(&mut object);
@@ -500,7 +503,7 @@ pub(super) fn is_download(pod: &Value) -> bool {
     pod["metadata"]["labels"]["app.kubernetes.io/component"] == "download"
 }
 
-/// The registry has all images but those with `missing` in their names.
+/// Completes the image pulls of a download pod. Images with `missing` in their name fail to pull.
 fn download(server: &ApiServer, path: &str, pod: &Value) {
     if !pod["metadata"]["deletionTimestamp"].is_null() {
         server.remove(path);
@@ -527,7 +530,7 @@ fn images(pod: &Value) -> Vec<Value> {
     containers.into_iter().flat_map(|all| all.as_array().unwrap()).map(|container| container["image"].clone()).collect()
 }
 
-/// The sidecar of a pod, if all its files exist.
+/// Starts the model of a pod's sidecar. Returns `None` if an object that the pod needs is missing.
 fn sidecar(server: &ApiServer, pod: &Value) -> Option<Sidecar> {
     let labels = &pod["metadata"]["labels"];
     let volumes = pod["spec"]["volumes"].as_array()?;
@@ -554,7 +557,7 @@ fn sidecar(server: &ApiServer, pod: &Value) -> Option<Sidecar> {
             && [Some(netuid), None].into_iter().any(|netuid| lease == lease::name(GENESIS, netuid, &hotkey)),
         has_lease: true,
         is_standby,
-        // The state of each program has 2 MiB.
+        // Every state is 2 MiB in this model, so a limit of 1 MiB prevents checkpoints.
         checkpoint: pod["spec"]["initContainers"][2]["args"][3]
             .as_str()
             .is_some_and(|limit| limit != "--max-mib=1")

@@ -1,28 +1,29 @@
-//! One hotkey on two subnets, with local volumes, on machines that freeze, are cut off and are drained.
+//! Simulates one hotkey on two subnets, with local volumes, while Kubernetes nodes freeze, are cut off or are drained.
 //!
-//! After each failure, every subnet has a program that can set weights again in the time that its spec promises. No subnet has two
-//! signers, a pod that signs is never removed, and no claim is deleted.
+//! After each failure, every subnet must have a validator that can set weights again within the time that its spec
+//! promises. A subnet must never have two signers, a pod that is signing must never be deleted, and neither must any
+//! PVC.
 
 use super::kube_nodes::{self, Failure};
 use super::*;
 
-/// Names of the Validators, and of their Networks.
+/// The name of each Validator and of its Network.
 const VALIDATORS: [(&str, &str); 2] = [("v1", "default"), ("v2", "second")];
 const EMPTY_STATE_AFTER: u64 = 300;
 
-/// What a Validator asks for.
+/// A variant of the Validator spec.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Setup {
     Plain,
     State,
     Standbys,
-    /// Standbys, and a state that is too large for checkpoints.
+    /// Standbys, with a state that is too large for checkpoints.
     Uncopied,
     NoFailover,
     Mounted,
 }
 
-/// What happens to a machine. `None` is a drain.
+/// What happens to a Kubernetes node. `None` is a drain.
 type Event = Option<Failure>;
 
 impl Setup {
@@ -45,7 +46,8 @@ impl Setup {
         spec
     }
 
-    /// Seconds after which the program runs on another machine, with the slow kubelets of the simulation. `None` for never.
+    /// Returns the range of seconds within which the validator must be running on another Kubernetes node, allowing for
+    /// the simulation's slow kubelets. `None` means that it must not move.
     fn moves_after(self, event: Event) -> Option<std::ops::Range<u64>> {
         match (self, event) {
             (_, Some(Failure::Kubelet)) | (Self::NoFailover, _) | (Self::Mounted, Some(_)) => None,
@@ -77,7 +79,7 @@ impl World {
         self.server.get(&format!("{CORE}/pods/validator-{name}")).unwrap_or_default()
     }
 
-    /// The machine on which a Validator's program can set weights.
+    /// Returns the Kubernetes node on which a Validator is currently able to set weights.
     pub(super) fn works_on(&self, name: &str) -> Option<String> {
         let (pod, cluster) = (self.pod(name), self.cluster.lock());
         let kube_node =
@@ -112,7 +114,7 @@ impl World {
         sleep(Duration::from_mins(3)).await;
     }
 
-    /// Lets one machine fail and return.
+    /// Makes one Kubernetes node fail and recover, and checks that each Validator reacts as its setup promises.
     async fn round(&self, setups: [Setup; 2], kube_node: &str, event: Event) -> Result<(), String> {
         let before = VALIDATORS.map(|(name, _)| (self.works_on(name), self.pod(name)["metadata"]["uid"].clone()));
         let claims = self.server.all("/persistentvolumeclaims/").len();
@@ -247,7 +249,7 @@ fn volumes_return_if_no_other_kube_node_has_used_new_ones() {
     play(0, async |world| {
         world.start_fleet([Setup::Plain; 2]).await;
         let (home, volumes) = (world.works_on("v1").unwrap(), world.pod("v1")["spec"]["volumes"].clone());
-        // The operator cannot know that the other machines have no room.
+        // The operator cannot know that the other Kubernetes nodes are full.
         world.cluster.lock().kube_nodes.full = KUBE_NODES.into_iter().filter(|other| *other != home).collect();
         world.strike(&home, Some(Failure::Frozen));
         sleep(Duration::from_mins(5)).await;

@@ -1,4 +1,4 @@
-//! The scheduler, local volumes, and machines that fail.
+//! Models the scheduler, local volumes and Kubernetes node failures.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,27 +13,27 @@ use crate::model::labels;
 
 pub(super) const NODES: &str = "/api/v1/nodes/";
 const VOLUMES: &str = "/api/v1/persistentvolumes/";
-/// Time after which Kubernetes marks a silent machine.
+/// Time after which Kubernetes marks an unresponsive Kubernetes node as not ready.
 const GRACE_PERIOD: Duration = Duration::from_secs(50);
 
-/// The kubelet is silent in each of these.
+/// The ways in which a Kubernetes node can fail. The kubelet stops responding in all of them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Failure {
     /// Nothing runs.
     Frozen,
-    /// The containers run, and reach nothing in the cluster.
+    /// The containers keep running, but cannot reach anything in the cluster.
     CutOff,
-    /// The containers work.
+    /// Only the kubelet fails, and the containers keep working.
     Kubelet,
 }
 
 #[derive(Default, Debug)]
 pub(super) struct KubeNodes {
-    /// Whether a volume stays on the machine of its first pod.
+    /// Whether a volume is pinned to the Kubernetes node of the first pod that uses it.
     pub(super) has_local_volumes: bool,
-    /// Machines without room for another pod.
+    /// Kubernetes nodes that have no room for another pod.
     pub(super) full: Vec<&'static str>,
-    /// The only machine that has the image of the program, which the registry has deleted.
+    /// The only Kubernetes node that still has the user's image after the registry has deleted it.
     pub(super) has_image: Option<String>,
     failed: BTreeMap<String, (Failure, Instant)>,
 }
@@ -47,12 +47,12 @@ impl KubeNodes {
         self.failed.get(kube_node).map(|(failure, _)| *failure)
     }
 
-    /// Whether the containers of a machine reach the cluster.
+    /// Returns whether the containers on a Kubernetes node can reach the cluster.
     pub(super) fn is_connected(&self, kube_node: &str) -> bool {
         self.failure(kube_node).is_none_or(|failure| failure == Failure::Kubelet)
     }
 
-    /// The machine returns, and takes pods again.
+    /// Makes a Kubernetes node ready and schedulable again.
     pub(super) fn repair(&mut self, server: &ApiServer, kube_node: &str) {
         self.failed.remove(kube_node);
         change(server, &format!("{NODES}{kube_node}"), |node| {
@@ -60,7 +60,8 @@ impl KubeNodes {
         });
     }
 
-    /// What the node controller does. Returns the machines that it has just marked.
+    /// Marks unresponsive Kubernetes nodes as not ready, as the node controller does. Returns those that it has just
+    /// marked.
     pub(super) fn mark_silent(&self, server: &ApiServer) -> Vec<String> {
         let silent = self.failed.iter().filter(|(_, (_, since))| since.elapsed() >= GRACE_PERIOD);
         let unmarked =
@@ -75,7 +76,8 @@ impl KubeNodes {
         names
     }
 
-    /// Chooses the machine with the fewest pods among those that can run this one, and creates its volumes there.
+    /// Chooses a Kubernetes node that can run the pod, and creates its local volumes there. The pod's node affinity
+    /// decides first, and then the lowest number of pods.
     pub(super) fn schedule(&self, server: &ApiServer, pod: &Value) -> Option<String> {
         let volumes = pod["spec"]["volumes"].as_array()?.iter();
         let claims: Vec<&str> =
@@ -117,21 +119,21 @@ fn is_ready(node: &Value) -> bool {
     node["status"]["conditions"][0]["status"] == "True"
 }
 
-/// A sidecar's side of its signing Lease.
+/// Models how a sidecar acquires and renews its signing Lease.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Holder {
     renewed: Option<Instant>,
-    /// Version of another holder's Lease, and the time since which it has had it.
+    /// The last seen resource version of the Lease, and when that version was first seen.
     seen: Option<(Value, Instant)>,
 }
 
 impl Holder {
-    /// Whether the sidecar takes itself for the signer.
+    /// Returns whether the sidecar believes that it holds the Lease.
     pub(super) fn holds(&self) -> bool {
         self.renewed.is_some_and(|renewed| renewed.elapsed() < Duration::from_secs(27))
     }
 
-    /// Takes or renews the Lease when that is due.
+    /// Acquires or renews the Lease if that is due.
     pub(super) fn step(&mut self, server: &ApiServer, path: &str, identity: &str) {
         let Some(lease) = server.get(path) else { return };
         let (holder, version) =

@@ -1,4 +1,5 @@
-//! The miners of one Network under good and bad changes. Words in the tag of an image describe its program and its subnet.
+//! Simulates rolling out good and bad changes to the miners of one Network. Keywords in an image tag determine how the
+//! miner and its subnet behave.
 
 use std::collections::BTreeSet;
 
@@ -6,12 +7,13 @@ use sidecar_util::http::{RequestsStatus, ServingState, ServingStatus};
 
 use super::*;
 
-/// Enough for a canary, its retry and one that waits. The cost of a simulation grows with each miner.
+/// Enough miners for a canary, a second one for the retry, and one that waits. Each extra miner slows the simulation.
 const MINERS: u8 = 3;
-/// Five epochs of the fake chain, whose blocks take 2 seconds here.
+/// The pause before a failed change is retried: five epochs of the fake chain, whose blocks take 2 seconds here.
 const PAUSE_MINUTES: u64 = 60;
 
-/// What the sidecar says about a program that has started at this time. `None` for the images of other simulations.
+/// Returns the serving status that the sidecar reports for a miner that started at `started`, or `None` for the images
+/// of other simulations.
 pub(super) fn verdict(image: &str, started: Timestamp, is_broken: bool) -> Option<ServingStatus> {
     let tag = image.strip_prefix("example/miner:")?;
     let open_s = started.as_second().unsigned_abs() + if tag.contains("slow") { 420 } else { 60 };
@@ -41,7 +43,7 @@ pub(super) fn verdict(image: &str, started: Timestamp, is_broken: bool) -> Optio
 struct Fleet {
     world: Arc<World>,
     size: u8,
-    /// The most miners that did not serve at once, and each image with the pods that have run it.
+    /// The highest number of miners that were down at once, and for each image, the pods that have run it.
     seen: Mutex<(usize, BTreeMap<String, BTreeSet<String>>)>,
 }
 
@@ -50,7 +52,7 @@ impl Fleet {
         Self::start_with_size(world, MINERS, tag, change).await
     }
 
-    /// Returns when all miners work with this tag.
+    /// Starts `size` miners with this image tag, and waits until all of them work.
     async fn start_with_size(world: Arc<World>, size: u8, tag: &str, change: impl Fn(&mut Value)) -> Self {
         world.apply_manifests();
         for (name, _, kind) in FLEET {
@@ -92,7 +94,7 @@ impl Fleet {
         self.world.server.all("/miners/").into_iter().map(|mut miner| miner["status"].take()).collect()
     }
 
-    /// Number of miners with this reason in a condition.
+    /// Returns the number of miners that have a condition with this reason.
     fn with_reason(&self, reason: &str) -> usize {
         let has =
             |status: &&Value| status["conditions"].as_array().into_iter().flatten().any(|one| one["reason"] == reason);
@@ -149,7 +151,7 @@ fn play(scenario: impl AsyncFnOnce(Arc<World>)) {
     });
 }
 
-/// A trial has 18 minutes, which is close to that of the public chain.
+/// Sets a trial of 18 minutes, which is close to its length on mainnet.
 fn patient(spec: &mut Value) {
     spec["watchdog"] = json!({ "trialEpochs": 1 });
 }

@@ -1,26 +1,27 @@
-//! One hotkey on two subnets, with programs that set weights in each epoch, while releases and shared changes go wrong.
+//! Simulates failing releases and shared changes, with one hotkey whose validators set weights on two subnets in every
+//! epoch.
 
 use std::collections::BTreeSet;
 
 use super::*;
 use crate::model::feed::{FeedProblem, Release};
 
-/// A program that sets weights. All others set none.
+/// The image of a validator that sets weights. Other images never do.
 const WORKING: &str = "example/weights";
-/// Name and Network of the validators, by subnet.
+/// The name and Network of the validator on each subnet.
 const VALIDATORS: [(&str, &str); 2] = [("v1", "default"), ("w1", "second")];
 /// The tempo of the fake chain.
 const TEMPO: u64 = 360;
 
 struct Fleet {
     world: Arc<World>,
-    /// By subnet: the epochs with weights.
+    /// For each subnet, the epochs in which weights were set.
     epochs: Mutex<[BTreeSet<u64>; 2]>,
     block: AtomicU64,
 }
 
 impl Fleet {
-    /// Returns after both validators have shown how often they set weights.
+    /// Starts both validators, and waits until the operator has learnt how often they set weights.
     async fn start(world: Arc<World>, change: impl Fn(&mut Value)) -> Arc<Self> {
         world.apply_manifests();
         for (name, _, kind) in FLEET {
@@ -42,7 +43,8 @@ impl Fleet {
         fleet
     }
 
-    /// Makes the blocks, so fast that a test needs few simulated hours. A program sets weights in the middle of each epoch.
+    /// Produces blocks, fast enough that a test needs only a few simulated hours. A working validator sets weights in
+    /// the middle of each epoch.
     async fn keep_programs(self: Arc<Self>) {
         let mut last_updates = [0, 0];
         loop {
@@ -66,7 +68,7 @@ impl Fleet {
         self.block.load(Ordering::Relaxed) / TEMPO
     }
 
-    /// The finished epochs without weights, by subnet.
+    /// Returns, for each subnet, the number of completed epochs without weights.
     fn missed(&self) -> [usize; 2] {
         self.epochs.lock().each_ref().map(|with| (0..self.epoch()).filter(|epoch| !with.contains(epoch)).count())
     }
@@ -157,14 +159,15 @@ fn each_bad_release_costs_at_most_one_epoch_and_the_spec_stays() {
         fleet.until(6, "the good release", || all_have("AsExpected")).await;
         assert_eq!(fleet.missed(), [0, 0]);
         *world.faults.lock() = Faults { refused: 0.02, lost: 0.02, killed: 0.02, refused_once: None };
-        // Several kills in a row are an outage of the operator, after which a trial of up to two epochs starts again.
+        // Several kills in a row count as an operator outage, which restarts a trial of up to two epochs.
         let outages = Mutex::new(BTreeSet::new());
         for (tag, digit, missed) in [("broken", "2", 0), ("idle", "3", 1)] {
             release(tag, digit);
             let has_failed = |name: &str| {
                 let status = fleet.status(name);
                 outages.lock().extend(status["watchdog"]["resumedTime"].as_str().map(String::from));
-                // A release that crashes gets an early retry before its first long pause. That must cost no epoch either.
+                // A crashing release is retried early, before its first long pause. That retry must not cost an epoch
+                // either.
                 let soon = fleet.block.load(Ordering::Relaxed) + 2 * TEMPO;
                 let is_paused = tag != "broken" || status["history"][2]["retryBlock"].as_u64() > Some(soon);
                 is_paused && status["updates"]["failed"].to_string().contains(tag)

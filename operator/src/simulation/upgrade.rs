@@ -1,10 +1,11 @@
-//! An upgrade from the releases in which a hotkey had one Lease for all subnets.
+//! Simulates an upgrade from the releases in which a hotkey had one Lease for all subnets.
 
 use super::*;
 use crate::fixtures::shared_reservation;
 use crate::resources::lease::{self, LeaseAccess};
 
-/// Rewrites the objects of a running fleet as an earlier release had them. The node on the second subnet may not sign.
+/// Rewrites the objects of a running fleet into the form that an earlier release created. The workload on the second
+/// subnet is not allowed to sign.
 fn make_earlier(world: &World) {
     let server = &world.server;
     for (name, number, kind) in FLEET {
@@ -44,9 +45,9 @@ async fn upgrade(world: Arc<World>) -> Result<(), String> {
     *world.faults.lock() =
         Faults { refused: 0.02, lost: 0.02, killed: world.events.pick(&[0.0, 0.05]), refused_once: None };
     tokio::spawn(Arc::clone(&world).keep_operator("b"));
-    // Shorter than the resync, so the waiting node needs a trigger.
+    // The deadline is shorter than the resync interval, so the waiting workload has to be reconciled by a trigger.
     let start = Instant::now();
-    // An operator that is killed needs up to 10 seconds to start, and 60 more to get its Lease.
+    // A killed operator needs up to 10 seconds to restart, and 60 more to acquire its Lease.
     let starts = || world.trace.lock().iter().filter(|line| line.contains("operator b starts")).count() as u64;
     let until = || start + Duration::from_mins(8) + Duration::from_secs(70 * starts().saturating_sub(1));
     while signers().len() < FLEET.len() {

@@ -1,7 +1,9 @@
-//! Months of a fleet under two policies: the lifecycle of the operator, and that of Watchtower, which pulls, restarts and never judges.
+//! Compares two update policies over months of simulated time: the operator's lifecycle, and Watchtower, which pulls
+//! and restarts without checking the result.
 //!
-//! Both get the same seeded releases. A month has 216,000 blocks, which is too long for the whole operator. So this drives
-//! `lifecycle::decide` with a model of kubelet, sidecar and chain, and `releases` covers the rest.
+//! Both policies receive the same seeded releases. A month has 216,000 blocks, which is too many for simulating the
+//! whole operator. This module therefore calls `lifecycle::decide` with a model of the kubelet, sidecar and chain, and
+//! `releases` covers the rest.
 
 mod kubernetes;
 mod subnet;
@@ -24,7 +26,7 @@ trait Policy {
 
 struct Watchtower {
     program: Program,
-    /// A release, and the end of its download.
+    /// The release that is being pulled, and the block at which the pull finishes.
     pull: Option<(usize, u64)>,
 }
 
@@ -45,15 +47,15 @@ impl Policy for Watchtower {
     }
 }
 
-/// What an episode has cost, in blocks.
+/// The cost of an episode under one policy. Durations are in blocks.
 #[derive(Debug)]
 struct Cost {
-    /// From the publication of its last release, which is a good one, to the first weights of that release.
+    /// Time from the publication of the episode's last release, which is always good, to that release's first weights.
     delay: u64,
-    /// With weights that no longer count.
+    /// Time during which the last weights were older than the activity cutoff.
     past_cutoff: u64,
     restarts: u64,
-    /// Weights with an older scoring, after the start of a program with a newer one.
+    /// Number of times that weights were set with an older scoring after a release with a newer one had run.
     outdated_weights: usize,
 }
 
@@ -86,11 +88,12 @@ fn the_newest_release_runs_in_the_end_if_it_works_under_watchtower() {
         Some(seed) => (seed, 1),
         None => (number("TEST_SEED").unwrap_or(0), number("SEEDS").unwrap_or(3)),
     };
-    // For each release: the three measures of Mycelium, and those of Watchtower.
+    // For each kind of release: the delay, time past the cutoff and restarts, first for Mycelium and then for
+    // Watchtower.
     let mut rows: BTreeMap<&str, Vec<[[u64; 3]; 2]>> = BTreeMap::new();
     for seed in (0..count).map(|index| first.wrapping_add(index)) {
         let subnet = Subnet::draw(seed);
-        // Docker waits a minute at most before a restart.
+        // Docker's restart backoff is at most one minute.
         let theirs = play(&subnet, &mut Watchtower { program: Program::new(5), pull: None });
         let mut kubernetes = Kubernetes::new(&subnet);
         let ours = play(&subnet, &mut kubernetes);
@@ -105,7 +108,7 @@ fn the_newest_release_runs_in_the_end_if_it_works_under_watchtower() {
             assert!(theirs.delay < EPISODE, "the model is wrong: {context}");
             assert!(ours.delay < EPISODE && ours.restarts <= 9, "{context}");
             if matches!(row, "good" | "large" | "mandatory" | "slow" | "mandatory_slow" | "half_cutoff") {
-                // A start that is three blocks later can miss the program's point of the epoch.
+                // Starting three blocks later can miss the point in the epoch at which the validator sets weights.
                 assert!(ours.restarts == 1 && ours.delay <= theirs.delay + TEMPO, "{context}");
                 assert_eq!(ours.outdated_weights, 0, "{context}");
             }

@@ -38,17 +38,17 @@ use crate::workload::{last_lines, taken_ports};
 /// The result of applying a plan.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Outcome {
-    /// The API server's message for an object that it refused as the spec asks for it.
+    /// The API server's error message, if it rejected an object that was built from the spec.
     pub(crate) rejected: Option<String>,
-    /// Why a pod or a Service waits for a port of the machine.
+    /// Explains which port conflict on a Kubernetes node a pod or a Service is waiting for.
     pub(crate) port_in_use: Option<String>,
-    /// Reason and message of why the running pod is not the one that the spec asks for.
+    /// Condition reason and message that explain why the running pod does not match the spec.
     pub(crate) behind: Option<(&'static str, String)>,
-    /// Reason and message of why the pod has not left a machine that is not available.
+    /// Condition reason and message that explain why the pod has not left an unavailable Kubernetes node.
     pub(crate) waits_for_kube_node: Option<(&'static str, String)>,
-    /// Whether the node waits for other nodes.
+    /// Whether the workload is waiting for its turn to disrupt its pod, which depends on other workloads.
     pub(crate) waits: bool,
-    /// Whether a write has outdated the observation, so that the node must be requeued at once.
+    /// Whether a write has made the observed state stale, so that the workload must be requeued immediately.
     pub(crate) requeue_now: bool,
     /// Requeue delay for a step that has to wait.
     pub(crate) requeue_after: Option<Duration>,
@@ -57,7 +57,10 @@ pub(crate) struct Outcome {
     pub(crate) messages: Vec<EventMessage>,
 }
 
-/// Applies the steps. A refused step does not stop the others: a volume that cannot grow must not cost the pod.
+/// Applies the steps of a plan.
+///
+/// If the API server rejects a step, the remaining steps still run. For example, a volume that cannot be expanded must
+/// not leave the workload without a pod.
 pub(crate) async fn apply(
     ctx: &Context,
     workload: &Workload,
@@ -107,7 +110,7 @@ pub(crate) async fn apply(
                 let written = record(ctx, workload, &transition).await;
                 if unless_refused(written, &mut outcome)? == Some(true) {
                     outcome.messages.extend(transition.event);
-                    // A request for a disruption keeps its place until the next reconcile.
+                    // Report `waits`, so that a pending disruption request keeps its place until the next reconcile.
                     return Ok(Outcome { requeue_now: true, waits: true, ..outcome });
                 }
             }
@@ -123,7 +126,7 @@ pub(crate) async fn apply(
     Ok(outcome)
 }
 
-/// Why a step has to wait for a port. [`disrupt`] checks a pod that replaces another one.
+/// Returns a message if the step needs a port that is in use. [`disrupt`] does this check for a replacement pod.
 async fn port_in_use(ctx: &Context, observed: &Observed, step: &Step) -> Option<String> {
     match step {
         Step::CreatePod(pod) => taken_ports::of_pod(&ctx.caches, observed, pod).await,
@@ -134,7 +137,7 @@ async fn port_in_use(ctx: &Context, observed: &Observed, step: &Step) -> Option<
     }
 }
 
-/// Stores the history, and returns whether that needed a write.
+/// Stores the history, and returns whether anything had to be written.
 async fn record(ctx: &Context, workload: &Workload, transition: &Transition) -> Result<bool, Error> {
     let mut is_written = false;
     for config_map in stored::config_maps(workload, &transition.history) {
@@ -143,7 +146,10 @@ async fn record(ctx: &Context, workload: &Workload, transition: &Transition) -> 
     Ok(is_written)
 }
 
-/// A quota or a policy can refuse the download pod. That must not block all changes, so the next pod then pulls its own images.
+/// Creates the download pod, which fetches the next images and git commit while the current pod still runs.
+///
+/// A quota or an admission policy can reject the download pod. That must not block every change, so the rejection is
+/// recorded in an annotation, and the next pod pulls its own images.
 async fn start_download(ctx: &Context, workload: &Workload, pod: &Pod, outcome: &mut Outcome) -> Result<(), Error> {
     let Err(error) = ctx.writer().create_pod(&workload.key.namespace, pod).await else { return Ok(()) };
     let message = refusal(&error).ok_or(error)?;
@@ -166,7 +172,7 @@ fn unless_refused<T>(result: Result<T, Error>, outcome: &mut Outcome) -> Result<
     })
 }
 
-/// Applies the object of a step, and returns whether that needed a write.
+/// Creates or updates the object of a step, and returns whether anything had to be written.
 async fn apply_object(ctx: &Context, workload: &Workload, observed: &Observed, step: Step) -> Result<bool, Error> {
     let namespace = workload.key.namespace.as_str();
     match step {
@@ -176,9 +182,11 @@ async fn apply_object(ctx: &Context, workload: &Workload, observed: &Observed, s
         Step::Claim(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
         Step::Settings(desired) | Step::Variables(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
         Step::RoleBinding(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
-        // Sidecars write into their Leases all the time, so Leases are not watched. One that is missing stops its sidecar.
+        // Leases are not watched, because sidecars renew them constantly. So the Lease is only applied if there is no
+        // pod, or if the sidecar cannot reach its Lease, which happens when the Lease is missing.
         Step::Lease(desired) if observed.pod.is_none() || misses_lease(&observed.sidecar) => {
-            // The hotkey may have been another node's. The reservation says whose it is now.
+            // The Lease may belong to a workload that had the hotkey before. The reservation decides who owns it, so
+            // the existing controller is ignored.
             let adopt = |live: &mut Live| live.controller = None;
             Ok(ctx.writer().apply_unseen(namespace, *desired, adopt).await?.is_some())
         }
@@ -271,7 +279,8 @@ async fn fail_over(
     outcome: &mut Outcome,
 ) -> Result<(), Error> {
     let Some(live) = &observed.pod else { return Ok(()) };
-    // The deletion triggers the next reconcile. This one is for a Lease that has changed.
+    // Deleting the pod triggers the next reconcile. This delay covers the early return below, when the Lease has
+    // changed since it was read.
     outcome.requeue_after = Some(Placement::LEASE_RECHECK);
     if let Some((name, version)) = lease {
         let released = ctx.writer().release_lease(&workload.key.namespace, &name, &version).await?;
@@ -301,7 +310,9 @@ async fn activate(ctx: &Context, workload: &Workload, replica: u8, outcome: &mut
     Ok(())
 }
 
-/// Takes a pod down, or its sidecar, when the API server accepts what follows and the other nodes can do without this one.
+/// Deletes a pod or restarts its sidecar, once the rollout allows this workload to be disrupted.
+///
+/// If the pod is to be replaced, the new pod must first pass the port check and a dry run on the API server.
 async fn disrupt(
     ctx: &Context,
     workload: &Workload,
@@ -321,7 +332,8 @@ async fn disrupt(
             outcome.rejected.get_or_insert(message);
             return Ok(());
         }
-        // With the next hotkey reserved, the validator starts to leave the group. A refused pod must not cost it its vote.
+        // Reserve the new hotkey only after the dry run. The reservation makes the validator start to leave the group,
+        // and it must not lose its vote for a pod that the API server then rejects.
         if !reserve.is_empty() {
             for step in reserve {
                 Box::pin(apply_step(ctx, workload, observed, step.clone(), outcome)).await?;
@@ -387,7 +399,7 @@ pub(crate) async fn write_status<N: StoredWorkload>(
     let params = writes::params(labels::FIELD_MANAGER);
     let response = api.patch_status(&workload.key.name, &params, &Patch::Apply(&patch)).await;
     let response = response.map(|workload| N::watched(&ctx.stores).put(workload));
-    // The status of the Network aggregates its nodes.
+    // The Network's status aggregates the statuses of its workloads.
     ctx.triggers.network(&workload.spec.network);
     ignore_missing(response).during(|| format!("write status of {}", workload.key))
 }

@@ -1,4 +1,4 @@
-//! The address at which peers reach the axon of a node. Pure.
+//! Determines the address at which peers reach a workload's axon. Pure.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -9,15 +9,15 @@ use sidecar_util::config::AxonCorrection;
 
 use crate::model::workload::WorkloadSpec;
 
-/// Whether the address is that of the machine that runs the pod.
+/// Returns whether the published address is that of the Kubernetes node that runs the pod.
 pub(crate) fn is_of_kube_node(axon: &AxonSpec) -> bool {
     axon.publish && axon.address.is_none() && matches!(axon.exposure, AxonExposure::NodePort | AxonExposure::HostPort)
 }
 
-/// Finds and checks the address.
+/// Finds the address to publish for the axon, and checks that peers can use it.
 ///
 /// # Errors
-/// Why there is no such address yet.
+/// Returns a message that explains why there is no usable address yet.
 pub(crate) fn find(
     axon: &AxonSpec,
     network: &Network,
@@ -62,7 +62,7 @@ pub(crate) fn find(
     Ok(SocketAddr::new(ip, outer_port(axon, service).ok_or_else(|| waits("the Service has no port yet"))?))
 }
 
-/// The port that peers connect to.
+/// Returns the external port, which peers connect to.
 pub(crate) fn outer_port(axon: &AxonSpec, service: Option<&Service>) -> Option<u16> {
     let port = match (axon.external_port, axon.exposure) {
         (Some(port), _) => port,
@@ -74,7 +74,9 @@ pub(crate) fn outer_port(axon: &AxonSpec, service: Option<&Service>) -> Option<u
     port.try_into().ok()
 }
 
-/// What the sidecar changes in the address that a program publishes itself. The program knows only the port at which it listens.
+/// Returns the corrections that the sidecar makes to an axon address that the user's code publishes itself.
+///
+/// That code only knows the port that it listens on, which can differ from the external port.
 pub(crate) fn correction(
     spec: &WorkloadSpec,
     network: Option<&Network>,
@@ -86,10 +88,12 @@ pub(crate) fn correction(
     if !submits || axon.publish || axon.exposure == AxonExposure::None {
         return AxonCorrection::default();
     }
-    // `Static` requires an address, also from a program that publishes a placeholder on purpose.
+    // `Static` requires an address even if the user's code deliberately publishes a placeholder, so the address does
+    // not imply that the user wants a correction.
     let is_chosen = !matches!(axon.exposure, AxonExposure::Static | AxonExposure::LoadBalancer);
     let mut ip = axon.address.as_deref().and_then(|address| address.parse().ok());
-    // With private addresses, the hook gives a program the address of its pod, at which no node port is open.
+    // If the Network allows private addresses, the hook gives the user's code the pod's IP address. A NodePort is not
+    // open on that address, so use the address of the Kubernetes node.
     let is_private = network.is_some_and(|network| network.spec.allows_private_addresses());
     if ip.is_none() && axon.exposure == AxonExposure::NodePort && is_private {
         ip = kube_node_ip(pod, None, true);
@@ -98,14 +102,14 @@ pub(crate) fn correction(
     AxonCorrection { ip: if is_chosen { ip } else { None }, ports: ports.filter(|(inner, outer)| inner != outer) }
 }
 
-/// The public address of a machine. In a Network with private addresses, its internal address will do.
+/// Returns the public IP address of a Kubernetes node, or its internal one if `allow_private` is set.
 fn kube_node_ip(pod: Option<&Pod>, kube_node: Option<&Node>, allow_private: bool) -> Option<IpAddr> {
     let addresses = kube_node.and_then(|kube_node| kube_node.status.as_ref()?.addresses.as_ref());
     let of_type = |wanted: &str| {
         let mut addresses = addresses.into_iter().flatten().filter(|address| address.type_ == wanted);
         addresses.find_map(|address| address.address.parse().ok())
     };
-    // A machine with a public address of its own has no other one.
+    // A Kubernetes node that has a public address on its own interface reports only an `InternalIP`.
     let internal = || of_type("InternalIP").or_else(|| pod?.status.as_ref()?.host_ip.as_ref()?.parse().ok());
     if allow_private { internal() } else { of_type("ExternalIP").or_else(internal) }
 }

@@ -1,4 +1,4 @@
-//! Why the spec of a node cannot be applied. Pure.
+//! Determines why a workload's spec cannot be applied. Pure.
 
 use crds::v1alpha1::ReservationHolder;
 use crds::v1alpha1::conditions::reason;
@@ -7,22 +7,22 @@ use crate::model::workload::Workload;
 use crate::workload::observe::{Observed, Reservation};
 use crate::workload::spec_check::spec_problem;
 
-/// Why a node gets no pod, or keeps the one it has as it is.
+/// The reason why a workload does not get a pod, or why its existing pod is left unchanged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum BlockedReason {
-    /// The spec, or what it refers to, must be corrected.
+    /// The spec, or an object that it refers to, must be corrected.
     Invalid { reason: &'static str, message: String },
-    /// The chain is not known yet, so the hotkey cannot be reserved on it.
+    /// The chain has not been identified yet, so the hotkey cannot be reserved.
     WaitingForChain,
-    /// Another resource runs the hotkey.
+    /// Another workload has reserved the hotkey.
     Taken(ReservationHolder),
-    /// Asked for by `spec.suspend`.
+    /// `spec.suspend` is set.
     Suspended,
-    /// Asked for by `spec.paused`.
+    /// `spec.paused` is set.
     Paused,
 }
 
-/// Why a node is blocked, if it is. The first reason found is the one to correct first.
+/// Returns why the workload is blocked, if it is. Of several reasons, it returns the one to fix first.
 pub(crate) fn blocked_reason(workload: &Workload, observed: &Observed) -> Option<BlockedReason> {
     let Some(network) = observed.network.as_deref() else {
         let name = &workload.spec.network;
@@ -44,7 +44,7 @@ pub(crate) fn blocked_reason(workload: &Workload, observed: &Observed) -> Option
     match &observed.reservation {
         Reservation::Unknown => Some(BlockedReason::WaitingForChain),
         _ if workload.spec.paused => Some(BlockedReason::Paused),
-        // Two nodes can exchange their hotkeys: a suspended one releases its own.
+        // Checked before `Taken`, so that two workloads can swap hotkeys: a suspended workload releases its old one.
         _ if workload.spec.suspend => Some(BlockedReason::Suspended),
         Reservation::Taken(holder) => Some(BlockedReason::Taken(holder.clone())),
         Reservation::Free | Reservation::Abandoned { .. } | Reservation::Held => None,

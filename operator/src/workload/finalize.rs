@@ -1,4 +1,4 @@
-//! The finalizer of a node: the pod is gone before the hotkey is released.
+//! The workload finalizer, which ensures that the pod is gone before the hotkey is released.
 
 use std::time::Duration;
 
@@ -28,32 +28,33 @@ use crate::workload::status;
 
 /// Requeue delay while the pod terminates, in case the watch misses its deletion.
 const POD_GONE_RECHECK: Duration = Duration::from_secs(5);
-/// Interval of the search for reservations whose nodes are gone.
+/// How often to look for reservations whose workloads no longer exist.
 const ABANDONED_INTERVAL: Duration = Duration::from_mins(10);
-/// Requeue delay while the group still needs the node.
+/// Requeue delay while the group still needs the validator.
 const LEAVE_RECHECK: Duration = Duration::from_secs(2);
 
-/// Holds the node back from deletion until [`finalize`] is through.
+/// Adds the finalizer, which blocks the workload's deletion until [`finalize`] has finished.
 pub(crate) async fn add_finalizer<N: StoredWorkload>(ctx: &Context, workload: &Workload) -> Result<(), Error> {
     let api: Api<N> = Api::namespaced(ctx.client.clone(), &workload.key.namespace);
     let patch = json!({
         "apiVersion": N::api_version(&()),
         "kind": N::kind(&()),
-        // With its uid the patch only matches this object, never a later one of the same name.
+        // The UID ensures that the patch cannot match a later object with the same name.
         "metadata": { "uid": workload.uid, "finalizers": [labels::FINALIZER] },
     });
-    // A manager of its own, so that the other patches of the operator do not take the finalizer back.
+    // Use a separate field manager, so that the operator's other server-side applies do not remove the finalizer.
     let params = writes::params(&format!("{}-finalizer", labels::FIELD_MANAGER));
     let response = api.patch(&workload.key.name, &params, &Patch::Apply(&patch)).await;
-    // A node that is gone is an error here, so that it gets no pod.
+    // "Not found" is deliberately an error here, so that no pod is created for a deleted workload.
     response
         .map(|workload| N::watched(&ctx.stores).put(workload))
         .during(|| format!("add the finalizer of {}", workload.key))
 }
 
-/// Removes the pod, sees it gone, frees the hotkey, and lets the node go. The volume stays unless it is owned by the node.
+/// Deletes the pod, waits until it is gone, releases the hotkey and removes the finalizer. Returns a requeue delay
+/// while there is more to do. PVCs are kept unless the workload owns them.
 ///
-/// All of this works from metadata, because a node whose spec cannot be read must still be deletable.
+/// Only the metadata is required, because a workload whose spec cannot be parsed must still be deletable.
 #[tracing::instrument(skip_all, fields(node = workload.name_any()))]
 pub(crate) async fn finalize<N: StoredWorkload>(
     ctx: &Context,
@@ -63,7 +64,7 @@ pub(crate) async fn finalize<N: StoredWorkload>(
         return Ok(None);
     };
     if let Ok(workload) = &workload.0 {
-        // The status of the Network aggregates its nodes.
+        // The Network's status aggregates the statuses of its workloads.
         ctx.triggers.network(workload.network());
     }
     let key =
@@ -76,7 +77,8 @@ pub(crate) async fn finalize<N: StoredWorkload>(
             report(ctx, workload, TERMINATING).await?;
             return Ok(Some(POD_GONE_RECHECK));
         }
-        // The sidecar hands over and leaves the group as soon as it reads that it is no member any more.
+        // Annotate the pods with the new config version, so that the kubelet refreshes the Network's config file. The
+        // sidecar hands over and leaves the group as soon as it reads that it is no longer a member.
         ctx.sidecars.locate(&key, sidecar_address(&pod));
         let file = workload.0.as_ref().ok().and_then(|workload| ctx.config_version(workload.network(), &key)?.ok());
         let standbys = (0..=MemberId::REPLICA_MAX).filter(|_| N::KIND == Kind::Validator);
@@ -114,7 +116,7 @@ pub(crate) async fn finalize<N: StoredWorkload>(
     Ok(None)
 }
 
-/// Writes into the status how far the deletion is.
+/// Reports the progress of the deletion in the workload's status.
 async fn report<N: StoredWorkload>(ctx: &Context, workload: &Guarded<N>, progress: &str) -> Result<(), Error> {
     let Ok(workload) = &workload.0 else { return Ok(()) };
     let workload = workload.to_object();
@@ -122,7 +124,8 @@ async fn report<N: StoredWorkload>(ctx: &Context, workload: &Guarded<N>, progres
     if status == workload.status { Ok(()) } else { write_status::<N>(ctx, &workload, &status).await }
 }
 
-/// A group may need the validator until another one has its vote.
+/// Asks the rollout for permission to delete the pod. The group may need the validator until another one has taken over
+/// its vote.
 fn request_deletion<N: WorkloadResource>(
     ctx: &Context,
     key: &WorkloadKey,
@@ -145,7 +148,10 @@ fn request_deletion<N: WorkloadResource>(
     ctx.rollout().request(key, DisruptionReason::Delete, SharedRevision::default(), now)
 }
 
-/// Keeps the volumes of earlier hotkeys, too. They still belong to the node if it had another `storage.retention` then.
+/// Removes the owner references from all of the workload's PVCs, so that they are not garbage collected.
+///
+/// This includes the PVCs of earlier hotkeys, which the workload still owns if `storage.retention` was different at the
+/// time.
 async fn keep_claims(ctx: &Context, key: &WorkloadKey) -> Result<(), Error> {
     let api: Api<PersistentVolumeClaim> = Api::namespaced(ctx.client.clone(), &key.namespace);
     let claims = api.list(&ListParams::default().labels(&selector(key))).await;
@@ -158,16 +164,16 @@ async fn keep_claims(ctx: &Context, key: &WorkloadKey) -> Result<(), Error> {
     Ok(())
 }
 
-/// Selects what was made for a node.
+/// Returns the label selector for the objects that were created for a workload.
 fn selector(key: &WorkloadKey) -> String {
     format!("{}={},{}={}", labels::KIND, key.kind.as_str(), labels::WORKLOAD, key.name)
 }
 
-/// Frees every hotkey that a node holds, and none that another node holds.
+/// Deletes every reservation that the workload with this UID holds, and leaves those of other workloads alone.
 async fn release(ctx: &Context, key: &WorkloadKey, uid: &str) -> Result<(), Error> {
     let api: Api<HotkeyReservation> = Api::all(ctx.client.clone());
     let reservations = match api.list(&ListParams::default().labels(&selector(key))).await {
-        // Somebody deleted the CRD first, and with it all reservations.
+        // The CRD was deleted first, which also deleted all reservations.
         Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
         other => other.during(|| "list HotkeyReservations".into())?,
     };
@@ -177,8 +183,10 @@ async fn release(ctx: &Context, key: &WorkloadKey, uid: &str) -> Result<(), Erro
     Ok(())
 }
 
-/// Frees the hotkeys of nodes that are gone: of one that was deleted before it had its finalizer, and of one whose finalizer
-/// somebody removed by hand.
+/// Periodically releases the hotkeys of workloads that no longer exist.
+///
+/// A reservation is left behind if a workload is deleted before it has its finalizer, or if someone removes the
+/// finalizer by hand.
 pub(crate) async fn release_abandoned(ctx: &Context) {
     let mut rounds = tokio::time::interval(ABANDONED_INTERVAL);
     loop {
@@ -202,8 +210,10 @@ pub(crate) async fn release_abandoned(ctx: &Context) {
     }
 }
 
-/// Removes the finalizer by its position. Server-side apply removes only the operator's own fields, and the finalizer of a
-/// restored node belongs to another field manager.
+/// Removes the finalizer by its index, with a JSON patch.
+///
+/// Server-side apply would only remove the operator's own fields, but the finalizer of a workload that was restored
+/// from a backup belongs to another field manager.
 async fn remove_finalizer<N: StoredWorkload>(
     ctx: &Context,
     workload: &Guarded<N>,

@@ -1,6 +1,7 @@
-//! Keeps the end of the log of a pod that is removed because it does not work.
+//! Saves the last log lines of a pod that is deleted because it does not work.
 //!
-//! A log can contain secrets, so it goes into a Secret and not into the status. The chart lets the operator write only Secrets of this type.
+//! Logs can contain secrets, so the lines are stored in a Secret rather than in the status. The Helm chart only allows
+//! the operator to write Secrets of this type.
 
 use std::time::Duration;
 
@@ -19,12 +20,12 @@ use crate::model::{labels, pod_health};
 use crate::resources::owned_meta;
 
 const TYPE: &str = "mycelium.network/last-lines";
-/// Enough for a traceback. The Secret has those of the revisions in the status.
+/// Number of lines to save, which is enough for a traceback. The Secret keeps them for each revision in the status.
 const LINES: i64 = 50;
 const BYTES_MAX: usize = 8192;
-/// The API server can only cut the end off, so more is read than kept.
+/// The API server's byte limit cuts off the end of the log, which is the useful part, so more is read than saved.
 const READ_BYTES_MAX: i64 = 1 << 20;
-/// The pod's machine may be busy or frozen. A rollback waits this long for it.
+/// Timeout for saving the log, and so the longest that a rollback is delayed by a busy or frozen Kubernetes node.
 const TIME_MAX: Duration = Duration::from_secs(20);
 
 pub(super) async fn keep(ctx: &Context, workload: &Workload, pod: &Pod, report: &Report) {
@@ -41,7 +42,7 @@ async fn store(ctx: &Context, workload: &Workload, pod: &Pod, report: &Report, r
     let params =
         LogParams { container, previous, tail_lines: Some(LINES), limit_bytes: Some(READ_BYTES_MAX), ..<_>::default() };
     let pods: Api<Pod> = Api::namespaced(ctx.client.clone(), &workload.key.namespace);
-    // `logs` refuses bytes that are no UTF-8.
+    // Read the log as a stream, because `logs` fails on invalid UTF-8.
     let mut log = Vec::new();
     let mut stream = Box::pin(pods.log_stream(&pod.name_any(), &params).await?);
     futures::AsyncReadExt::read_to_end(&mut stream, &mut log).await.map_err(kube::Error::ReadEvents)?;
@@ -65,7 +66,9 @@ async fn store(ctx: &Context, workload: &Workload, pod: &Pod, report: &Report, r
     secrets.patch(&name, &writes::params(labels::FIELD_MANAGER), &Patch::Apply(secret)).await.map(drop)
 }
 
-/// The container that has failed, or else the program, and whether the run before its present one has the cause.
+/// Chooses the container whose log to save: a container that has failed, or else the user's container.
+///
+/// Also returns whether to read the log of the previous run, because the container has just restarted after a crash.
 fn source(workload: &Workload, pod: &Pod) -> (Option<String>, bool) {
     let programs = workload.spec.programs(&workload.spec.template.spec.read());
     let has_failed = |one: &&ContainerStatus| !one.ready && pod_health::last_end(one).is_some();

@@ -1,5 +1,5 @@
-//! Collects the current state of a node: its objects, hotkey, reservations, chain and sidecar. It writes nothing to the
-//! cluster.
+//! Collects the current state of a workload: its objects, hotkey, reservations, chain and sidecar. This module does not
+//! write to the cluster.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -41,73 +41,76 @@ pub(crate) use key_files::FileCause;
 pub(crate) use key_files::FileProblem;
 pub(crate) use reservations::{Reservation, is_gone};
 
-/// Everything a plan is made from.
+/// The observed state from which a plan is computed.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Observed {
     pub(crate) network: Option<Arc<Network>>,
-    /// Why the Network cannot be read although it exists.
+    /// The error message, if the Network exists but cannot be parsed.
     pub(crate) network_problem: Option<String>,
     pub(crate) chain: ChainState,
     /// The hotkey that the spec asks for.
     pub(crate) hotkey: Option<Result<Hotkey, FileProblem>>,
-    /// The hotkey of the pod, if the spec asks for another one.
+    /// The running pod's hotkey, if the spec asks for a different one.
     pub(crate) old_hotkey: Option<Hotkey>,
-    /// The node that may run the hotkey on the subnet.
+    /// Who has reserved the hotkey on the subnet.
     pub(crate) reservation: Reservation,
-    /// That reservation as an owner of other objects, if this node holds it.
+    /// An owner reference to the reservation of the pod's hotkey, if this workload holds it.
     pub(crate) reservation_owner: Option<OwnerReference>,
-    /// The node that an earlier release allowed to sign with the hotkey, as the only one on all subnets.
+    /// Who holds the shared reservation, with which an earlier release let a single workload sign with the hotkey
+    /// across all subnets.
     pub(crate) shared_reservation: Reservation,
-    /// Reservations of other hotkeys, which neither the spec nor the pod needs any more.
+    /// This workload's reservations of other hotkeys, which neither the spec nor the pod needs any more.
     pub(crate) outdated: Vec<Reserved>,
-    /// When the node's ServiceAccount was created.
+    /// When the workload's ServiceAccount was created.
     pub(crate) account_created: Option<Timestamp>,
     pub(crate) axon_service: Option<Service>,
-    /// The claim that the pod mounts, or without a pod, the one that the next pod will mount.
+    /// The sidecar's PVC: the one that the pod mounts or, if there is no pod, that the next pod will mount.
     pub(crate) claim: Option<PersistentVolumeClaim>,
-    /// Base name of the claims for the hotkey that the spec asks for.
+    /// Base name of the PVCs for the hotkey that the spec asks for.
     pub(crate) claim_name: String,
-    /// Name and hotkey of a claim that lacks the hotkey label, if the spec asks for another hotkey now.
+    /// Name and hotkey of a PVC that lacks the hotkey label, if the spec has changed to another hotkey.
     pub(crate) unlabelled_claim: Option<(String, Hotkey)>,
-    /// The replicas with their volumes and machines.
+    /// The replicas, with their volumes and Kubernetes nodes.
     pub(crate) placement: Placement,
     /// Whether there is a ConfigMap with settings that the sidecar applies while it runs.
     pub(crate) has_settings: bool,
-    /// Whether the validator waits for its turn to restart. `None` unless its group has several owners.
+    /// Whether the validator is waiting for its turn to restart. `None` unless its group has several owners.
     pub(crate) restart: Option<bool>,
     pub(crate) pod: Option<Pod>,
-    /// The address of the axon that the sidecar publishes, or why there is none yet; `None` if it publishes none.
+    /// The axon address for the sidecar to publish, or why there is none yet. `None` if publishing is disabled.
     pub(crate) axon: Option<Result<SocketAddr, String>>,
     pub(crate) history: History,
     pub(crate) history_state: StoredState,
-    /// The pod that pulls the next images.
+    /// The download pod, which pulls the next images in advance.
     pub(crate) download: Option<Box<Pod>>,
-    /// Whether the address on the chain accepts connections.
+    /// Whether the axon address that is published on the chain accepts connections.
     pub(crate) is_axon_reachable: Option<bool>,
-    /// The shared changes that the next pod may have. Only known while there is no pod.
+    /// The shared changes that the next pod is allowed to include. Only set while there is no pod.
     pub(crate) cleared_changes: Option<BTreeSet<String>>,
-    /// The result of the last dry run of the next pod.
+    /// The rejection from the last dry run of the next pod, if it was rejected.
     pub(crate) refusal: Option<Refusal>,
-    /// The newest images that `spec.updates` follows.
+    /// The latest registry results for what `spec.updates` follows.
     pub(crate) registry: Checks,
     pub(crate) sidecar: PollResult,
-    /// Hash of the Network's file as it stands in the node's namespace; `None` while it is not known to stand there.
+    /// Hash of the Network's config file in the workload's namespace. `None` until the file is known to exist there.
     pub(crate) config_version: Option<String>,
-    /// Whether the node's Secret has the private key of its hotkey.
+    /// Whether the workload's Secret contains the private key of its hotkey.
     pub(crate) has_secret: bool,
-    /// Why that file could not be written.
+    /// Why the Network's config file could not be written.
     pub(crate) config_problem: Option<String>,
 }
 
-/// The hotkey of the pod, or without a pod, of the next one.
+/// Returns the running pod's hotkey or, if there is no pod, the next pod's hotkey.
 pub(super) fn hotkey(workload: &Workload, observed: &Observed) -> Option<Hotkey> {
     let asked_for = || observed.hotkey.as_ref()?.as_ref().ok().copied();
     observed.old_hotkey.or_else(asked_for).or_else(|| workload.recorded_hotkey())
 }
 
-/// Whether the node shows now that the owner of its hotkey has allowed it. Anybody can name an address.
+/// Returns whether there is current evidence that the hotkey's owner has authorised this workload.
+///
+/// Anyone can put an address in a spec, so the evidence is the private key or a report from the sidecar.
 pub(super) fn proves_hotkey(workload: &Workload, observed: &Observed) -> bool {
-    // While the pod has an earlier hotkey, the Secret is that of the next one.
+    // While the pod still runs an old hotkey, the Secret contains the new one and proves nothing about the old.
     if observed.has_secret && observed.old_hotkey.is_none() {
         return true;
     }
@@ -118,18 +121,19 @@ pub(super) fn proves_hotkey(workload: &Workload, observed: &Observed) -> bool {
     has_weights || sidecar.signer.as_ref().is_some_and(|signer| signer.has_proved_hotkey)
 }
 
-/// The node's own neuron in the metagraph.
+/// Returns the workload's own neuron from the metagraph.
 pub(super) fn neuron<'a>(workload: &Workload, observed: &'a Observed) -> Option<&'a Neuron> {
     observed.chain.metagraph.as_ref()?.by_hotkey(&hotkey(workload, observed)?)
 }
 
-/// Reads everything that belongs to a node.
+/// Reads the current state of everything that belongs to a workload.
 pub(crate) async fn observe(ctx: &Context, workload: &Workload) -> Result<Observed, Error> {
     let namespace = &workload.key.namespace;
     let name = workload.key.object_name();
     let network = ctx.network_of_workloads(&workload.spec.network).await?;
     let sidecar = ctx.sidecars.last_poll(&workload.key);
-    // A sidecar that has restarted runs the hotkey that the Secret has now.
+    // A restarted sidecar uses the hotkey that is currently in the Secret. If that differs from the cached hotkey, the
+    // Secret must be read again.
     let is_confirmed = |known: &FoundHotkey| sidecar.body().is_none_or(|body| body.hotkey == known.hotkey);
     let known = ctx.hotkeys.get(workload).filter(is_confirmed);
     let hotkey = match known {
@@ -143,11 +147,12 @@ pub(crate) async fn observe(ctx: &Context, workload: &Workload) -> Result<Observ
     let axon_service = ctx.caches.services.get(namespace, &service::axon_service_name(&workload.key)).flatten();
     let axon_service = axon_service.map(|service| service.read());
     let pod = ctx.caches.pods.get(namespace, &name).map(|pod| pod.read());
-    // First of all: a sidecar that was not polled yet is not unreachable.
+    // Register the address first, so that a sidecar that has not been polled yet is not reported as unreachable.
     ctx.sidecars.locate(&workload.key, pod.as_ref().and_then(sidecar_address));
-    // A missing Secret takes nothing from a node.
+    // Fall back to the hotkey in the status, so that a workload loses nothing because its Secret is missing.
     let wanted = hotkey.as_ref().ok().copied().or_else(|| workload.recorded_hotkey());
-    // Only an edit, after which the Secret is read again, and the end of a pod can leave a reservation behind.
+    // A reservation can only become outdated after an edit, which causes the Secret to be read again, or when the pod
+    // is gone.
     let outdated = match &wanted {
         Some(hotkey) if known.is_none() || pod.is_none() => {
             reservations::outdated(ctx, workload, hotkey, pod.as_ref()).await?
@@ -204,7 +209,7 @@ pub(crate) async fn observe(ctx: &Context, workload: &Workload) -> Result<Observ
     Ok(updates::complete(ctx, workload, lifecycle::complete(ctx, workload, observed)))
 }
 
-/// Address of a pod's sidecar while the pod is there to stay.
+/// Returns the pod's IP address, unless the pod is terminating.
 pub(crate) fn pod_ip(pod: &Pod) -> Option<IpAddr> {
     if pod.metadata.deletion_timestamp.is_some() {
         return None;
@@ -212,7 +217,7 @@ pub(crate) fn pod_ip(pod: &Pod) -> Option<IpAddr> {
     pod.status.as_ref()?.pod_ip.as_ref()?.parse().ok()
 }
 
-/// Address of the HTTP API of a pod's sidecar.
+/// Returns the address of the sidecar's HTTP API in a pod.
 pub(crate) fn sidecar_address(pod: &Pod) -> Option<SocketAddr> {
     Some(SocketAddr::new(pod_ip(pod)?, SidecarPorts::of_pod(pod).http))
 }
@@ -228,13 +233,13 @@ where
     api.get_opt(name).await.during(|| format!("get {} {namespace}/{name}", K::kind(&())))
 }
 
-/// The machine that runs the pod, if its address matters.
+/// Fetches the Kubernetes node that runs the pod, if the axon address depends on it.
 async fn kube_node_of(ctx: &Context, workload: &Workload, pod: Option<&Pod>) -> Result<Option<Node>, Error> {
     let Some(name) = pod.and_then(|pod| pod.spec.as_ref()?.node_name.as_ref()) else { return Ok(None) };
     if !axon_address::is_of_kube_node(&workload.spec.axon) {
         return Ok(None);
     }
-    // A list with one entry needs no other right than the watch of machines.
+    // List by name instead of using `get`, which would need a permission beyond those for watching Kubernetes nodes.
     let params = ListParams::default().fields(&format!("metadata.name={name}"));
     let found = Api::<Node>::all(ctx.client.clone()).list(&params).await;
     Ok(found.during(|| format!("get Node {name}"))?.items.pop())

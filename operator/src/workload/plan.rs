@@ -1,8 +1,9 @@
-//! Computes the steps that bring a node to its spec. Pure.
+//! Computes the steps that bring a workload in line with its spec. Pure.
 //!
-//! A pod is replaced by deleting it, seeing it gone, and making the new one: two pods of a node would be two signers.
-//! A node that gets another hotkey first reserves it, then replaces its pod, and then releases the old hotkey.
-//! Whatever is wrong with a spec, a pod that works is left alone until the spec is corrected.
+//! - To replace a pod, the operator deletes it, waits until it is gone, and only then creates the new one. Two pods at
+//!   once would both sign with the hotkey.
+//! - To change the hotkey, the operator reserves the new one, replaces the pod, and then releases the old one.
+//! - If the spec is invalid, a working pod is left alone until the spec is corrected.
 
 use std::time::Duration;
 
@@ -31,22 +32,22 @@ mod owners;
 mod pods;
 mod standbys;
 
-/// What to do about a node.
+/// The actions that one reconcile takes for a workload.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Plan {
-    /// A claim and the hotkey to label it with, before all steps. The status is about to name another hotkey, and then
-    /// nothing else records whose journal the volume contains.
+    /// A PVC and the hotkey to label it with, before any step runs. The status is about to name a different hotkey,
+    /// after which nothing else would record whose journal the volume contains.
     pub(crate) label_claim: Option<(String, Hotkey)>,
-    /// Changes that bring the node nearer to its spec. Nothing is to be done if there are none.
+    /// The changes that bring the workload closer to its spec. Empty if there is nothing to do.
     pub(crate) steps: Vec<Step>,
     pub(crate) lifecycle: Box<Report>,
-    /// Reason and message of why the pod has not left a machine that is not available.
+    /// Condition reason and message that explain why the pod has not left an unavailable Kubernetes node.
     pub(crate) waits_for_kube_node: Option<(&'static str, String)>,
     /// Requeue delay, for decisions that depend on time.
     pub(crate) requeue_after: Option<Duration>,
 }
 
-/// The steps that bring a node nearer to its spec.
+/// Computes the plan that brings a workload closer to its spec.
 pub(crate) fn plan(workload: &Workload, observed: &Observed, default_image: &DefaultImage, now: Timestamp) -> Plan {
     Plan { label_claim: observed.unlabelled_claim.clone(), ..plan_steps(workload, observed, default_image, now) }
 }
@@ -67,7 +68,7 @@ fn plan_steps(workload: &Workload, observed: &Observed, default_image: &DefaultI
             return only(without_pod(observed).into_iter().chain(leases.upgrade_step(default_image)).collect());
         }
         (Some(BlockedReason::Invalid { reason, .. }), hotkey) if may_restore(workload, observed) => {
-            // The Secret that cannot be read can be the one of the last working pod.
+            // Do not replace the pod if the Secret is unreadable, because the last working pod may use the same Secret.
             let may_replace = reason == reason::INVALID_FIELD && matches!(hotkey, Some(Ok(_)));
             let steps = if observed.pod.is_none() {
                 objects::of_working_pod(workload, observed, network, &leases)
@@ -76,14 +77,16 @@ fn plan_steps(workload: &Workload, observed: &Observed, default_image: &DefaultI
             };
             return plan_pods(steps, &Facts { may_replace, ..facts }, observed, &leases);
         }
-        // A node with the key has taken the reservation. A later grant would make this pod a second signer.
+        // A workload with the private key has taken over the reservation. Stop this pod, which would become a second
+        // signer if the hotkey's owner authorised it later.
         (Some(BlockedReason::Taken(_)), _) if observed.old_hotkey.is_none() && !proves_hotkey(workload, observed) => {
             return only(without_pod(observed));
         }
         _ => return only(Vec::new()),
     };
     let reserve = objects::reserve(workload, observed);
-    // A pod with another hotkey runs until the API server has accepted the next one.
+    // Reserve the hotkey before anything else, unless a pod with the old hotkey is running. In that case, the
+    // reservation waits until the API server has accepted the next pod in a dry run.
     if !reserve.is_empty() && observed.old_hotkey.is_none() {
         return only(reserve);
     }
@@ -113,17 +116,17 @@ fn plan_steps(workload: &Workload, observed: &Observed, default_image: &DefaultI
     Plan { steps: owners::with_reservation(plan.steps, workload, observed), ..plan }
 }
 
-/// Whether the last working pod may run in place of an invalid spec.
+/// Returns whether the last working pod may run while the spec is invalid.
 fn may_restore(workload: &Workload, observed: &Observed) -> bool {
     let is_wanted = !workload.spec.suspend && !workload.spec.paused;
     is_wanted && observed.reservation == Reservation::Held && observed.history.working.is_some()
 }
 
-/// A suspended node keeps everything but its pods.
+/// Returns the steps that remove a workload's pods but keep its other objects, as when it is suspended.
 fn without_pod(observed: &Observed) -> Vec<Step> {
     let mut steps: Vec<Step> = objects::release(observed).chain(active::remove_download(observed)).collect();
     match &observed.pod {
-        // The active pod needs the standbys for its last checkpoint.
+        // Standbys are removed last, because the active pod needs them for its final checkpoint.
         None => steps.extend(standbys::remove_all(&observed.placement)),
         Some(Pod { metadata, .. }) if metadata.deletion_timestamp.is_some() => {}
         Some(_) => steps.push(Step::disrupt(DisruptionReason::Suspend, DisruptionMethod::StopPod)),
@@ -131,7 +134,7 @@ fn without_pod(observed: &Observed) -> Vec<Step> {
     steps
 }
 
-/// Adds the steps for the active pod and the standbys to those for the other objects.
+/// Completes a plan by appending the steps for the active pod and the standbys to `steps`.
 fn plan_pods(mut steps: Vec<Step>, facts: &Facts<'_>, observed: &Observed, leases: &SigningLeases<'_>) -> Plan {
     let (workload, now) = (facts.workload, facts.now);
     let failover = failover::plan(workload, observed, now);

@@ -1,6 +1,7 @@
-//! A reconcile of a Validator or Miner: finalizer, observe, plan, apply, status.
+//! Runs one reconcile of a Validator or Miner: add the finalizer, observe, plan, apply and write the status.
 //!
-//! Each step runs once. A node that needs more, such as a reservation and then a pod, is requeued at once.
+//! Each stage runs once. A workload that needs several passes, for example to reserve its hotkey and then create its
+//! pod, is requeued immediately.
 
 use std::time::Duration;
 
@@ -24,22 +25,22 @@ use crate::workload::observe::{Observed, observe};
 use crate::workload::plan::plan;
 use crate::workload::{finalize, status};
 
-/// Every node is reconciled this often even without a trigger, to read its Secret: Secrets are not watched.
+/// How often a workload is reconciled without a trigger. This picks up changes to its Secret, which is not watched.
 const RESYNC: Duration = Duration::from_mins(10);
-/// Random share of that time, which spreads the resyncs of different nodes.
+/// Random variation of `RESYNC`, as a fraction, which spreads out the resyncs of different workloads.
 const RESYNC_JITTER: f64 = 0.1;
-/// Shortest and longest requeue delay of a node that waits for an object that is not watched, such as a Secret.
+/// Bounds of the requeue delay while a workload waits for an object that is not watched, such as a Secret.
 const RECHECK_MIN: Duration = Duration::from_secs(5);
 const RECHECK_MAX: Duration = Duration::from_mins(1);
 
-/// Reconciles one node and returns the requeue delay.
+/// Reconciles one workload, and returns the requeue delay.
 pub(crate) async fn reconcile<N: StoredWorkload>(
     guarded: &Guarded<N>,
     ctx: &Context,
 ) -> Result<Option<Duration>, Error> {
     let started = tokio::time::Instant::now();
     let result = match &guarded.0 {
-        // A node that cannot be read can still be deleted.
+        // A workload that cannot be parsed can still be deleted.
         _ if guarded.meta().deletion_timestamp.is_some() => Box::pin(finalize::finalize::<N>(ctx, guarded)).await,
         Ok(workload) => Box::pin(reconcile_workload::<N>(&workload.to_object(), ctx)).await.map(Some),
         Err(invalid) => {
@@ -53,7 +54,7 @@ pub(crate) async fn reconcile<N: StoredWorkload>(
 
 #[tracing::instrument(name = "reconcile_node", skip_all, fields(node = %workload.key))]
 async fn reconcile_workload<N: StoredWorkload>(workload: &Workload, ctx: &Context) -> Result<Duration, Error> {
-    // Without the finalizer, a deleted node could lose its hotkey to another node while its pod still runs.
+    // Without the finalizer, a deleted workload could lose its hotkey to another one while its pod is still running.
     if !workload.has_finalizer {
         finalize::add_finalizer::<N>(ctx, workload).await?;
     }
@@ -61,7 +62,7 @@ async fn reconcile_workload<N: StoredWorkload>(workload: &Workload, ctx: &Contex
     let observed = Box::pin(observe(ctx, workload)).await?;
     let now = clock::now();
     if ctx.disruptions.report(&workload.key, report(workload, &observed), now) {
-        // The status of the Network aggregates its nodes.
+        // The Network's status aggregates the statuses of its workloads.
         ctx.triggers.network(&workload.spec.network);
     }
 
@@ -73,7 +74,7 @@ async fn reconcile_workload<N: StoredWorkload>(workload: &Workload, ctx: &Contex
         ctx.disruptions.withdraw(&workload.key);
     }
     if outcome.requeue_now {
-        // The observation is out of date now, so the next reconcile writes the status.
+        // The observed state is stale, so leave the status to the next reconcile.
         events::publish(&ctx.recorder, &workload.reference, &outcome.messages).await;
         return Ok(Duration::ZERO);
     }
@@ -95,7 +96,7 @@ async fn reconcile_workload<N: StoredWorkload>(workload: &Workload, ctx: &Contex
     Ok(requeue_delay(ctx, blocked.as_ref(), &outcome, &status, now))
 }
 
-/// The shortest of the delays that the node waits for, or else the time until its resync.
+/// Returns the shortest delay that anything is waiting for, or the resync interval if that is shorter.
 fn requeue_delay(
     ctx: &Context,
     blocked: Option<&BlockedReason>,
@@ -118,7 +119,7 @@ fn requeue_delay(
         .fold(resync, Duration::min)
 }
 
-/// A quarter of the time for which the node has not been ready.
+/// Returns a delay that backs off: a quarter of the time since the `Ready` condition last changed, within bounds.
 fn recheck(status: &WorkloadStatus, now: Timestamp) -> Duration {
     let ready = status.conditions.iter().find(|condition| condition.type_ == conditions::READY);
     let waits = ready.map(|ready| now.duration_since(ready.last_transition_time.0));
@@ -126,7 +127,7 @@ fn recheck(status: &WorkloadStatus, now: Timestamp) -> Duration {
     (waits / 4).clamp(RECHECK_MIN, RECHECK_MAX)
 }
 
-/// The state of the node for rollout decisions.
+/// Summarises the workload's state for rollout decisions.
 fn report(workload: &Workload, observed: &Observed) -> Report {
     let serves =
         if workload.key.kind == Kind::Miner { status::serving::serves(workload, observed) } else { Some(true) };

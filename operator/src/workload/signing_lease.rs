@@ -1,16 +1,17 @@
-//! Decides which Lease the pod of a node uses. Pure.
+//! Decides which signing Lease a workload's pod uses. Pure.
 //!
-//! A hotkey has one Lease on each subnet. The running pod names its Lease in an annotation, and the Role follows the pod. The name is
-//! not part of the pod's revision.
+//! A hotkey has one Lease per subnet. The running pod names its Lease in an annotation, and the Role grants access to
+//! that Lease. The Lease name is not part of the pod's revision.
 //!
 //! # Upgrade
-//! Earlier releases had one *shared Lease* for all subnets of a hotkey, and a *shared reservation*, without a netuid, for the node
-//! that may hold it. Their sidecars stop when another process uses their account. So the operator creates no shared reservation, but
-//! while one exists, only its holder signs:
+//! Earlier releases used one *shared Lease* for a hotkey on all subnets. A *shared reservation*, which has no netuid,
+//! named the workload that could hold it. Sidecars from those releases stop when another process uses their account.
+//! The operator never creates a shared reservation, but while one exists, only its holder may sign:
 //!
-//! 1. The holder's pod gets the annotation, and keeps the shared Lease for as long as it runs.
-//! 2. The holder releases the shared reservation when its sidecar has been upgraded. That triggers the other nodes of the hotkey.
-//! 3. Their pods lack the annotation and are replaced. Every later pod uses the Lease of its subnet.
+//! 1. The holder's pod is annotated with the shared Lease, and keeps it for as long as it runs.
+//! 2. The holder releases the shared reservation once its sidecar has been upgraded. This triggers a reconcile of the
+//!    other workloads with the same hotkey.
+//! 3. Their pods lack the annotation, so they are replaced. Every later pod uses the Lease of its subnet.
 
 use crds::v1alpha1::{Network, ReservationHolder, WalletMode};
 use kube::ResourceExt as _;
@@ -28,7 +29,7 @@ use crate::resources::{reservation, wallet};
 use crate::workload::observe::{Observed, Reservation};
 use crate::workload::step::Step;
 
-/// The Leases that the pods of a node can have.
+/// The Leases that a workload's pods can use.
 pub(super) struct SigningLeases<'a> {
     workload: &'a Workload,
     observed: &'a Observed,
@@ -39,7 +40,7 @@ pub(super) struct SigningLeases<'a> {
 }
 
 impl<'a> SigningLeases<'a> {
-    /// `None` while the hotkey or the chain is not known.
+    /// Returns the workload's Leases, or `None` while the hotkey or the chain is unknown.
     pub(super) fn of(workload: &'a Workload, observed: &'a Observed) -> Option<Self> {
         let network = observed.network.as_deref()?;
         let genesis = genesis(network)?;
@@ -54,7 +55,7 @@ impl<'a> SigningLeases<'a> {
         })
     }
 
-    /// The Lease of the next pod.
+    /// Returns the Lease that the next pod will use.
     pub(super) fn next(&self) -> LeaseAccess<'_> {
         match self.observed.shared_reservation {
             Reservation::Held => LeaseAccess { name: &self.shared, may_hold: true },
@@ -63,7 +64,8 @@ impl<'a> SigningLeases<'a> {
         }
     }
 
-    /// The Lease that the Role must name now. `None` if the Role stays as it is until the running pod is gone.
+    /// Returns the Lease that the Role must grant access to, or `None` if the Role must stay unchanged until the
+    /// running pod is gone.
     pub(super) fn current(&self) -> Option<LeaseAccess<'_>> {
         if self.observed.pod.is_none() {
             return Some(self.next());
@@ -75,25 +77,27 @@ impl<'a> SigningLeases<'a> {
         self.annotated().or(reserved).map(|name| LeaseAccess { name, may_hold: true })
     }
 
-    /// The Lease in the annotation of the running pod. Somebody who can edit the pod must not get the right to any other Lease.
+    /// Returns the Lease that the running pod's annotation names, if it is one of this hotkey's Leases. Otherwise,
+    /// anyone who can edit the pod could gain access to an arbitrary Lease.
     fn annotated(&self) -> Option<&str> {
         let name = self.observed.pod.as_ref()?.annotations().get(labels::LEASE)?;
         [&self.of_subnet, &self.shared].contains(&name).then_some(name.as_str())
     }
 
-    /// Whether the running pod has no Lease, and the next one would. A program with the hotkey needs none.
+    /// Returns whether the running pod has no Lease, but a new pod would get one. A pod with a mounted wallet does not
+    /// need a Lease.
     pub(super) fn needs_new_pod(&self) -> bool {
         let needs_lease = self.observed.pod.as_ref().and_then(wallet::mode_of) != Some(WalletMode::Mounted);
         needs_lease && self.observed.old_hotkey.is_none() && self.current().is_none() && self.next().may_hold
     }
 
-    /// The node whose sidecar must be upgraded before this node can sign.
+    /// Returns the workload whose sidecar must be upgraded before this workload can sign.
     pub(super) fn waits_for(&self) -> Option<&ReservationHolder> {
         let Reservation::Taken(holder) = &self.observed.shared_reservation else { return None };
         (self.observed.old_hotkey.is_none() && self.annotated().is_none()).then_some(holder)
     }
 
-    /// The next step towards the release of the shared reservation, if this node holds it.
+    /// Returns the next step towards releasing the shared reservation, if this workload holds it.
     pub(super) fn upgrade_step(&self, default_image: &DefaultImage) -> Option<Step> {
         if self.observed.shared_reservation != Reservation::Held || self.observed.old_hotkey.is_some() {
             return None;
@@ -104,8 +108,11 @@ impl<'a> SigningLeases<'a> {
         self.is_upgraded(default_image).then(|| Step::Release { name: self.shared_reservation.clone(), uid: None })
     }
 
-    /// Whether neither the running pod, nor the next one, nor a rollback has an earlier sidecar. Only the default image is known to be
-    /// of this release. A suspended node proves no pod, and must not block the others.
+    /// Returns whether the running pod, the next pod and the rollback target all use this release's sidecar. Only the
+    /// default image is known to be from this release.
+    ///
+    /// The rollback target of a suspended workload is ignored. Such a workload cannot prove a new pod, and must not
+    /// block the others.
     fn is_upgraded(&self, default_image: &DefaultImage) -> bool {
         let rollback = self.observed.history.working.as_ref().filter(|_| !self.workload.spec.suspend);
         let mut pods = self.observed.pod.iter().chain(rollback.map(|record| &*record.pod));

@@ -1,8 +1,8 @@
-//! What the API server's schema cannot check in a Validator or Miner. Pure.
+//! Validates the parts of a Validator or Miner spec that the CRD schema cannot check. Pure.
 //!
-//! Only the sidecar mounts the hotkey file and the API server's token. Templates that give other containers access to
-//! the hotkey Secret, to the sidecar's volumes or to its process are rejected, unless the spec chooses a mounted wallet
-//! or access to the Kubernetes node.
+//! Only the sidecar mounts the hotkey file and the API server token. A template is rejected if it gives other
+//! containers access to the hotkey Secret, or to the sidecar's volumes or process, unless the spec opts in to a mounted
+//! wallet or to host access.
 
 use std::path::Path;
 
@@ -17,7 +17,7 @@ use crate::resources::ports::{SidecarPorts, is_in_use};
 use crate::resources::sidecar::{DECRYPTION_MEMORY, VOLUME_PREFIX};
 use crate::resources::{mounts, source};
 
-/// What the API server's schema cannot check.
+/// Returns the first problem in the spec that the CRD schema cannot detect, with advice on how to fix it.
 pub(crate) fn spec_problem(workload: &Workload, network: &Network) -> Option<String> {
     let spec = &workload.spec;
     if let Some(Err(error)) = spec.coldkey.as_ref().map(|coldkey| coldkey.parse::<Coldkey>()) {
@@ -111,7 +111,7 @@ fn template_problem(template: &PodSpec, spec: &WorkloadSpec) -> Option<String> {
     None
 }
 
-/// A template that can read hotkeys through its Kubernetes node, unless the spec accepts that.
+/// Returns a problem if the template can read hotkeys through its Kubernetes node, unless `allowHostAccess` is set.
 fn host_problem(template: &PodSpec, spec: &WorkloadSpec) -> Option<String> {
     let problem = host_access(template).filter(|_| !spec.allow_host_access)?;
     Some(format!("{problem}; or accept the risk with `allowHostAccess: true`"))
@@ -137,7 +137,7 @@ fn host_access(template: &PodSpec) -> Option<String> {
     template.containers.iter().chain(template.init_containers.iter().flatten()).find_map(power_problem)
 }
 
-/// Directories of a Kubernetes node with the Secrets, processes and sockets of all its pods.
+/// Directories on a Kubernetes node that expose the Secrets, processes and sockets of all its pods.
 const SECRET_DIRS: [&str; 10] = [
     "/var/lib/kubelet",
     "/var/lib/containerd",
@@ -151,17 +151,18 @@ const SECRET_DIRS: [&str; 10] = [
     "/etc/kubernetes",
 ];
 
-/// Whether a path is in such a directory, or contains one.
+/// Returns whether `path` is inside one of `SECRET_DIRS`, or contains one.
 fn reaches_secrets(path: &str) -> bool {
     let path = Path::new(path);
     SECRET_DIRS.iter().map(Path::new).any(|dir| path.starts_with(dir) || dir.starts_with(path))
 }
 
-/// Capabilities with which a process can leave its container, or read other processes.
+/// Linux capabilities that let a process escape its container or read other processes.
 const CAPABILITIES: [&str; 8] =
     ["ALL", "SYS_ADMIN", "SYS_PTRACE", "SYS_MODULE", "SYS_RAWIO", "DAC_READ_SEARCH", "BPF", "PERFMON"];
 
-/// A container that can read the hotkey from the memory of the sidecar, or from the disk of its Kubernetes node.
+/// Returns a problem if the container's privileges let it read the hotkey from the sidecar's memory or from the
+/// Kubernetes node's disk.
 fn power_problem(container: &Container) -> Option<String> {
     let security = container.security_context.as_ref()?;
     let name = &container.name;
@@ -181,7 +182,7 @@ fn power_problem(container: &Container) -> Option<String> {
 
 const MOVE_SIDECAR: &str = "or change sidecar.httpPort and sidecar.peerPort";
 
-/// Two programs of a pod cannot listen on the same port.
+/// Returns a problem if ports conflict within the pod, whose containers share one network namespace.
 fn port_problem(workload: &Workload) -> Option<String> {
     let axon = &workload.spec.axon;
     let gate = axon.gate.as_ref().map(|gate| gate.port);
@@ -226,7 +227,8 @@ fn port_problem(workload: &Workload) -> Option<String> {
     ))
 }
 
-/// The decryption of a hotkey file would end the sidecar again and again.
+/// Returns a problem if the sidecar's memory limit is too low to decrypt the hotkey file, which would cause a crash
+/// loop.
 fn memory_problem(workload: &Workload, network: &Network) -> Option<String> {
     workload.spec.secret.as_ref()?.password_key.as_ref()?;
     let resources = workload.spec.sidecar.resources.as_ref().or(network.spec.sidecar.resources.as_ref())?;

@@ -1,7 +1,7 @@
-//! Computes the status of a node from the observation and the outcome of the plan. Pure.
+//! Computes a workload's status from the observed state and the outcome of the plan. Pure.
 //!
-//! Values of the chain change with every block, so a status is written when something that people wait for changes
-//! ([`worth_writing`]), and otherwise with each epoch.
+//! Chain values change with every block. To limit writes, the status is written when something changes that users wait
+//! for (see [`worth_writing`]), and otherwise once per epoch.
 
 use crds::v1alpha1::conditions::{self as c, reason};
 use crds::v1alpha1::{
@@ -36,7 +36,7 @@ pub(crate) mod wallet;
 pub(crate) mod week;
 pub(crate) mod weights;
 
-/// The status of a node.
+/// Computes the status of a workload.
 pub(crate) fn workload_status(
     workload: &Workload,
     observed: &Observed,
@@ -57,7 +57,7 @@ pub(crate) fn workload_status(
         conditions: conditions(&workload.status.conditions, verdicts, workload.generation, now),
         hotkey: hotkey(workload, observed).map(|hotkey| hotkey.to_string()),
         netuid: observed.network.as_ref().map(|network| network.spec.netuid),
-        // What the chain said last stays while the chain cannot be read.
+        // Without a metagraph, keep the last known values, unless the chain's data is known to be unreadable.
         neuron: match &observed.chain.metagraph {
             Some(metagraph) => neuron.map(|neuron| {
                 let neuron = weights::with_time(workload, neuron_status(neuron, metagraph), now);
@@ -173,8 +173,8 @@ fn verdicts(
     verdicts
 }
 
-/// Right after the start of an operator the chain was not read and the sidecars were not polled: what is on record
-/// stands until they have been.
+/// Keeps the recorded conditions that cannot be evaluated yet. Right after the operator starts, it has not read the
+/// chain or polled the sidecars.
 fn keep_what_is_not_known_yet(verdicts: &mut [(&'static str, Verdict)], workload: &Workload, observed: &Observed) {
     const OF_CHAIN: [&str; 6] = [
         c::CHAIN_SYNCED,
@@ -217,7 +217,7 @@ fn in_use(holder: &ReservationHolder) -> Verdict {
 }
 
 fn reserved(workload: &Workload, blocked: Option<&BlockedReason>, observed: &Observed) -> Verdict {
-    // The hotkey of the pod stays reserved while the next one is.
+    // The running pod's hotkey stays reserved during a change to another hotkey.
     let is_held = observed.reservation == Reservation::Held || observed.old_hotkey.is_some();
     match (blocked, &observed.reservation) {
         _ if is_held && has_proved_hotkey(workload, observed) => {
@@ -239,7 +239,8 @@ fn reserved(workload: &Workload, blocked: Option<&BlockedReason>, observed: &Obs
     }
 }
 
-/// A proof lasts, so that a node keeps its hotkey while its pod or its remote signer is down.
+/// Returns whether the workload proves its hotkey, or has done so before. The proof is remembered so that the workload
+/// keeps its hotkey while its pod or its remote signer is down.
 fn has_proved_hotkey(workload: &Workload, observed: &Observed) -> bool {
     let on_record =
         workload.status.condition(c::HOTKEY_RESERVED).is_some_and(|held| held.reason == reason::AS_EXPECTED);
@@ -247,7 +248,8 @@ fn has_proved_hotkey(workload: &Workload, observed: &Observed) -> bool {
     (on_record && is_same_hotkey) || proves_hotkey(workload, observed)
 }
 
-/// The record stands until a sidecar has read the balance, so that a new pod causes no news.
+/// Returns the `FundsExposed` condition, if it applies. The recorded condition is kept until the sidecar has read the
+/// balance, so that replacing the pod does not cause notifications.
 fn funds_exposed(workload: &Workload, observed: &Observed) -> Option<Verdict> {
     match observed.sidecar.body().and_then(|body| body.limits.as_ref()) {
         Some(limits) if limits.hotkey_balance.is_some() => {
@@ -322,7 +324,8 @@ fn stake_sufficient(observed: &Observed, neuron: Option<&Neuron>) -> Verdict {
     }
 }
 
-/// Message for a validator that needs no permit and sets no weights. With Null consensus only one validator does.
+/// Returns the verdict for a validator that is not expected to have a permit or set weights. Under Null consensus, only
+/// one validator does.
 fn stands_by(neuron: &Neuron, consensus: EpochConsensus) -> Option<Verdict> {
     let message = "the subnet has Null consensus: only the validator with the most stake has a permit and sets weights";
     (consensus == EpochConsensus::Null && !neuron.validator_permit)
@@ -371,7 +374,7 @@ fn voter(observed: &Observed) -> Verdict {
             format!("the validator works, but not as part of the group: {problem}"),
         );
     }
-    // The message of the Network has the command that recovers the store.
+    // Quote the Network's message, which contains the command to recover the store.
     let mut of_network =
         observed.network.iter().flat_map(|network| &network.status).flat_map(|status| &status.conditions);
     if let Some(lost) =
@@ -394,7 +397,7 @@ fn voter(observed: &Observed) -> Verdict {
     }
 }
 
-/// `None` if the Network has no schedule.
+/// Returns the `SnapshotsWritten` condition, or `None` if the Network has no snapshot schedule.
 fn snapshots_written(observed: &Observed) -> Option<Verdict> {
     observed.network.as_ref()?.spec.store.snapshots.as_ref()?;
     let Some(sidecar) = observed.sidecar.body() else { return Some(silent()) };
@@ -408,7 +411,7 @@ fn snapshots_written(observed: &Observed) -> Option<Verdict> {
     })
 }
 
-/// The condition `Signing` of a node that waits for the upgrade of another one.
+/// Returns the `Signing` condition for a workload that is waiting for another workload's sidecar to be upgraded.
 fn hotkey_shared(workload: &Workload, observed: &Observed) -> Option<Verdict> {
     let leases = SigningLeases::of(workload, observed)?;
     let ReservationHolder { kind, namespace, name, .. } = leases.waits_for()?;
@@ -422,7 +425,8 @@ fn hotkey_shared(workload: &Workload, observed: &Observed) -> Option<Verdict> {
     Some(Verdict::no(reason::HOTKEY_SHARED, message))
 }
 
-/// The signer's state as the sidecar reports it. The transient states of startup and shutdown are `Unknown`.
+/// Converts the signer state that the sidecar reports into the `Signing` condition. The transient states during startup
+/// and shutdown become `Unknown`.
 fn signer_held(observed: &Observed) -> Verdict {
     let Some(sidecar) = observed.sidecar.body() else { return silent() };
     let Some(signer) = &sidecar.signer else { return Verdict::unknown("the sidecar is starting") };
@@ -431,7 +435,7 @@ fn signer_held(observed: &Observed) -> Verdict {
         SignerState::Held if [reason::PREVIOUS_POD_ACTIVE, reason::JOURNAL_IN_MEMORY].contains(&&*signer.reason) => {
             Verdict { reason: signer.reason.clone(), ..Verdict::yes(message) }
         }
-        // The detail is about a signer policy that is not in force.
+        // In this state, the detail describes a signer policy that is not in force.
         SignerState::Held if !message.is_empty() => Verdict::yes(message),
         SignerState::Held => Verdict::yes("the sidecar holds the signing lease of the hotkey"),
         SignerState::Starting | SignerState::Released => {
@@ -478,7 +482,7 @@ fn up_to_date(observed: &Observed, outcome: &Outcome, blocked: Option<&BlockedRe
     }
 }
 
-/// The status of a node that is being deleted. Only the condition `Ready` changes.
+/// Returns the status of a workload that is being deleted. `Ready` is the only condition that changes.
 pub(crate) fn deleting(workload: &Workload, progress: &str, now: Timestamp) -> WorkloadStatus {
     let before = &workload.status.conditions;
     let ready = Verdict::no(reason::DELETING, format!("the {} is being deleted: {progress}", workload.key.kind.name()));
@@ -488,7 +492,7 @@ pub(crate) fn deleting(workload: &Workload, progress: &str, now: Timestamp) -> W
     WorkloadStatus { problems: problems::rank(&status, workload.key.kind == Kind::Validator, now), ..status }
 }
 
-/// Whether a new status should be written over an old one.
+/// Returns whether the new status differs enough from the old one to be written.
 pub(crate) fn worth_writing(old: &WorkloadStatus, new: &WorkloadStatus, tempo: Option<u16>) -> bool {
     if without_chain_drift(old) != without_chain_drift(new) || has_become_late(old, new) {
         return true;
@@ -503,7 +507,7 @@ fn has_become_late(old: &WorkloadStatus, new: &WorkloadStatus) -> bool {
     old.weights_due_block.is_some_and(|due| old.block <= due && due < new.block)
 }
 
-/// Whether a metagraph changes the status of a node enough to reconcile it.
+/// Returns whether a new metagraph affects the workload's status enough to trigger a reconcile.
 pub(crate) fn chain_changed(
     workload: &WorkloadStatus,
     neuron: Option<&Neuron>,
@@ -521,11 +525,12 @@ pub(crate) fn chain_changed(
     is_late || is_new_epoch || stake_turned || worth_writing(workload, &after, Some(metagraph.tempo))
 }
 
-/// A status without the values that move by themselves from block to block.
+/// Returns a copy of the status without the values that drift from block to block.
 fn without_chain_drift(status: &WorkloadStatus) -> WorkloadStatus {
     let mut status = status.clone();
     if let Some(neuron) = &mut status.neuron {
-        // What stays counts at once: uid, owner, permit, activity, axon, danger to the uid, and that weights were set.
+        // Changes to the remaining fields are written immediately: the uid, owner, permit, activity, axon, risk of
+        // deregistration, and the block of the last weights.
         for mechanism in &mut neuron.mechanisms {
             (mechanism.incentive, mechanism.weights_age_blocks) = (String::new(), None);
         }

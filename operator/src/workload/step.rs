@@ -1,4 +1,4 @@
-//! The changes that a plan consists of.
+//! The steps that make up a plan.
 
 use crds::v1alpha1::HotkeyReservation;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -10,78 +10,79 @@ use crate::lifecycle::Transition;
 use crate::model::revision::SharedRevision;
 use crate::rollout::decide::DisruptionReason;
 
-/// One change in the cluster.
+/// A single change to make in the cluster.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Step {
-    /// Remove a reservation: of a node that is gone, or of a hotkey that this node does not need any more.
+    /// Deletes a reservation that is abandoned, or that this workload no longer needs.
     Release {
         name: String,
         uid: Option<String>,
     },
-    /// Take the hotkey for this node.
+    /// Reserves the hotkey for this workload.
     Reserve(Box<HotkeyReservation>),
-    /// Bring an object to its desired state.
+    /// Creates or updates the ServiceAccount. The variants up to `Variables` do the same for their objects.
     ServiceAccount(Box<ServiceAccount>),
     Role(Box<Role>),
     RoleBinding(Box<RoleBinding>),
-    /// The signing Lease. What a sidecar wrote into it stays.
+    /// The signing Lease. Fields that a sidecar has written are preserved.
     Lease(Box<Lease>),
     Service(Box<Service>),
     Claim(Box<PersistentVolumeClaim>),
     /// Settings that the sidecar applies while it runs.
     Settings(Box<ConfigMap>),
-    /// Environment variables of the program.
+    /// Environment variables for the user's containers.
     Variables(Box<ConfigMap>),
-    /// The last working pod. It is created if the API server refuses the pod of the next step.
+    /// The last working pod, which is created instead if the API server rejects the pod of the next step.
     Fallback(Box<Pod>),
-    /// Make the pod; there is none.
+    /// Creates a pod that does not exist yet.
     CreatePod(Box<Pod>),
-    /// Change what may be changed in a running pod.
+    /// Patches the mutable fields of the active pod.
     PatchPod(Value),
-    /// Remove the pod; the reason goes into the event.
+    /// Deletes the active pod. The text is the reason to give in the Event.
     DeletePod(&'static str),
-    /// Remove the pod although its machine does not answer, so that another machine can run the next one.
+    /// Force-deletes the pod from an unresponsive Kubernetes node, so that the next pod can run elsewhere.
     FailOver {
-        /// Name and version of the expired Lease. The pod stays if the Lease has changed since.
+        /// Name and resource version of the expired Lease. The pod is not deleted if the Lease has changed since.
         lease: Option<(String, String)>,
         /// The standby that becomes the active replica.
         successor: Option<u8>,
     },
-    /// Record which replica runs the program.
+    /// Records which replica is active, and so runs the user's code.
     Activate(u8),
-    /// Remove a pod that signs nothing. `force` does not wait for its kubelet.
+    /// Deletes a pod that is not signing. With `force`, the deletion does not wait for the kubelet.
     RemovePod {
         pod: Box<Pod>,
         force: bool,
         why: &'static str,
     },
-    /// Patches for the object with the name.
+    /// Patches the named pod. The next two variants also take an object name and a patch.
     PatchNamedPod(String, Value),
     PullImages(String, Value),
     PatchClaim(String, Value),
-    /// Disrupt the pod as soon as the Network's other nodes allow it.
+    /// Disrupts a pod as soon as the Network's other workloads allow it.
     Disrupt(Box<Disruption>),
-    /// Store the next history. The later steps follow from the old one, so they are dropped if this succeeds.
+    /// Stores the new history. If this writes anything, the remaining steps are dropped, because they were planned from
+    /// the old history.
     Record(Box<Transition>),
-    /// Create the pod that pulls the next images.
+    /// Creates the download pod, which pulls the next images in advance.
     Download(Box<Pod>),
-    /// Remove a Service that the spec no longer asks for.
+    /// Deletes a Service that the spec no longer requires.
     DeleteService(String),
 }
 
-/// When a step is applied. A phase begins after the previous one has ended.
+/// The phase in which a step is applied. Each phase starts after the previous one has finished.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ApplyPhase {
-    /// The objects that the pod needs and that do not depend on each other. They are written concurrently.
+    /// Objects that the pod needs and that do not depend on each other. They are written concurrently.
     Objects,
-    /// The API server refuses a `RoleBinding` before its Role exists.
+    /// A separate phase, because the API server rejects a `RoleBinding` until its Role exists.
     RoleBinding,
-    /// Reservations and the pod, in the order of the plan.
+    /// Reservations, pods and all remaining steps, in the order of the plan.
     Pod,
 }
 
 impl Step {
-    /// A disruption that brings no shared change.
+    /// Creates a disruption step that does not roll out a shared change.
     pub(crate) fn disrupt(reason: DisruptionReason, method: DisruptionMethod) -> Self {
         Self::Disrupt(Box::new(Disruption { reason, revision: SharedRevision::default(), method }))
     }
@@ -105,23 +106,24 @@ impl Step {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Disruption {
     pub(crate) reason: DisruptionReason,
-    /// What the pod will have in common with pods of other nodes.
+    /// The part of the next revision that is shared with the pods of other workloads.
     pub(crate) revision: SharedRevision,
     pub(crate) method: DisruptionMethod,
 }
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum DisruptionMethod {
-    /// Remove the pod to make room for `pod`, if the API server accepts `pod`.
+    /// Deletes the running pod to make room for `pod`, provided that `pod` passes a dry run.
     ReplacePod {
         pod: Box<Pod>,
-        /// Steps that reserve the hotkey of `pod`. If there are any, the old pod stays until the next reconcile.
+        /// Steps that reserve the hotkey of `pod`. If there are any, the old pod keeps running until the next
+        /// reconcile.
         reserve: Vec<Step>,
     },
-    /// Change the sidecar's image in the running pod. The user's containers are not restarted.
+    /// Changes the sidecar image in the running pod. The user's containers are not restarted.
     RestartSidecar(Value),
-    /// Remove the pod.
+    /// Deletes the active pod.
     StopPod,
-    /// Remove a standby pod, to make room for the next one.
+    /// Deletes a standby pod to make room for its replacement.
     StopStandby(Box<Pod>),
 }

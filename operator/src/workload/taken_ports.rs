@@ -1,8 +1,9 @@
-//! Keeps a node from taking a port of the machine from another program.
+//! Prevents a workload from taking over a port that another process uses on a Kubernetes node.
 //!
-//! Kubernetes opens a host port, a node port and a load balancer of k3s with rules of the packet filter. They take the connections of a
-//! program that listens on the same port, and neither side gets an error. So the operator connects to the port before a node opens it
-//! for the first time. Later starts check nothing: whatever listens there by then must not keep a working node from its restart.
+//! Host ports, node ports and k3s load balancers are implemented as packet filter rules. These rules divert connections
+//! from any process that listens on the same port, and neither side sees an error. The operator therefore tries to
+//! connect to a port before a workload opens it for the first time. Later starts are not checked, because a process
+//! that has started listening since must not stop a working workload from restarting.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -17,25 +18,27 @@ use crate::cluster::caches::Caches;
 use crate::model::kube_node::{self, KubeNode};
 use crate::workload::observe::Observed;
 
-/// The machines are close. A firewall that drops the packets counts as no answer.
+/// Connection timeout, which can be short because the Kubernetes nodes are nearby. If a firewall drops the packets, the
+/// port counts as free.
 const DEADLINE: Duration = Duration::from_secs(1);
 const CONCURRENCY: usize = 64;
 
-/// A TCP port of a machine, on one of its addresses or on all.
+/// A TCP port on a Kubernetes node, bound to one address or to all of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Port {
     number: i32,
     address: Option<IpAddr>,
 }
 
-/// Why a pod has to wait, if it does.
+/// Returns a message if the pod has to wait because one of its new host ports is in use.
 pub(super) async fn of_pod(caches: &Caches, observed: &Observed, pod: &Pod) -> Option<String> {
     let spec = pod.spec.as_ref()?;
     let working = observed.history.working.iter().map(|working| &*working.pod);
     let earlier: Vec<&Pod> = observed.pod.iter().chain(working).collect();
-    // Such a pod opens nothing until `kubectl mycelium start`, which checks the ports. The old program still has them.
+    // A pod that waits for its data does not open ports until `kubectl mycelium start`, which checks them itself. Until
+    // then, the process that is being migrated still uses them.
     let waits_for_data = spec.volumes.iter().flatten().any(|volume| volume.name == FIRST_START_VOLUME);
-    // On the machine's network, a program gets the usual error.
+    // With `hostNetwork`, a conflict gives the user's code the usual "address in use" error.
     if spec.host_network == Some(true) || (waits_for_data && earlier.is_empty()) {
         return None;
     }
@@ -58,7 +61,7 @@ pub(super) async fn of_pod(caches: &Caches, observed: &Observed, pod: &Pod) -> O
     })
 }
 
-/// Why the Service of an axon has to wait, if it does.
+/// Returns a message if the axon's Service has to wait because its new port is in use.
 pub(super) async fn of_service(caches: &Caches, live: Option<&Service>, service: &Service) -> Option<String> {
     let wanted = service_port(service)?;
     if live.and_then(service_port) == Some(wanted) {
@@ -70,7 +73,8 @@ pub(super) async fn of_service(caches: &Caches, live: Option<&Service>, service:
     conflict(caches, &kube_nodes, &[Port { number: wanted, address: None }]).await
 }
 
-/// The port that a Service can open on each machine. A node port that Kubernetes chooses is not known before.
+/// Returns the port that a Service may open on every Kubernetes node. A NodePort that Kubernetes assigns is not known
+/// in advance.
 fn service_port(service: &Service) -> Option<i32> {
     let spec = service.spec.as_ref()?;
     let port = spec.ports.as_ref()?.first()?;
@@ -96,7 +100,8 @@ fn has_host_port(pod: &Pod, port: Port) -> bool {
     host_ports(pod).iter().any(|own| own.number == port.number)
 }
 
-/// Names a port on which something answers that is no pod of Mycelium. The scheduler keeps two pods apart by itself.
+/// Returns a message about the first port on which something other than a Mycelium pod accepts connections. The
+/// scheduler already prevents host port conflicts between pods.
 async fn conflict(caches: &Caches, kube_nodes: &[KubeNode], ports: &[Port]) -> Option<String> {
     let mut targets = Vec::new();
     for kube_node in kube_nodes {

@@ -1,4 +1,4 @@
-//! The lifecycle of one validator, with the kubelet, the sidecar and the triggers that it has in a cluster.
+//! Runs the lifecycle of one validator against a model of its kubelet, sidecar and reconcile triggers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::resources::mounts::DATA_VOLUME;
 
 /// Blocks between two reconciles without a trigger.
 const RESYNC: u64 = 50;
-/// Blocks from the deletion of a pod to the start of the next program.
+/// Blocks from the deletion of a pod until the next pod's container starts.
 const POD_START: u64 = 3;
 
 pub(super) struct Kubernetes {
@@ -33,15 +33,15 @@ pub(super) struct Kubernetes {
     asked: Pod,
     history: History,
     program: Program,
-    /// With the block of its creation.
+    /// The current pod, and the block at which it was created.
     pod: Option<(Pod, u64)>,
     download: Option<Pod>,
-    /// By release: the end of its download.
+    /// For each release, the block at which its download finishes.
     pulled: BTreeMap<usize, u64>,
-    /// The last answer of the registry.
+    /// The newest release as of the last registry check.
     newest: usize,
     next_reconcile: u64,
-    /// The copy of the files and the set aside, each with its id.
+    /// The rollback copy of the state files, and the files that a rollback has set aside, each with its ID.
     sets: [Option<(String, Files)>; 2],
     pub(super) trace: Vec<(u64, String)>,
 }
@@ -54,7 +54,7 @@ fn digest(release: usize) -> String {
     format!("sha256:{release:064}")
 }
 
-/// The release of each container. The tag stands for the first one.
+/// Returns the release of each container. An image without a digest is release 0.
 fn releases(pod: &Pod) -> impl Iterator<Item = usize> {
     let images = pod.spec.iter().flat_map(|spec| &spec.containers).filter_map(|container| container.image.as_deref());
     images.map(|image| images::digest(image).map_or(0, |digest| digest["sha256:".len()..].parse().unwrap()))
@@ -70,7 +70,7 @@ impl Kubernetes {
             workload,
             asked: serde_json::from_value(asked).unwrap(),
             history: History::default(),
-            // The kubelet waits five minutes at most before a restart.
+            // The kubelet's restart backoff is at most five minutes.
             program: Program::new(25),
             pod: None,
             download: None,
@@ -86,7 +86,7 @@ impl Kubernetes {
         *self.pulled.entry(release).or_insert(block + subnet.releases[release].download)
     }
 
-    /// What `state switch` does for a pod.
+    /// Models what `state switch` does to the files when a pod starts.
     fn switch(&mut self, pod: &Pod) {
         let steps = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
         let mut variables = steps.flat_map(|step| step.env.iter().flatten());
@@ -142,7 +142,8 @@ impl Kubernetes {
         Some(pod)
     }
 
-    /// The block of the last weights or commit, and what the sidecar says. The chain checks the version key of a commit at its reveal.
+    /// Returns the block of the last weights or weight commit, and the sidecar's status. The chain only checks a
+    /// commit's version key when the commit is revealed.
     fn sidecar(&self, subnet: &Subnet, block: u64) -> (u64, StatusBody) {
         let (Program { accepted, refused, .. }, reveal) = (&self.program, subnet.habits.reveal);
         let revealed = if reveal == 0 { block + 1 } else { (block / TEMPO + 1).saturating_sub(reveal) * TEMPO };
@@ -214,7 +215,7 @@ impl Kubernetes {
         decide(&facts, &self.history)
     }
 
-    /// Returns whether another reconcile follows at once.
+    /// Runs one reconcile, and returns whether another one follows immediately.
     fn reconcile(&mut self, subnet: &Subnet, block: u64) -> bool {
         let Decision { transition, action, download, report, recheck, .. } = self.decide(subnet, block);
         if let Some(transition) = transition {

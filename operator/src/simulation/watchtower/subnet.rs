@@ -1,4 +1,5 @@
-//! A month of a subnet: its releases, the outages of its owner's API, and what its program does. Times are blocks of 12 seconds.
+//! Models about a month of a subnet: its releases, outages of the owner's API, and the behaviour of its validator code.
+//! Times are in blocks of 12 seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -10,31 +11,32 @@ use crate::simulation::Dice;
 pub(super) const TEMPO: u64 = 360;
 pub(super) const CUTOFF: u64 = 5000;
 const HOUR: u64 = 300;
-/// Each kind gets three days.
+/// Length of an episode. Each `Kind` of release gets one episode of three days.
 pub(super) const EPISODE: u64 = 72 * HOUR;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Good,
-    /// Changes the scoring, and needs three epochs more for its first weights.
+    /// Changes the scoring, and takes three extra epochs to set its first weights.
     Slow,
-    /// Changes the scoring, and needs half of the activity cutoff.
+    /// Changes the scoring, and takes half of the activity cutoff to set its first weights.
     HalfCutoff,
-    /// Needs 16 minutes for its download.
+    /// Takes 16 minutes to download.
     Large,
-    /// Older code crashes on its data, and the API is down for up to two hours of its deployment.
+    /// Migrates the data, on which older code then crashes. The API is down for up to two hours during the deployment.
     Migrating,
-    /// Converts the scores, and crashes for half an hour. Older code cannot read them, and starts with empty ones.
+    /// Converts the scores, and crashes for half an hour. Older code cannot read the converted scores, and starts with
+    /// empty ones.
     Converting,
-    /// Comes with a raised version key.
+    /// Is published together with a higher version key.
     Mandatory,
     MandatoryAndSlow,
-    /// These two are fixed after a day.
+    /// Crashes, and is fixed after a day. `Silent` is fixed equally late, but runs without setting weights.
     Crashing,
     Silent,
-    /// Is fixed after two and a half days.
+    /// Does not set weights, and is fixed after two and a half days.
     SilentLong,
-    /// Crashes or is silent, and is fixed within the hour.
+    /// Crashes or does not set weights, and is fixed within an hour.
     Hotfix,
     /// A good release while the API is down for one to five epochs.
     Outage,
@@ -57,12 +59,12 @@ pub(super) struct Release {
 #[derive(Debug)]
 pub(super) struct Habits {
     warm_up: u64,
-    /// Blocks between two weights. With `TEMPO`, the program sets them at `point` of each epoch.
+    /// Blocks between weight submissions. If this is `TEMPO`, weights are set at block `point` of each epoch.
     interval: u64,
     point: u64,
-    /// Epochs from a commit to its reveal. 0 without commit-reveal.
+    /// Epochs from a weight commit to its reveal, or 0 without commit-reveal.
     pub(super) reveal: u64,
-    /// Otherwise it runs on, and sets no weights.
+    /// Whether the code crashes while the API is down. Otherwise it keeps running without setting weights.
     crashes_without_api: bool,
     pub(super) has_slow_endpoint: bool,
 }
@@ -131,7 +133,7 @@ impl Subnet {
         self.releases[self.newest(block)].version_key
     }
 
-    /// The row of the report for an episode.
+    /// Returns the name of the report row that an episode belongs to.
     pub(super) fn row(&self, index: usize) -> &'static str {
         let old = &self.releases[self.newest((index as u64 + 1) * EPISODE - 1)];
         match self.episodes[index] {
@@ -153,7 +155,7 @@ impl Subnet {
     }
 }
 
-/// The state files of a program.
+/// The validator's state files.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Files {
     schema: u32,
@@ -161,24 +163,24 @@ pub(super) struct Files {
     are_converted: bool,
 }
 
-/// A container with its volume, and its weights on the chain.
+/// The validator's container, with its volume and the weights that it has submitted.
 #[derive(Default)]
 pub(super) struct Program {
     pub(super) release: Option<usize>,
-    /// Block of its last start, or of its next one.
+    /// The block of the last start, or of the next one if the container is waiting to start.
     pub(super) started: u64,
-    /// Start and end of the last run that has crashed.
+    /// Start and end block of the last run that crashed.
     pub(super) crash: Option<(u64, u64)>,
     backoff: u64,
     backoff_max: u64,
     pub(super) files: Files,
-    /// Starts with empty scores.
+    /// Number of times that the scores were lost.
     pub(super) lost_scores: u64,
-    /// The newest scoring that has run.
+    /// The newest scoring version that has run.
     scoring: u32,
-    /// Containers that were created.
+    /// Number of containers that have been created.
     pub(super) starts: u64,
-    /// Blocks of its weights, with their releases.
+    /// The blocks at which weights were accepted, each with the release that set them.
     pub(super) accepted: BTreeMap<u64, usize>,
     pub(super) refused: BTreeSet<u64>,
     pub(super) outdated: BTreeSet<u64>,

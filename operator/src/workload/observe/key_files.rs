@@ -21,7 +21,7 @@ pub(crate) struct FileProblem {
 }
 
 impl FileProblem {
-    /// Reason and message of a condition.
+    /// Returns the reason and message for a status condition.
     pub(crate) fn explain(&self, namespace: &str) -> (&'static str, String) {
         let File { field, kind, object, key, .. } = &self.file;
         let path = format!("{kind} `{namespace}/{object}`");
@@ -51,15 +51,16 @@ impl FileProblem {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum FileCause {
-    /// There is no such object.
+    /// The Secret or ConfigMap does not exist.
     Missing,
-    /// It has no such key; these it has.
+    /// The object does not contain the key. Lists the keys that it does contain.
     KeyMissing(Vec<String>),
-    /// What stands there is no wallet file that can be used.
+    /// The content is not a usable wallet file.
     Malformed(String),
 }
 
-/// The address of the hotkey, if all files that the sidecar mounts can be used. Only public parts of keys leave this function.
+/// Checks all files that the sidecar mounts, and returns the hotkey's address if they are usable. Private keys never
+/// leave this function.
 pub(super) async fn read_hotkey(
     ctx: &Context,
     workload: &Workload,
@@ -105,7 +106,7 @@ async fn read_file(ctx: &Context, namespace: &str, file: &File) -> Result<Result
     Ok(content.ok_or_else(|| FileCause::KeyMissing(data.into_keys().collect())))
 }
 
-/// Checks a file, and returns the address of the hotkey as far as it is known then.
+/// Checks a file, and returns the hotkey's address if it is known from this file or from the `hotkey` argument.
 fn check_file(
     workload: &Workload,
     file: &File,

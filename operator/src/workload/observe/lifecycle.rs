@@ -1,4 +1,5 @@
-//! What the lifecycle needs besides the pod: the history, the download, and the results of other nodes.
+//! Observes what the lifecycle needs besides the pod: the history, the download pod, and the shared changes that other
+//! workloads have cleared.
 
 use super::{Observed, neuron};
 use crate::clock;
@@ -12,7 +13,7 @@ use crate::resources::{claim, download};
 pub(super) fn complete(ctx: &Context, workload: &Workload, mut observed: Observed) -> Observed {
     let get = |record: Record| {
         let stored = ctx.caches.config_maps.get(&workload.key.namespace, &record.name(&workload.key))??;
-        // The records of an earlier node with the same name say nothing.
+        // Ignore records that belong to an earlier workload with the same name.
         stored.owner.is_none_or(|uid| uid == workload.uid).then_some(stored.data)
     };
     let stored = stored::read(get);

@@ -1,4 +1,5 @@
-//! Finds the replicas of a node, their volumes and their machines. It sends requests only while a machine seems to fail.
+//! Finds a workload's replicas with their volumes and Kubernetes nodes. Everything is read from caches, unless a
+//! Kubernetes node appears to be failing.
 
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{NodeSelector, PersistentVolume, PersistentVolumeClaim, Pod};
@@ -17,7 +18,7 @@ use crate::model::{labels, pod_health};
 use crate::probes::sidecars::PollResult;
 use crate::resources::{claim, service, standby};
 
-/// `claim_name` is the base name of the hotkey's claims.
+/// Returns the placement of the workload's replicas. `claim_name` is the base name of the hotkey's PVCs.
 pub(super) async fn placement(
     ctx: &Context,
     workload: &Workload,
@@ -77,10 +78,11 @@ async fn lease(
     placement: &Placement,
 ) -> Result<Option<LeaseState>, Error> {
     let sidecar = ctx.sidecars.last_poll(&workload.key);
-    // A kubelet can be silent while its containers work.
+    // A kubelet can stop responding while its containers keep working.
     let signs = sidecar.body().and_then(|body| body.signer.as_ref()).is_some_and(|it| it.state == SignerState::Held);
     let is_suspect = |pod: &&Pod| {
-        // Kubernetes needs 50 seconds to notice a dead machine. A machine that works would have reported a failed sidecar.
+        // Kubernetes takes 50 seconds to notice a dead Kubernetes node. An unreachable sidecar that is still reported
+        // as running is an earlier sign, because a working kubelet would have reported its failure.
         let has_vanished = matches!(sidecar, PollResult::Unreachable) && pod_health::sidecar_runs(pod);
         let is_down = placement.kube_node_of(pod).is_some_and(KubeNode::is_down);
         !signs && (is_down || (has_vanished && !placement.standbys.is_empty()))
@@ -96,14 +98,14 @@ async fn lease(
     Ok(Some(ctx.leases.observe(&workload.key, lease.as_ref(), clock::now())))
 }
 
-/// Finds out where the replicas could go whose machines are not available.
+/// Determines where the replicas on unavailable Kubernetes nodes could run instead.
 async fn add_alternatives(ctx: &Context, placement: &mut Placement, pod: Option<&Pod>) -> Result<(), Error> {
     let is_stranded = placement.replicas().flat_map(Replica::volumes).any(|volume| volume.stranded_on().is_some());
     if !is_stranded && placement.kube_nodes.iter().all(KubeNode::is_available) {
         return Ok(());
     }
     let available = ctx.caches.kube_nodes.select(KubeNode::is_available);
-    // A pod that waits for its volume does not use its machine yet.
+    // A pod that is still waiting for its volume does not count as occupying its Kubernetes node.
     let pods = pod.into_iter().chain(placement.replicas().filter_map(|replica| replica.standby.as_ref()));
     let used: Vec<&str> = pods.filter(|pod| pod_health::has_started(pod)).filter_map(kube_node::name_of).collect();
     placement.has_spare_kube_node = available.iter().any(|kube_node| !used.contains(&kube_node.name.as_str()));

@@ -1,4 +1,7 @@
-//! A sidecar reports the weights of a pod that was cut off for hours, because it cannot know when that pod ends. The operator can.
+//! Clears the sidecar's warning that a previous pod is still setting weights.
+//!
+//! The sidecar keeps reporting a pod that was cut off from the cluster for hours, because it cannot tell when that pod
+//! stops. The operator can tell from the state of the pod's Kubernetes node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,10 +11,12 @@ use crds::v1alpha1::conditions::reason;
 use crate::model::kube_node::KubeNode;
 use crate::probes::sidecars::PollResult;
 
-/// A kubelet that returns stops the old pod, and its last weights become final. Later ones are those of another program.
+/// Time for a returning kubelet to stop the old pod, and for that pod's last weights to be finalised. Any later weights
+/// come from another process.
 const LAST_WEIGHTS_MAX: Duration = Duration::from_mins(3);
 
-/// The sidecar's status without that report, if the machine of the previous pod has returned since.
+/// Returns the poll result without the warning if the previous pod's Kubernetes node is ready again, unless weights
+/// were still seen more than `LAST_WEIGHTS_MAX` after its return.
 pub(super) fn without_ended(mut poll: PollResult, kube_node: impl Fn(&str) -> KubeNode) -> PollResult {
     let Some(signer) = poll.body().and_then(|body| body.signer.as_ref()) else { return poll };
     let has_ended = signer.previous_pod.as_ref().is_some_and(|previous| {

@@ -1,4 +1,4 @@
-//! Finds out which node holds a hotkey.
+//! Determines which workload has reserved a hotkey.
 
 use crds::v1alpha1::{
     HotkeyReservation, Miner, Network, ReservationHolder, Validator, WorkloadStatus, conditions as c,
@@ -18,26 +18,28 @@ use crate::model::genesis::{confirmed_genesis, genesis};
 use crate::model::workload::{Kind, Workload, WorkloadKey, WorkloadResource};
 use crate::resources::{claim, reservation};
 
-/// The node that may run the hotkey.
+/// The state of a hotkey's reservation, from the point of view of one workload.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum Reservation {
-    /// Hotkey or chain are not known, so the name of the reservation is not known.
+    /// The hotkey or the chain is unknown, so the reservation's name cannot be computed.
     #[default]
     Unknown,
-    /// Nobody yet.
+    /// Nobody has reserved the hotkey.
     Free,
-    /// This node.
+    /// This workload holds the reservation.
     Held,
-    /// A node that is gone, as after a restore of manifests. Or one that has proved nothing, while this node has the key.
+    /// The reservation can be taken over. Either its holder no longer exists, as after restoring manifests, or the
+    /// holder has not proved the hotkey while this workload has the private key.
     Abandoned { name: String, uid: Option<String> },
-    /// Another one.
+    /// Another workload holds the reservation.
     Taken(ReservationHolder),
 }
 
-/// Reason of a chain problem: the endpoints serve another chain than the spec names.
+/// The reason that is reported when the endpoints serve a different chain from the one in the spec.
 const GENESIS_MISMATCH: &str = "GenesisMismatch";
 
-/// The reservations of other hotkeys that a node does not need any more. The one of its pod stays until the pod is gone.
+/// Returns the workload's reservations of hotkeys that it no longer needs. The running pod's hotkey stays reserved
+/// until the pod is gone.
 pub(super) async fn outdated(
     ctx: &Context,
     workload: &Workload,
@@ -50,15 +52,16 @@ pub(super) async fn outdated(
     let mounted = pod.and_then(claim::mounted);
     let runs = |hotkey: Hotkey| mounted == Some(claim_of(ctx, workload, &hotkey).0.as_str());
     others.retain(|held| !held.spec.hotkey.parse().is_ok_and(runs));
-    // A hotkey must not change hands because a watch is late.
+    // Confirm with the API server that the pod is gone, so that a stale cache cannot cause a hotkey to be released.
     let is_hidden = !others.is_empty()
         && pod.is_none()
         && super::get::<Pod>(ctx, &workload.key.namespace, &workload.key.object_name()).await?.is_some();
     Ok(if is_hidden { Vec::new() } else { others })
 }
 
-/// Whether the holder of a reservation does not exist, and neither does its pod. A hotkey must not change hands because a watch
-/// is late, so the API server confirms both.
+/// Returns whether both the holder of a reservation and its pod no longer exist.
+///
+/// Both are confirmed with the API server, so that a stale cache cannot cause a hotkey to change hands.
 pub(crate) async fn is_gone(ctx: &Context, holder: &ReservationHolder) -> Result<bool, Error> {
     async fn uid<N: WorkloadResource>(ctx: &Context, holder: &ReservationHolder) -> Result<Option<String>, Error> {
         let api: Api<N> = Api::namespaced(ctx.client.clone(), &holder.namespace);
@@ -75,7 +78,7 @@ pub(crate) async fn is_gone(ctx: &Context, holder: &ReservationHolder) -> Result
         Kind::Validator => uid::<Validator>(ctx, holder).await,
     };
     let uid = match uid {
-        // A namespace of another operator.
+        // The holder is in a namespace that another operator manages.
         Err(Error::Api { source: kube::Error::Api(status), .. }) if status.code == 403 => return Ok(false),
         uid => uid?,
     };
@@ -86,7 +89,8 @@ pub(crate) async fn is_gone(ctx: &Context, holder: &ReservationHolder) -> Result
     Ok(!pod.is_some_and(|pod| pod.owner_references().iter().any(|owner| owner.uid == holder.uid)))
 }
 
-/// A holder keeps a reservation for which it has no verdict, such as one from an earlier release.
+/// Returns whether the holder's status says that it has not proved the hotkey. A holder whose status does not say
+/// either way, for example because an earlier release wrote it, keeps its reservation.
 fn is_unproved(ctx: &Context, holder: &ReservationHolder, hotkey: &Hotkey) -> bool {
     let is_unproved = |status: &WorkloadStatus| {
         let reserved = status.condition(c::HOTKEY_RESERVED);
@@ -118,7 +122,7 @@ pub(super) async fn reservation_of(
     })
 }
 
-/// The reservation of a hotkey on the subnet as an owner, if the node holds it.
+/// Returns an owner reference to the hotkey's reservation on the subnet, if the workload holds it.
 pub(super) fn as_owner(
     ctx: &Context,
     workload: &Workload,

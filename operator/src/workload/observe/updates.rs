@@ -1,4 +1,4 @@
-//! The last answers of the registries that a node follows.
+//! Collects the latest results from the image registries and git repositories that a workload follows.
 
 use std::time::Duration;
 
@@ -15,9 +15,10 @@ use crate::resources;
 
 /// Default of `updates.intervalSeconds`.
 const INTERVAL: Duration = Duration::from_mins(5);
-/// The first pause after a failed search for the first commit of `spec.source`, for which a pod waits. It doubles.
+/// Initial retry delay if the first git commit of `spec.source` cannot be resolved. It is short because the pod is
+/// waiting for that commit, and doubles with each failure.
 const UNRESOLVED_INTERVAL: Duration = Duration::from_secs(5);
-/// The content of a digest never changes.
+/// Check interval for an image index. It is long because the content behind a digest never changes.
 const INDEX_INTERVAL: Duration = Duration::from_hours(24);
 
 pub(super) fn complete(ctx: &Context, workload: &Workload, mut observed: Observed) -> Observed {
@@ -50,7 +51,8 @@ pub(super) fn complete(ctx: &Context, workload: &Workload, mut observed: Observe
                 };
                 match (of_platform(known), of_platform(&newest.digest)) {
                     (Some(Ok(old)), Some(Ok(new))) if old == new => newest.digest = known.into(),
-                    // The registry may have deleted the old one.
+                    // The images differ or cannot be compared, for example because the registry has deleted the old
+                    // one.
                     (Some(_), Some(_)) => {}
                     _ => checked.answer = None,
                 }
@@ -71,7 +73,8 @@ pub(super) fn complete(ctx: &Context, workload: &Workload, mut observed: Observe
     observed
 }
 
-/// The digest of the newest image on record for a container, and the architecture of the pod's machine.
+/// Returns the digest of the newest recorded image for a container, and the CPU architecture of the pod's Kubernetes
+/// node.
 fn known_image<'a>(observed: &'a Observed, container: &str, template: &str) -> Option<(&'a str, &'a str)> {
     let history = &observed.history;
     let update = history.updates.iter().find(|update| update.template == template).map(|update| &update.image);
@@ -85,7 +88,8 @@ fn git_secret(workload: &Workload) -> Option<PullSecrets> {
     Some(PullSecrets { namespace: workload.key.namespace.clone(), names: vec![name], account: None })
 }
 
-/// `None` if the pod has none, so that the nodes of all namespaces share a check.
+/// Returns where to find the pod's image pull secrets. Returns `None` if there are none, so that workloads in all
+/// namespaces can share one registry check.
 fn pull_secrets(ctx: &Context, workload: &Workload, observed: &Observed) -> Option<PullSecrets> {
     let template = workload.spec.template.spec.read();
     let of_network = observed.network.iter().flat_map(|network| &network.spec.sidecar.image_pull_secrets);

@@ -1,4 +1,4 @@
-//! Finds the claim of a hotkey. One hotkey, one volume: a node that gets another hotkey gets another claim.
+//! Finds the PVCs of a hotkey. Each hotkey has its own volume, so a workload that changes its hotkey gets a new PVC.
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
@@ -10,14 +10,14 @@ use crate::model::replicas::base_name;
 use crate::model::workload::Workload;
 use crate::resources::claim;
 
-/// The claims of all replicas and generations with a base name.
+/// Returns the PVCs with this base name, across all replicas and generations.
 pub(super) fn claims_named(ctx: &Context, workload: &Workload, base: &str) -> Vec<PersistentVolumeClaim> {
     let (claims, namespace) = (&ctx.caches.claims, &workload.key.namespace);
     let all = claims.get(namespace, base).into_iter().chain(claims.with_prefix(namespace, &format!("{base}.")));
     all.map(|claim| claim.read()).collect()
 }
 
-/// Base name of the claims of a node's hotkey, and one of them if there is any.
+/// Returns the base name of the workload's PVCs for a hotkey, and one of those PVCs if any exists.
 pub(super) fn claim_of(ctx: &Context, workload: &Workload, hotkey: &Hotkey) -> (String, Option<PersistentVolumeClaim>) {
     let get = |name: &str| claims_named(ctx, workload, name).into_iter().next();
     let (first, later) = (workload.key.claim_name(), claim::later_name(&workload.key, hotkey));
@@ -33,7 +33,9 @@ pub(super) fn claim_of(ctx: &Context, workload: &Workload, hotkey: &Hotkey) -> (
     }
 }
 
-/// Earlier versions of the operator created claims without the hotkey label. Only the status names their hotkey.
+/// Returns the name and hotkey of the previous hotkey's PVC if it lacks the hotkey label.
+///
+/// Earlier releases of the operator created PVCs without that label, so only the status records their hotkey.
 pub(super) fn unlabelled_claim(
     ctx: &Context,
     workload: &Workload,
@@ -44,7 +46,8 @@ pub(super) fn unlabelled_claim(
     (!claim?.labels().contains_key(labels::HOTKEY)).then_some((name, recorded))
 }
 
-/// Base name of the claims for the wanted hotkey, and the claim and hotkey of a pod that has another one.
+/// The base name of the PVCs for the hotkey in the spec. If the running pod uses a different hotkey, this also contains
+/// that pod's PVC and hotkey.
 pub(super) struct Volume {
     pub(super) claim_name: String,
     pub(super) old_claim: Option<PersistentVolumeClaim>,

@@ -1,4 +1,4 @@
-//! Connects the active pod with its lifecycle: gives it the facts, and turns its decision into steps. Pure.
+//! Plans the active pod: collects the facts for the lifecycle, and turns its decision into steps. Pure.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ use crate::workload::observe::{Observed, neuron};
 use crate::workload::signing_lease::SigningLeases;
 use crate::workload::step::{Disruption, DisruptionMethod, Step};
 
-/// The facts of a node whose pod must stay as it is.
+/// Returns lifecycle facts that do not allow the pod to be changed. Callers override fields to allow changes.
 pub(super) fn facts<'a>(workload: &'a Workload, observed: &'a Observed, now: Timestamp) -> Facts<'a> {
     let mut of_network =
         observed.network.iter().flat_map(|network| &network.status).flat_map(|status| &status.conditions);
@@ -51,7 +51,7 @@ pub(super) fn facts<'a>(workload: &'a Workload, observed: &'a Observed, now: Tim
     }
 }
 
-/// Why the pod must be replaced, whatever its revision is.
+/// Returns why the pod must be replaced regardless of its revision, if it must.
 pub(super) fn repair(
     workload: &Workload,
     observed: &Observed,
@@ -67,8 +67,10 @@ pub(super) fn repair(
     cannot_sign.then_some(DisruptionReason::Repair)
 }
 
-/// Whether the API server rejects the token of the pod, because its ServiceAccount was deleted and created again. The sidecar cannot
-/// renew its signing lease then, and the kubelet keeps the token for most of its lifetime, also if the sidecar restarts.
+/// Returns whether the API server rejects the pod's token because its ServiceAccount was deleted and recreated.
+///
+/// The sidecar then cannot renew its signing Lease. Restarting the sidecar does not help, because the kubelet keeps a
+/// token for most of its lifetime.
 fn has_rejected_token(workload: &Workload, observed: &Observed, live: &Pod, now: Timestamp) -> bool {
     let own = observed.account_created.filter(|_| service_account::of_pod(workload) == workload.key.object_name());
     let times = own.zip(live.creation_timestamp().map(|time| time.0));
@@ -77,14 +79,14 @@ fn has_rejected_token(workload: &Workload, observed: &Observed, live: &Pod, now:
     })
 }
 
-/// Whether the sidecar started while the Secret had another hotkey. It reads the file only once, and cannot sign with the Lease of
-/// the pod.
+/// Returns whether the sidecar started while the Secret contained a different hotkey. The sidecar reads the key file
+/// only once, and cannot sign with that hotkey under the pod's Lease.
 fn has_outdated_hotkey(observed: &Observed) -> bool {
     let wanted = observed.hotkey.as_ref().and_then(|hotkey| hotkey.as_ref().ok());
     observed.sidecar.body().zip(wanted).is_some_and(|(sidecar, wanted)| sidecar.hotkey != *wanted)
 }
 
-/// The steps for the history, the download and the user's requests.
+/// Returns the steps that record the history, start or remove the download pod, and answer the user's requests.
 pub(super) fn bookkeeping(observed: &Observed, decision: &Decision) -> Vec<Step> {
     let mut steps = Vec::new();
     if let Some(transition) = &decision.transition
@@ -103,12 +105,13 @@ pub(super) fn bookkeeping(observed: &Observed, decision: &Decision) -> Vec<Step>
     steps
 }
 
-/// A kubelet confirms no deletion during a pull, and its machine may be down.
+/// Returns the step that deletes the download pod, if there is one. The deletion is forced, because a kubelet does not
+/// confirm it during an image pull, and the Kubernetes node may be down.
 pub(super) fn remove_download(observed: &Observed) -> Option<Step> {
     Some(Step::RemovePod { pod: observed.download.clone()?, force: true, why: "the download is not needed any more" })
 }
 
-/// Gives a pod of the lifecycle the Lease and the Network's file that the node has now.
+/// Adds the workload's current Lease and Network config version to a pod that the lifecycle has chosen.
 pub(super) fn complete(pod: &Pod, observed: &Observed, leases: &SigningLeases<'_>) -> Pod {
     let mut pod = pod.clone();
     lease::assign(&mut pod, leases.next());
@@ -118,7 +121,7 @@ pub(super) fn complete(pod: &Pod, observed: &Observed, leases: &SigningLeases<'_
     pod
 }
 
-/// The steps for the pod of the active replica.
+/// Returns the steps for the active replica's pod.
 pub(super) fn steps(
     facts: &Facts<'_>,
     observed: &Observed,
@@ -128,7 +131,8 @@ pub(super) fn steps(
     let (workload, placement) = (facts.workload, &observed.placement);
     let assign = |pod: &Pod| Box::new(standby::assign(complete(pod, observed, leases), workload, &placement.active));
     if let Action::Create { pod, fallback } = &decision.action {
-        // A pod that is made before the file it mounts waits for the kubelet's next try.
+        // Wait for the Network's config file, because a pod that is created before it has to wait for the kubelet to
+        // retry the mount. Also wait until a promoted standby's pod is gone.
         if observed.config_version.is_none() || placement.active.standby.is_some() {
             return Vec::new();
         }
@@ -185,7 +189,7 @@ pub(super) fn steps(
 
 fn remove_ended(observed: &Observed, live: &Pod) -> Option<Step> {
     const WHY: &str = "the pod has ended";
-    // The kubelet of a machine that was shut down would never confirm the deletion.
+    // Force the deletion if the Kubernetes node is down, because its kubelet would never confirm it.
     let is_down = observed.placement.kube_node_of(live).is_some_and(KubeNode::is_down);
     pods::remove(&observed.placement, live, WHY).map(|forced| if is_down { forced } else { Step::DeletePod(WHY) })
 }

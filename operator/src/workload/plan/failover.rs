@@ -1,16 +1,17 @@
-//! Moves the active pod away from a machine that has died or is drained. Pure.
+//! Moves the active pod off a Kubernetes node that has died or is being drained. Pure.
 //!
-//! A pod is *lost* if nobody renews its signing Lease and its machine is silent. The lost pod is removed without its kubelet, which
-//! ends its token. Then the first of these applies:
+//! A pod is *lost* if its signing Lease is not being renewed and its Kubernetes node does not respond. A lost pod is
+//! force-deleted, which invalidates its token. Then the first of these cases applies:
 //!
-//! 1. A standby becomes the active replica, unless the checkpoint of the state is missing or outdated.
-//! 2. The volumes can move, and the scheduler finds a machine.
-//! 3. Only the sidecar's volume cannot move, and is left behind at once.
-//! 4. The program's volume cannot move. The pod waits, because old weights are better than weights from empty scores, and later
-//!    leaves its volumes behind.
+//! 1. A standby becomes the active replica, unless the state checkpoint is missing or outdated.
+//! 2. The volumes can be mounted elsewhere, and the scheduler finds another Kubernetes node.
+//! 3. Only the sidecar's volume cannot be mounted elsewhere. It is left behind immediately.
+//! 4. The `spec.state` volume cannot be mounted elsewhere. The pod waits, because old weights are better than weights
+//!    computed from empty scores, and eventually leaves its volumes behind.
 //!
-//! Only the scheduler knows whether another machine can run the pod, and only the old one may have its image or a driver. So a replica
-//! returns to its old machine if that is back before the program has run elsewhere.
+//! Only the scheduler knows whether another Kubernetes node can run the pod, and the old one may be the only one with
+//! the image or a driver. A replica therefore returns to its old Kubernetes node if that recovers before the user's
+//! container has run elsewhere.
 
 use std::time::Duration;
 
@@ -29,20 +30,22 @@ use crate::resources::{standby, wallet};
 use crate::workload::observe::Observed;
 use crate::workload::step::Step;
 
-/// Default of `failover.emptyStateAfterSeconds`. A reboot takes less, and so does the forced detach of a cloud disk.
+/// Default of `failover.emptyStateAfterSeconds`. It is longer than a reboot or the forced detach of a cloud disk.
 pub(super) const WAIT_MIN: Duration = Duration::from_mins(10);
-/// Requeue delay of a pod that waits for its machine. Only the machines of scheduled pods trigger a reconcile.
+/// Requeue delay while a pod waits for its Kubernetes node. Polling is needed because only the Kubernetes nodes of
+/// scheduled pods trigger a reconcile.
 pub(super) const RECHECK: Duration = Duration::from_secs(10);
-/// A pod that has moved with its volumes has this time to start. The scheduler may send the next one to the same machine.
+/// How long a pod that has moved with its volumes may fail to start before it is deleted so that it can return. The
+/// scheduler may place the next pod on the same Kubernetes node again.
 const RETURN_AFTER: Duration = Duration::from_mins(5);
 
-/// What a failover does about the active pod. By default nothing.
+/// The failover actions for the active pod. The default is to do nothing.
 #[derive(Default)]
 pub(super) struct Failover {
     pub(super) steps: Vec<Step>,
-    /// Whether nothing else may create, change or remove the pod now.
+    /// Whether the rest of the plan must not create, change or delete the pod.
     pub(super) holds_pod: bool,
-    /// Reason and message of why the pod has not left its machine.
+    /// Condition reason and message that explain why the pod has not left its Kubernetes node.
     pub(super) waits: Option<(&'static str, String)>,
     pub(super) recheck: Option<Duration>,
 }
@@ -72,7 +75,8 @@ impl Failover {
         Self { waits, recheck: Some(RECHECK), ..Self::default() }
     }
 
-    /// Waits if the machine is down. Otherwise only its sidecar has vanished.
+    /// Holds the pod and reports the wait if the Kubernetes node is down. Does nothing if only the sidecar is
+    /// unreachable.
     fn hold_if_down(kube_node: &KubeNode, detail: &str) -> Self {
         if kube_node.is_down() { Self { holds_pod: true, ..Self::wait(kube_node, detail) } } else { Self::default() }
     }
@@ -88,7 +92,7 @@ pub(super) fn plan(workload: &Workload, observed: &Observed, now: Timestamp) -> 
             Failover::default()
         }
         Some(pod) if pod_health::has_started(pod) => plan_return(&placement.active, pod, now),
-        // The next steps depend on the claims that these ones change.
+        // Update the PVCs first, because the next steps depend on their annotations.
         _ if !of_volumes.is_empty() => Failover { holds_pod: true, ..Failover::default() },
         _ if workload.spec.failover.enabled => plan_stranded(workload, observed, now),
         _ => Failover::default(),
@@ -96,7 +100,7 @@ pub(super) fn plan(workload: &Workload, observed: &Observed, now: Timestamp) -> 
     Failover { steps: [of_volumes, failover.steps].concat(), ..failover }
 }
 
-/// Keeps the annotations of a replica's claims up to date.
+/// Returns the steps that keep the annotations on a replica's PVCs up to date.
 pub(super) fn record_volumes(replica: &Replica, pod: Option<&Pod>, now: Timestamp) -> Vec<Step> {
     let mut steps = Vec::new();
     let mounted_on = pod.filter(|pod| pod_health::has_started(pod) && standby::is_assigned(pod, replica));
@@ -126,12 +130,15 @@ fn record_kube_node(volume: &Volume, claim: &PersistentVolumeClaim, kube_node: &
         return None;
     }
     let annotations = json!({ labels::MACHINE: kube_node, labels::LAST_RUN_ON: last_run_on });
-    // Claims of earlier releases also have a label for which Argo CD prunes them.
+    // Also remove a label that earlier releases put on PVCs, because it makes Argo CD prune them.
     let metadata = json!({ "annotations": annotations, "labels": { labels::INSTANCE: null } });
     Some(Step::PatchClaim(claim.name_any(), json!({ "metadata": metadata })))
 }
 
-/// The pod has moved, and its program has yet to run. Volumes that were left behind return in [`record_volumes`].
+/// Plans for a pod that has started, but whose user container has not run yet. If the pod has moved with its volumes
+/// and keeps failing, it is deleted once its old Kubernetes node is available again.
+///
+/// [`record_volumes`] handles the return to volumes that were left behind.
 fn plan_return(active: &Replica, pod: &Pod, now: Timestamp) -> Failover {
     let is_back = |old: &KubeNode| old.is_available() && kube_node::name_of(pod) != Some(&old.name);
     let can_return = active.volumes().all(|volume| volume.moved_from.as_ref().is_some_and(is_back));
@@ -150,13 +157,13 @@ fn annotate(claim: String, name: &str, value: Value) -> Step {
     Step::PatchClaim(claim, json!({ "metadata": { "annotations": annotations } }))
 }
 
-/// The steps that give a replica new claims in place of these.
+/// Returns the steps that mark the PVCs of these volumes as left behind, so that the replica gets new ones.
 pub(super) fn leave_behind<'a>(volumes: impl IntoIterator<Item = &'a Volume>, now: Timestamp) -> Vec<Step> {
     let claims = volumes.into_iter().filter_map(|volume| volume.claim.as_ref());
     claims.map(|claim| annotate(claim.name_any(), labels::LEFT_BEHIND, json!(now))).collect()
 }
 
-/// The pod's machine is down, or its sidecar has vanished.
+/// Plans for a pod whose Kubernetes node is down or whose sidecar is unreachable.
 fn plan_lost(workload: &Workload, observed: &Observed, pod: &Pod, now: Timestamp) -> Failover {
     let placement = &observed.placement;
     let Some(kube_node) = placement.kube_node_of(pod) else { return Failover::default() };
@@ -164,14 +171,15 @@ fn plan_lost(workload: &Workload, observed: &Observed, pod: &Pod, now: Timestamp
         return Failover::wait(kube_node, "set spec.failover.enabled to true to fail over to another Kubernetes node");
     }
     let Some(lease) = &placement.lease else { return Failover::default() };
-    // A program with the hotkey goes on signing on a silent machine, whatever the spec says by now.
+    // A container with a mounted hotkey can keep signing on an unresponsive Kubernetes node. Check the pod's wallet
+    // mode, because the spec may have changed since the pod was created.
     if wallet::mode_of(pod) == Some(WalletMode::Mounted) && !kube_node.is_off {
         return Failover::hold_if_down(kube_node, &needs_taint(kube_node));
     }
     let is_due = match (workload.spec.failover_after, kube_node.silent_since) {
         _ if kube_node.is_off => true,
         (after, Some(since)) => age(since, now) >= after.unwrap_or_default(),
-        // A sidecar that never got its Lease would fail on the next standby too.
+        // Fail over only if the sidecar has held its Lease. Otherwise it would fail on the next standby too.
         (after, None) => after.is_none() && (lease.has_holder || lease.is_released),
     };
     if !lease.is_expired || !is_due {
@@ -182,7 +190,7 @@ fn plan_lost(workload: &Workload, observed: &Observed, pod: &Pod, now: Timestamp
         };
     }
 
-    // The operator may have stopped after it had chosen the successor.
+    // The operator may have stopped between activating the successor and deleting the lost pod.
     let has_successor = replicas::of_pod(pod) != placement.active.number;
     let since = lost_since(kube_node, Some(pod), now);
     let successor = successor(workload, observed, since, now).filter(|_| !has_successor);
@@ -198,7 +206,7 @@ fn plan_lost(workload: &Workload, observed: &Observed, pod: &Pod, now: Timestamp
     Failover::act(vec![Step::FailOver { lease, successor }])
 }
 
-/// The pod does not exist or has not started, and a machine with its volumes may not be available.
+/// Plans for a pod that does not exist or has not started, in case its volumes are on an unavailable Kubernetes node.
 fn plan_stranded(workload: &Workload, observed: &Observed, now: Timestamp) -> Failover {
     let (placement, pod) = (&observed.placement, observed.pod.as_ref());
     let active = &placement.active;
@@ -206,7 +214,7 @@ fn plan_stranded(workload: &Workload, observed: &Observed, now: Timestamp) -> Fa
     if pod.is_some_and(|pod| !standby::is_assigned(pod, active)) {
         return Failover::default();
     }
-    // Somebody may have removed the old pod by force.
+    // Someone may have force-deleted the old pod, whose container could still be signing with the mounted hotkey.
     if workload.spec.wallet_mode() == Some(WalletMode::Mounted) && home.is_down() && !home.is_off {
         return Failover { holds_pod: pod.is_none(), ..Failover::wait(home, &needs_taint(home)) };
     }
@@ -222,20 +230,23 @@ fn plan_stranded(workload: &Workload, observed: &Observed, now: Timestamp) -> Fa
     let mut left = with_reach(Reach::Pinned);
     if left.is_empty() && has_waited(workload, observed, since, now) {
         left = match pod.map(kube_node::name_of) {
-            // No machine that can mount the volumes has room for the pod.
+            // The pod is unscheduled: no Kubernetes node that can mount the volumes has room for it.
             Some(None) => with_reach(Reach::Some),
-            // The disks stay attached to the silent machine.
+            // The pod is scheduled, but the disks are still attached to the unresponsive Kubernetes node.
             Some(Some(_)) if !home.is_off && home.is_down() => {
                 active.volumes().filter(|volume| volume.stranded_on().is_some()).collect()
             }
             _ => Vec::new(),
         };
     }
-    // The program's volume goes first. If only the other step succeeded, the next pod would begin the wait for it again.
+    // Leave the `spec.state` volume behind first. If only the step for the sidecar's volume succeeded, the next pod
+    // would start the wait for the `spec.state` volume all over again.
     Failover::act(leave_behind(left.into_iter().rev(), now))
 }
 
-/// The standby that can run the program. Without a majority of the group none is ready, and signing does not wait for that.
+/// Chooses the standby to promote, preferring one that is ready, and then one that has pulled the images.
+///
+/// Readiness is not required: no standby is ready while the group lacks a majority, and signing must not wait for that.
 fn successor(workload: &Workload, observed: &Observed, since: Timestamp, now: Timestamp) -> Option<u8> {
     if lacks_checkpoint(workload) && !has_waited(workload, observed, since, now) {
         return None;
@@ -249,7 +260,7 @@ fn successor(workload: &Workload, observed: &Observed, since: Timestamp, now: Ti
     candidates.min().map(|(.., number)| number)
 }
 
-/// Why the active replica cannot start on another machine yet.
+/// Returns why the active replica cannot start on another Kubernetes node yet, or `None` if it can.
 fn obstacle(workload: &Workload, observed: &Observed, since: Timestamp, now: Timestamp) -> Option<String> {
     let placement = &observed.placement;
     let is_pinned = placement.active.program.as_ref().is_some_and(|volume| volume.reach == Reach::Pinned);
@@ -280,7 +291,7 @@ fn obstacle(workload: &Workload, observed: &Observed, since: Timestamp, now: Tim
     })
 }
 
-/// Whether a standby would start the program with an empty or outdated state.
+/// Returns whether a promoted standby would start the user's code with an empty or outdated state.
 fn lacks_checkpoint(workload: &Workload) -> bool {
     workload.spec.checkpoint().is_some()
         && workload.status.checkpoint.as_ref().is_none_or(|checkpoint| checkpoint.outdated)
@@ -291,7 +302,7 @@ fn sets_weights(workload: &Workload) -> bool {
     workload.key.kind == Kind::Validator && last.is_some_and(|block| block > 0)
 }
 
-/// Whether an empty state is better than waiting any longer.
+/// Returns whether the pod has waited so long that starting with an empty state is better than waiting further.
 fn has_waited(workload: &Workload, observed: &Observed, since: Timestamp, now: Timestamp) -> bool {
     if let Some(seconds) = workload.spec.failover.empty_state_after_seconds {
         return age(since, now).as_secs() >= seconds.into();
@@ -303,9 +314,11 @@ fn has_waited(workload: &Workload, observed: &Observed, since: Timestamp, now: T
     age(since, now) >= WAIT_MIN && (!sets_weights(workload) || are_old() == Some(true))
 }
 
-/// Time since which a pod has waited for a machine. Nothing records the time of a drain, except the pod that followed it.
+/// Returns when a pod started to wait for a Kubernetes node. Nothing records the time of a drain, so the pod that was
+/// created after the drain supplies the time.
 pub(super) fn lost_since(kube_node: &KubeNode, pod: Option<&Pod>, now: Timestamp) -> Timestamp {
-    // A Lease expires before its machine counts as silent. Until then, the pod looks as it has since its start.
+    // A Lease expires before its Kubernetes node is marked as unresponsive. Until then the pod's status is unchanged
+    // since startup, so its timestamp does not say when the pod was lost.
     let waiting = pod.filter(|pod| !pod_health::sidecar_runs(pod));
     kube_node.silent_since.or_else(|| pod_health::since(waiting?)).unwrap_or(now)
 }

@@ -1,4 +1,4 @@
-//! Steps for the objects that the pods of a node need. Pure.
+//! Plans the objects that a workload's pods depend on. Pure.
 
 use crds::v1alpha1::Network;
 use sidecar_util::{Hotkey, NetUid};
@@ -16,7 +16,7 @@ use crate::workload::observe::{Observed, Reservation};
 use crate::workload::signing_lease::SigningLeases;
 use crate::workload::step::Step;
 
-/// All that a valid spec asks for besides pods.
+/// Returns the steps for all objects that a valid spec requires, apart from pods.
 pub(super) fn of_spec(
     workload: &Workload,
     observed: &Observed,
@@ -32,7 +32,7 @@ pub(super) fn of_spec(
     if let Some(access) = access.filter(|access| access.may_hold) {
         steps.push(Step::Lease(Box::new(lease::lease(workload, access.name, hotkey))));
     }
-    // The pod that runs can have other ports than the spec.
+    // The running pod can have different ports from the spec.
     let ports = observed.pod.as_ref().map_or_else(|| SidecarPorts::of_spec(&workload.spec), SidecarPorts::of_pod);
     steps.extend(service::sidecar_service(workload, ports).map(|service| Step::Service(Box::new(service))));
     match service::axon_service(workload, observed.pod.as_ref()) {
@@ -47,7 +47,7 @@ pub(super) fn of_spec(
     let of_program = variables::config_maps(workload, network).into_iter().chain(source::config_map(workload));
     steps.extend(of_program.map(|map| Step::Variables(Box::new(map))));
     let settings = settings::config_map(workload, observed_settings(workload, observed));
-    // Settings that were removed from the spec must not stay in force.
+    // Empty an existing ConfigMap, so that settings that were removed from the spec stop applying.
     let settings = settings.or_else(|| observed.has_settings.then(|| settings::empty(workload)));
     steps.extend(settings.map(|settings| Step::Settings(Box::new(settings))));
     steps.extend(release(observed));
@@ -67,7 +67,8 @@ pub(super) fn observed_settings(workload: &Workload, observed: &Observed) -> Obs
     }
 }
 
-/// What the last working pod needs to return in place of an invalid spec.
+/// Returns the steps for the objects that the last working pod needs in order to be recreated while the spec is
+/// invalid.
 pub(super) fn of_working_pod(
     workload: &Workload,
     observed: &Observed,
@@ -86,7 +87,7 @@ pub(super) fn of_working_pod(
     steps
 }
 
-/// The claims of the standbys, and the Services of all replicas.
+/// Returns the steps for the standbys' PVCs and for each replica's Service. Empty if there are no standbys.
 fn of_standbys(workload: &Workload, observed: &Observed, network: &Network, hotkey: &Hotkey) -> Vec<Step> {
     let placement = &observed.placement;
     let mut steps = Vec::new();
@@ -99,7 +100,7 @@ fn of_standbys(workload: &Workload, observed: &Observed, network: &Network, hotk
     steps
 }
 
-/// The claims of a replica. That of a new hotkey waits until the old pod is gone.
+/// Returns the steps for a replica's PVCs. The PVC for a new hotkey is only created once the old pod is gone.
 fn claims(
     workload: &Workload,
     observed: &Observed,
@@ -114,7 +115,7 @@ fn claims(
     claims.map(|claim| Step::Claim(Box::new(claim))).collect()
 }
 
-/// Takes the hotkey on the subnet, unless a node has it.
+/// Returns the steps that reserve the hotkey on the subnet, if the reservation is free or abandoned.
 pub(super) fn reserve(workload: &Workload, observed: &Observed) -> Vec<Step> {
     let Some(network) = observed.network.as_deref() else { return Vec::new() };
     let (Some(genesis), Some(Ok(hotkey))) = (genesis(network), &observed.hotkey) else { return Vec::new() };
@@ -127,7 +128,7 @@ pub(super) fn reserve(workload: &Workload, observed: &Observed) -> Vec<Step> {
     }
 }
 
-/// Frees the hotkeys that the node had before.
+/// Returns the steps that release the workload's previous hotkeys.
 pub(super) fn release(observed: &Observed) -> impl Iterator<Item = Step> {
     observed.outdated.iter().map(|held| Step::Release { name: held.name.clone(), uid: held.uid.clone() })
 }

@@ -1,8 +1,8 @@
-//! Keeps the members of a group alive until the finalizer has taken them out of it. Pure.
+//! Keeps group members running until the finalizer has removed them from the group. Pure.
 //!
-//! A foreground deletion, which Argo CD uses, removes all objects of a Validator at once, and the group can lose its majority. The garbage
-//! collector spares an object that has a second owner. So pods and their Services also belong to the reservation of the hotkey, which the
-//! finalizer deletes last.
+//! A foreground deletion, which Argo CD uses, deletes all of a Validator's objects at once, which can cost the group
+//! its majority. The garbage collector spares an object that has a second owner. Pods and their Services are therefore
+//! also owned by the hotkey's reservation, which the finalizer deletes last.
 
 use kube::ResourceExt as _;
 use serde_json::json;
@@ -27,7 +27,7 @@ pub(super) fn with_reservation(mut steps: Vec<Step>, workload: &Workload, observ
     }
 
     let pods = observed.pod.iter().chain(observed.placement.replicas().filter_map(|replica| replica.standby.as_ref()));
-    // A pod of an earlier Validator with this name is on its way out.
+    // Skip terminating pods, and pods that belong to an earlier Validator with the same name.
     for pod in pods.filter(|pod| pod.metadata.deletion_timestamp.is_none()) {
         let has = |uid: &str| pod.owner_references().iter().any(|owner| owner.uid == uid);
         if has(&workload.uid) && !has(&reservation.uid) {

@@ -1,4 +1,4 @@
-//! Steps for the active pod and for standbys alike. Pure.
+//! Steps that the active pod and the standbys have in common. Pure.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,8 @@ use crate::model::replicas::Placement;
 use crate::workload::observe::pod_ip;
 use crate::workload::step::Step;
 
-/// Removes a pod that signs nothing. `None` if it is on its way out.
+/// Returns the step that deletes a pod that is not signing. The deletion is forced if its Kubernetes node is down.
+/// Otherwise, returns `None` if the pod is already terminating.
 pub(super) fn remove(placement: &Placement, pod: &Pod, why: &'static str) -> Option<Step> {
     let force = placement.kube_node_of(pod).is_some_and(KubeNode::is_down);
     (force || pod.metadata.deletion_timestamp.is_none()).then(|| Step::RemovePod {
@@ -22,7 +23,9 @@ pub(super) fn remove(placement: &Placement, pod: &Pod, why: &'static str) -> Opt
     })
 }
 
-/// What is to be put right in a running pod: labels and annotations. Those that say how the pod was made change with the pod.
+/// Returns a patch that updates a running pod's labels and annotations, or `None` if they are up to date.
+///
+/// Annotations that record how the pod was created are not patched. `replace` says that the pod is due to be replaced.
 pub(super) fn patch(live: &Pod, desired: &Pod, replace: bool) -> Option<Value> {
     let mut annotations = desired.annotations().clone();
     annotations.remove(labels::SIDECAR_IMAGE);
@@ -30,16 +33,17 @@ pub(super) fn patch(live: &Pod, desired: &Pod, replace: bool) -> Option<Value> {
     annotations.remove(labels::EMPTY_ENVIRONMENT);
     annotations.remove(labels::CHECKPOINTS_SOURCE);
     if pod_ip(live).is_none() {
-        // The kubelet reads the files when it starts the pod, and only later needs the annotations to refresh them.
+        // The kubelet reads the current files when it starts the pod. These annotations are only needed later, to make
+        // it refresh them.
         annotations.retain(|name, _| ![labels::CONFIG_VERSION, labels::SETTINGS_VERSION].contains(&name.as_str()));
     }
     if replace {
-        // The others describe the next pod.
+        // The remaining annotations describe the next pod, not this one.
         annotations.retain(|name, _| labels::PATCHED_ANNOTATIONS.contains(&name.as_str()));
     }
     let mut patch = json!({});
     if live.owner_references().is_empty() {
-        // A restore from a backup drops the owners, and `kubectl drain` refuses such a pod.
+        // Restoring a backup drops the owner references, and `kubectl drain` refuses to evict a pod without them.
         patch["metadata"]["ownerReferences"] = json!(desired.owner_references());
     }
     let lacks = [("labels", live.labels(), desired.labels()), ("annotations", live.annotations(), &annotations)];
@@ -62,7 +66,7 @@ pub(super) fn patch(live: &Pod, desired: &Pod, replace: bool) -> Option<Value> {
     (patch != json!({})).then_some(patch)
 }
 
-/// The wanted entries that a live map lacks or has otherwise.
+/// Returns the entries of `wanted` that are missing from `live` or have a different value there.
 fn missing(live: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>) -> Value {
     let entries = wanted.iter().filter(|(key, value)| live.get(*key) != Some(value));
     entries.map(|(key, value)| (key.clone(), json!(value))).collect()

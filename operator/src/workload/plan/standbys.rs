@@ -1,6 +1,7 @@
-//! Keeps the standby pods of a validator. Pure.
+//! Plans the standby pods of a validator. Pure.
 //!
-//! Standbys follow the active pod: they are created after it has a machine, and get a change only after it has worked there.
+//! Standbys follow the active pod. They are created once it has been scheduled, and receive a change only after the
+//! change has worked in the active pod.
 
 use std::time::Duration;
 
@@ -20,7 +21,8 @@ use crate::rollout::decide::DisruptionReason;
 use crate::workload::observe::Observed;
 use crate::workload::step::{DisruptionMethod, Step};
 
-/// The steps for the standby pods. `wanted` is the pod that the active replica should run, and `is_settled` says that it works there.
+/// Returns the steps for the standby pods. `wanted` is the pod that the active replica should run, and `is_settled`
+/// says whether it works there.
 pub(super) fn plan(
     workload: &Workload,
     observed: &Observed,
@@ -55,7 +57,7 @@ pub(super) fn plan(
         if !standby::is_assigned(live, replica) {
             steps.extend(remove(placement, live, "it is switching to other volumes"));
         } else if is_down || live.metadata.deletion_timestamp.is_some() {
-            // Only its kubelet can change it.
+            // Nothing to do until the pod's kubelet acts.
         } else if pod_health::has_ended(live) {
             steps.extend(remove(placement, live, "it has ended"));
         } else if is_outdated && is_settled && !pod_health::is_ready(live) {
@@ -75,20 +77,23 @@ pub(super) fn plan(
     steps
 }
 
-/// Makes room for the active pod. The old one needs the standby's vote for its last checkpoint, so it goes first.
+/// Deletes the standby pod of a promoted replica, to make room for the new active pod.
+///
+/// This waits until the old active pod is gone, because that pod needs the standby's vote for its final checkpoint.
 pub(super) fn promote(observed: &Observed) -> Option<Step> {
     let standby = observed.placement.active.standby.as_ref().filter(|_| observed.pod.is_none())?;
     remove(&observed.placement, standby, "it is promoted")
 }
 
-/// Whether a standby is about to become ready. One that has no machine does not hold the others up.
+/// Returns whether a standby is expected to become ready soon. A standby that is unscheduled, or whose Kubernetes node
+/// is down, does not count, so that it cannot hold up the others.
 fn is_starting(replica: &Replica, placement: &Placement) -> bool {
     replica.standby.as_ref().is_none_or(|pod| {
         !pod_health::is_ready(pod) && placement.kube_node_of(pod).is_some_and(|kube_node| !kube_node.is_down())
     })
 }
 
-/// The pod of a standby, and the machine that it waits for.
+/// Returns a standby's pod and the unavailable Kubernetes node that it is waiting for, if any.
 fn lost_kube_node<'a>(
     workload: &Workload,
     placement: &'a Placement,
@@ -103,12 +108,13 @@ fn lost_kube_node<'a>(
     }
 }
 
-/// Requeue delay while a standby waits for its machine.
+/// Returns a requeue delay if any standby is waiting for its Kubernetes node.
 pub(super) fn recheck(workload: &Workload, placement: &Placement) -> Option<Duration> {
     placement.standbys.iter().any(|replica| lost_kube_node(workload, placement, replica).is_some()).then_some(RECHECK)
 }
 
-/// A standby waits for its machine, and then starts on a spare one with new volumes. They get their data from the other replicas.
+/// Returns the steps that move a standby to a spare Kubernetes node once it has waited long enough for its own. The
+/// standby gets new volumes, which are filled from the other replicas.
 fn give_up_kube_node(workload: &Workload, placement: &Placement, replica: &Replica, now: Timestamp) -> Vec<Step> {
     let Some((pod, home)) = lost_kube_node(workload, placement, replica) else { return Vec::new() };
     let wait = workload
@@ -120,11 +126,14 @@ fn give_up_kube_node(workload: &Workload, placement: &Placement, replica: &Repli
         return Vec::new();
     }
     let left = failover::leave_behind(replica.volumes().filter(|volume| volume.stranded_on().is_some()), now);
-    // A pod that has mounted nothing yet only has to go.
+    // A pod that has not mounted any volumes yet only needs to be deleted.
     if left.is_empty() { Vec::from_iter(remove(placement, pod, "its Kubernetes node is down")) } else { left }
 }
 
-/// Membership changes before pods disappear: a standby goes when the group has no more members with its hotkey than it should have.
+/// Returns the steps that delete surplus standby pods, and then their Services.
+///
+/// Group membership changes first: a running standby is only deleted once the group has at most `spec.replicas` members
+/// with this hotkey.
 fn remove_surplus(workload: &Workload, observed: &Observed) -> Vec<Step> {
     let placement = &observed.placement;
     if placement.surplus_pods.is_empty() {
@@ -143,7 +152,7 @@ fn remove_surplus(workload: &Workload, observed: &Observed) -> Vec<Step> {
     surplus.filter_map(|pod| remove(placement, pod, "spec.replicas was reduced")).collect()
 }
 
-/// The steps that remove all standby pods.
+/// Returns the steps that delete all standby pods.
 pub(super) fn remove_all(placement: &Placement) -> impl Iterator<Item = Step> {
     let pods = placement.replicas().filter_map(|replica| replica.standby.as_ref()).chain(&placement.surplus_pods);
     pods.filter_map(|pod| remove(placement, pod, "the resource is suspended"))

@@ -35,7 +35,7 @@ mod upgrade;
 
 const IMAGE: &str = "example/sidecar:1";
 
-/// What a validator has besides its pod.
+/// The steps for the objects that a validator has besides its pod.
 const LASTING: [&str; 6] = ["service account", "role", "role binding", "lease", "service", "claim"];
 
 fn kinds(steps: &[Step]) -> Vec<&'static str> {
@@ -85,7 +85,7 @@ fn image(name: &str) -> DefaultImage {
     DefaultImage { name: name.to_owned(), pull_secrets: Vec::new() }
 }
 
-/// The pod that the operator would make, as if the API server had it.
+/// Returns the pod that the operator would create, with the status of a running pod.
 fn running(workload: &Workload, observed: &Observed) -> Pod {
     let made = steps(workload, observed).into_iter().find_map(|step| match step {
         Step::CreatePod(pod) => Some(*pod),
@@ -316,7 +316,7 @@ fn changed_annotation_of_the_template_replaces_the_pod() {
     assert_eq!(last(&with("b"), &of_earlier_release), ["replace pod"]);
 }
 
-/// A pod that has been like this for some seconds.
+/// Gives a pod a status that has not changed for `seconds`.
 fn aged(mut pod: Pod, seconds: i64, ready: bool, waiting: Option<&str>) -> Pod {
     let since = Timestamp::from_second(100_000 - seconds).unwrap().to_string();
     let status = if ready { "True" } else { "False" };
@@ -608,7 +608,7 @@ fn refusals_name_the_field_and_the_remedy() {
     check(|v| v["spec"]["sidecar"]["containers"] = json!(["x"]), &["sidecar.containers", "no container `x`"]);
 }
 
-/// Something done to a template.
+/// An edit to a pod template.
 type Change = fn(&mut Value);
 
 #[test]
@@ -703,7 +703,7 @@ fn a_suspended_workload_releases_a_hotkey_that_it_does_not_ask_for_any_more() {
     let old = reservation::reservation(&workload, GENESIS, NetUid(1), &hotkey(7));
     let holder =
         ReservationHolder { kind: "Validator".into(), namespace: "a".into(), name: "b".into(), uid: "c".into() };
-    // The other node waits for the hotkey of this one.
+    // The other workload is waiting for this workload's old hotkey.
     let observed = Observed { reservation: Reservation::Taken(holder), outdated: vec![old.facts()], ..observed() };
     assert_eq!(kinds(&steps(&workload, &observed)), ["release"]);
 }
@@ -769,12 +769,12 @@ fn fields_that_are_not_used_do_not_replace_the_pods_of_an_earlier_version() {
     assert_eq!(hashes, ["269e2105080c10d6", "388ba07b393fe785"]);
 }
 
-/// The sidecar of the pod that a spec asks for.
+/// Returns the pod's sidecar container.
 fn sidecar_of(pod: &Pod) -> &Container {
     &pod.spec.as_ref().unwrap().init_containers.as_ref().unwrap()[0]
 }
 
-/// Its flags, in one line.
+/// Returns the sidecar's arguments as one line.
 fn args_of(pod: &Pod) -> String {
     sidecar_of(pod).args.as_ref().unwrap().join(" ")
 }
@@ -874,7 +874,7 @@ fn peers_reach_the_axon_gate_and_the_gate_reaches_the_container() {
     let args = args_of(&pod);
     assert!(args.contains("--axon-listen=[::]:9103 --axon-upstream=http://127.0.0.1:8091"), "{args}");
     assert!(args.contains("--axon-schemes=encrypted,btauth --fiber-scheme=encrypted"), "{args}");
-    // The kubelet maps no ports of init containers.
+    // The kubelet does not map host ports for init containers.
     assert!(sidecar_of(&pod).ports.iter().flatten().all(|port| port.host_port.is_none()));
     assert_eq!(json!(pod.spec.unwrap().containers[0].ports), json!([{ "containerPort": 9103, "hostPort": 8091 }]));
 }
@@ -979,12 +979,12 @@ fn settings_reach_a_running_pod_without_a_restart() {
     let all = steps(&accepting, &Observed { pod: Some(pod.clone()), ..observed() });
     assert_eq!(kinds(&all), [&LASTING[..], &["settings", "patch pod"]].concat());
 
-    // What is removed from the spec is removed from the sidecar.
+    // A setting that is removed from the spec is also removed from the sidecar's ConfigMap.
     let all = steps(&plain, &Observed { pod: Some(pod.clone()), has_settings: true, ..observed() });
     let Some(Step::Settings(settings)) = all.last() else { panic!("{all:?}") };
     assert_eq!(settings.data.as_ref().unwrap()["settings.json"], "{}");
 
-    // A pod of an earlier version cannot read the settings.
+    // A pod from an earlier release cannot read the settings.
     pod.spec.as_mut().unwrap().volumes.as_mut().unwrap().retain(|volume| volume.name != "mycelium-settings");
     assert_eq!(kinds(&steps(&plain, &Observed { pod: Some(pod.clone()), ..observed() })), LASTING);
     let all = steps(&accepting, &Observed { pod: Some(pod), ..observed() });

@@ -100,7 +100,7 @@ impl World {
         self.server.put(&format!("/api/v1/namespaces/default/secrets/{name}"), secret);
     }
 
-    /// Removes the Secret, and lets the time pass after which it is read again.
+    /// Deletes the Secret and clears the cached hotkey, as if the cache entry had expired.
     fn remove_secret(&self) {
         self.server.remove(SECRET);
         self.ctx.hotkeys.forget(&key());
@@ -127,7 +127,7 @@ impl World {
         self.sync_cache::<HotkeyReservation>("hotkeyreservations");
     }
 
-    /// Reconciles the node once, and returns the writes, without those of events.
+    /// Reconciles the workload once, and returns the writes other than Events.
     async fn reconcile(&self, workload: &Value) -> Vec<String> {
         self.sync_caches();
         let workload: Guarded<Validator> = serde_json::from_value(workload.clone()).unwrap();
@@ -211,7 +211,7 @@ async fn role_binding_and_pod_wait_for_the_role() {
     let world = World::new().with_secret();
     world.server.put(VALIDATOR, written(|_| {}));
     world.server.refuse("POST /apis/rbac.authorization.k8s.io/v1/namespaces/default/roles", 503, "busy");
-    // The reservation.
+    // The first reconcile only reserves the hotkey.
     world.reconcile(&world.stored()).await;
     let workload: Guarded<Validator> = serde_json::from_value(world.stored()).unwrap();
     reconcile(&workload, &world.ctx).await.unwrap_err();
@@ -413,7 +413,7 @@ async fn a_full_quota_refuses_only_pods_that_do_not_fit_without_the_running_one(
 
 const OTHER_POD: &str = "/api/v1/namespaces/default/pods/validator-other";
 
-/// A second Validator, with a hotkey of its own.
+/// Returns a second Validator with its own hotkey.
 fn other() -> Value {
     written(|value| {
         value["metadata"]["name"] = json!("other");
@@ -430,7 +430,7 @@ impl World {
         self.server.put(pod, object);
     }
 
-    /// Reconciles a node until nothing is left to do.
+    /// Reconciles a workload until the operator stops writing.
     async fn settle_at(&self, path: &str) {
         for _ in 0..10 {
             if self.reconcile(&self.server.get(path).unwrap()).await.is_empty() {
@@ -476,7 +476,7 @@ fn reservation() -> String {
     )
 }
 
-/// The Validator `v1` as somebody has just deleted it, changed by `change`.
+/// Marks the Validator `v1` as deleted, applies `change` to it, and returns it.
 fn deleted(world: &World, change: impl FnOnce(&mut Value)) -> Value {
     let mut workload = world.stored();
     workload["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
@@ -545,7 +545,7 @@ async fn hotkey_of_a_validator_without_finalizer_is_free_after_its_pod_is_gone()
     world.server.remove(VALIDATOR);
     let search = || async {
         world.sync_caches();
-        // The first search comes immediately, the next one minutes later.
+        // The first search runs immediately, and the next one only minutes later.
         let _ = tokio::time::timeout(Duration::from_millis(200), finalize::release_abandoned(&world.ctx)).await;
         world.server.get(&reservation())
     };
@@ -737,7 +737,7 @@ async fn a_pod_that_ends_again_and_again_is_replaced_less_often() {
 const CLAIM: &str = "/api/v1/namespaces/default/persistentvolumeclaims/state-validator-v1";
 
 impl World {
-    /// A Validator that works.
+    /// Adds a Validator with a ready pod.
     async fn with_running_validator(self) -> Self {
         self.server.put(VALIDATOR, written(|_| {}));
         self.settle().await;
@@ -746,7 +746,7 @@ impl World {
         self
     }
 
-    /// Edits the Validator `v1`, so that it asks for another hotkey.
+    /// Edits the Validator `v1` to use another hotkey.
     fn ask_for(&self, number: u8) {
         let name = format!("hotkey-{number}");
         self.put_secret(&name, number);
@@ -756,19 +756,19 @@ impl World {
         self.server.put(VALIDATOR, workload);
     }
 
-    /// Name of the claim that the pod mounts.
+    /// Returns the name of the PVC that the pod mounts.
     fn mounted(&self) -> String {
         let pod: Pod = serde_json::from_value(self.server.get(POD).unwrap()).unwrap();
         crate::resources::claim::mounted(&pod).unwrap().to_owned()
     }
 
-    /// Hotkey that the label of a claim names.
+    /// Returns the hotkey in a PVC's label.
     fn hotkey_of(&self, claim: &str) -> Value {
         let claim = self.server.get(&format!("/api/v1/namespaces/default/persistentvolumeclaims/{claim}")).unwrap();
         claim["metadata"]["labels"][labels::HOTKEY].clone()
     }
 
-    /// The hotkeys that a node has reserved.
+    /// Returns the hotkeys that a workload has reserved.
     fn reserved(&self, uid: &str) -> Vec<String> {
         let mut held = self.server.all(RESERVATIONS);
         held.retain(|held| held["spec"]["holder"]["uid"] == uid);
@@ -838,7 +838,7 @@ async fn a_hotkey_that_another_workload_runs_does_not_cost_the_running_pod() {
 async fn a_validator_leaves_its_group_with_the_old_hotkey_unless_the_edit_is_taken_back() {
     let world = World::new().with_secret().with_running_validator().await;
     world.put_secret("other-hotkey", 3);
-    // This one is starting, so `v1` has to wait.
+    // The other Validator is still starting, so `v1` has to wait.
     world.server.put(OTHER, other());
     world.settle_at(OTHER).await;
     let path = "/apis/mycelium.network/v1alpha1/networks/default";
@@ -875,7 +875,7 @@ async fn a_volume_without_a_label_stays_with_the_hotkey_that_the_status_names() 
     let mut claim = world.server.get(CLAIM).unwrap();
     claim["metadata"]["labels"].as_object_mut().unwrap().remove(labels::HOTKEY);
     world.server.put(CLAIM, claim);
-    // Nothing but the status knows the old hotkey when the Validator continues.
+    // When the Validator is resumed, only its status still records the old hotkey.
     let mut workload = world.stored();
     workload["spec"]["suspend"] = json!(true);
     world.server.put(VALIDATOR, workload);

@@ -1,4 +1,5 @@
-//! Whether the chain has the node's axon, and whether its port leads to the pod.
+//! The `AxonPublished` and `AxonExposed` conditions: whether the workload's axon is on the chain, and whether its port
+//! reaches the pod.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -48,7 +49,7 @@ pub(super) fn published(workload: &Workload, observed: &Observed, neuron: Option
     }
 }
 
-/// `None` unless the program itself has published an axon.
+/// Returns the `AxonExposed` condition, or `None` unless the user's code has published an axon itself.
 pub(super) fn exposed(workload: &Workload, observed: &Observed, neuron: Option<&Neuron>) -> Option<Verdict> {
     if !observed.chain.attempted {
         return workload.status.condition(AXON_EXPOSED).map(Verdict::on_record);
@@ -62,7 +63,7 @@ pub(super) fn exposed(workload: &Workload, observed: &Observed, neuron: Option<&
     if is_forwarded || is_exposed(&workload.spec.axon, &workload.spec.template.spec.read(), on_chain.ip, port) {
         return Some(Verdict::yes(format!("port {port} is published on the chain, and the spec exposes it")));
     }
-    // Validators from the subnet template publish the default port, and serve nothing.
+    // Validators that are based on the subnet template publish the default port without serving anything on it.
     let is_usual = workload.key.kind == Kind::Validator && port == AxonSpec::DEFAULT_PORT;
     let message = format!(
         "port {port} is published on the chain, but is not exposed: if peers connect to it, \

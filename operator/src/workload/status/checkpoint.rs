@@ -1,6 +1,6 @@
-//! Whether the last checkpoint is outdated, and whether the program has started from such a one. Pure.
+//! Determines whether the last checkpoint is outdated, and whether the validator started from an outdated one. Pure.
 //!
-//! Age says nothing: the checkpoint of a suspended validator is old, and has all its scores.
+//! A checkpoint is not outdated merely because it is old: that of a suspended validator still contains all its scores.
 
 use std::time::Duration;
 
@@ -16,14 +16,16 @@ use crate::model::workload::Workload;
 use crate::resources::claim;
 use crate::workload::observe::Observed;
 
-/// Saves also fail for moments, such as during an election.
+/// Number of checkpoint intervals for which saves must fail before the checkpoint counts as outdated. Brief failures
+/// are normal, for example during a leader election.
 const FAILED_INTERVALS_MAX: u32 = 3;
-/// Reason of a checkpoint that has all files but sockets and devices.
+/// The reason that the sidecar reports for a checkpoint that is complete except for sockets and device files.
 const UNSUPPORTED_FILES: &str = "UnsupportedFiles";
-/// The same failure again triggers no reconcile.
+/// Requeue delay while saves are failing, because a repeat of the same failure does not trigger a reconcile.
 const FAILING_RECHECK: Duration = Duration::from_secs(10);
 
-/// The last known checkpoint stays while the sidecar is silent, because that is when it matters.
+/// Computes `status.checkpoint`. The last known checkpoint is kept while the sidecar is unreachable, because that is
+/// when a failover needs it.
 pub(super) fn status(workload: &Workload, observed: &Observed, now: Timestamp) -> Option<CheckpointStatus> {
     let interval = Duration::from_secs(workload.spec.checkpoint()?.interval_seconds.into());
     let before = workload.status.checkpoint.clone();
@@ -36,7 +38,7 @@ pub(super) fn status(workload: &Workload, observed: &Observed, now: Timestamp) -
         }
         _ => before?,
     };
-    // Once saves fail, this stays the claim with the files that the checkpoint lacks.
+    // Once saves fail, keep naming the PVC that contains the files which the checkpoint lacks.
     if status.failing_since.is_none() {
         status.claim = claim.or(status.claim);
     }
@@ -56,7 +58,7 @@ pub(crate) fn recheck(status: &WorkloadStatus) -> Option<Duration> {
     (checkpoint.failing_since.is_some() && !checkpoint.outdated).then_some(FAILING_RECHECK)
 }
 
-/// The claim on which the program runs.
+/// Returns the name of the `spec.state` PVC that the pod mounts, once the pod has started.
 fn mounted(observed: &Observed) -> Option<&str> {
     claim::mounted_by_program(observed.pod.as_ref().filter(|pod| pod_health::has_started(pod))?)
 }
@@ -67,7 +69,8 @@ fn claim_of<'a>(observed: &'a Observed, checkpoint: &CheckpointStatus) -> Option
     all.find(|claim| claim.metadata.name == checkpoint.claim && claim.metadata.deletion_timestamp.is_none())
 }
 
-/// It stays until the claim with the newer files is deleted, or runs the program again.
+/// Returns the outdated checkpoint that the validator started from, if any. It is reported until the PVC with the newer
+/// files is deleted or is mounted by the active pod again.
 pub(super) fn outdated_start(workload: &Workload, observed: &Observed) -> Option<CheckpointStatus> {
     let mounted = mounted(observed);
     let last = workload.status.checkpoint.as_ref().filter(|last| last.outdated && mounted.is_some());
@@ -75,7 +78,7 @@ pub(super) fn outdated_start(workload: &Workload, observed: &Observed) -> Option
     candidates.find(|one| one.claim.as_deref() != mounted && claim_of(observed, one).is_some()).cloned()
 }
 
-/// The condition `DataLeftBehind` after such a start.
+/// Returns the `DataLeftBehind` condition for a validator that started from an outdated checkpoint.
 pub(super) fn newer_files(workload: &Workload, observed: &Observed) -> Option<Verdict> {
     let start = outdated_start(workload, observed)?;
     let kube_node = home_of(claim_of(observed, &start)?).unwrap_or_default();

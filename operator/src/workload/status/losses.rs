@@ -1,4 +1,5 @@
-//! Adds the sidecar's counts of requests to the status of a miner, and compares its share of answers with its own past. Pure.
+//! Records the sidecar's request counts in a miner's status, and detects when the miner answers a smaller share of
+//! requests than it usually does. Pure.
 
 use crds::v1alpha1::RequestsStatus;
 use crds::v1alpha1::requests::{Counts, Period, RequestLoss, Share};
@@ -7,24 +8,26 @@ use sidecar_util::http::{self, request_result as result};
 
 use crate::model::conditions::whole_seconds;
 
-/// A busy miner must not cause a write of its status with each request.
+/// Minimum time between updates, so that a busy miner does not cause a status write for every request.
 pub(super) const STEP: SignedDuration = SignedDuration::from_mins(2);
 const HOUR: SignedDuration = SignedDuration::from_hours(1);
 const DAY: SignedDuration = SignedDuration::from_hours(24);
 const WEEK: SignedDuration = SignedDuration::from_hours(7 * 24);
 
-/// This many samples in a row must be bad. Each has whole periods, so a short fault spoils at most two.
+/// Number of consecutive samples that must be bad before a loss is reported. A sample consists of whole periods, so a
+/// short fault spoils at most two.
 const SAMPLES: usize = 3;
 const SAMPLE_REQUESTS: u32 = 10;
-/// Fewer requests show no habit.
+/// Minimum number of requests that is needed to establish the usual share of answers.
 const USUAL_REQUESTS_MIN: u32 = 20;
-/// A sample is bad this far below the usual share of answers, and good again this near.
+/// A sample is bad if its share of answers is `WORSE` below the usual share. After a loss, it is good again once it is
+/// within `RECOVERED` of the usual share.
 const WORSE: f64 = 0.3;
 const RECOVERED: f64 = 0.15;
-/// A miner that has answered in this time is not silent, however few requests it gets.
+/// A miner that has answered within this time does not count as silent, however few requests it receives.
 const SILENT_AFTER: SignedDuration = SignedDuration::from_hours(6);
 
-/// Adds what the sidecar has counted since the last period, and returns whether that has made a new one.
+/// Adds a period with the requests that the sidecar has counted since the last one. Returns whether a period was added.
 pub(crate) fn count(status: &mut RequestsStatus, seen: &http::RequestsStatus, now: Timestamp) -> bool {
     let mut periods = Period::parse_all(&status.results);
     let Some(started) = i64::try_from(seen.started_s).ok().and_then(|seconds| Timestamp::from_second(seconds).ok())
@@ -52,14 +55,15 @@ pub(crate) fn count(status: &mut RequestsStatus, seen: &http::RequestsStatus, no
     true
 }
 
-/// A loss ends when nobody has asked for a day.
+/// Clears the loss if the miner has not received a verified request for a day.
 pub(super) fn expire(status: &mut RequestsStatus, now: Timestamp) {
     if status.loss.is_some() && verified(&status.since(now - DAY)) == 0 {
         status.loss = None;
     }
 }
 
-/// Periods before the last hour become hours, and those before the last day become days. So there are at most 64.
+/// Merges periods older than an hour into hours, and those older than a day into days. Drops periods older than a week,
+/// which leaves at most 64.
 fn merged(periods: Vec<Period>, now: Timestamp) -> Vec<Period> {
     let mut kept: Vec<Period> = Vec::new();
     for period in periods.into_iter().filter(|period| period.time > now - WEEK) {
@@ -88,12 +92,12 @@ fn sum<'a>(all: impl IntoIterator<Item = &'a Counts>) -> Counts {
     sum
 }
 
-/// The requests that a running program has got, with those that its blacklist has refused.
+/// Returns the number of requests that reached the running miner, including those that its blacklist rejected.
 fn verified(counts: &Counts) -> u32 {
     counts.answered().total.saturating_add(counts.get(result::BLACKLIST).try_into().unwrap_or(u32::MAX))
 }
 
-/// The newest samples, newest first, and the periods before them.
+/// Splits the periods into the latest samples, newest first, and the periods that precede them.
 fn samples(mut periods: &[Period]) -> (Vec<Counts>, &[Period]) {
     let (mut samples, mut next) = (Vec::new(), Counts::default());
     while let Some((last, earlier)) = periods.split_last()
@@ -108,7 +112,8 @@ fn samples(mut periods: &[Period]) -> (Vec<Counts>, &[Period]) {
     (samples, periods)
 }
 
-/// The best share from the start of the week up to some period. So a loss that has begun before the samples does not become usual.
+/// Returns the usual share of answers: the best cumulative share from the first period up to any later one. Taking the
+/// best ensures that a loss that began before the samples does not become the norm.
 fn usual(periods: &[Period]) -> Option<Share> {
     let mut sum = Counts::default();
     let shares = periods.iter().map(|period| {
@@ -120,7 +125,8 @@ fn usual(periods: &[Period]) -> Option<Share> {
         .max_by(|one, other| one.bounds().0.total_cmp(&other.bounds().0))
 }
 
-/// The requests since the last answer, if that is long ago or there was none.
+/// Returns the requests since the last answer, if the miner has been silent for `SILENT_AFTER` or has never answered.
+/// They must span at least `SAMPLES` periods.
 fn unanswered(periods: &[Period], now: Timestamp) -> Option<Counts> {
     let answer = periods.iter().rposition(|period| period.counts.answered().part > 0);
     if answer.is_some_and(|index| now < periods[index].time + SILENT_AFTER) {
@@ -157,7 +163,8 @@ fn loss(before: Option<RequestLoss>, periods: &[Period], now: Timestamp) -> Opti
     } else {
         return None;
     };
-    // Another cause is news, so two frequent ones must not take turns.
+    // A change of cause sends a notification. Keep the old cause while it is still frequent, so that two causes do not
+    // alternate.
     let main = counts.main_loss().unwrap_or(result::BLACKLIST);
     let (since, cause) = match before {
         Some(loss) if counts.get(&loss.cause).saturating_mul(4) >= counts.get(main) => (loss.since, loss.cause),

@@ -1,7 +1,7 @@
-//! The condition `Ready`: whether a node does its job. Pure.
+//! Computes the `Ready` condition, which says whether a workload is doing its job. Pure.
 //!
-//! Ready follows the pod that runs, not the spec: what the operator cannot apply is in `UpToDate`. If a node is not ready,
-//! the condition gives the first problem in the order in which a user would fix them.
+//! `Ready` describes the running pod, not the spec. Changes that the operator cannot apply are reported in `UpToDate`.
+//! If a workload is not ready, the condition reports the problem that a user should fix first.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,14 +15,15 @@ use crate::model::pod_health;
 use crate::model::workload::{Kind, Workload};
 use crate::workload::observe::Observed;
 
-/// Reason of a sidecar that found another signer of its hotkey. It signs nothing until an administrator acknowledges that.
+/// The reason that a sidecar reports when it has detected another signer of its hotkey. It stops signing until an
+/// administrator acknowledges this.
 const FOREIGN_SIGNER: &str = "ForeignSigner";
 
-/// A node can be without its signing lease for this time. Every other cause than a foreign signer usually ends by itself,
-/// such as an API server that restarts.
+/// How long a workload may be unable to sign before it is no longer ready. Apart from a foreign signer, the causes
+/// usually resolve themselves, such as an API server restart.
 const UNSIGNED_MAX: Duration = Duration::from_mins(10);
 
-/// Conditions without which a node does not do its job, in the order in which a user would fix them.
+/// Conditions that must be true for a workload to do its job, in the order in which a user would fix them.
 const NEEDED: [&str; 6] =
     [c::HOTKEY_RESERVED, c::CHAIN_SYNCED, c::REGISTERED, c::STAKE_SUFFICIENT, c::VALIDATOR_PERMIT, c::WEIGHTS_CURRENT];
 
@@ -50,7 +51,7 @@ pub(super) fn ready(
     let needed = if observed.chain.is_unreadable() { &[c::HOTKEY_RESERVED][..] } else { &NEEDED };
     let mut needed = needed.iter().filter_map(|type_| by_type.get(type_));
     if let Some(missing) = needed.find(|verdict| !verdict.holds() && !is_tolerated(verdict)) {
-        // Old weights are only the result of a pod that cannot run.
+        // If the pod cannot run, report that instead of the stale weights that result from it.
         let is_cause = [reason::POD_FAILING, reason::POD_UNSCHEDULABLE].contains(&&*pod.reason);
         return if is_cause && missing.reason == reason::WEIGHTS_STALE { pod } else { copy(missing) };
     }
@@ -75,13 +76,15 @@ pub(super) fn ready(
     pod
 }
 
-/// Whether a validator does its job although the condition is not met: with Null consensus another validator sets the weights,
-/// and a new validator has the time of the activity cutoff to set its first ones.
+/// Returns whether a validator is doing its job even though this condition is not met.
+///
+/// Under Null consensus, another validator sets the weights. A new validator has until the activity cutoff to set its
+/// first weights.
 fn is_tolerated(verdict: &Verdict) -> bool {
     [reason::NULL_CONSENSUS, reason::WEIGHTS_NEVER_SET].contains(&&*verdict.reason)
 }
 
-/// Time for which the condition `Signing` has been false.
+/// Returns how long the `Signing` condition has been false.
 fn unsigned_for(workload: &Workload, now: Timestamp) -> Duration {
     let before =
         workload.status.conditions.iter().find(|before| before.type_ == c::SIGNING && before.status == "False");
@@ -100,7 +103,10 @@ fn pod_ready(workload: &Workload, pod: Option<&Pod>) -> Verdict {
     }
 }
 
-/// A validator sets weights although its pod is not ready. A miner then gets no requests through its Service.
+/// Returns whether only side containers are failing in a validator's pod.
+///
+/// A validator still sets weights while its pod is not ready. A miner does not qualify, because its Service then stops
+/// sending it requests.
 fn works_beside_fault(workload: &Workload, pod: &Pod) -> bool {
     let rest = pod_health::without_faults_of(pod, |container| workload.spec.is_side_container(&container.name));
     workload.key.kind == Kind::Validator && rest.as_ref().is_some_and(pod_health::is_ready)

@@ -1,4 +1,4 @@
-//! The status of standbys, of checkpoints, and of volumes that were left behind. Pure.
+//! Computes the status of standbys, checkpoints, and volumes that were left behind. Pure.
 
 use crds::v1alpha1::conditions::{self as c, reason};
 use crds::v1alpha1::{Phase, ReplicaStatus};
@@ -12,7 +12,7 @@ use crate::model::{kube_node, labels, pod_health};
 use crate::resources::{claim, standby};
 use crate::workload::observe::Observed;
 
-/// Empty without standbys.
+/// Returns the status of each replica, or an empty list if there are no standbys.
 pub(super) fn replicas(observed: &Observed) -> Vec<ReplicaStatus> {
     let placement = &observed.placement;
     let status = |replica: &Replica| {
@@ -34,7 +34,7 @@ pub(super) fn replicas(observed: &Observed) -> Vec<ReplicaStatus> {
     all
 }
 
-/// The conditions that apply to the node.
+/// Returns those of the `StandbysReady`, `StateCopied` and `DataLeftBehind` conditions that apply to the workload.
 pub(super) fn verdicts(workload: &Workload, observed: &Observed) -> impl Iterator<Item = (&'static str, Verdict)> {
     let placement = &observed.placement;
     let standbys = (!placement.standbys.is_empty()).then(|| (c::STANDBYS_READY, standbys_ready(workload, placement)));

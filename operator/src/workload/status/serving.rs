@@ -1,4 +1,4 @@
-//! The condition `Serving` and `status.requests`, from the verdict of a miner's sidecar. Pure.
+//! Computes the `Serving` condition and `status.requests` from what a miner's sidecar reports. Pure.
 
 use crds::v1alpha1::conditions::reason;
 use crds::v1alpha1::requests::{Share, UnservedStake, is_result_name};
@@ -10,10 +10,10 @@ use sidecar_util::http::ServingState;
 use super::{Observed, Verdict, Workload, losses};
 use crate::model::pod_health;
 
-/// A working pod with fewer responses does not replace the server errors on record.
+/// Minimum number of responses before a working pod's server error rate replaces the recorded one.
 const RESPONSES_MIN: u32 = 10;
 
-/// `None` without an axon.
+/// Returns the `Serving` condition, or `None` if the workload does not serve an axon.
 pub(crate) fn verdict(workload: &Workload, observed: &Observed) -> Option<Verdict> {
     if !workload.serves_axon() {
         return None;
@@ -40,13 +40,16 @@ pub(crate) fn verdict(workload: &Workload, observed: &Observed) -> Option<Verdic
     })
 }
 
-/// The default of `spec.axon` and `import` both expose a port that the program may never use.
+/// Returns whether the miner is expected to listen on its axon port: it has an axon gate, or has served before.
+///
+/// An exposed port is not enough, because both the default `spec.axon` and `import` expose one that may never be used.
 fn is_expected(workload: &Workload, observed: &Observed) -> bool {
     workload.spec.axon.gate.is_some()
         || observed.history.working.as_ref().is_some_and(|working| working.proof == Proof::Axon)
 }
 
-/// Whether a miner serves, as far as it is meant to. `None` while its sidecar does not respond.
+/// Returns whether a miner's pod is ready and serves as expected, or `None` if that is unknown because its sidecar does
+/// not respond.
 pub(crate) fn serves(workload: &Workload, observed: &Observed) -> Option<bool> {
     if !observed.pod.as_ref().is_some_and(pod_health::is_ready) {
         return Some(false);
@@ -57,7 +60,8 @@ pub(crate) fn serves(workload: &Workload, observed: &Observed) -> Option<bool> {
     }
 }
 
-/// The times outlive the pod, so that a trial knows the habits of the last one.
+/// Computes `status.requests`. The timestamps outlive the pod, so that a trial can take the previous pod's traffic into
+/// account.
 pub(super) fn requests(workload: &Workload, observed: &Observed, now: Timestamp) -> Option<RequestsStatus> {
     if !workload.serves_axon() {
         return None;
@@ -75,13 +79,14 @@ pub(super) fn requests(workload: &Workload, observed: &Observed, now: Timestamp)
         if is_working && (has_counted || status.server_errors.is_none()) && seen.latest_responses >= responses_min {
             status.server_errors = Some(Share { part: seen.latest_errors, total: seen.latest_responses });
         }
-        // Another cause is news, so two frequent ones must not take turns.
+        // A change of cause sends a notification. Keep the first cause, so that two frequent ones do not alternate.
         let cause = status.unserved_stake.take().map(|before| before.cause);
         if let Some(unserved) = seen.unserved_stake.as_ref().filter(|unserved| is_result_name(&unserved.result)) {
             let cause = cause.unwrap_or_else(|| unserved.result.clone());
             status.unserved_stake = Some(UnservedStake { percent: unserved.percent, cause });
         }
-        // A higher limit comes with a new pod.
+        // Raising the size limit takes a new pod, so clear the time if the current sidecar has not seen an oversized
+        // request.
         if seen.last_too_large_s.is_none() {
             status.last_too_large_time = None;
         }

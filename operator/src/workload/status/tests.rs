@@ -99,7 +99,7 @@ fn a_spec_that_cannot_be_applied_leaves_the_running_validator_ready() {
     }
 }
 
-/// The only validator of the subnet, with changes to its neuron.
+/// Returns the observed state of the subnet's only validator, with `change` applied to its neuron.
 fn running_with(consensus: EpochConsensus, change: impl Fn(&mut Neuron)) -> Observed {
     let mut metagraph = metagraph(&[(1, 1000)]);
     metagraph.epoch_consensus = consensus;

@@ -1,4 +1,4 @@
-//! Cases in which a node must not get the advice to register its hotkey. A registration costs TAO. Pure.
+//! Detects cases in which the user must not be advised to register the hotkey, because registering costs TAO. Pure.
 
 use crds::v1alpha1::conditions::reason;
 use sidecar_util::Hotkey;
@@ -7,13 +7,14 @@ use sidecar_util::http::HotkeySwapped;
 use super::Verdict;
 use crate::workload::observe::Observed;
 
-/// The condition `Registered`, if the netuid belongs to another subnet.
+/// Returns the `Registered` condition if the netuid has been reassigned to another subnet.
 pub(super) fn subnet_replaced(observed: &Observed) -> Option<Verdict> {
     let problem = observed.chain.problem.as_ref().filter(|problem| problem.reason == reason::SUBNET_REPLACED)?;
     Some(Verdict::no(problem.reason, problem.message.clone()))
 }
 
-/// The condition `Registered` of a hotkey without a neuron, if its sidecar knows a successor or has not read the change yet.
+/// Returns the `Registered` condition for a hotkey without a neuron, if the sidecar reports that the hotkey was swapped
+/// or has not yet seen it lose its uid.
 pub(super) fn hotkey_swapped(observed: &Observed, hotkey: Option<Hotkey>) -> Option<Verdict> {
     let sidecar = observed.sidecar.body().filter(|sidecar| Some(sidecar.hotkey) == hotkey)?;
     if let Some(successor) = sidecar.chain.hotkey_successor {

@@ -1,4 +1,4 @@
-//! `status.updates` and the condition `ImageCurrent`. Pure.
+//! Computes `status.updates` and the `ImageCurrent` condition. Both are absent without `spec.updates`. Pure.
 
 use crds::v1alpha1::{UpdatesStatus, conditions as c};
 
@@ -6,7 +6,8 @@ use super::Verdict;
 use crate::model::workload::Workload;
 use crate::workload::apply::Outcome;
 
-/// What is on record stays while the node has no plan, or the registry has yet to answer. Both are absent without `spec.updates`.
+/// Returns `status.updates`. The recorded value is kept while the workload has no plan or the registry has not
+/// responded yet.
 pub(super) fn status(workload: &Workload, outcome: &Outcome) -> Option<UpdatesStatus> {
     workload.spec.updates.as_ref()?;
     outcome.lifecycle.updates.as_ref().map(|(status, _)| status).or(workload.status.updates.as_ref()).cloned()

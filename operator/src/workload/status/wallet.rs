@@ -1,4 +1,5 @@
-//! What a node reports of its program's wallet: mode, libraries, the hook, and refusals. Pure.
+//! Computes the wallet status of a workload: the wallet mode, the signing libraries in use, whether the hook has
+//! loaded, and refused signing requests. Pure.
 
 use std::time::Duration;
 
@@ -18,28 +19,29 @@ use crate::probes::sidecars::PollResult;
 use crate::resources::wallet::{HOOK_DIR, mode_of};
 use crate::workload::observe::Observed;
 
-/// Time that a program has from its start to import its library.
+/// How long the user's code has after startup to import its signing library.
 const HOOK_GRACE: SignedDuration = SignedDuration::from_mins(2);
-/// A refusal is recent for this time. It exceeds an epoch of 72 minutes, so weights that are refused in each epoch are one problem.
+/// How long a refusal counts as recent. This is longer than a 72-minute epoch, so that weights that are refused in
+/// every epoch appear as one continuous problem.
 const REFUSAL_RECENT: SignedDuration = SignedDuration::from_mins(90);
-/// Minimum time between two reported refusals. Each costs an Event and a status update.
+/// Minimum time between two reported refusals, because each one causes an Event and a status update.
 const REFUSAL_INTERVAL: SignedDuration = SignedDuration::from_mins(1);
-/// A node that waits for one of these times is reconciled this often.
+/// Requeue delay while a condition is waiting for one of these durations to pass.
 const RECHECK: Duration = Duration::from_secs(15);
 
-/// Limits for text that the program can choose. An Event holds 1024 bytes.
+/// Limits on text that the user's code controls. An Event message can hold at most 1024 bytes.
 const LIBRARIES_MAX: usize = 32;
 const NAME_BYTES_MAX: usize = 64;
 const MESSAGE_BYTES_MAX: usize = 768;
 
-/// The wallet of the running pod, or without a pod, of the next one.
+/// Returns the wallet status of the running pod or, if there is no pod, of the next one.
 pub(super) fn status(workload: &Workload, observed: &Observed, now: Timestamp) -> Option<WalletStatus> {
     let Some(pod) = &observed.pod else {
         return workload.spec.wallet_mode().map(|mode| WalletStatus { mode, ..WalletStatus::default() });
     };
     let mode = mode_of(pod)?;
     let before = workload.status.wallet.clone().unwrap_or_default();
-    // A refusal outlasts a restart of the sidecar, but not its pod.
+    // Keep a recorded refusal across sidecar restarts, but drop it when the pod is replaced.
     let recorded =
         before.last_refusal.filter(|refusal| Some(&refusal.reported_at) >= pod.creation_timestamp().as_ref());
     let Some(wallet) = observed.sidecar.body().and_then(|body| body.wallet.as_ref()) else {
@@ -77,19 +79,20 @@ fn refusal(wallet: &reported::WalletStatus, now: Timestamp) -> Option<WalletRefu
     })
 }
 
-/// Text of the program on one line, without characters that control a terminal.
+/// Truncates text from the user's code to `bytes_max`, and replaces control characters with spaces. The result is a
+/// single line that is safe to print in a terminal.
 fn bounded(text: &str, bytes_max: usize) -> String {
     let fitting = text.char_indices().take_while(|(start, sign)| start + sign.len_utf8() <= bytes_max);
     fitting.map(|(_, sign)| if sign.is_control() { ' ' } else { sign }).collect()
 }
 
-/// The condition `Signing` of a pod whose program has the hotkey. It needs no Lease.
+/// Returns the `Signing` condition for a pod with a mounted wallet, which signs by itself and does not need a Lease.
 pub(super) fn signing(observed: &Observed) -> Option<Verdict> {
     let is_mounted = mode_of(observed.pod.as_ref()?) == Some(WalletMode::Mounted);
     is_mounted.then(|| Verdict::yes("the container holds the hotkey and signs by itself"))
 }
 
-/// The conditions of a wallet whose signatures the sidecar makes.
+/// Returns the `WalletHook` and `WalletRequests` conditions, if the sidecar signs for the wallet.
 pub(super) fn verdicts(
     workload: &Workload,
     observed: &Observed,
@@ -125,7 +128,8 @@ fn hook(workload: &Workload, observed: &Observed, now: Timestamp) -> Verdict {
     Verdict::no(reason::HOOK_NOT_LOADED, message)
 }
 
-/// Time at which the first container with the wallet started. Init containers only prepare the program.
+/// Returns when the first container that uses the wallet started. Init containers are ignored, because they only do
+/// preparatory work.
 fn program_start(workload: &Workload, pod: &Pod) -> Option<Timestamp> {
     let names = workload.spec.programs(pod.spec.as_ref()?);
     let containers = pod.status.as_ref()?.container_statuses.iter().flatten();
@@ -133,7 +137,8 @@ fn program_start(workload: &Workload, pod: &Pod) -> Option<Timestamp> {
         if pod_health::start_error(container).is_some() {
             return None;
         }
-        // A program without the hook often fails at once. Each restart must not give it more time.
+        // Without the hook, the user's code often crashes immediately. Measure from the pod's creation, so that
+        // restarts do not extend the grace period.
         if container.restart_count > 0 {
             return pod.creation_timestamp();
         }
@@ -147,14 +152,14 @@ fn describe(refusal: &WalletRefusal) -> String {
     format!("{reason}: {message} (refusals since the sidecar started: {count})")
 }
 
-/// The Event for a refusal that is new in the status.
+/// Returns the Event to publish if the status contains a new refusal.
 pub(crate) fn refusal_event(before: &WorkloadStatus, after: &WorkloadStatus) -> Option<EventMessage> {
     let old = before.wallet.as_ref().and_then(|wallet| wallet.last_refusal.as_ref());
     let new = after.wallet.as_ref()?.last_refusal.as_ref().filter(|new| old != Some(new))?;
     Some(EventMessage::warning(reason::SIGNATURE_REFUSED, describe(new)))
 }
 
-/// The requeue delay, if the status can change with time alone.
+/// Returns a requeue delay if a wallet condition can change merely because time passes.
 pub(crate) fn recheck(status: &WorkloadStatus) -> Option<Duration> {
     let waiting = [reason::WAITING_FOR_HOOK, reason::SIGNATURE_REFUSED];
     status.conditions.iter().any(|condition| waiting.contains(&condition.reason.as_str())).then_some(RECHECK)

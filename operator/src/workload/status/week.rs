@@ -1,6 +1,7 @@
-//! Adds each epoch and restart to `status.week`, and judges vtrust, earnings and disk by it. Pure.
+//! Records epochs and restarts in `status.week`, and uses that history to assess vtrust, earnings and disk usage. Pure.
 //!
-//! The results are only warnings. No decision about a pod reads them, because whoever updates first loses trust too.
+//! The results are only warnings. They never affect decisions about a pod, because the first validator to update also
+//! loses vtrust.
 
 use crds::v1alpha1::WorkloadStatus;
 use crds::v1alpha1::problems::LOW_EPOCHS;
@@ -20,20 +21,22 @@ use crate::workload::observe::{Observed, neuron};
 const HOUR: SignedDuration = SignedDuration::from_hours(1);
 const DAY: SignedDuration = SignedDuration::from_hours(24);
 const WEEK: SignedDuration = SignedDuration::from_hours(7 * 24);
-/// A week has 140 epochs of the usual length. Shorter ones are merged into hours, and the newest stay apart.
+/// Maximum number of rows. A week has 140 epochs of the usual length. If epochs are shorter, the older rows are merged
+/// into hours, and the newest stay separate.
 const ROWS_MAX: usize = 180;
 
-/// A low vtrust stays a problem until it reaches this part of the other validators'.
+/// Low vtrust remains a problem until it reaches this fraction of the other validators' vtrust.
 const VTRUST_RECOVERED: f64 = 0.9;
 
-/// Percent of a disk. k3s evicts pods at the last one.
+/// Disk usage thresholds, in per cent. At `DISK_FULL`, k3s evicts pods.
 const DISK_RECOVERED: f64 = 88.0;
 const DISK_HIGH: f64 = 90.0;
 const DISK_FULL: f64 = 95.0;
-/// A disk must grow in two such times in a row, so that one download is no trend.
+/// Disk usage must grow over two consecutive windows of this length, so that a single download is not taken for a
+/// trend.
 const DISK_TREND: SignedDuration = SignedDuration::from_hours(3);
 
-/// The week of `status`, which is the node's new status without it.
+/// Computes `status.week`. `status` is the workload's new status, in which only the week is still missing.
 pub(super) fn status(
     workload: &Workload,
     observed: &Observed,
@@ -66,7 +69,7 @@ pub(super) fn has_new_epoch(week: Option<&WeekStatus>, metagraph: &Metagraph) ->
     week.is_none_or(|week| week.epoch_block != metagraph.last_step)
 }
 
-/// As `df` computes it.
+/// Returns the disk usage in per cent, calculated in the same way as by `df`.
 fn percent(disk: DiskStatus) -> Option<f64> {
     let permille =
         (u128::from(disk.used_bytes) * 1000).checked_div(u128::from(disk.used_bytes) + u128::from(disk.free_bytes))?;
@@ -116,7 +119,7 @@ pub(crate) fn add_epoch(
     week.epoch_block = metagraph.last_step;
 }
 
-/// Merges the oldest two rows of one hour, or else drops the oldest row.
+/// Removes one row, by merging the oldest two that are less than an hour apart, or else by dropping the oldest.
 fn shorten(rows: &mut Vec<Epoch>) {
     let Some(index) = rows.windows(2).position(|pair| pair[1].time < pair[0].time + HOUR) else {
         rows.remove(0);
@@ -137,7 +140,7 @@ fn judge_vtrust(week: &mut WeekStatus, metagraph: &Metagraph, neuron: &Neuron, e
     let before = week.low_vtrust.take();
     let is_problem = before.as_ref().is_some_and(|low| low.epochs >= LOW_EPOCHS);
     let limit = if is_problem { VTRUST_RECOVERED } else { VTRUST_LIMIT };
-    // Weights that have expired are another problem.
+    // Skip inactive neurons, because expired weights are reported as a separate problem.
     if let Some(others) = epoch.others_vtrust
         && is_judged
         && neuron.active
@@ -163,7 +166,8 @@ fn is_disk_filling(was_filling: bool, used: f64, rows: &Week, now: Timestamp) ->
     used >= high || growth_per_day().is_some_and(|growth| used + growth * days >= DISK_FULL)
 }
 
-/// `None` until the program has run. A pod that only waits for its data is replaced, and that is no restart.
+/// Returns the pod's restart count, or `None` until the user's container has run. Replacing a pod that was only waiting
+/// for its data does not count as a restart.
 fn counted(pod: &Pod, programs: &[String], revision: Option<u32>) -> Option<CountedPod> {
     if !pod_health::program_has_run(pod) {
         return None;
@@ -177,7 +181,8 @@ fn counted(pod: &Pod, programs: &[String], revision: Option<u32>) -> Option<Coun
     })
 }
 
-/// A new pod of the same revision is a restart too. One of another revision is an update.
+/// Adds new restarts to the latest epoch. A new pod with the same revision counts as a restart, while one with a
+/// different revision is an update.
 fn count_restarts(week: &mut WeekStatus, mut pod: CountedPod) {
     let added = match &week.pod {
         Some(before) if before.uid == pod.uid => {
@@ -186,7 +191,7 @@ fn count_restarts(week: &mut WeekStatus, mut pod: CountedPod) {
             pod.restarts - before.restarts
         }
         Some(before) => pod.restarts.saturating_add((before.revision == pod.revision).into()),
-        // The time of those restarts is not known.
+        // Do not count the first pod's earlier restarts, because it is unknown when they happened.
         None => 0,
     };
     week.pod = Some(pod);

@@ -1,4 +1,5 @@
-//! The time of the last weights, the condition `WeightsCurrent`, and the lost commits that it reports. Pure.
+//! Computes the time of the last weights, the `WeightsCurrent` condition, and the lost weight commits that the
+//! condition reports. Pure.
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ use crate::lifecycle::deadline;
 use crate::model::workload::Workload;
 use crate::workload::observe::Observed;
 
-/// Adds the time of the last weights. From a time, `kubectl` shows an age that is current although the status is written rarely.
+/// Adds the estimated time of the last weights. A timestamp lets `kubectl` show an accurate age even though the status
+/// is rarely written.
 pub(super) fn with_time(workload: &Workload, neuron: NeuronStatus, now: Timestamp) -> NeuronStatus {
     let before =
         workload.status.neuron.as_ref().filter(|before| before.last_weights_block == neuron.last_weights_block);
@@ -28,13 +30,14 @@ pub(super) fn with_time(workload: &Workload, neuron: NeuronStatus, now: Timestam
     NeuronStatus { last_weights_time, ..neuron }
 }
 
-/// Adds the block and the time after which the next weights are late. Problems, metrics and alerts all use them.
+/// Adds the block and time after which the next weights count as late. Problems, metrics and alerts all use these
+/// values.
 pub(crate) fn with_due(neuron: NeuronStatus, metagraph: &Metagraph, watchdog: Option<&WatchdogStatus>) -> NeuronStatus {
     let Some(watchdog) = watchdog.filter(|watchdog| watchdog.newest_weights_block.is_some() && neuron.validator_permit)
     else {
         return neuron;
     };
-    // The validator's habits say nothing about a mechanism that another program serves.
+    // The validator's usual interval does not apply to a mechanism that another process serves.
     let oldest = neuron.last_weights_block;
     let own = neuron.mechanisms.iter().filter(|one| watchdog.serves(one.mechanism)).map(|one| one.last_weights_block);
     let oldest_own = own.filter(|block| *block >= oldest).min().unwrap_or(oldest);
@@ -44,10 +47,10 @@ pub(crate) fn with_due(neuron: NeuronStatus, metagraph: &Metagraph, watchdog: Op
     NeuronStatus { weights_due_block: Some(due), weights_due_time, ..neuron }
 }
 
-/// The newest lost commit of each mechanism in which the chain has applied no newer weights.
+/// Returns the latest lost weight commit of each mechanism for which the chain has not applied newer weights.
 ///
-/// A sidecar that restarts cannot always find an earlier loss, because nodes delete the state of old blocks. So a loss stays on
-/// record until the sidecar reports newer weights.
+/// A restarted sidecar cannot always rediscover an earlier loss, because subtensor nodes prune the state of old blocks.
+/// A loss therefore stays in the status until the sidecar reports newer weights.
 pub(super) fn lost_commits(workload: &Workload, observed: &Observed, neuron: Option<&Neuron>) -> Vec<LostCommitStatus> {
     let Some(metagraph) = &observed.chain.metagraph else { return workload.status.lost_commits.clone() };
     let Some(neuron) = neuron.filter(|neuron| stands_by(neuron, metagraph.epoch_consensus).is_none()) else {
@@ -55,7 +58,7 @@ pub(super) fn lost_commits(workload: &Workload, observed: &Observed, neuron: Opt
     };
     let reported =
         observed.sidecar.body().filter(|sidecar| sidecar.neuron.is_some()).map(|sidecar| &sidecar.mechanisms);
-    // A sidecar of an earlier release would never report newer weights.
+    // A sidecar from an earlier release does not report mechanisms, so a recorded loss would never be cleared.
     if reported.is_some_and(Vec::is_empty) {
         return Vec::new();
     }
@@ -87,7 +90,7 @@ pub(super) fn weights_current(workload: &Workload, observed: &Observed, neuron: 
     if let Some(verdict) = stands_by(neuron, metagraph.epoch_consensus) {
         return verdict;
     }
-    // A program with a wallet makes its own calls.
+    // This problem does not affect code with a wallet, which builds its own chain calls.
     let submissions = observed.sidecar.body().and_then(|sidecar| sidecar.submissions.as_ref());
     if let Some(problem) =
         submissions.and_then(|all| all.unsupported.as_ref()).filter(|_| workload.spec.wallet.is_none())

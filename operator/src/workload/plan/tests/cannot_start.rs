@@ -1,4 +1,4 @@
-//! A change whose pod cannot start keeps neither a release, nor a rollback, nor a restart away.
+//! Tests that a change whose pod cannot start does not block a release, a rollback or a restart.
 
 use super::trial::{DIGEST, OTHER_DIGEST, Run};
 use super::updates::following;
@@ -6,7 +6,7 @@ use super::*;
 use crate::model::revision::Refusal;
 
 impl Run {
-    /// Lets the API server refuse each pod with this text, and returns what happens to the running pod then.
+    /// Makes the API server reject every pod that contains `text`, and returns what then happens to the running pod.
     fn refuse(&mut self, text: &str, block: u64) -> String {
         for _ in 0..3 {
             self.at(block);

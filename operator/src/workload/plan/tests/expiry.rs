@@ -1,4 +1,4 @@
-//! A program that runs is not stopped for silence until its last weights are about to expire.
+//! Tests that a running validator that does not set weights is only stopped when its last weights are about to expire.
 
 use crds::v1alpha1::{DeadlineRule, Proof};
 
@@ -7,7 +7,7 @@ use super::updates::following;
 use super::*;
 use crate::probes::chains::Problem;
 
-/// 14 epochs. The old program needs an epoch for weights, and one more is spare.
+/// An activity cutoff of 14 epochs. The old revision needs one epoch to set weights, and another is kept as a margin.
 const CUTOFF: u64 = 560;
 
 impl Run {
@@ -20,7 +20,8 @@ impl Run {
         (self.deadline().unwrap(), self.workload.status.watchdog.as_ref().unwrap().deadline_rule.unwrap())
     }
 
-    /// Lets the pod stay silent until its deadline, and the old one work until the retry. Returns the length of that retry.
+    /// Lets the new pod reach its deadline without weights, and the old pod work until the retry. Returns the length of
+    /// the retry's trial, and the rule that set its deadline.
     fn next_trial(&mut self) -> (u64, DeadlineRule) {
         let end = self.deadline().unwrap();
         assert_eq!([self.at(end - 1), self.at(end)], ["", IDLE]);
@@ -68,7 +69,7 @@ fn the_trial_counts_from_its_start_if_the_old_program_had_stopped() {
     let mut run = Run::new("example/validator:1", Proof::Weights, &json!({})).with_cutoff(CUTOFF);
     run.at(100);
     run.at(400);
-    // A restart does not make it work.
+    // Restarting the pod does not make it work.
     run.start_next_pod();
     run.at(401);
     run.workload.spec.sidecar.log = Some("debug".into());

@@ -1,4 +1,4 @@
-//! Old code never gets the only copy of what newer code has written.
+//! Tests that older code is never given the only copy of files that newer code has written.
 
 use crds::v1alpha1::Proof;
 use crds::v1alpha1::files::CONTAINER;
@@ -7,7 +7,7 @@ use super::trial::Run;
 use super::*;
 use crate::resources::files::COMMAND_ENV;
 
-/// A validator with `state` whose image 1 has set weights.
+/// Returns a validator with `spec.state` that has set weights with image 1.
 fn working(watchdog: &Value) -> Run {
     let mut run = Run::new("example/validator:1", Proof::Weights, watchdog);
     run.workload.spec.state = serde_json::from_value(json!({ "path": "/state" })).unwrap();
@@ -21,7 +21,7 @@ impl Run {
         self.workload.spec.template.spec = serde_json::from_value(containers).unwrap();
     }
 
-    /// The code and the id that the next pod gives to `state switch`.
+    /// Returns the code version and the ID that the next pod passes to `state switch`.
     fn switch(&mut self, seconds: u64) -> Option<(String, String)> {
         self.settle(seconds);
         let command = self.next_variable(CONTAINER, COMMAND_ENV)?;
@@ -90,7 +90,7 @@ fn the_same_code_and_the_field_copy_and_restore_nothing() {
 fn a_trial_that_an_earlier_operator_has_begun_continues_without_a_restart() {
     let mut run = working(&json!({}));
     run.edit_image(2);
-    // It has neither the container nor a copy on record.
+    // This pod lacks the `state switch` container, and the history does not record a copy.
     run.observed.pod = Some(super::trial::ready_pod(&run.workload));
     assert_eq!([run.at(101), run.weights_at(140), run.at(141)], ["", "Weights", ""]);
 }

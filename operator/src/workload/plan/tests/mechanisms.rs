@@ -1,4 +1,4 @@
-//! A pod serves mechanism 0, and another program with the same hotkey serves mechanism 1.
+//! Tests a pod that serves mechanism 0 while another process with the same hotkey serves mechanism 1.
 
 use sidecar_util::http::{CommitStatus, MechanismStatus, RevealState, SignerState, SubmissionsStatus};
 use sidecar_util::{MechanismColumns, Score};
@@ -6,7 +6,7 @@ use sidecar_util::{MechanismColumns, Score};
 use super::trial::{IDLE, Run, sidecar};
 use super::*;
 
-/// The chain and the sidecar's reports. Each pair has the values of the pod's mechanism, and of the other one.
+/// The chain state and the sidecar's reports. Each pair has the value for the pod's mechanism, and then for the other.
 #[derive(Default)]
 struct Subnet {
     committed: [u64; 2],
@@ -50,7 +50,7 @@ impl Subnet {
 
 #[test]
 fn other_program_neither_proves_a_silent_pod_nor_extends_its_trial() {
-    // The journal has the previous pod's weights, unless the volume is new.
+    // The journal contains the previous pod's weights, unless the volume is new.
     for sent in [Some(90), None] {
         let (mut run, mut subnet) = (Run::changed(), Subnet { committed: [90; 2], sent, ..Subnet::default() });
         for block in (100..160).step_by(10) {

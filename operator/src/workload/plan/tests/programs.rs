@@ -1,4 +1,4 @@
-//! Pods of programs that were not written for Mycelium: wallet, state, ports and access to the host.
+//! Tests pods for code that was not written for Mycelium: wallet, state, ports and host access.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use crate::workload::observe::sidecar_address;
 
 const HOME: &str = "/var/run/mycelium-home";
 
-/// A validator with these fields in its spec, and these in its container.
+/// Returns a validator with `spec` merged into its spec, and `container` merged into its container.
 fn program(spec: &Value, container: &Value) -> Workload {
     fn merge(target: &mut Value, fields: &Value) {
         match fields {
@@ -31,13 +31,14 @@ fn main_container(pod: &Pod) -> &Container {
     &pod.spec.as_ref().unwrap().containers[0]
 }
 
-/// Volume and read-only flag of the mount at a path.
+/// Returns the volume name and read-only flag of the mount at `path`.
 fn mount_at<'a>(container: &'a Container, path: &str) -> Option<(&'a str, bool)> {
     let mount = container.volume_mounts.iter().flatten().find(|mount| mount.mount_path == path)?;
     Some((&mount.name, mount.read_only == Some(true)))
 }
 
-/// The variables of the main container, as the kubelet combines them. Any other ConfigMap has `NETUID=other`.
+/// Returns the main container's environment variables, combined as the kubelet does it. A ConfigMap that is not in the
+/// plan is assumed to contain `NETUID=other`.
 fn variables_of(workload: &Workload, observed: &Observed) -> BTreeMap<String, String> {
     let (all, pod) = (steps(workload, observed), running(workload, observed));
     let mut variables = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! The stored history, and the records of earlier releases.
+//! Tests the stored history, and reading the records that earlier releases wrote.
 
 use crds::v1alpha1::Proof;
 
@@ -13,7 +13,7 @@ const ROLLBACK: &str = include_str!("../../../../../e2e/compatibility/2f496c57/r
 const STATUS: &str = include_str!("../../../../../e2e/compatibility/2f496c57/status.json");
 const HISTORY_V2: &str = include_str!("history.v2.json");
 
-/// A node as the operator of 328bdb4 has left it.
+/// Returns a workload in the state that the operator at git commit 328bdb4 left it in.
 fn upgraded(case: &str) -> Run {
     let sample = serde_json::from_str::<Value>(RELEASED).unwrap()[case].take();
     let mut run = Run::new(sample["image"].as_str().unwrap(), Proof::Ready, &json!({}));
@@ -113,7 +113,7 @@ fn version_1_opens_whole_and_a_newer_version_stays_untouched() {
         entry["needs_empty_environment"] = json!(false);
     }
     sample["clean"] = Value::Null;
-    // Releases no longer wait for weights.
+    // Drop `ready` from the sample, because a waiting release does not wait for weights.
     sample["waiting"].as_object_mut().unwrap().remove("ready");
     assert_eq!(json!(released.observed.history), sample);
 

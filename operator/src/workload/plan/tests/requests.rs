@@ -1,4 +1,4 @@
-//! What users ask for with annotations: a restart, an undo, and another machine.
+//! Tests the requests that users make through annotations: restart, undo, and moving to another Kubernetes node.
 
 use crds::v1alpha1::Proof;
 

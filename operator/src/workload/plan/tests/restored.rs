@@ -1,4 +1,5 @@
-//! A restored node starts with the revision that wrote its data, and the instructions of a migration apply only once.
+//! Tests that a restored workload starts with the revision that wrote its data, and that migration instructions apply
+//! only once.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Good programs in bad circumstances: a rollback is on trial, and only a person makes a failure final.
+//! Tests good code in bad circumstances: a rollback is itself on trial, and only a user can make a failure final.
 
 use crds::v1alpha1::Proof;
 use sidecar_util::http::{CommitStatus, RevealState, SubmissionsStatus};
@@ -25,14 +25,14 @@ impl Run {
         Arc::make_mut(self.observed.network.as_mut().unwrap()).spec.sidecar.image = Some("example/sidecar:2".into());
     }
 
-    /// Starts the next pod at a block, and lets it crash.
+    /// Starts the next pod, and makes it crash at `block`.
     pub(super) fn crash_next_pod(&mut self, block: u64) {
         self.start_next_pod();
         self.observed.pod = Some(aged(self.observed.pod.take().unwrap(), 120, false, Some("CrashLoopBackOff")));
         assert!(self.at(block).contains("CrashLoopBackOff"));
     }
 
-    /// Starts the next pod 20 blocks before its weights.
+    /// Starts the next pod 20 blocks before `block`, and proves it with weights at `block`.
     pub(super) fn prove_next_pod(&mut self, block: u64) {
         self.start_next_pod();
         self.at(block - 20);
@@ -40,7 +40,7 @@ impl Run {
         assert_eq!(self.phase(), Phase::Working);
     }
 
-    /// Sets weights in each epoch, and returns the block at which the pod is to be replaced.
+    /// Sets weights in each epoch, and returns the block at which the operator replaces the pod for a retry.
     pub(super) fn works_until_retry(&mut self, from: u64) -> Option<u64> {
         (1..40).map(|epoch| from + epoch * 40).find(|block| matches!(&*self.weights_at(*block), "Edit" | "Release"))
     }
@@ -261,7 +261,7 @@ fn no_rollback_goes_to_a_revision_that_was_only_kept() {
     run.start_next_pod();
     assert_eq!(run.phase(), Phase::Kept);
     run.workload.spec.sidecar.log = Some("debug".into());
-    // The edit fails with the release, and alone.
+    // The edit fails first together with the release, and then on its own.
     run.crash_next_pod(120);
     run.crash_next_pod(130);
     assert!(run.next_image().unwrap().ends_with(DIGEST));

@@ -1,4 +1,4 @@
-//! A commit is a digest.
+//! Tests `spec.source`, for which a git commit plays the role of an image digest.
 
 use crds::v1alpha1::Proof;
 
@@ -19,7 +19,7 @@ pub(super) fn with_source(change: impl FnOnce(&mut Value)) -> Workload {
     })
 }
 
-/// A node that has moved from an image to the commit `a`.
+/// Returns a workload that has switched from an image to the git commit `a`, and has proved it.
 pub(super) fn proven(updates: Value) -> Run {
     let mut run = Run::new("example/validator:1", Proof::Weights, &json!({}));
     run.workload.spec = with_source(|spec| spec["updates"] = updates).spec;
@@ -38,7 +38,7 @@ impl Run {
         self.settle(0);
     }
 
-    /// The commit of the next pod, and those that it keeps.
+    /// Returns the git commit that the next pod runs, and the commits that it keeps.
     pub(super) fn next_commits(&self) -> [String; 2] {
         let steps = self.next_pod().unwrap().spec.unwrap().init_containers.unwrap();
         let env = steps.into_iter().find(|step| step.name == labels::INSTALL).unwrap().env.unwrap();
@@ -66,7 +66,7 @@ fn commits_get_trial_rollback_and_undo_and_the_volume_keeps_those_to_go_back_to(
     assert_eq!(run.next_commits()[0], "main@b");
 }
 
-/// A first pod with the commit `a`, whose branch has `b`. It starts at block 100.
+/// Returns a workload whose first pod starts at block 100 with the git commit `a`, while the branch is at `b`.
 fn adopted() -> Run {
     let mut run = Run::new("example/validator:1", Proof::Weights, &json!({}));
     let change = |spec: &mut Value| {
@@ -141,13 +141,13 @@ fn a_busy_branch_ends_only_every_other_trial() {
 }
 
 impl Run {
-    /// The variable of an init container of the next pod.
+    /// Returns an environment variable from one of the next pod's init containers.
     pub(super) fn next_variable(&self, container: &str, name: &str) -> Option<String> {
         let steps = self.next_pod()?.spec?.init_containers?;
         steps.into_iter().find(|step| step.name == container)?.env?.into_iter().find(|one| one.name == name)?.value
     }
 
-    /// Starts the next pod, and lets its program or an init container end with a code.
+    /// Starts the next pod, and makes its main container or an init container exit with `code`.
     fn end_next_pod(&mut self, container: &str, code: i32, block: u64) -> String {
         self.start_next_pod();
         let mut pod = json!(aged(self.observed.pod.take().unwrap(), 600, false, Some("PodInitializing")));
@@ -160,7 +160,7 @@ impl Run {
         self.at(block)
     }
 
-    /// Puts the pod on a machine, and returns the download pod that the operator then creates.
+    /// Schedules the pod on a Kubernetes node, and returns the download pod that the operator then creates.
     fn start_download(&mut self) -> Pod {
         let pod = self.observed.pod.as_mut().unwrap();
         pod.spec.as_mut().unwrap().node_name = Some("a".into());
@@ -179,7 +179,7 @@ impl Run {
         self.observed.download = Some(Box::new(pod));
     }
 
-    /// Pushes a commit while the pod is on a machine.
+    /// Pushes a git commit while the pod is scheduled, and returns the resulting download pod.
     fn push_and_download(&mut self, commit: &str) -> Pod {
         let release = Release { tag: "main".into(), digest: commit.into() };
         self.observed.registry.answers.insert(labels::FETCH.into(), Ok(release));
@@ -262,7 +262,7 @@ fn a_commit_that_crashes_is_tried_in_an_empty_environment_before_its_rollback() 
     run.end_next_pod("main", 1, 103);
     assert_eq!([run.at(104), origin(&run), run.next_commits()[0].clone()], ["Rollback", "", "main@a"]);
 
-    // The cause may have been an outage, and the program may need a package that the user has added.
+    // The cause may have been an outage, and the code may need a package that the user installed.
     run.prove_next_pod(140);
     run.works_until_retry(140);
     assert_eq!(origin(&run), "copy");

@@ -1,4 +1,4 @@
-//! A pod is judged by its work, and not for causes outside of it.
+//! Tests that a pod on trial is judged by its work, and is not blamed for external causes.
 
 use crds::v1alpha1::{Proof, WatchdogStatus};
 use sidecar_util::Metagraph;
@@ -16,12 +16,12 @@ use crate::probes::chains::Problem;
 pub(super) const DIGEST: &str = "sha256:1111111111111111111111111111111111111111111111111111111111111111";
 pub(super) const OTHER_DIGEST: &str = "sha256:2222222222222222222222222222222222222222222222222222222222222222";
 
-/// A node with a ready pod, on a subnet with a tempo of 40. It starts at block 100, and the last weights are of block 90.
-/// The activity cutoff is 0, so a trial lasts only the 60 blocks that the program needs.
+/// A workload with a ready pod, on a subnet with a tempo of 40. The run starts at block 100, and the last weights were
+/// set at block 90. The activity cutoff is 0, so a trial lasts only the 60 blocks that the validator needs.
 pub(super) struct Run {
     pub(super) workload: Workload,
     pub(super) observed: Observed,
-    /// The data of its `ConfigMap`s, by the ends of their names.
+    /// The data of each ConfigMap of the workload, keyed by name suffix.
     pub(super) records: Value,
 }
 
@@ -57,7 +57,8 @@ pub(super) fn sidecar(state: SignerState) -> StatusBody {
 }
 
 impl Run {
-    /// The pod on record has the image `example/validator:1`, and has shown `proof`.
+    /// Creates a run with `image` in the spec. The last working pod has the image `example/validator:1`, and has shown
+    /// `proof`.
     pub(super) fn new(image: &str, proof: Proof, watchdog: &Value) -> Self {
         let mut workload = with_image(image, watchdog);
         let working = Working { pod: running(&validator(|_| {}), &observed()).into(), proof, ..Working::default() };
@@ -88,7 +89,7 @@ impl Run {
         (self.observed.history, self.observed.history_state) = (stored.history, stored.state);
     }
 
-    /// Reconciles some seconds later, until the history stays as it is.
+    /// Reconciles `seconds` later, repeating until the history stops changing.
     pub(super) fn settle(&mut self, seconds: u64) -> Plan {
         for _ in 0..8 {
             let plan = plan(&self.workload, &self.observed, &image(IMAGE), now() + Duration::from_secs(seconds));
@@ -140,14 +141,14 @@ impl Run {
         self.at(block)
     }
 
-    /// Lets the sidecar report the results of commits.
+    /// Makes the sidecar report the results of weight commits.
     pub(super) fn report(&mut self, applied: u64, lost_commit: Option<CommitStatus>) {
         let mechanism = MechanismStatus { applied_block: Some(applied), lost_commit, ..MechanismStatus::default() };
         let body = StatusBody { mechanisms: vec![mechanism], ..sidecar(SignerState::Held) };
         self.observed.sidecar = PollResult::Status(Arc::new(body));
     }
 
-    /// The pod that is created after this one is gone.
+    /// Returns the pod that would be created once the current one is gone.
     pub(super) fn next_pod(&self) -> Option<Pod> {
         let all = steps(&self.workload, &Observed { pod: None, ..self.observed.clone() });
         all.into_iter().find_map(|step| if let Step::CreatePod(pod) = step { Some(*pod) } else { None })
@@ -422,7 +423,7 @@ fn the_last_working_pod_returns_after_an_invalid_edit() {
     run.workload.spec.suspend = true;
     assert_eq!(run.next_image(), None);
 
-    // The pod on trial is judged although the spec has become invalid since.
+    // The pod on trial is still judged if the spec becomes invalid during the trial.
     let mut run = Run::changed();
     run.workload = validator(|value| value["spec"]["template"]["spec"]["containers"][0]["name"] = json!("sidecar"));
     assert_eq!(invalid(&run.workload, &run.observed).0, reason::INVALID_FIELD);
@@ -476,7 +477,8 @@ fn a_side_container_fails_a_release_only_if_it_has_changed() {
 fn only_weights_that_the_own_sidecar_has_sent_are_measured() {
     let mut run = Run::new("example/validator:1", Proof::Weights, &json!({}));
     run.chain().limits.activity_cutoff = 5000;
-    // The block of weights, and the last one of the sidecar. The operator sees its weights first on the chain.
+    // Each pair is the block of the last weights on the chain, and the last one that the sidecar reports. The operator
+    // sees new weights on the chain first.
     for (block, sent) in [(100, 0), (110, 0), (111, 0), (200, 0), (200, 200), (205, 200), (260, 260)] {
         run.submissions(SubmissionsStatus { weights_block: Some(sent), ..<_>::default() });
         run.weights_at(block);

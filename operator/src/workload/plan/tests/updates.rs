@@ -1,4 +1,4 @@
-//! When an update starts, and what follows from its result.
+//! Tests when an update starts, and what happens after it succeeds or fails.
 
 use crds::v1alpha1::Proof;
 
@@ -6,7 +6,7 @@ use super::trial::{DIGEST, IDLE, OTHER_DIGEST, Run, pulled, ready_pod};
 use super::*;
 use crate::model::feed::{FeedProblem, Release};
 
-/// A proven pod with `DIGEST`, whose registry has `OTHER_DIGEST` under the tag. The weights are fresh.
+/// Returns a proven pod with `DIGEST` and recent weights, while the registry has `OTHER_DIGEST` under `tag`.
 pub(super) fn following(updates: Value, tag: &str) -> Run {
     let mut run = Run::new("example/validator:1.5.0", Proof::Ready, &json!({}));
     run.observed.pod = Some(pulled(ready_pod(&run.workload), &format!("docker.io/example/validator@{DIGEST}")));
@@ -21,7 +21,7 @@ impl Run {
         self.observed.registry.answers.insert("main".into(), Ok(Release { tag: tag.into(), digest: digest.into() }));
     }
 
-    /// Reconciles some seconds later, and returns reason and message of `ImageCurrent`.
+    /// Reconciles `seconds` later, and returns the reason and message of `ImageCurrent`.
     fn update_after(&mut self, seconds: u64) -> String {
         let (_, verdict) = self.settle(seconds).lifecycle.updates.unwrap();
         format!("{}: {}", verdict.reason, verdict.message)
@@ -195,7 +195,7 @@ fn an_update_waits_for_delay_window_and_approval() {
 
 #[test]
 fn a_release_and_an_edit_meet_and_neither_blocks_the_other() {
-    // Whether the next pod has the edit, and the release.
+    // Returns whether the next pod includes the edit, and whether it includes the release.
     let next = |run: &Run| {
         (json!(run.next_pod()).to_string().contains("debug"), run.next_image().unwrap().ends_with(OTHER_DIGEST))
     };

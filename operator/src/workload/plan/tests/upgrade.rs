@@ -1,4 +1,4 @@
-//! Pods and reservations of the releases in which a hotkey had one Lease for all subnets.
+//! Tests pods and reservations from the releases in which a hotkey had one Lease for all subnets.
 
 use super::*;
 use crate::lifecycle::history::Entry;
@@ -35,13 +35,13 @@ fn with_image(mut pod: Pod, image: &str) -> Pod {
     pod
 }
 
-/// Name of the Lease in the sidecar's flag.
+/// Returns the Lease name in the sidecar's `--lease` flag.
 fn lease_of(pod: &Pod) -> String {
     let args = pod.spec.as_ref().unwrap().init_containers.as_ref().unwrap()[0].args.iter().flatten();
     args.filter_map(|arg| arg.strip_prefix("--lease=default/")).collect()
 }
 
-/// The Lease that the planned Role names, and whether the sidecar may update it.
+/// Returns the Lease that the planned Role names, and whether the sidecar may update it.
 fn granted(steps: &[Step]) -> Option<(String, bool)> {
     steps.iter().find_map(|step| {
         let Step::Role(role) = step else { return None };

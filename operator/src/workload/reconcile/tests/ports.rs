@@ -1,4 +1,4 @@
-//! Ports of the machine on which another program listens.
+//! Tests ports on which another process on the Kubernetes node is listening.
 
 use k8s_openapi::api::core::v1::Node;
 use tokio::net::{TcpListener, TcpSocket};
@@ -7,7 +7,7 @@ use super::*;
 
 const AXON: &str = "/api/v1/namespaces/default/services/axon-validator-v1";
 
-/// A port of the loopback that no other test gets, also while nothing listens.
+/// A loopback port that stays bound even while nothing listens on it, so that no other test can get it.
 struct Port(TcpSocket);
 
 impl Port {
@@ -44,7 +44,8 @@ impl World {
         world
     }
 
-    /// A node that waits tries again in each reconcile.
+    /// Applies a spec change and reconciles a fixed number of times, because a waiting workload retries in every
+    /// reconcile.
     async fn run_with(&self, change: impl FnOnce(&mut Value)) {
         let mut workload = self.server.get(VALIDATOR).unwrap_or_else(|| written(|_| {}));
         change(&mut workload["spec"]);
@@ -73,7 +74,7 @@ async fn first_pod_waits_until_the_other_program_has_stopped() {
     world.run_with(|_| {}).await;
     assert!(world.has_host_port());
 
-    // The pod itself answers now.
+    // From here on, the listener stands for the pod itself.
     let _own = port.listen().await;
     let mut edited = world.stored();
     edited["spec"]["template"]["spec"]["containers"][0]["image"] = json!("example/validator:2");

@@ -1,4 +1,4 @@
-//! One hotkey on two subnets.
+//! Tests one hotkey on two subnets.
 
 use super::*;
 
@@ -18,7 +18,7 @@ impl World {
         self
     }
 
-    /// The Lease of a pod, if it exists and the sidecar may update it.
+    /// Returns a pod's Lease, if it exists and the sidecar may update it.
     fn usable_lease(&self, name: &str) -> Option<String> {
         let pod = self.server.get(&format!("/api/v1/namespaces/default/pods/{name}"))?;
         let mut args = pod["spec"]["initContainers"][0]["args"].as_array()?.iter();
@@ -50,7 +50,7 @@ async fn each_subnet_of_a_hotkey_has_its_own_lease() {
 #[tokio::test]
 async fn a_shared_reservation_ends_when_its_holder_gets_another_hotkey() {
     let world = World::new().with_secret();
-    // The operator cannot tell the release of this image.
+    // The operator cannot tell which release this image is from.
     world.server.put(VALIDATOR, written(|value| value["spec"]["sidecar"]["image"] = json!("mirror/sidecar:0")));
     let (name, shared) = crate::fixtures::shared_reservation(&world.stored(), 1);
     world.server.put(&format!("{RESERVATIONS}/{name}"), shared);

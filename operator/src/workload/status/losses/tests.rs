@@ -11,7 +11,7 @@ impl Miner {
         Self { status: <_>::default(), sidecar: <_>::default(), now: Timestamp::UNIX_EPOCH }
     }
 
-    /// Plays rounds with these results, and returns the number of the first one with a loss.
+    /// Runs `rounds` rounds with these request results, and returns the number of the first round that reports a loss.
     fn play(&mut self, rounds: usize, minutes: i64, results: &[(&str, u64)]) -> Option<usize> {
         let mut first = None;
         for round in 1..=rounds {

@@ -14,7 +14,7 @@ fn at(seconds: i64) -> Timestamp {
     Timestamp::from_second(seconds).unwrap()
 }
 
-/// A validator with a wallet, whose pod was created at second 0 and whose program started at second 100.
+/// A validator with a wallet. Its pod was created at second 0, and its container started at second 100.
 struct World {
     workload: Workload,
     pod: Value,

@@ -3,7 +3,7 @@ use sidecar_util::{Alpha, Score};
 use super::*;
 use crate::fixtures::metagraph;
 
-/// Five validators, of which the first is ours. An epoch has 72 minutes.
+/// A subnet with five validators, of which the first is under test. An epoch lasts 72 minutes.
 struct Run {
     chain: Metagraph,
     week: WeekStatus,
@@ -26,7 +26,7 @@ impl Run {
         &self.week
     }
 
-    /// The number of low epochs in a row after one more.
+    /// Runs one more epoch with these vtrust values, and returns the number of consecutive epochs with low vtrust.
     fn vtrust(&mut self, own: f64, others: f64) -> u32 {
         for neuron in &mut self.chain.neurons {
             neuron.vtrust = Score::from_f64(if neuron.uid.0 == 0 { own } else { others });

@@ -11,7 +11,8 @@ use crate::probes::sidecars::PollResult;
 use crate::workload::apply::Outcome;
 use crate::workload::status::{workload_status, worth_writing};
 
-/// A subnet at block 100 with an activity cutoff of 50, and the last updates of its validator in two mechanisms.
+/// Returns a subnet at block 100 with an activity cutoff of 50. The arguments are the blocks of the validator's last
+/// weights in its two mechanisms.
 fn with_updates(first: u64, second: u64) -> Observed {
     let mut metagraph = metagraph(&[(1, 1000)]);
     metagraph.limits.activity_cutoff = 50;
@@ -26,7 +27,8 @@ fn with_updates(first: u64, second: u64) -> Observed {
     observed
 }
 
-/// Current weights, and a sidecar whose status has these fields. Without them it is the status of an earlier release.
+/// Returns a validator with current weights, and a sidecar whose status has these extra fields. Without any, the status
+/// looks like that of an earlier release.
 fn with_sidecar(fields: Value) -> Observed {
     let mut body = json!(status_body());
     body["neuron"] = json!(metagraph(&[(1, 1000)]).neurons[0]);
@@ -48,7 +50,7 @@ fn with_results(applied_block: Option<u64>, lost_block: Option<u64>) -> Observed
     with_sidecar(json!({"mechanisms": [MechanismStatus::default(), second]}))
 }
 
-/// Updates the status of the node, and returns reason and message of `WeightsCurrent`.
+/// Updates the workload's status, and returns the reason and message of `WeightsCurrent`.
 fn reconcile(workload: &mut Workload, observed: &Observed) -> (String, String) {
     workload.status = workload_status(workload, observed, &Outcome::default(), Timestamp::UNIX_EPOCH);
     let condition = workload.status.conditions.iter().find(|condition| condition.type_ == c::WEIGHTS_CURRENT).unwrap();
