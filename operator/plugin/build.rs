@@ -1,4 +1,4 @@
-//! Lists the files of both charts, which `install` carries inside the program.
+//! Lists the files of both Helm charts, which are embedded in the plugin for `install`.
 
 use std::error::Error;
 use std::fmt::Write as _;

@@ -1,4 +1,5 @@
-//! Completions. kubectl asks the program `kubectl_complete-mycelium`, a link to this one, so its own setup for each shell is enough.
+//! Shell completion. kubectl calls `kubectl_complete-mycelium`, which is a link to the plugin, so kubectl's own
+//! completion setup is enough for every shell.
 
 use std::env;
 use std::path::Path;
@@ -11,7 +12,8 @@ use crate::cluster::kubectl::Kubectl;
 use crate::cluster::workload::Workload;
 use crate::output;
 
-/// The words after `kubectl mycelium`, if kubectl asks for completions. The last one is the word that the user types.
+/// Returns the words after `kubectl mycelium` if kubectl is requesting completions. The last word is the one being
+/// typed.
 pub(crate) fn requested() -> Option<Vec<String>> {
     let mut words = env::args_os().map(|word| word.to_string_lossy().into_owned());
     (Path::new(&words.next()?).file_name()? == "kubectl_complete-mycelium").then(|| words.collect())
@@ -26,7 +28,7 @@ pub(crate) fn run(mut root: Command, words: &[String]) -> Result<ExitCode> {
         None => (before.to_vec(), typed),
     };
     let Some(candidates) = candidates(&root, &before, typed) else {
-        // The shell completes file names.
+        // The directive `:0` tells the shell to complete file names.
         return output::print(":0\n").map(|()| ExitCode::SUCCESS);
     };
     for candidate in candidates.iter().filter(|candidate| candidate.starts_with(typed)) {
@@ -74,7 +76,7 @@ fn candidates(root: &Command, before: &[String], typed: &str) -> Option<Vec<Stri
     values(arg, &kubectl_of(root, &before[..before.len() - usize::from(awaited.is_some())]))
 }
 
-/// The cluster and namespace that the words so far select.
+/// Returns a `Kubectl` for the cluster and namespace that the words typed so far select.
 fn kubectl_of(root: &Command, words: &[String]) -> Kubectl {
     let words = ["kubectl-mycelium"].into_iter().chain(words.iter().map(String::as_str));
     let optional = |command: Command| command.mut_args(|arg| arg.required(false));
@@ -82,7 +84,8 @@ fn kubectl_of(root: &Command, words: &[String]) -> Kubectl {
     matches.and_then(|matches| Kubectl::from_arg_matches(&matches)).unwrap_or_default()
 }
 
-/// `None` stands for file names. A cluster that does not answer gives no values.
+/// Returns the possible values of an argument, or `None` to complete file names. The list is empty if the cluster does
+/// not answer.
 fn values(arg: &Arg, kubectl: &Kubectl) -> Option<Vec<String>> {
     let words = |args: &[&str]| kubectl.run(args).unwrap_or_default().split_whitespace().map(output::line).collect();
     let fixed: Vec<String> = arg.get_possible_values().iter().map(|value| value.get_name().into()).collect();

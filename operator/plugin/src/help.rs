@@ -56,7 +56,7 @@ mod tests {
     use super::*;
     use crate::Args;
 
-    /// The help or the usage error that the plugin prints for one argument.
+    /// Returns the help text or usage error that the plugin prints for one argument.
     fn message_for(argument: &str) -> String {
         let root = with_command_groups(Args::command());
         root.try_get_matches_from(["kubectl-mycelium", argument]).unwrap_err().to_string()

@@ -1,4 +1,4 @@
-//! Programs and files of the machine on which the plugin runs.
+//! Accesses programs and files on the host on which the plugin runs.
 
 pub(crate) mod checksum;
 pub(crate) mod keys;
@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::output::own_errors;
 
-/// The path of a program in PATH.
+/// Looks up a program in `PATH`.
 pub(crate) fn find(name: &str) -> Option<PathBuf> {
     env::split_paths(&env::var_os("PATH")?).map(|directory| directory.join(name)).find(|path| path.is_file())
 }
@@ -24,7 +24,7 @@ pub(crate) fn home() -> Result<PathBuf> {
     env::home_dir().context("HOME is not set: set it to your home directory")
 }
 
-/// Runs a program and returns its output. A failure has the program's message.
+/// Runs a program and returns its output. On failure, the error contains the program's message.
 pub(crate) fn run(command: &mut Command) -> Result<String> {
     let name = Path::new(command.get_program()).file_name().unwrap_or_default().display().to_string();
     let output = command.stdin(Stdio::inherit()).output();
@@ -41,7 +41,7 @@ pub(crate) fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
 
-/// A command of root, with sudo if necessary.
+/// Builds a command that runs as root, using sudo if necessary.
 pub(crate) fn as_root(program: impl AsRef<OsStr>) -> Command {
     if is_root() {
         return Command::new(program);
@@ -51,7 +51,8 @@ pub(crate) fn as_root(program: impl AsRef<OsStr>) -> Command {
     sudo
 }
 
-/// Asks whether the plan that was just shown may run. `is_given` stands for `--yes`.
+/// Asks the user to confirm the plan that was just shown, and fails if they decline. `is_given` is the value of
+/// `--yes`.
 pub(crate) fn confirm(is_given: bool) -> Result<()> {
     if is_given {
         return Ok(());

@@ -39,7 +39,7 @@ fn run(Args { kubectl, command }: Args) -> Result<ExitCode> {
 fn parse() -> Args {
     let matches = help::with_command_groups(Args::command()).try_get_matches();
     matches.and_then(|matches| Args::from_arg_matches(&matches)).unwrap_or_else(|error| {
-        // As in kubectl, wrong usage has the exit code 1.
+        // Usage errors exit with code 1, as in kubectl.
         error.print().ok();
         std::process::exit(error.use_stderr().into())
     })
@@ -52,7 +52,7 @@ fn main() -> ExitCode {
         None => run(parse()),
     });
     result.unwrap_or_else(|error| {
-        // A reader such as `head` has seen enough.
+        // A reader such as `head` has closed the pipe, which is not an error.
         if error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe) {
             return ExitCode::SUCCESS;
         }

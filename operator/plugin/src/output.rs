@@ -1,5 +1,5 @@
-//! What the commands print. Text from the chain, from logs and from resources passes through [`line()`] or [`lines`], so that
-//! it cannot control the terminal.
+//! Formats and prints the commands' output. Text from the chain, logs and resources passes through [`line()`] or
+//! [`lines`], so that it cannot control the terminal.
 
 mod manifest;
 
@@ -48,7 +48,7 @@ pub(crate) fn note(text: &str) {
     progress::suspend(|| writeln!(io::stderr(), "{}", lines(text))).ok();
 }
 
-/// Colours text for a terminal, unless `NO_COLOR` is set. `code` is that of ANSI, such as 31 for red.
+/// Colours text if the output is a terminal and `NO_COLOR` is not set. `code` is an ANSI colour, such as 31 for red.
 pub(crate) fn paint(text: &str, code: u8) -> String {
     let is_off = env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty())
         || env::var_os("TERM").is_some_and(|term| term == "dumb")
@@ -56,7 +56,7 @@ pub(crate) fn paint(text: &str, code: u8) -> String {
     if is_off { text.into() } else { format!("\x1b[{code}m{text}\x1b[0m") }
 }
 
-/// The lines of a table in the style of kubectl. The first row is the header.
+/// Formats a table in the style of kubectl, and returns its lines. The first row is the header.
 pub(crate) fn table(rows: &[Vec<String>]) -> Vec<String> {
     let rows: Vec<Vec<String>> = rows.iter().map(|row| row.iter().map(|cell| line(cell)).collect()).collect();
     let width = |column: usize| rows.iter().filter_map(|row| Some(row.get(column)?.chars().count())).max().unwrap_or(0);
@@ -68,30 +68,30 @@ pub(crate) fn table(rows: &[Vec<String>]) -> Vec<String> {
     rows.iter().map(pad).collect()
 }
 
-/// 0 for a time in the future: the clocks of two machines can differ.
+/// Returns the seconds since `time`, or 0 if clock skew puts it in the future.
 pub(crate) fn seconds_since(time: jiff::Timestamp, now: jiff::Timestamp) -> u64 {
     now.duration_since(time).as_secs().max(0).unsigned_abs()
 }
 
-/// A time such as `2027-01-31 08:15 UTC`.
+/// Formats a time, such as `2027-01-31 08:15 UTC`.
 pub(crate) fn time(time: jiff::Timestamp) -> String {
     time.strftime("%Y-%m-%d %H:%M UTC").to_string()
 }
 
-/// The last part of an image's name, with its tag and the start of its digest.
+/// Shortens an image reference to the last part of its name, its tag and the start of its digest.
 pub(crate) fn short_image(image: &str) -> String {
     let name = image.rsplit('/').next().unwrap_or(image);
     let Some((name, digest)) = name.split_once('@') else { return name.into() };
     format!("{name}@{:.7}", digest.trim_start_matches("sha256:"))
 }
 
-/// A change such as `+12%`.
+/// Formats a relative change, such as `+12%`.
 pub(crate) fn change(ratio: f64) -> String {
     let percent = (ratio * 100.0).round();
     if percent == 0.0 { "0%".into() } else { format!("{percent:+}%") }
 }
 
-/// A line for a shell, with quotes around the words that need them. `shlex` alone would also quote each `--flag=value`.
+/// Joins words into a shell command, quoting only where necessary. `shlex` alone would also quote every `--flag=value`.
 pub(crate) fn shell<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
     let is_plain =
         |word: &str| !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./=:@".contains(c));
@@ -107,19 +107,21 @@ pub(crate) fn shell<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
     words.into_iter().map(quote).collect::<Vec<_>>().join(" ")
 }
 
-/// A word in the shell's `$'…'`. It contains no control characters, so printing it does not change its value.
+/// Quotes a word as `$'…'`. The result contains no control characters, so escaping it for the terminal does not change
+/// it.
 fn with_escapes(word: &str) -> String {
     format!("$'{}'", word.as_bytes().escape_ascii())
 }
 
-/// A flag with its value, for a shell.
+/// Formats a flag and its value for a shell.
 pub(crate) fn flag(name: &str, value: &str) -> String {
     // A separate word that starts with a dash would be taken for another flag.
     let separator = if value.starts_with('-') { "=" } else { " " };
     format!("{name}{separator}{}", shell([value]))
 }
 
-/// The SDK colours its log also without a terminal. Other escape sequences stay, and are shown as text.
+/// Removes ANSI colour codes, which the Bittensor SDK writes even without a terminal. Other escape sequences are kept,
+/// and are later shown as text.
 pub(crate) fn without_colours(line: &str) -> String {
     let mut parts = line.split("\x1b[");
     let mut plain = parts.next().unwrap_or_default().to_owned();
@@ -132,7 +134,7 @@ pub(crate) fn without_colours(line: &str) -> String {
     plain
 }
 
-/// The standard error of a command, without the line that `kubectl exec` adds.
+/// Returns a command's standard error without the exit code line that `kubectl exec` adds.
 pub(crate) fn own_errors(stderr: &[u8]) -> String {
     let message = String::from_utf8_lossy(stderr);
     let own = message.split("\ncommand terminated with exit code").next().unwrap_or_default();

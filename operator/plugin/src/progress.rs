@@ -1,8 +1,8 @@
-//! Shows what a command is waiting for, and how far a copy has got.
+//! Shows what a command is waiting for, and the progress of a copy.
 //!
 //! In a terminal, each activity is one line that is updated in place and disappears when the activity ends. Without a
-//! terminal, each distinct step is printed once. `adopt` does its work in a background process, which [`relay`] connects
-//! to the user's terminal.
+//! terminal, each distinct step is printed once. `adopt` does its work in a background process, which [`relay`]
+//! connects to the user's terminal.
 
 pub(crate) mod relay;
 
@@ -16,7 +16,7 @@ use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressFinish, 
 
 use crate::output;
 
-/// Starts each line that describes a wait.
+/// The prefix of each line that describes a wait.
 const WAITING: &str = "waiting: ";
 const REDRAW_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -42,7 +42,7 @@ pub(crate) fn suspend<T>(write: impl FnOnce() -> T) -> T {
     SCREEN.suspend(write)
 }
 
-/// Shows a wait in its line, which is started if there is none yet.
+/// Shows the state of a wait in `line`, creating the progress line if necessary.
 pub(crate) fn show_wait(line: &mut Option<ProgressBar>, state: &str) {
     let text = format!("{WAITING}{}", output::line(state));
     print_step(&text);
@@ -55,13 +55,13 @@ pub(crate) fn copy(text: &str, total_bytes: Option<u64>) -> ProgressBar {
     check(text, total_bytes)
 }
 
-/// Like [`copy`], for the verification of a file. That is not worth a line in a log.
+/// Like [`copy`], but prints nothing without a terminal, because verifying a file is not worth a log line.
 pub(crate) fn check(text: &str, total_bytes: Option<u64>) -> ProgressBar {
     let template = if total_bytes.is_some() { SIZED_COPY_TEMPLATE } else { COPY_TEMPLATE };
     start(template, output::line(text), total_bytes)
 }
 
-/// The line disappears when its last clone is dropped.
+/// Starts a progress line, which disappears when its last clone is dropped.
 fn start(template: &str, text: String, total_bytes: Option<u64>) -> ProgressBar {
     let style = ProgressStyle::with_template(template).expect("the templates are valid");
     let line = ProgressBar::with_draw_target(total_bytes, ProgressDrawTarget::hidden());

@@ -1,4 +1,5 @@
-//! `kubectl mycelium import`, run as a program. The tests on a cluster check that it accepts the output for the samples.
+//! Runs `kubectl mycelium import` as a binary. The cluster tests check that Kubernetes accepts its output for the
+//! samples.
 
 #![cfg(test)]
 
@@ -38,11 +39,11 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/import/samples");
-/// The public development phrase of Substrate.
+/// Substrate's public development mnemonic.
 const PHRASE: &str = "bottom drive obey lake curtain smoke basket hold race lonely fit walk";
 const SEED: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
-/// The secrets of all tests contain one of these words.
+/// Returns whether a text contains a test secret. Every test secret includes one of these words.
 fn has_secret(text: &str) -> bool {
     ["hidden", "curtain", SEED].iter().any(|word| text.contains(word))
 }
@@ -59,7 +60,7 @@ impl Project {
         project
     }
 
-    /// A copy of a sample, with a change to each file.
+    /// Copies a sample, applying `change` to each file.
     fn changed_sample(name: &str, change: impl Fn(String) -> Vec<u8>) -> Self {
         let project = Self::new(&[]);
         for entry in fs::read_dir(Path::new(SAMPLES).join(name)).unwrap().map(Result::unwrap) {
@@ -72,7 +73,7 @@ impl Project {
         Self::changed_sample(name, String::into_bytes)
     }
 
-    /// A Compose file whose only service has these further lines, from line 4 on.
+    /// Creates a Compose file with a single service, to which `lines` are appended starting at line 4.
     fn validator(lines: &str) -> Self {
         let lines = lines.replace('\n', "\n    ");
         Self::new(&[("compose.yaml", &format!("services:\n  validator:\n    image: subnet\n    {lines}\n"))])
@@ -85,7 +86,7 @@ impl Project {
         self
     }
 
-    /// Runs the import without kubectl, and returns its output if it succeeds, and standard error.
+    /// Runs the import without kubectl. Returns its output, or `None` if it failed, and its standard error.
     fn run(&self, args: &[&str], input: &str) -> (Option<Value>, String) {
         let mut command = Command::new(env!("CARGO_BIN_EXE_kubectl-mycelium"));
         command.args(["import", "--output=json"]).args(args).current_dir(&self.0);
@@ -150,7 +151,8 @@ impl Imported {
         all.find(|container| container["name"] == name).unwrap()
     }
 
-    /// A variable as the container gets it. The operator's endpoint is `GATEWAY`.
+    /// Returns an environment variable as the container sees it. `GATEWAY` stands for the endpoint that the operator
+    /// sets.
     fn variable(&self, container: &str, name: &str) -> Option<String> {
         let own = items(&self.container(container)["env"]).find(|variable| variable["name"] == name);
         own.map(|variable| self.expand(container, &variable["value"])).or_else(|| self.secret(container, name))
@@ -162,7 +164,7 @@ impl Imported {
         secret["stringData"][name].as_str().map(Into::into)
     }
 
-    /// The words that a container runs.
+    /// Returns a container's command and arguments, with variables expanded.
     fn command(&self, name: &str) -> Vec<String> {
         let container = self.container(name);
         items(&container["command"]).chain(items(&container["args"])).map(|word| self.expand(name, word)).collect()

@@ -1,4 +1,5 @@
-//! Clusters that `install` must leave alone. A script stands for kubectl. `e2e/tests/suites/empty_cluster/install.rs` has a real one.
+//! Tests the cases in which `install` must leave a cluster unchanged, with a script in place of kubectl.
+//! `e2e/tests/suites/empty_cluster/install.rs` uses a real cluster.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -12,7 +13,8 @@ const KUBECTL: &str = r#"
     *can-i* | *--ignore-not-found*) ;;
     *) exit 1;;"#;
 
-/// `answers` are cases that come before those of [`KUBECTL`]. Helm finds no release.
+/// Runs `install`, checks that it fails before showing a plan, and returns its output. `answers` are shell cases that
+/// take precedence over [`KUBECTL`]. The fake Helm does not find any release.
 fn refusal(answers: &str, args: &[&str]) -> Result<String> {
     let home = tempfile::tempdir()?;
     let kubectl = format!("case \"$*\" in {answers} {KUBECTL} esac");

@@ -1,4 +1,4 @@
-//! How much can be written to a disk before its kubelet evicts all pods.
+//! Measures how much can be written to a disk before the kubelet starts to evict pods.
 
 use std::path::Path;
 
@@ -18,14 +18,14 @@ pub(crate) const GIB: u64 = 1 << 30;
 pub(crate) struct Disk {
     pub(crate) capacity: u64,
     pub(crate) free: u64,
-    /// The kubelet evicts pods when less is free.
+    /// The eviction threshold: the kubelet evicts pods when less than this is free.
     pub(crate) limit: u64,
-    /// Whether the limit is a share of the disk, which is a lot on a large one.
+    /// Whether the threshold is a percentage of the disk, which can be a lot of space on a large disk.
     pub(crate) is_share: bool,
 }
 
 impl Disk {
-    /// `None` if the user may not ask the kubelet, or it does not answer.
+    /// Asks the kubelet about its disk. Returns `None` if the user lacks permission or the kubelet does not answer.
     pub(crate) fn of_kube_node(kubectl: &Kubectl, kube_node: &str) -> Option<Self> {
         let get = |path: &str| {
             let url = format!("--raw=/api/v1/nodes/{kube_node}/proxy/{path}");
@@ -34,12 +34,13 @@ impl Disk {
         Self::parse(&get("stats/summary")?, &get("configz")?)
     }
 
-    /// Images can have a file system of their own. The one that is closer to its limit counts.
+    /// Parses the kubelet's statistics and configuration. If images are on a separate file system, returns the file
+    /// system that is closer to its eviction threshold.
     fn parse(summary: &Value, config: &Value) -> Option<Self> {
         let disk = |stats: &Value, signal: &str| {
             let text = config["kubeletconfig"]["evictionHard"][signal].as_str().unwrap_or("0");
             let limit = match text.strip_suffix('%') {
-                // This turns the limit off.
+                // A threshold of 100% disables eviction.
                 Some("100") => 0.0,
                 Some(percent) => percent.parse::<f64>().ok()? / 100.0 * stats["capacityBytes"].as_f64()?,
                 None => quantity::value(&Quantity(text.into()))?,
@@ -66,12 +67,12 @@ impl Disk {
     }
 }
 
-/// Free bytes on this machine, where a path is or will be.
+/// Returns the free bytes of the local file system that contains `path`. The path need not exist yet.
 pub(crate) fn free_at(path: &Path) -> Result<u64> {
     statistics(path).map(|stats| stats.f_bavail.saturating_mul(stats.f_frsize))
 }
 
-/// The size of that file system.
+/// Returns the size in bytes of the local file system that contains `path`.
 pub(crate) fn capacity_at(path: &Path) -> Result<u64> {
     statistics(path).map(|stats| stats.f_blocks.saturating_mul(stats.f_frsize))
 }

@@ -1,4 +1,5 @@
-//! What the commands for a program that waits for its files share. [`crate::cluster::state_gate`] has the design.
+//! Helpers for the commands that act on a workload before its first start, while it waits for its data. See
+//! [`crate::cluster::state_gate`] for the design.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -18,12 +19,12 @@ use crate::cluster::wait::{Progress, Timeout};
 use crate::host::keys::{self, Kind};
 use crate::output::{self, shell};
 
-/// Prefix of the node's annotations that name an unfinished `copy`.
+/// Prefix of the workload annotations that mark an unfinished `copy`.
 pub(crate) const COPYING: &str = "mycelium.network/copying-";
-/// Annotation of a node for which a `copy` has succeeded.
+/// Workload annotation that records a successful `copy`.
 pub(crate) const COPIED: &str = "mycelium.network/copied";
 
-/// A node of which nothing runs yet.
+/// Finds a workload, and fails unless the state gate is still holding back its whole pod.
 pub(crate) fn find_held(kubectl: &Kubectl, name: &str) -> Result<Target> {
     let target = Target::find(kubectl, name)?;
     ensure!(
@@ -35,10 +36,11 @@ pub(crate) fn find_held(kubectl: &Kubectl, name: &str) -> Result<Target> {
     Ok(target)
 }
 
-/// The first archive comes from the user's machine, where a wallet can be beside the scores.
+/// Fails if an archive seems to contain a wallet key. The first archive comes from the user's host, where a wallet may
+/// be stored next to the scores.
 pub(crate) fn refuse_keys(archive: File, not_a_key: &[String]) -> Result<()> {
     for_each_tar_entry(MultiGzDecoder::new(archive), |entry| {
-        // Only a backup of a pod has that directory, and the tests in a checkout often contain example keys.
+        // Skip the git checkout, whose tests often contain example keys. Only a pod's backup has this directory.
         if !entry.header().entry_type().is_file() || entry.path()?.starts_with(sidecar_data::SOURCE) {
             return Ok(());
         }
@@ -60,10 +62,10 @@ pub(crate) fn refuse_keys(archive: File, not_a_key: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// The user has just applied the node, so its pod may have no machine yet.
+/// Waits until the pod is scheduled, which may not have happened yet if the user has just applied the workload.
 pub(crate) fn until_scheduled(target: &Target, timeout: &Timeout) -> Result<Target> {
     target.until(timeout, |now| {
-        // A Secret that was missing may be there by now.
+        // Keep waiting, because the cause can go away, for example when a missing Secret is created.
         if let Err(error) = now.check_managed() {
             return Ok(Progress::Pending(error.to_string()));
         }
@@ -74,13 +76,13 @@ pub(crate) fn until_scheduled(target: &Target, timeout: &Timeout) -> Result<Targ
     })
 }
 
-/// Lets the program start.
+/// Opens the state gate by creating its ConfigMap, which lets the program start.
 pub(crate) fn allow(target: &Target) -> Result<()> {
     let name = state_gate::name(&target.object_name());
     target.create_owned(json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": name } }))
 }
 
-/// Removes the instructions for the first start from the spec, if that needs no restart.
+/// Removes the first-start instructions from the spec, if that is possible without a restart.
 pub(crate) fn finish(target: &Target) -> Result<()> {
     if target.workload.annotation(FIRST_START).is_none() {
         return Ok(());

@@ -1,6 +1,7 @@
-//! Access to the cluster, through the user's own kubectl.
+//! Accesses the cluster through the user's own kubectl.
 //!
-//! A client library would know only some of kubectl's logins, proxies and flags, and the commands need `kubectl exec` anyway.
+//! A client library would support only some of kubectl's login methods, proxies and flags, and the commands need
+//! `kubectl exec` anyway.
 
 use std::io::{Seek as _, Write as _};
 use std::path::Path;
@@ -39,7 +40,7 @@ pub(crate) struct Kubectl {
 }
 
 impl Kubectl {
-    /// The same cluster and user with another namespace.
+    /// Returns a copy that uses another namespace.
     pub(crate) fn in_namespace(&self, namespace: &str) -> Self {
         Self { namespace: Some(namespace.into()), ..self.clone() }
     }
@@ -52,17 +53,17 @@ impl Kubectl {
         Self { kubeconfig: Some(file.display().to_string()), ..self.clone() }
     }
 
-    /// Whether the user has chosen a cluster with a flag.
+    /// Returns whether the user selected a cluster with `--context` or `--kubeconfig`.
     pub(crate) fn names_cluster(&self) -> bool {
         self.context.is_some() || self.kubeconfig.is_some()
     }
 
-    /// The same with an end for all commands of [`Self::run`].
+    /// Returns a copy whose [`Self::run`] kills kubectl at `deadline`.
     pub(crate) fn until(&self, deadline: Instant) -> Self {
         Self { deadline: Some(deadline), ..self.clone() }
     }
 
-    /// The user's flags, for kubectl and for commands that we suggest.
+    /// Returns the user's flags, to pass to kubectl or to include in a suggested command.
     pub(crate) fn flags(&self) -> Vec<String> {
         let flags = [
             ("kubeconfig", &self.kubeconfig),
@@ -74,16 +75,16 @@ impl Kubectl {
         flags.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value.as_ref()?))).collect()
     }
 
-    /// A command line of kubectl, for callers that stream its input or output.
+    /// Builds a kubectl command, for callers that stream its input or output.
     pub(crate) fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(launch::kubectl());
         command.args(self.flags()).args(args);
         command
     }
 
-    /// Runs kubectl and returns its output. A failure has kubectl's message.
+    /// Runs kubectl and returns its output. On failure, the error contains kubectl's message.
     pub(crate) fn run(&self, args: &[&str]) -> Result<String> {
-        // A login plugin of the kubeconfig may ask for a password.
+        // A credential plugin in the kubeconfig may prompt for a password.
         let mut command = self.command(args);
         command.stdin(Stdio::inherit());
         let output = match self.deadline {
@@ -95,7 +96,7 @@ impl Kubectl {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// Runs `kubectl get`, and parses the result. A list takes one request, whatever its length.
+    /// Runs `kubectl get` and parses the result. Pagination is disabled, so a list of any length takes one request.
     pub(crate) fn get<T: DeserializeOwned>(&self, args: &[&str]) -> Result<T> {
         let text = self.run(&[&["get", "--output=json", "--chunk-size=0"], args].concat())?;
         serde_json::from_str(&text)
@@ -111,7 +112,7 @@ impl Kubectl {
         serde_json::from_str(&text).with_context(|| format!("cannot read the output of `kubectl get {object}`"))
     }
 
-    /// Runs kubectl with JSON on its standard input. A secret in it is in no argument, and in no file that has a name.
+    /// Runs kubectl with JSON on its standard input, so that secrets appear neither in arguments nor in a named file.
     pub(crate) fn send(&self, args: &[&str], json: &Value) -> Result<String> {
         let mut input = tempfile::tempfile()?;
         input.write_all(json.to_string().as_bytes())?;
@@ -121,7 +122,7 @@ impl Kubectl {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// Runs a command of `mycelium-sidecar` in a pod.
+    /// Runs a `mycelium-sidecar` command in a pod and returns its output.
     pub(crate) fn sidecar(&self, pod: &str, args: &[&str]) -> Result<String> {
         let pod = format!("pod/{pod}");
         self.run(&[&["exec", &pod, "--container=sidecar", "--", "mycelium-sidecar"], args].concat())
@@ -137,7 +138,7 @@ fn output_until(command: Command, deadline: Instant) -> Result<std::io::Result<O
     output.ok().context("no answer in time: check the pod's Kubernetes node")
 }
 
-/// The answer of `kubectl get` without a name.
+/// The output of `kubectl get` for several objects.
 #[derive(serde::Deserialize)]
 pub(crate) struct List<T> {
     pub(crate) items: Vec<T>,

@@ -1,4 +1,5 @@
-//! The last lines of the pods that the operator has removed. They are in a Secret, which not every user may read.
+//! Reads the last log lines of pods that the operator has removed. The lines are stored in a Secret, which some users
+//! may not be allowed to read.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +11,10 @@ use crate::cluster::kubectl::Kubectl;
 use crate::cluster::workload::Workload;
 use crate::output::without_colours;
 
-/// Lines in the output for people.
+/// The number of lines shown in human-readable output.
 const SHOWN: usize = 10;
 
-/// The lines of each revision of the status that has some.
+/// Returns the saved log lines by revision, for the revisions in `status.history`.
 pub(crate) fn read(kubectl: &Kubectl, workload: &Workload) -> Result<BTreeMap<u32, Vec<String>>> {
     let name = logs_secret(&format!("{}-{}", workload.kind.to_lowercase(), workload.name()));
     let text = kubectl.in_namespace(workload.namespace()).run(&[

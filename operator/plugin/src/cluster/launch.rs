@@ -7,9 +7,10 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result};
 
-/// The kubectl that started the plugin.
+/// Returns the path of the kubectl that started the plugin.
 ///
-/// From version 1.37, kubectl passes its path with all links resolved. k3s only acts as kubectl if it is called through such a link.
+/// From version 1.37, kubectl passes its path with all symlinks resolved. k3s only acts as kubectl when it is called
+/// through a symlink of that name, so this looks for the symlink in `PATH`.
 pub(crate) fn kubectl() -> PathBuf {
     let Some(resolved) = env::var_os("KUBECTL_PATH").map(PathBuf::from) else { return "kubectl".into() };
     let mut links = search_path().into_iter().map(|directory| directory.join("kubectl"));
@@ -18,7 +19,7 @@ pub(crate) fn kubectl() -> PathBuf {
 
 /// Moves the tools that k3s bundles to the end of `PATH`. Its `crontab`, for example, only works for root.
 ///
-/// Safe Rust cannot change its own environment, so the process replaces itself if the order is wrong.
+/// Safe Rust cannot change its own environment, so the plugin re-executes itself if the order is wrong.
 pub(crate) fn prefer_system_tools() -> Result<()> {
     let mut directories = search_path();
     if directories.is_sorted_by_key(|directory| is_bundled(directory)) {
@@ -35,7 +36,7 @@ fn search_path() -> Vec<PathBuf> {
     env::split_paths(&env::var_os("PATH").unwrap_or_default()).collect()
 }
 
-/// k3s unpacks its tools to `data/CHECKSUM/bin` in its data directory.
+/// Returns whether a directory contains the tools that k3s unpacks to `data/CHECKSUM/bin` in its data directory.
 fn is_bundled(directory: &Path) -> bool {
     let parts: Vec<_> = directory.iter().collect();
     parts.windows(3).any(|parts| parts[0] == "data" && parts[1].len() == 64 && parts[2] == "bin")

@@ -1,4 +1,4 @@
-//! Finds out whether an operator is running, because only the operator keeps the status of the resources current.
+//! Detects whether an operator is running. Without an operator, the status of each resource goes stale.
 
 use std::time::{Duration, Instant};
 
@@ -10,10 +10,11 @@ use crate::output;
 
 const SELECTOR: &str = "--selector=app.kubernetes.io/name=mycelium,app.kubernetes.io/component=operator";
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Time for another replica to take over a Lease that has ended, and for the difference between two clocks.
+/// Grace period for another replica to take over an expired Lease, and for clock skew.
 const TAKEOVER_SECONDS: u64 = 20;
 
-/// The warning to show before any status. `None` also if the user may not list Leases, or the operator is of an earlier release.
+/// Returns a warning to show before any status if no operator is running. Also returns `None` if the user may not list
+/// Leases, or if the operator is from an earlier release.
 pub(crate) fn outage(kubectl: &Kubectl) -> Option<String> {
     let kubectl = kubectl.until(Instant::now() + TIMEOUT);
     let leases: List<Lease> = kubectl.get(&["leases", "--all-namespaces", SELECTOR]).ok()?;

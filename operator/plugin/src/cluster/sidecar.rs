@@ -1,4 +1,4 @@
-//! Runs commands of `mycelium-sidecar` in a pod.
+//! Runs `mycelium-sidecar` commands in a pod.
 
 use std::fmt;
 use std::process::Stdio;
@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use crate::cluster::kubectl::Kubectl;
 use crate::output;
 
-/// The sidecar lacks a command or a flag.
+/// The error returned when the sidecar does not recognise a subcommand or flag.
 #[derive(Debug)]
 pub(crate) struct SidecarTooOld;
 
@@ -18,7 +18,7 @@ impl fmt::Display for SidecarTooOld {
     }
 }
 
-/// Runs `mycelium-sidecar` in a pod, with streams in place of text.
+/// Runs `mycelium-sidecar` in a pod's sidecar container, streaming its input and output. Prints its warnings.
 pub(crate) fn exec(kubectl: &Kubectl, pod: &str, args: &[&str], input: Option<Stdio>, result: Stdio) -> Result<()> {
     let warnings = exec_in(kubectl, (pod, "sidecar"), args, input, result)?;
     if !warnings.is_empty() {
@@ -27,7 +27,7 @@ pub(crate) fn exec(kubectl: &Kubectl, pod: &str, args: &[&str], input: Option<St
     Ok(())
 }
 
-/// The same in any container. Returns the standard error.
+/// Runs `mycelium-sidecar` in the given container, and returns its standard error.
 pub(crate) fn exec_in(
     kubectl: &Kubectl,
     (pod, container): (&str, &str),

@@ -1,4 +1,5 @@
-//! A disk that a copy or a download fills would cost all pods of its machine. So the commands look at the free space first.
+//! Checks the free disk space before a copy, download or backup, because a full disk would get all pods on its
+//! Kubernetes node evicted.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -12,11 +13,12 @@ use crate::cluster::disk::{self, Disk, GIB, size};
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::workload::Workload;
 
-/// What a copy leaves to logs and to the other programs.
+/// The space that a copy leaves free for logs and other programs.
 const RESERVE: u64 = GIB;
-/// The size of an image or an environment is not known before its download. Few are smaller than this.
+/// The assumed size of an image or Python environment, whose real size is unknown before the download. Few are smaller
+/// than this.
 const DOWNLOAD: u64 = GIB;
-/// What a backup leaves free. After `install`, the kubelet evicts pods below 3 GiB.
+/// The space that a backup leaves free. `install` configures the kubelet to evict pods below 3 GiB.
 const BACKUP_RESERVE: u64 = 4 * GIB;
 
 #[derive(clap::Args, Clone, Copy, Default)]
@@ -26,7 +28,7 @@ pub(crate) struct Space {
     skip_disk_check: bool,
 }
 
-/// The bytes that may be written to the disk of a machine.
+/// The space that may be used on the disk of a Kubernetes node.
 #[derive(Clone)]
 pub(crate) struct FreeSpace {
     kube_node: String,
@@ -42,14 +44,14 @@ pub(crate) struct DiskFull {
 }
 
 impl DiskFull {
-    /// The error of a command that has the flag of [`Space`].
+    /// Adds the hint to pass `--skip-disk-check`, for commands that have the [`Space`] flag.
     pub(crate) fn with_flag(self) -> anyhow::Error {
         anyhow!("{self}, or pass --skip-disk-check")
     }
 }
 
 impl Space {
-    /// `None` if it is not known, or the user does not care.
+    /// Returns the free space on the pod's Kubernetes node, or `None` if it is unknown or the check is disabled.
     fn free_space(self, target: &Target) -> Option<FreeSpace> {
         if self.skip_disk_check {
             return None;
@@ -58,7 +60,7 @@ impl Space {
         Some(FreeSpace { kube_node: kube_node.into(), disk: Disk::of_kube_node(&target.kubectl, kube_node)? })
     }
 
-    /// The reserve for a backup of these validators and miners to a local path.
+    /// Returns the space to leave free when backing up these workloads to a local path.
     pub(crate) fn reserve_at<'a>(
         self,
         kubectl: &Kubectl,
@@ -78,7 +80,8 @@ impl Space {
         self.free_space(target).map_or(Ok(()), |free_space| free_space.check(DOWNLOAD))
     }
 
-    /// `None` also for a volume with a disk of its own.
+    /// Returns the free space for a PVC on the Kubernetes node's disk. Returns `None` if the volume has its own disk,
+    /// the space is unknown or the check is disabled.
     pub(crate) fn of_claim(self, target: &Target, claim: &str) -> Option<FreeSpace> {
         let claim: PersistentVolumeClaim = target.kubectl.get(&["persistentvolumeclaim", claim]).ok()?;
         let volume: PersistentVolume = target.kubectl.get(&["persistentvolume", &claim.spec?.volume_name?]).ok()?;
@@ -107,7 +110,8 @@ impl FreeSpace {
 pub(crate) struct Reserve(pub(crate) u64);
 
 impl Reserve {
-    /// Kubernetes does not say which local path is on a kubelet's disk. A disk with exactly its size is taken to be that one.
+    /// Chooses the reserve for a local disk of this capacity. Kubernetes does not report which local paths are on a
+    /// kubelet's disk, so a disk of exactly the same size is assumed to be the same disk.
     fn of(capacity: u64, mut kubelet_disks: impl Iterator<Item = Disk>) -> Self {
         match kubelet_disks.find(|disk| disk.capacity == capacity) {
             Some(shared) => Self(BACKUP_RESERVE.max(shared.limit + RESERVE)),
@@ -115,11 +119,11 @@ impl Reserve {
         }
     }
 
-    /// Fails unless the reserve remains after these bytes are added to a file.
+    /// Fails if adding `bytes` to the file would leave less than the reserve free.
     pub(crate) fn check(self, file: &File, bytes: u64) -> Result<()> {
         let stats = rustix::fs::fstatvfs(file)?;
         let free = stats.f_bavail.saturating_mul(stats.f_frsize);
-        // Some network file systems report no size.
+        // Some network file systems do not report their size.
         ensure!(
             stats.f_blocks == 0 || free.saturating_sub(bytes) >= self.0,
             "the backup's disk is down to {}, and {} must stay free so that no validator loses its data: \

@@ -1,10 +1,12 @@
-//! Holds a new program back until its old files are on its volumes, so that it never sets weights from empty scores.
+//! Holds back a new workload until its old data is on its volumes, so that it never sets weights from empty scores.
 //!
-//! The template refers to a ConfigMap that does not exist yet, so the spec stays as it is when the program may start. A suspended node
-//! would have no volume yet, and a scheduling gate would leave the volume's machine open.
+//! The pod template refers to a ConfigMap that does not exist yet. Creating the ConfigMap starts the program without
+//! changing the spec. The alternatives do not work: a suspended workload has no volume yet, and with a scheduling gate
+//! the volume's Kubernetes node would remain undecided.
 //!
-//! `import --with-data` mounts the ConfigMap. The kubelet then creates nothing of the pod: no sidecar finds a second signer, no host port
-//! takes connections from the old program, and no database starts empty. With `--wait-for-state`, only the program's variables need it.
+//! `import --with-data` mounts the ConfigMap, so the kubelet does not create any part of the pod. The sidecar therefore
+//! cannot detect a second signer, no host port takes connections from the old process, and no database starts empty.
+//! With `--wait-for-state`, only the program's container depends on the ConfigMap, through `envFrom`.
 
 use anyhow::Result;
 pub(crate) use crds::v1alpha1::annotations::FIRST_START_VOLUME as VOLUME;
@@ -14,19 +16,19 @@ use serde_json::{Value, json};
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::workload::Workload;
 
-/// The volume and its mount. The kubelet does not wait for a volume without one.
+/// Returns the gate's volume and its mount. The kubelet does not wait for a volume that no container mounts.
 pub(crate) fn volume(pod: &str) -> (Value, Value) {
     let mount = json!({ "name": VOLUME, "mountPath": "/var/run/first-start", "readOnly": true });
     (json!({ "name": VOLUME, "configMap": { "name": name(pod) } }), mount)
 }
 
-/// Whether the node has the gate for its whole pod.
+/// Returns whether the gate is mounted as a volume, and so applies to the whole pod.
 pub(crate) fn is_mounted(workload: &Workload) -> bool {
     let mut volumes = workload.spec["template"]["spec"]["volumes"].as_array().into_iter().flatten();
     volumes.any(|volume| volume["name"] == VOLUME && volume["configMap"].is_object())
 }
 
-/// The ConfigMap, if the node's template refers to it.
+/// Returns the name of the gate's ConfigMap, if the workload's template refers to it.
 pub(crate) fn of(workload: &Workload) -> Option<String> {
     let name = name(&format!("{}-{}", workload.kind.to_lowercase(), workload.name()));
     let containers = workload.spec["template"]["spec"]["containers"].as_array()?;
@@ -34,7 +36,7 @@ pub(crate) fn of(workload: &Workload) -> Option<String> {
     (is_mounted(workload) || sources.any(|source| source["configMapRef"]["name"] == name)).then_some(name)
 }
 
-/// Whether the node has a gate that is still closed.
+/// Returns whether the workload has a gate whose ConfigMap does not exist yet.
 pub(crate) fn is_closed(kubectl: &Kubectl, workload: &Workload) -> Result<bool> {
     let Some(name) = of(workload) else { return Ok(false) };
     let found = kubectl.in_namespace(workload.namespace()).run(&[

@@ -1,4 +1,4 @@
-//! Where a validator or miner stores its data, also while it has no pod.
+//! Finds the volumes in which a workload stores its data, even while it has no pod.
 
 use std::collections::BTreeMap;
 
@@ -22,10 +22,11 @@ use crate::cluster::workload::Workload;
 use crate::output;
 
 const SIDECAR_IMAGE: &str = "MYCELIUM_SIDECAR_IMAGE";
-/// Of a PVC: when a restore or a copy has last filled it. A backup then accepts it in place of an earlier PVC.
+/// PVC annotation with the time at which a restore or copy last filled the volume. A backup accepts such a PVC as the
+/// replacement for an earlier PVC.
 pub(crate) const FILLED_AT: &str = "mycelium.network/filled-at";
 
-/// Without the annotation, the data is still in place, so a failure is only a warning.
+/// Sets the `FILLED_AT` annotation on a PVC. A failure is only a warning, because the data is already in place.
 pub(crate) fn mark_filled(target: &Target, claim: &str) {
     let patch = json!({ "metadata": { "annotations": { FILLED_AT: Timestamp::now() } } });
     if let Err(error) = target.patch(&format!("persistentvolumeclaim/{claim}"), &patch) {
@@ -39,7 +40,7 @@ pub(crate) fn template(workload: &Workload) -> PodSpec {
     serde_json::from_value(workload.spec["template"]["spec"].clone()).unwrap_or_default()
 }
 
-/// The PVCs of a pod, by the name of their volume.
+/// Returns the names of a pod's PVCs, keyed by volume name.
 pub(crate) fn claims(pod: PodSpec) -> BTreeMap<String, String> {
     pod.volumes
         .into_iter()
@@ -52,14 +53,14 @@ pub(crate) fn template_claims(workload: &Workload) -> BTreeMap<String, String> {
     claims(template(workload))
 }
 
-/// The images of the template, by the name of their container.
+/// Returns the images in the pod template, keyed by container name.
 pub(crate) fn template_images(workload: &Workload) -> BTreeMap<String, String> {
     let pod = template(workload);
     let containers = pod.containers.into_iter().chain(pod.init_containers.into_iter().flatten());
     containers.filter_map(|one| Some((one.name, one.image?))).collect()
 }
 
-/// The PVCs with a node's data, by the name of their volume.
+/// Returns the names of the PVCs that contain a workload's data, keyed by volume name.
 pub(crate) fn data_claims(target: &Target) -> Result<BTreeMap<String, String>> {
     let mut all = template_claims(&target.workload);
     if target.workload.has_state() {
@@ -72,7 +73,7 @@ pub(crate) fn first_state_claim(target: &Target) -> String {
     data_claim(&target.object_name())
 }
 
-/// The PVC of `spec.state` that the active replica uses. It may not exist yet.
+/// Returns the name of the active replica's `spec.state` PVC, which may not exist yet.
 fn state_claim(target: &Target) -> Result<String> {
     if let Some(mounted) = target.pod.clone().and_then(|pod| claims(pod.spec?).remove(DATA_VOLUME)) {
         return Ok(mounted);
@@ -106,7 +107,8 @@ pub(crate) fn network_resource(name: &str) -> String {
     format!("networks.{GROUP}/{name}")
 }
 
-/// The pod from which a temporary pod takes its volumes, users and sidecar image: the running one, or else one from the spec.
+/// Returns the pod spec from which a temporary pod copies its volumes, users and sidecar image. This is the workload's
+/// pod if it is scheduled, and is otherwise built from the template.
 pub(crate) fn model_pod(target: &Target) -> Result<PodSpec> {
     if let Some(pod) = target.pod.as_ref().filter(|pod| !kube_node(pod).is_empty()) {
         return volume_pod::spec(pod).cloned();
@@ -135,7 +137,7 @@ fn operator_variables(kubectl: &Kubectl) -> Result<BTreeMap<String, String>> {
     Ok(variables.filter_map(|variable| Some((variable.name, variable.value?))).collect())
 }
 
-/// The sidecar image of this installation.
+/// Returns the sidecar image that the operator uses by default.
 pub(crate) fn default_sidecar_image(kubectl: &Kubectl) -> Result<Option<String>> {
     Ok(operator_variables(kubectl)?.remove(SIDECAR_IMAGE))
 }

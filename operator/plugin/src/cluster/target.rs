@@ -1,6 +1,7 @@
-//! The node that a command acts on, with its pod.
+//! The workload that a command acts on, together with its pod.
 //!
-//! A status can be older than a command's change. So results are read from the pod, and conditions only explain a wait.
+//! The status can lag behind a command's change. Results are therefore read from the pod, and conditions are only used
+//! to explain what the command is waiting for.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,8 @@ use crate::cluster::wait::{Progress, Timeout};
 use crate::cluster::workload::Workload;
 use crate::output;
 
-/// A program may fail while its chain or its database starts. After this many restarts, the wait for it ends.
+/// The number of container restarts after which a wait fails. A few are allowed, because a program may crash while its
+/// chain or database is starting.
 const RESTARTS_MAX: i32 = 3;
 
 #[derive(Clone)]
@@ -33,12 +35,12 @@ impl Target {
         Self::of(kubectl, Workload::find(kubectl, name)?).now()
     }
 
-    /// A node whose pod is not known yet. It need not exist in the cluster.
+    /// Creates a target without looking up its pod. The workload need not exist in the cluster.
     pub(crate) fn of(kubectl: &Kubectl, workload: Workload) -> Self {
         Self { kubectl: kubectl.in_namespace(workload.namespace()), workload, pod: None }
     }
 
-    /// The node and its pod as they are now.
+    /// Fetches the workload and its pod again. Fails if the workload was deleted.
     pub(crate) fn now(&self) -> Result<Self> {
         self.reload()?.with_context(|| format!("`{}` was deleted", self.workload.reference()))
     }
@@ -61,7 +63,7 @@ impl Target {
         }
     }
 
-    /// `None` if the node is gone.
+    /// Fetches the workload and its pod again. Returns `None` if the workload was deleted.
     pub(crate) fn reload(&self) -> Result<Option<Self>> {
         let pod = format!("pod/{}", self.object_name());
         let text = self.kubectl.run(&["get", &self.resource(), &pod, "--ignore-not-found", "--output=json"])?;
@@ -76,7 +78,7 @@ impl Target {
         format!("{}s.{GROUP}/{}", self.workload.kind.to_lowercase(), self.workload.name())
     }
 
-    /// Name of the pod.
+    /// Returns the name of the workload's pod.
     pub(crate) fn object_name(&self) -> String {
         format!("{}-{}", self.workload.kind.to_lowercase(), self.workload.name())
     }
@@ -86,7 +88,7 @@ impl Target {
         self.pod.as_ref().with_context(|| format!("{name} has no pod: `kubectl mycelium why {name}` shows the cause"))
     }
 
-    /// A condition, unless it describes an earlier spec.
+    /// Returns a condition, or `None` if the status describes an earlier generation of the spec.
     pub(crate) fn current(&self, type_: &str) -> Option<&Condition> {
         self.workload
             .condition(type_)
@@ -98,7 +100,7 @@ impl Target {
     }
 
     pub(crate) fn patch(&self, object: &str, patch: &Value) -> Result<()> {
-        // Flux takes back the fields of managers whose name starts with `kubectl`.
+        // Flux reverts fields whose field manager has a name that starts with `kubectl`.
         let args = ["patch", object, "--type=merge", "--field-manager=mycelium-plugin", &format!("--patch={patch}")];
         self.kubectl.run(&args).map(drop)
     }
@@ -107,7 +109,7 @@ impl Target {
         self.patch(&self.resource(), patch)
     }
 
-    /// Replaces the spec and the annotations in one step, unless somebody has edited the spec in the meantime.
+    /// Replaces the spec and the annotations atomically. Fails if the spec was edited since it was read.
     pub(crate) fn rewrite(&self, change: impl FnOnce(&mut Value, &mut BTreeMap<String, String>)) -> Result<()> {
         let (mut spec, mut annotations) =
             (self.workload.spec.clone(), self.workload.metadata.annotations.clone().unwrap_or_default());
@@ -122,7 +124,7 @@ impl Target {
         self.kubectl.send(&args, &patch).map(drop)
     }
 
-    /// Waits until a node that was just suspended has no pod, and gets none.
+    /// Waits until the operator has observed that the workload is suspended, and the pod is gone.
     pub(crate) fn until_stopped(&self, timeout: &Timeout) -> Result<()> {
         self.until(timeout, |now| {
             ensure!(
@@ -135,7 +137,7 @@ impl Target {
         })
     }
 
-    /// Creates an object that is deleted together with the node, if that exists.
+    /// Creates an object. If the workload exists, it becomes the owner, so that both are deleted together.
     pub(crate) fn create_owned(&self, mut manifest: Value) -> Result<()> {
         let (workload, version) = (&self.workload, format!("{GROUP}/v1alpha1"));
         let owner = json!({ "apiVersion": version, "kind": workload.kind, "name": workload.name(), "uid": workload.metadata.uid });
@@ -147,18 +149,18 @@ impl Target {
         self.kubectl.run(&["create", &format!("--filename={}", file.path().display())]).map(drop)
     }
 
-    /// Annotates this pod, and no later one with its name.
+    /// Annotates the pod. The UID in the patch prevents it from applying to a later pod with the same name.
     pub(crate) fn annotate_pod(&self, annotations: &Value) -> Result<()> {
         let metadata = json!({ "uid": self.pod()?.metadata.uid, "annotations": annotations });
         self.patch(&format!("pod/{}", self.object_name()), &json!({ "metadata": metadata }))
     }
 
-    /// Asks the operator for something, with one of the annotations for requests.
+    /// Sends a request to the operator by setting a request annotation on the pod.
     pub(crate) fn request(&self, annotation: &str) -> Result<()> {
         self.annotate_pod(&json!({ annotation: Timestamp::now() }))
     }
 
-    /// Waits for a pod that is there to stay, because a request ends with its pod.
+    /// Waits for a pod that is not about to be replaced, because a request is lost when its pod is deleted.
     pub(crate) fn until_settled(&self, timeout: &Timeout) -> Result<Self> {
         self.until(timeout, |now| {
             let stays = now.pod.as_ref().is_some_and(|pod| pod.metadata.deletion_timestamp.is_none());
@@ -186,7 +188,7 @@ impl Target {
         output::print(&(output::line(&format!("{} {result}", self.workload.reference())) + "\n"))
     }
 
-    /// Waits until `check` accepts the state of the node. An API server that fails for a moment does not end the wait.
+    /// Polls the workload until `check` is done or fails. Errors from the API server do not end the wait.
     pub(crate) fn until<T>(&self, timeout: &Timeout, mut check: impl FnMut(Self) -> Result<Progress<T>>) -> Result<T> {
         let name = self.workload.reference();
         timeout.until(|| match self.reload() {
@@ -195,7 +197,8 @@ impl Target {
         })
     }
 
-    /// Waits until a pod that `is_new` accepts is ready. Before that pod exists, `UpToDate` or the condition `cause` explains the wait.
+    /// Waits until a pod that `is_new` accepts is ready. Until that pod exists, the progress message comes from
+    /// `UpToDate` or from the condition `cause`.
     pub(crate) fn until_ready(
         &self,
         timeout: &Timeout,
@@ -218,7 +221,7 @@ impl Target {
                 return Ok(now.explain(cause));
             }
             was_new = true;
-            // A program that crashes is ready for a moment after each start.
+            // Require two ready checks in a row, because a crashing program is briefly ready after each start.
             Ok(match fault(pod)? {
                 None if had_been_ready => Progress::Done(pod.clone()),
                 fault => {
@@ -230,9 +233,9 @@ impl Target {
         ready.with_context(|| format!("the request for {} was made, but has not succeeded", self.workload.reference()))
     }
 
-    /// What the operator waits for, by `UpToDate` or else by the condition `cause`.
+    /// Describes what the operator is waiting for, using `UpToDate` or else the condition `cause`.
     pub(crate) fn explain<T>(&self, cause: &str) -> Progress<T> {
-        // These reasons are what the commands answer, so they are from before the request.
+        // Commands are run in response to these reasons, so the reasons predate the request.
         let answered = [reason::ROLLED_BACK, reason::UPDATE_FAILED, reason::AWAITING_APPROVAL];
         let mut conditions = [UP_TO_DATE, cause].into_iter().filter_map(|type_| self.current(type_));
         let found = conditions.find(|found| found.status == "False" && !answered.contains(&found.reason.as_str()));
@@ -240,7 +243,7 @@ impl Target {
     }
 }
 
-/// Why a pod is not ready. A container that keeps crashing is an error.
+/// Returns why a pod is not ready, or `None` if it is ready. Fails if a container keeps crashing.
 pub(crate) fn fault(pod: &Pod) -> Result<Option<String>> {
     let Some(reason) = unready_reason(pod) else { return Ok(None) };
     if let Some(container) = statuses(pod).find(|container| !container.ready && container.restart_count >= RESTARTS_MAX)
@@ -255,7 +258,7 @@ pub(crate) fn keeps_failing(pod: &Pod, container: &ContainerStatus) -> String {
     format!("container `{0}` keeps failing: `kubectl logs {name} -c {0} --previous` shows the cause", container.name)
 }
 
-/// `None` if the pod is ready.
+/// Returns why a pod is not ready, or `None` if it is ready.
 pub(crate) fn unready_reason(pod: &Pod) -> Option<String> {
     let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
     if conditions.clone().any(|condition| condition.type_ == "Ready" && condition.status == "True") {
@@ -270,7 +273,7 @@ pub(crate) fn unready_reason(pod: &Pod) -> Option<String> {
     Some(unscheduled.or_else(|| statuses(pod).find_map(waiting)).unwrap_or("the new pod is starting".into()))
 }
 
-/// The init containers first.
+/// Returns the statuses of all containers, starting with the init containers.
 pub(crate) fn statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
     pod.status
         .iter()
@@ -287,12 +290,13 @@ pub(crate) fn kube_node(pod: &Pod) -> &str {
     pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default()
 }
 
-/// Differs between a pod and the one to which it is rolled back. That one has a digest in place of a tag that has moved.
+/// Returns a string that distinguishes a pod from the pod to which it is rolled back. It includes the images, because a
+/// rollback replaces a tag that has moved with a digest.
 pub(crate) fn fingerprint(pod: &Pod) -> String {
     format!("{:?} {}", [SPEC_HASH, SETTINGS_HASH, SIDECAR_IMAGE].map(|name| annotation(pod, name)), images(pod))
 }
 
-/// The commit, and the images of the program's containers.
+/// Lists the pod's git commit and the images of the program's containers.
 pub(crate) fn images(pod: &Pod) -> String {
     let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
     annotation(pod, SOURCE)

@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 use super::space::Reserve;
 use crate::progress;
 
-/// How much is written between two checks of the free space.
+/// The number of bytes written between two checks of the free space.
 const STEP_BYTES: u64 = 1 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -26,7 +26,7 @@ pub(crate) enum Data {
 }
 
 impl Data {
-    /// kubectl can succeed although its stream was cut off.
+    /// Fails if a downloaded file is incomplete. kubectl can report success even if its stream was cut off.
     pub(crate) fn check_download(self, file: &File) -> Result<()> {
         ensure!(
             self.is_whole(file)?,
@@ -35,7 +35,7 @@ impl Data {
         Ok(())
     }
 
-    /// Whether a file has the format of this data, and the right checksum at its end.
+    /// Returns whether a file has the expected format and ends with a valid checksum.
     pub(crate) fn is_whole(self, mut file: &File) -> Result<bool> {
         file.rewind()?;
         if self == Self::State {
@@ -60,7 +60,8 @@ pub(crate) struct Download<'a> {
 }
 
 impl Download<'_> {
-    /// `run` gets the standard output for its command. That command ends if the disk runs low.
+    /// Writes a command's output to the file. `run` must start the command with the given standard output. If the disk
+    /// runs low, the pipe is closed, which ends the command.
     pub(crate) fn receive<T>(self, run: impl FnOnce(Stdio) -> Result<T>) -> Result<T> {
         let (reader, writer) = io::pipe().context("cannot create a pipe")?;
         let reader = progress::copy(self.activity, None).wrap_read(reader);
@@ -78,19 +79,19 @@ impl Download<'_> {
     }
 }
 
-/// `run` gets the standard input for its command.
+/// Streams a file to a command. `run` must start the command with the given standard input.
 pub(crate) fn upload<T>(file: File, activity: &str, run: impl FnOnce(Stdio) -> Result<T>) -> Result<T> {
     let (reader, mut writer) = io::pipe().context("cannot create a pipe")?;
     let mut input = progress::copy(activity, Some(file.metadata()?.len())).wrap_read(file);
     let send = move || match io::copy(&mut input, &mut writer) {
-        // The command has ended early, and its own result says why.
+        // The command exited early, and its own result explains why.
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
         sent => sent.map(drop).context("cannot read the backup"),
     };
     beside(send, || run(reader.into()))
 }
 
-/// Runs both ends of a pipe. An error of the local end comes first, because it also makes the command fail.
+/// Runs both ends of a pipe concurrently. A local error takes precedence, because it also makes the command fail.
 fn beside<T>(local: impl FnOnce() -> Result<()> + Send, command: impl FnOnce() -> Result<T>) -> Result<T> {
     thread::scope(|scope| {
         let local = scope.spawn(local);

@@ -1,7 +1,7 @@
-//! A temporary pod with the sidecar's image that mounts a node's volumes.
+//! A temporary pod that runs the sidecar image and mounts a workload's volumes.
 //!
-//! The program's image may have no `tar` and no shell, and the sidecar does not mount that volume. An ephemeral container would end
-//! with the program's pod, which a restore has to stop.
+//! The program's image may lack `tar` or a shell, and the real sidecar does not mount these volumes. An ephemeral
+//! container would end together with the workload's pod, which a restore has to stop.
 
 use std::process::Stdio;
 
@@ -25,25 +25,26 @@ use crate::cluster::wait::{Progress, Timeout};
 use crate::output;
 
 pub(crate) const DIRECTORY: &str = "/var/lib/mycelium-state";
-/// The pod of a command that was killed stops after this time.
+/// The pod stops after this time, in case the plugin is killed before it can delete the pod.
 const LIFETIME_SECONDS: i64 = 3600;
-/// Enough for the names of a few million files. Their content is streamed.
+/// Enough memory for the names of a few million files. File contents are streamed.
 pub(crate) const MEMORY_MIB: u32 = 1024;
 /// The emptyDir in which large SQLite databases are buffered.
 const BUFFER: &str = "mycelium-buffer";
-/// A label with the name of the validator's or miner's own pod.
+/// Label whose value is the name of the workload's own pod.
 pub(crate) const FILES_OF: &str = "mycelium.network/files-of";
 
-/// Deleted when it is dropped.
+/// A handle to the temporary pod. Dropping it deletes the pod.
 pub(crate) struct VolumePod {
     kubectl: Kubectl,
     name: String,
-    /// The validator or miner, whose name the user knows.
+    /// The workload's name, which messages show because the user does not know the temporary pod.
     owner: String,
 }
 
 impl VolumePod {
-    /// Starts a pod with the volume of `spec.state`. An earlier sidecar needs memory for four times `max_mib`.
+    /// Starts a pod that mounts the `spec.state` volume. The memory limit allows for four times `max_mib`, which older
+    /// sidecars need.
     pub(crate) fn start(target: &Target, max_mib: u32, timeout: &Timeout) -> Result<Self> {
         let name = format!("mycelium-files-{:08x}", random::value::<u32>());
         let pod = storage::model_pod(target)?;
@@ -78,12 +79,13 @@ impl VolumePod {
         self.kubectl.get(&["pod", &self.name])
     }
 
-    /// Runs a command of `mycelium-sidecar state` on the volume.
+    /// Runs a `mycelium-sidecar state` command on the first volume.
     pub(crate) fn state(&self, args: &[&str], input: Option<Stdio>, result: Stdio) -> Result<()> {
         exec(&self.kubectl, &self.name, &[&["state"], args, &["--dir", DIRECTORY]].concat(), input, result)
     }
 
-    /// The same on the volume with this position in [`manifest`]. Returns the command's standard error.
+    /// Runs a `mycelium-sidecar state` command on the volume at this index in [`manifest`]. Returns the command's
+    /// standard error.
     pub(crate) fn state_at(&self, volume: usize, args: &[&str], input: Option<Stdio>, result: Stdio) -> Result<String> {
         let args = [&["state"], args, &["--dir", DIRECTORY]].concat();
         exec_in(&self.kubectl, (&self.name, &container_name(volume)), &args, input, result)
@@ -94,7 +96,7 @@ impl VolumePod {
         let args = [&["export", "--report"], flags].concat();
         let text = archive.receive(|output| self.state_at(volume, &args, None, output))?;
         Data::State.check_download(archive.file)?;
-        // kubectl can add warnings of its own.
+        // Search for the report, because kubectl can add its own warnings.
         text.lines().rev().find_map(|line| serde_json::from_str(line).ok()).context("the copy was cut off: try again")
     }
 
@@ -137,7 +139,8 @@ fn container_name(volume: usize) -> String {
     if volume == 0 { "sidecar".into() } else { format!("sidecar-{volume}") }
 }
 
-/// A pod with one container for each of these volumes of `pod`, because their files can belong to different users.
+/// Builds a pod spec that mounts the given volumes of `pod`. Each volume gets its own container, because the files on
+/// different volumes can belong to different users.
 pub(crate) fn manifest(
     pod: &PodSpec,
     volumes: &[&str],
@@ -146,7 +149,7 @@ pub(crate) fn manifest(
 ) -> Result<PodSpec> {
     let mut made = beside(pod);
     for (position, volume) in volumes.iter().enumerate() {
-        // The kubelet expands `$(NAME)` in variables.
+        // Escape `$`, because the kubelet expands `$(NAME)` in environment variables.
         let settings = serde_json::to_string(&settings(volume))?.replace('$', "$$");
         let variable = EnvVar { name: Settings::VARIABLE.into(), value: Some(settings), value_from: None };
         made.containers.push(Container {
@@ -167,12 +170,12 @@ pub(crate) fn manifest(
     Ok(made)
 }
 
-/// An idle sidecar whose user can read the volume.
+/// Returns an idle sidecar container that runs as a user who can read the volume.
 pub(crate) fn reader_of(pod: &PodSpec, volume: &str, memory_mib: u32) -> Result<Container> {
     let sidecar_as = |user: Option<&SecurityContext>| idle_sidecar(pod, user, memory_mib);
     let users = containers(pod).filter(|one| mounts(one).any(|mount| mount.name == volume));
     let mut readers = users.map(|one| sidecar_as(one.security_context.as_ref())).collect::<Result<Vec<_>>>()?;
-    // The state belongs to the first program. Only root can read a claim that several users share.
+    // The state volume belongs to the first container that mounts it. Other PVCs need root if several users share them.
     readers.dedup_by(|one, other| volume == VOLUME || user_of(one) == user_of(other));
     match readers.len() {
         0 => sidecar_as(None),
@@ -185,7 +188,8 @@ fn user_of(container: &Container) -> Option<i64> {
     container.security_context.as_ref()?.run_as_user
 }
 
-/// A pod without containers and volumes. It runs on the same machine, because most volumes can be mounted on only one.
+/// Returns a pod spec without containers or volumes that runs on the same Kubernetes node as `pod`, because most
+/// volumes can only be mounted on one Kubernetes node at a time.
 pub(crate) fn beside(pod: &PodSpec) -> PodSpec {
     PodSpec {
         node_name: pod.node_name.clone(),
@@ -199,13 +203,14 @@ pub(crate) fn beside(pod: &PodSpec) -> PodSpec {
     }
 }
 
-/// A container with the sidecar's image that waits for commands, and runs as the user of `program`.
+/// Returns a container that runs the sidecar image as the user of `program`, and waits for commands.
 pub(crate) fn idle_sidecar(pod: &PodSpec, program: Option<&SecurityContext>, memory_mib: u32) -> Result<Container> {
     let sidecar = containers(pod).find(|one| one.name == "sidecar").context("the pod has no sidecar")?;
     let own = program.cloned().unwrap_or_default();
     let of_pod = pod.security_context.clone().unwrap_or_default();
 
-    // The files belong to the program's user. If the template names none, only root is sure to read them.
+    // The files belong to the program's user. If the template does not specify a user, only root can be relied on to
+    // read them.
     let mut security = sidecar.security_context.clone().unwrap_or_default();
     security.run_as_group = own.run_as_group.or(of_pod.run_as_group);
     security.run_as_user = own.run_as_user.or(of_pod.run_as_user);

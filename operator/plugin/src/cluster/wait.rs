@@ -1,4 +1,4 @@
-//! The one way in which commands wait for their result.
+//! The polling loop that commands use to wait for their result.
 
 use std::time::{Duration, Instant};
 
@@ -8,14 +8,14 @@ use jiff::SignedDuration;
 
 use crate::{output, progress};
 
-/// Each check starts kubectl, so the pause grows while nothing happens.
+/// The initial pause between checks. Each check starts kubectl, so the pause grows while nothing changes.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(8);
 
 /// The result of one check.
 pub(crate) enum Progress<T> {
     Done(T),
-    /// What the command waits for.
+    /// A description of what the command is waiting for.
     Pending(String),
 }
 
@@ -64,7 +64,7 @@ impl Pacer {
 }
 
 impl<T> Progress<T> {
-    /// Adds the validator or miner to a state that does not mention it.
+    /// Prefixes a pending message with the workload's name, unless the message already contains it.
     pub(crate) fn of(self, subject: &str) -> Self {
         match self {
             Self::Pending(state) if !state.contains(subject) => Self::Pending(format!("{subject}: {state}")),

@@ -1,4 +1,4 @@
-//! Validators and Miners, as the commands read them.
+//! A common representation of Validator and Miner resources.
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use crds::v1alpha1::{GROUP, WorkloadStatus};
@@ -23,7 +23,7 @@ pub(crate) struct Workload {
 }
 
 impl Workload {
-    /// The nodes of the namespace, or of all namespaces. This takes two requests.
+    /// Lists the workloads in the namespace, or in all namespaces. This takes two API requests.
     pub(crate) fn list(kubectl: &Kubectl, all_namespaces: bool) -> Result<Vec<Self>> {
         let filter = format!("--all-namespaces={all_namespaces}");
         match kubectl.get::<List<Self>>(&[&format!("validators.{GROUP},miners.{GROUP}"), &filter]) {
@@ -35,7 +35,7 @@ impl Workload {
         }
     }
 
-    /// The node that the user has named: `NAME`, `validator/NAME` or `miner/NAME`.
+    /// Finds the workload that the user named as `NAME`, `validator/NAME` or `miner/NAME`.
     pub(crate) fn find(kubectl: &Kubectl, text: &str) -> Result<Self> {
         let (kind, name) = match text.split_once('/') {
             None => (None, text),
@@ -65,7 +65,7 @@ impl Workload {
         self.metadata.namespace.as_deref().unwrap_or_default()
     }
 
-    /// `validator/NAME` or `miner/NAME`, which both kubectl and the plugin accept.
+    /// Returns `validator/NAME` or `miner/NAME`, which both kubectl and the plugin accept.
     pub(crate) fn reference(&self) -> String {
         format!("{}/{}", self.kind.to_lowercase(), self.name())
     }
@@ -74,7 +74,7 @@ impl Workload {
         self.kind == "Validator"
     }
 
-    /// Whether it has a volume for `spec.state`, which `spec.source` implies.
+    /// Returns whether the workload has a `spec.state` volume, which `spec.source` implies.
     pub(crate) fn has_state(&self) -> bool {
         self.spec["state"].is_object() || self.has_source()
     }
@@ -95,12 +95,13 @@ impl Workload {
         self.metadata.annotations.as_ref()?.get(name).map(String::as_str)
     }
 
-    /// Name of the pod that runs the program.
+    /// Returns the name of the pod that runs the program.
     pub(crate) fn pod(&self) -> Option<&str> {
         self.status.pod.as_ref().map(|pod| pod.name.as_str())
     }
 
-    /// Runs a command of `mycelium-sidecar` in that pod. `kubectl` has the node's namespace.
+    /// Runs a `mycelium-sidecar` command in the workload's pod and parses its JSON output. `kubectl` must use the
+    /// workload's namespace.
     pub(crate) fn ask_sidecar<T: DeserializeOwned>(&self, kubectl: &Kubectl, args: &[&str]) -> Result<T> {
         let pod = self.pod().context("the validator or miner has no pod, and only its sidecar has this data")?;
         let text = kubectl.sidecar(pod, &[args, &["--output=json"]].concat())?;

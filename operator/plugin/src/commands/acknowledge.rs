@@ -1,4 +1,4 @@
-//! `acknowledge`: lets a sidecar sign again after it has found a second signer.
+//! `acknowledge`: lets a sidecar resume signing after it has detected a second signer.
 
 use anyhow::{Context as _, Result, bail};
 use crds::v1alpha1::conditions::SIGNING;

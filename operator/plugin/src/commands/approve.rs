@@ -1,4 +1,4 @@
-//! `approve`: lets the image that waits for approval run.
+//! `approve`: approves a pending auto-update.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use crds::v1alpha1::annotations::SOURCE;
@@ -10,7 +10,7 @@ use crate::cluster::target::{Target, annotation};
 use crate::cluster::wait::{Progress, Wait};
 use crate::output;
 
-/// An update waits for its download, which can have gigabytes.
+/// The default timeout for updates. It is long because an update may first have to download several gigabytes.
 pub(super) const TIMEOUT: &str = "2h";
 
 /// Approve a pending auto-update.
@@ -80,7 +80,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     target.say(&format!("runs {image}"))
 }
 
-/// New images, and the digest that approves them.
+/// The pending images, and the digest with which they are approved.
 struct Release {
     images: Vec<String>,
     digest: String,
@@ -92,7 +92,7 @@ fn waiting(target: &Target) -> Option<Release> {
     }
     let updates = target.workload.status.updates.clone()?;
     let first = updates.available?;
-    // An operator of an earlier release follows one image, and names no digest.
+    // Older operators track a single image and do not report a digest, so take it from the image reference.
     let digest = updates.available_digest.or_else(|| Some(first.split_once('@')?.1.to_owned()))?;
     Some(Release { images: [vec![first], updates.also_available].concat(), digest })
 }

@@ -1,4 +1,4 @@
-//! `backup`: streams the program's files or the store to a local file.
+//! `backup`: streams a workload's files or a store snapshot to a local file.
 
 use std::path::{Path, PathBuf};
 
@@ -87,7 +87,7 @@ pub(super) fn run(kubectl: &Kubectl, Args { transfer, file, force, space, fleet 
     let file =
         file.as_ref().context("the name of the local file is missing: add it after the name of the validator")?;
     let target = Target::find(kubectl, &transfer.name)?;
-    // An interrupt during the wait for the pod should leave no partial file.
+    // Only check that the file can be created, so that Ctrl-C while waiting for the pod does not leave a partial file.
     drop(LocalFile::create(file, *force)?);
     let volume = (transfer.data == Data::State).then(|| VolumePod::start(&target, transfer.max_mib, &transfer.timeout));
     let (volume, backup) = (volume.transpose()?, LocalFile::create(file, *force)?);
@@ -105,7 +105,7 @@ pub(super) fn run(kubectl: &Kubectl, Args { transfer, file, force, space, fleet 
     target.say(&format!("saved to {} ({bytes} bytes)", file.display()))
 }
 
-/// Returns what the archive lacks.
+/// Saves the state volume, and returns warnings about data that is missing from the archive.
 fn save_state(target: &Target, volume: &VolumePod, limit: &str, archive: Download<'_>) -> Result<Vec<String>> {
     let mut omissions = Vec::new();
     match volume.export(0, &[limit], archive) {

@@ -1,6 +1,7 @@
-//! `copy`: streams a directory of the old program to the volumes of a pod that waits for its data.
+//! `copy`: streams a directory from the old installation to the volumes of a pod that is waiting for its data.
 //!
-//! A temporary pod has the container's volumes at the same paths, below one directory. So a copy can span several volumes.
+//! A temporary pod mounts the container's volumes at their usual paths below a common directory, so one copy can span
+//! several volumes.
 
 mod archive;
 mod destination;
@@ -82,11 +83,11 @@ pub(crate) struct Args {
     timeout: Timeout,
 }
 
-/// One copy, for this command and for `adopt`.
+/// The parameters of one copy. Both `copy` and `adopt` use them.
 #[derive(Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent options")]
 pub(crate) struct Request {
-    /// `None` for a tar archive in the input.
+    /// The local path to copy, or `None` to read a tar archive from the input.
     pub(crate) from: Option<PathBuf>,
     pub(crate) to: String,
     pub(crate) excluded: Vec<PathBuf>,
@@ -94,15 +95,15 @@ pub(crate) struct Request {
     pub(crate) pass: Pass,
     pub(crate) is_optional: bool,
     pub(crate) is_in_use: bool,
-    /// Whether `prepare` is known to have installed the commit.
+    /// Whether `prepare` is known to have installed the git commit already.
     pub(crate) is_prepared: bool,
-    /// Whether the files are known to be those of a pm2 app, even if its pod runs an image.
+    /// Whether the files are known to belong to a pm2 app, even if the new pod runs from an image.
     pub(crate) is_of_pm2: bool,
     pub(crate) may_merge: bool,
     pub(crate) space: Space,
 }
 
-/// Why a copy has failed. The messages name no flags, because those of `copy` and `adopt` differ.
+/// The reason why a copy failed. The messages do not mention flags, because `copy` and `adopt` have different flags.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CopyError {
     #[error(transparent)]
@@ -156,7 +157,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// Reports what [`copy`] would do. It needs no cluster.
+/// Reports what [`copy`] would do, without accessing the cluster.
 pub(crate) fn scan(request: &Request, runs_from_git: bool, input: impl Read) -> Result<Report> {
     let to = &path_in_pod(&request.to, Path::new(HOME));
     let mut rules = request.rules(runs_from_git);
@@ -170,7 +171,7 @@ pub(crate) fn scan(request: &Request, runs_from_git: bool, input: impl Read) -> 
     }
 }
 
-/// `target` comes from [`first_start::find_held`].
+/// Copies files to the volumes of `target`, which must come from [`first_start::find_held`].
 pub(crate) fn copy(
     target: &Target,
     request: &Request,
@@ -179,13 +180,13 @@ pub(crate) fn copy(
 ) -> Result<Report, CopyError> {
     let key = format!("{COPYING}{:.16x}", Sha256::digest(&request.to));
     let annotate = |annotations: Value| target.patch_workload(&json!({ "metadata": { "annotations": annotations } }));
-    // A script that ignores a failure must not pass `start`.
+    // Mark the copy as unfinished, so that `start` refuses to run even if a script ignores a failed copy.
     annotate(json!({ &key: request.to }))?;
     let scheduled = first_start::until_scheduled(target, timeout)?;
     let is_file = request.from.as_deref().is_some_and(Path::is_file);
     let place = match destination(volume_pod::spec(scheduled.pod()?)?, &request.to, &request.excluded, is_file) {
         Ok(found) => found,
-        // No later attempt with this path could remove the annotation.
+        // Remove the annotation here, because a retry with this invalid path could never succeed and remove it.
         Err(error) => {
             annotate(json!({ &key: null }))?;
             return Err(error.into());
@@ -256,7 +257,7 @@ fn send(
         };
         (packed, unpacking.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     });
-    // Each side fails when the other one does.
+    // When one side fails, so does the other. A broken pipe means that the unpacking side has the real error.
     let is_result = |error: &anyhow::Error| {
         error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
     };
@@ -276,7 +277,7 @@ fn is_clone(from: &Path, to: &Path) -> bool {
     to == Path::new(WORK_TREE) && from.join(".git").exists()
 }
 
-/// `None` for the input.
+/// Checks that the source exists, and returns its canonical path, or `None` if the source is the input stream.
 fn source(from: Option<&Path>, input: &mut impl BufRead) -> Result<Option<PathBuf>> {
     let Some(from) = from else {
         ensure!(!input.fill_buf()?.is_empty(), "standard input is empty: check the command before the `|`");
@@ -285,7 +286,8 @@ fn source(from: Option<&Path>, input: &mut impl BufRead) -> Result<Option<PathBu
     from.canonicalize().map(Some).with_context(|| format!("cannot read `{}`", from.display()))
 }
 
-/// A node that was deleted and applied again waits again, although its volumes have newer data than the old machine.
+/// Fails if the PVC is older than the workload. A workload that was deleted and applied again waits for its data again,
+/// although its volumes contain newer data than the old host.
 fn refuse_used_volume(target: &Target, name: &str) -> Result<(), CopyError> {
     let claim: PersistentVolumeClaim = target.kubectl.get(&["persistentvolumeclaim", name])?;
     if claim.metadata.creation_timestamp < target.workload.metadata.creation_timestamp {

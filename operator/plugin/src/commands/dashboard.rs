@@ -1,7 +1,7 @@
-//! `dashboard`: a read-only page with all nodes, served on loopback.
+//! `dashboard`: serves a read-only web page with all workloads on the loopback interface.
 //!
-//! `server` decides who may read, `cluster` reads with the user's kubectl, and `cache` limits how often. The files in `page`
-//! are served as they are.
+//! `server` authorises requests, `cluster` reads the data with the user's kubectl, and `cache` limits how often it is
+//! read. The files in `page` are served unchanged.
 
 mod browser;
 mod cache;
@@ -49,19 +49,19 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
     let listener = runtime.block_on(TcpListener::bind((Ipv4Addr::LOCALHOST, port))).with_context(|| {
         format!("cannot listen on 127.0.0.1:{port}: choose another --port, or leave it out to get a free one")
     })?;
-    // A wrong context or a login prompt belongs in the terminal, before a browser covers it.
+    // Read the cluster once, so that a wrong context or a login prompt appears before the browser covers the terminal.
     Workload::list(kubectl, args.all_namespaces)?;
     let cluster = Cluster::new(kubectl.clone(), args.all_namespaces);
 
     let result = runtime.block_on(serve(listener, cluster, !args.no_browser));
-    // Do not wait for a kubectl that waits for the cluster.
+    // Do not wait for kubectl processes that are still waiting for the cluster.
     runtime.shutdown_background();
     result.map(|()| ExitCode::SUCCESS)
 }
 
 async fn serve(listener: TcpListener, cluster: Cluster, opens_browser: bool) -> Result<()> {
     let token = format!("{:032x}", random::value::<u128>());
-    // Browsers do not send the fragment. The page moves the token from there to its own storage.
+    // Browsers do not send the URL fragment to the server. The page moves the token from there into browser storage.
     let address = format!("http://{}/#token={token}", listener.local_addr()?);
     output::print(&format!("{address}\n"))?;
     output::note("The dashboard runs at this address. Press Ctrl-C to stop it.");

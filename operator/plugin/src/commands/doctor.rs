@@ -1,7 +1,7 @@
-//! `doctor`: runs `mycelium-sidecar doctor` in a pod, with the chain and the keys of its sidecar.
+//! `doctor`: runs `mycelium-sidecar doctor` in a pod, with the same chain endpoint and keys as the running sidecar.
 //!
-//! The sidecar's container has no Python. So the doctor prints Python's arguments as a JSON list, the plugin runs them in the
-//! program's container, and the doctor reads Python's errors from its standard input.
+//! The sidecar container does not include Python. The doctor therefore prints Python's arguments as a JSON list, the
+//! plugin runs Python in the program's container, and the doctor reads Python's errors from its standard input.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{ExitCode, Stdio};
@@ -14,7 +14,7 @@ use crate::cluster::workload::Workload;
 use crate::output;
 use crate::output::own_errors;
 
-/// The flags of the sidecar that `doctor` has too, by their beginning.
+/// Prefixes of the sidecar flags that are passed on to `doctor`.
 const SHARED_FLAGS: [&str; 7] =
     ["--kind=", "--config=", "--hotkey", "--remote-signer", "--identity-file=", "--delegate-", "--signer-policy="];
 
@@ -80,7 +80,7 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
             && let Some((mut python, mut input)) = python.take().zip(doctor.stdin.take())
         {
             let errors = python.args(arguments).output()?.stderr;
-            // After its deadline, the doctor no longer reads, and its report says so.
+            // Ignore write errors: the doctor stops reading after its deadline, and says so in its report.
             input.write_all(own_errors(&errors).as_bytes()).ok();
         } else {
             report += &(output::line(&line) + "\n");
@@ -110,7 +110,7 @@ fn flags(sidecar: &Container, args: &Args) -> Result<Vec<String>> {
     Ok(flags)
 }
 
-/// Name of the container in which Python runs.
+/// Returns the name of the container in which to run Python.
 fn program<'a>(containers: &'a [Container], args: &Args) -> Result<&'a str> {
     let found = containers.iter().find(|container| {
         container.volume_mounts.iter().flatten().any(|mount| mount.mount_path == SOCKET_DIR)

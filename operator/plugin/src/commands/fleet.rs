@@ -1,16 +1,17 @@
 //! `backup all` and `restore all`.
 //!
-//! | module | job |
+//! | Module | Purpose |
 //! |---|---|
-//! | [`index`], [`directory`] | The format of a backup, and how it is replaced without damaging the previous one |
-//! | [`objects`], [`hotkeys`], [`chart`] | Which Kubernetes objects are saved, and which Secret entries are not |
-//! | [`mod@backup`], [`save`], [`pause`], [`host_paths`] | The backup of the fleet and of one node, `--stop`, and the data that stays on the server |
-//! | [`patterns`], [`loss`] | Which files a volume's archive leaves out, and when the earlier archive is kept instead |
-//! | [`plan`], [`rebuild`], [`start`] | The restore: what it will do, the suspended nodes with their data, and their start |
-//! | [`obstacles`], [`placement`] | What a restored node still needs before it can start |
+//! | [`index`], [`directory`] | Define the backup format, and update a backup without damaging the previous one |
+//! | [`objects`], [`hotkeys`], [`chart`] | Select the Kubernetes objects to save, and the Secret entries to omit |
+//! | [`mod@backup`], [`save`] | Back up the fleet and each workload |
+//! | [`pause`], [`host_paths`] | Implement `--stop`, and report data that remains on the server |
+//! | [`patterns`], [`loss`] | Decide which files to exclude, and when to keep a volume's earlier archive |
+//! | [`plan`], [`rebuild`], [`start`] | Plan a restore, create suspended workloads with their data, and start them |
+//! | [`obstacles`], [`placement`] | Check what a restored workload still needs before it can start |
 //!
-//! A restore keeps its progress in annotations, so it can be repeated from any machine. A Validator is created only after its
-//! volumes are filled.
+//! A restore records its progress in annotations, so it can be repeated from any host. A Validator is created only
+//! after its volumes are filled.
 
 mod backup;
 mod chart;
@@ -40,11 +41,11 @@ use crate::cluster::kubectl::Kubectl;
 use crate::cluster::wait::Timeout;
 use crate::{host, output};
 
-/// Of a node, a PVC or a Network: identifies the backup from which its data or its store was restored.
+/// Annotation on a workload, PVC or Network that identifies the backup from which its data or store was restored.
 const RESTORED_FROM: &str = "mycelium.network/restored-from";
-/// The value of that annotation from the moment at which the restore may overwrite the data.
+/// The value of `RESTORED_FROM` once an unfinished restore is allowed to overwrite the data.
 const IN_PROGRESS: &str = "in-progress";
-/// Of a restored node: it is only suspended until the user confirms that the old server is off.
+/// Annotation on a restored workload that is suspended only until the user confirms that the old server is off.
 const AWAITS_START: &str = "mycelium.network/awaits-start";
 
 #[derive(clap::Args, Default, PartialEq)]
@@ -96,7 +97,7 @@ pub(super) struct Request<'a> {
     pub(super) timeout: &'a Timeout,
 }
 
-/// What went wrong so far. A failure is printed at once, and does not stop the work on other nodes.
+/// The subjects that have failed so far. Each failure is printed immediately, and work on other workloads continues.
 #[derive(Default)]
 struct Failures(Vec<String>);
 
@@ -121,7 +122,7 @@ impl Failures {
     }
 }
 
-/// Prints a line of the summary. A closed terminal or pipe must not end the work.
+/// Prints a line of the summary. Errors are ignored, so that a closed terminal or pipe does not abort the work.
 fn say(text: &str) {
     output::print(&(output::line(text) + "\n")).ok();
 }

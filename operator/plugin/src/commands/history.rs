@@ -1,4 +1,4 @@
-//! `history`: the last revisions of a node.
+//! `history`: shows the recent revisions of a workload.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -37,7 +37,7 @@ pub(crate) struct Args {
     output: Option<Format>,
 }
 
-/// A revision in the output for programs.
+/// A revision in the JSON or YAML output.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Row<'a> {

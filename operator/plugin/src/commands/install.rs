@@ -1,7 +1,7 @@
-//! `install`: checks, shows one plan, asks once, and then runs k3s's installer and Helm.
+//! `install`: runs preflight checks, shows a plan, asks for confirmation, and then runs the k3s installer and Helm.
 //!
-//! Everything before the question happens in a temporary directory. The plan follows from what exists, and not from a record of
-//! earlier runs, so the same command continues an interrupted one.
+//! Until the user confirms, files are only written to a temporary directory. The plan is derived from the current state
+//! rather than from a record of earlier runs, so repeating the command resumes an interrupted installation.
 
 mod check;
 mod cluster;
@@ -31,7 +31,7 @@ use crate::cluster::wait::Timeout;
 use crate::{host, output};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The images, packed and unpacked, and Helm.
+/// The temporary space needed for Helm and for the compressed and uncompressed images.
 const SCRATCH_BYTES: u64 = disk::GIB;
 
 /// Install or upgrade Mycelium.
@@ -91,7 +91,7 @@ pub(crate) struct Args {
 }
 
 impl Args {
-    /// Whether to look for new images even if the installed ones would work.
+    /// Returns whether to look for new images even if the installed images would work.
     fn wants_new_images(&self) -> bool {
         if !self.images.is_empty() || self.from.is_some() || self.registry.is_some() {
             return true;
@@ -101,12 +101,12 @@ impl Args {
     }
 }
 
-/// What exists, and what the user asks for.
+/// The current installation and the changes to make to it.
 struct Plan {
     /// `None` if k3s has to be installed.
     cluster: Option<Cluster>,
     new_k3s: Option<k3s::Installation>,
-    /// Settings that an existing k3s only has as flags.
+    /// Settings to save for an existing k3s that only has them as command-line flags.
     k3s_config: Option<k3s::Config>,
     helm: Helm,
     crds: Release,
@@ -140,13 +140,13 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The directory gets the credentials of the cluster.
+/// Returns the permissions for the temporary directory, which will contain the cluster's credentials.
 fn private() -> std::fs::Permissions {
     std::os::unix::fs::PermissionsExt::from_mode(0o700)
 }
 
 impl Plan {
-    /// Prints the checks, and fails if one of them does.
+    /// Runs and prints the preflight checks, and builds the plan if none of them fails.
     fn make(kubectl: &Kubectl, args: &Args, scratch: &Path) -> Result<Self> {
         values::check_endpoints(&args.endpoint)?;
         let cluster = Cluster::find(kubectl, scratch)?;
@@ -210,7 +210,8 @@ impl Plan {
         Ok(steps)
     }
 
-    /// A copy of Helm alone is no reason to ask for a password.
+    /// Returns whether root may be used to save Helm. It is only used if importing the images needs root anyway,
+    /// because a copy of Helm alone does not justify a password prompt.
     fn keeps_helm_as_root(&self) -> bool {
         self.images.as_ref().is_some_and(Images::needs_root) && !self.main.is_current
     }
@@ -242,7 +243,7 @@ impl Plan {
         if !self.main.is_current {
             cluster.until_crds()?;
             let upgraded = self.helm.upgrade(&cluster, &self.main, &self.values, &args.description);
-            // With new images, a rollback could start an old operator on newer data.
+            // Do not roll back if the images changed, because that could start an old operator on newer data.
             if upgraded.is_err() && self.images.is_none() {
                 self.helm.roll_back(&cluster, &self.main);
             }

@@ -1,4 +1,5 @@
-//! `logs`: the output of one program or of all. It follows a node across restarts and new pods, where kubectl ends with the container.
+//! `logs`: prints the logs of one workload or of all workloads. Unlike kubectl, which stops when the container exits,
+//! it follows a workload across restarts and new pods.
 
 use std::io::{self, BufRead as _, BufReader, Read};
 use std::process::{ExitCode, Stdio};
@@ -16,14 +17,14 @@ use crate::cluster::workload::Workload;
 use crate::output;
 use crate::output::own_errors;
 
-/// Lines of one node, and of each of several, without `--tail`.
+/// The default for `--tail` with a single workload. `TAIL_EACH` is the default for each of several workloads.
 const TAIL_ONE: u32 = 100;
 const TAIL_EACH: u32 = 10;
-/// Each followed node needs a process of kubectl.
+/// The maximum number of workloads to follow, because each needs its own kubectl process.
 const FOLLOWED_MAX: usize = 50;
-/// Longer lines are split. A progress bar never ends its line.
+/// Longer lines are split, because a progress bar may never end its line.
 const LINE_BYTES_MAX: u64 = 64 << 10;
-/// Time between two looks for the next run of a program.
+/// The pause before looking for the program's next run.
 const PAUSE: Duration = Duration::from_secs(3);
 
 /// Print validator and miner logs.
@@ -98,7 +99,7 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
     Ok(if has_printed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Ends when all nodes are deleted, or the output is closed.
+/// Follows the logs until all workloads are deleted or the output is closed.
 fn follow_all(logs: Vec<Log>) -> Result<ExitCode> {
     ensure!(
         logs.len() <= FOLLOWED_MAX,
@@ -115,7 +116,7 @@ fn follow_all(logs: Vec<Log>) -> Result<ExitCode> {
     results.iter().collect::<Result<()>>().map(|()| ExitCode::SUCCESS)
 }
 
-/// The last lines of a program, for the dashboard.
+/// Returns the program's last log lines, for the dashboard.
 pub(crate) fn last(kubectl: &Kubectl, workload: &Workload, tail: u32) -> Result<Vec<String>> {
     let mut lines = Vec::new();
     stream(kubectl, workload, None, &[format!("--tail={tail}")], |line| {
@@ -157,7 +158,7 @@ impl Log {
     fn follow(mut self) -> Result<()> {
         let (mut newest, mut last_error) = (None::<Timestamp>, String::new());
         loop {
-            // The API server counts in whole seconds, so it repeats some lines.
+            // `--since-time` has a resolution of one second, so skip lines that were already printed.
             let printed = newest;
             let start =
                 printed.map_or_else(|| format!("--tail={}", self.tail), |time| format!("--since-time={time:.0}"));
@@ -178,7 +179,7 @@ impl Log {
             }
 
             thread::sleep(PAUSE);
-            // A standby that takes over has another pod.
+            // Reload the workload, because the pod changes when a standby takes over.
             match self.kubectl.get::<Workload>(&[&format!("{}.{GROUP}/{}", self.workload.kind, self.workload.name())]) {
                 Ok(workload) => self.workload = workload,
                 Err(error) if error.to_string().contains("(NotFound)") => {
@@ -191,14 +192,15 @@ impl Log {
     }
 }
 
-/// A line that cannot control the terminal.
+/// Removes colours from a log line and escapes its control characters, so that it cannot control the terminal.
 fn plain(line: &str) -> String {
-    // A progress bar returns to the start of its line, and a terminal would show only the last state.
+    // A progress bar redraws its line after a carriage return. Keep only the last state, as a terminal would.
     let last_state = line.rsplit('\r').next().unwrap_or(line);
     output::line(&output::without_colours(last_state).replace('\t', "    "))
 }
 
-/// Passes each line of `kubectl logs` to `each`. Only an error of `each` is an [`io::Error`].
+/// Passes each line of `kubectl logs` to `each`. Only `each` can cause an [`io::Error`], which lets callers tell a
+/// closed output from a kubectl failure.
 fn stream(
     kubectl: &Kubectl,
     workload: &Workload,

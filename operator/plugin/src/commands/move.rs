@@ -1,4 +1,4 @@
-//! `move`: runs the program on another Kubernetes node, if all its data can follow.
+//! `move`: switches a workload over to another Kubernetes node, if all its data can follow.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use crds::v1alpha1::ReplicaStatus;
@@ -63,9 +63,9 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     target.say(&format!("moved from {from} to {found}"))
 }
 
-/// Promotes a standby, and returns its machine.
+/// Promotes a standby, and returns the name of its Kubernetes node.
 fn switch(target: &Target, to: Option<&str>, force: bool) -> Result<String> {
-    // The checkpoint has all other files then.
+    // `UnsupportedFiles` does not block a switchover, because the checkpoint contains all other files.
     let lost =
         target.workload.condition(STATE_COPIED).filter(|it| it.status == "False" && it.reason != "UnsupportedFiles");
     if let (Some(lost), false) = (lost, force) {
@@ -97,7 +97,7 @@ fn standby<'a>(replicas: &'a [ReplicaStatus], to: Option<&str>) -> Result<&'a Re
     })
 }
 
-/// Restarts the pod with a preference for another machine, and returns that one.
+/// Restarts the pod with a preference for another Kubernetes node, and returns that Kubernetes node's name.
 fn reschedule(target: &Target, to: Option<&str>) -> Result<String> {
     let pod = target.pod()?;
     let mut kube_nodes = target.kubectl.get::<List<Node>>(&["nodes"])?.items;
@@ -135,7 +135,7 @@ fn name(kube_node: &Node) -> &str {
     kube_node.metadata.name.as_deref().unwrap_or_default()
 }
 
-/// Whether a machine is worth a restart. The scheduler also checks resources and affinities.
+/// Returns whether a Kubernetes node is likely to accept the pod. The scheduler also checks resources and affinities.
 fn takes(kube_node: &Node, pod: &Pod) -> bool {
     let (spec, of_pod) = (kube_node.spec.clone().unwrap_or_default(), pod.spec.clone().unwrap_or_default());
     let mut conditions = kube_node.status.iter().flat_map(|status| status.conditions.iter().flatten());
@@ -148,7 +148,7 @@ fn takes(kube_node: &Node, pod: &Pod) -> bool {
         && of_pod.node_selector.iter().flatten().all(|(key, value)| labels.get(key) == Some(value))
 }
 
-/// The machines that can mount the volume of a claim. `None` for all.
+/// Returns the selector for the Kubernetes nodes that can mount a PVC, or `None` if there is no restriction.
 fn reach(kubectl: &Kubectl, claim: &str) -> Result<Option<NodeSelector>> {
     let claim: PersistentVolumeClaim = kubectl.get(&["persistentvolumeclaim", claim])?;
     let Some(volume) = claim.spec.and_then(|spec| spec.volume_name) else { return Ok(None) };

@@ -1,4 +1,5 @@
-//! `notify`: lets the operator send a test message. So the test covers its Secret, its rights and its route to the receiver.
+//! `notify`: has the operator send a test notification, so that the test covers the operator's Secret, permissions and
+//! network path to the receiver.
 
 use std::process::ExitCode;
 

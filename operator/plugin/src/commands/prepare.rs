@@ -1,4 +1,5 @@
-//! `prepare`: downloads and installs for a pod that waits for its data, in a temporary pod on the same machine.
+//! `prepare`: pulls the images and installs the code for a pod that is waiting for its data. The work runs in a
+//! temporary pod on the same Kubernetes node.
 
 pub(super) mod load_check;
 
@@ -19,7 +20,7 @@ use crate::output;
 
 /// The init containers of `spec.source`.
 const INSTALLATION: [&str; 2] = [source::FETCH, source::INSTALL];
-/// The pod of a command that was killed stops after a week, which no copy takes.
+/// The temporary pod stops after a week in case the plugin is killed. No copy takes that long.
 pub(super) const LIFETIME_SECONDS: i64 = 7 * 86400;
 
 /// Pull the images and install the code of an imported validator or miner.
@@ -41,7 +42,7 @@ pub(crate) struct Args {
     timeout: Timeout,
 }
 
-/// The failures of [`prepare`] that a caller can tell apart.
+/// The failures of [`prepare`] that callers need to distinguish.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PrepareError {
     #[error("`{name}` has failed:\n{message}")]
@@ -62,7 +63,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
 pub(crate) fn prepare(target: &Target, check: &load_check::Flags, space: Space, timeout: &Timeout) -> Result<()> {
     let target = first_start::until_scheduled(target, timeout)?;
     let pod = volume_pod::spec(target.pod()?)?;
-    // A missing Secret should not appear only after the old program has stopped.
+    // Check the Secrets early, so that a missing Secret is reported before the old process is stopped.
     let secrets = pod.volumes.iter().flatten().filter_map(|volume| volume.secret.as_ref());
     for secret in secrets.filter(|secret| secret.optional != Some(true)) {
         if let Some(name) = &secret.secret_name {
@@ -77,7 +78,8 @@ pub(crate) fn prepare(target: &Target, check: &load_check::Flags, space: Space, 
     steps.extend(check.container(pod));
     let prepared = run_pod(&target, &manifest(pod, &images, sidecar, steps), timeout)?;
     check.report(&prepared.get()?).inspect_err(|_| {
-        // Only the installer's log says why a package is missing, and it is deleted with the pod.
+        // Print the installer's warnings, because only its log says why a package is missing, and the log is deleted
+        // with the pod.
         let log = target.kubectl.run(&["logs", &pod_name(&target.workload), "--container", source::INSTALL]);
         for line in log.unwrap_or_default().lines().filter(|line| line.starts_with("warning: cannot install")) {
             output::note(line);
@@ -90,14 +92,15 @@ pub(crate) fn pod_name(workload: &Workload) -> String {
     format!("mycelium-files-{}", workload.metadata.uid.as_deref().unwrap_or_default())
 }
 
-/// Removes the pod of an earlier command, so that two never write the same files. Returns its name.
+/// Deletes the temporary pod of an earlier command, so that two pods never write the same files. Returns the pod's
+/// name.
 pub(super) fn remove_pod(target: &Target) -> Result<String> {
     let name = pod_name(&target.workload);
     target.kubectl.run(&["delete", "pod", &name, "--ignore-not-found"])?;
     Ok(name)
 }
 
-/// The init containers that fetch and install a pod's commit.
+/// Returns the init containers that fetch and install the pod's git commit.
 pub(super) fn installation(pod: &PodSpec) -> Vec<Container> {
     containers(pod).filter(|one| INSTALLATION.contains(&&*one.name)).cloned().collect()
 }
@@ -108,7 +111,7 @@ pub(super) fn run_pod(target: &Target, manifest: &PodSpec, timeout: &Timeout) ->
     Ok(started)
 }
 
-/// `steps` are its init containers.
+/// Builds the spec of the temporary pod, which runs `steps` as init containers, pulls `images` and runs `sidecar`.
 pub(super) fn manifest(
     pod: &PodSpec,
     images: &BTreeSet<&str>,
@@ -116,7 +119,7 @@ pub(super) fn manifest(
     mut steps: Vec<Container>,
 ) -> PodSpec {
     for step in &mut steps {
-        // The waiting pod has reserved the program's share of the machine.
+        // Use minimal requests, because the waiting pod has already reserved the program's resources.
         step.resources = sidecar.resources.clone().map(|resources| ResourceRequirements { limits: None, ..resources });
         step.volume_mounts.get_or_insert_default().retain(|mount| mount.name != state_gate::VOLUME);
     }
@@ -137,14 +140,14 @@ pub(super) fn manifest(
     }
 }
 
-/// Containers that only pull these images.
+/// Returns containers whose only purpose is to pull these images.
 pub(super) fn downloads(pod: &PodSpec, images: &BTreeSet<&str>, sidecar: &Container) -> Vec<Container> {
     let download = |(index, &image): (usize, &&str)| {
         let user = containers(pod).find(|one| one.image.as_deref() == Some(image));
         Container {
             name: format!("download-{index}"),
             image: Some(image.into()),
-            // No image has this command, so none of its code runs.
+            // The command does not exist, so none of the image's code runs.
             command: Some(vec!["/mycelium-download-only".into()]),
             image_pull_policy: user.and_then(|one| one.image_pull_policy.clone()),
             security_context: sidecar.security_context.clone(),
@@ -156,7 +159,7 @@ pub(super) fn downloads(pod: &PodSpec, images: &BTreeSet<&str>, sidecar: &Contai
 }
 
 fn progress(target: &Target, pod: Pod) -> Result<Progress<()>> {
-    // The pod of a copy downloads no images. It seldom has anything left to install, so its steps are not news.
+    // The pod for a copy does not pull images and rarely has anything left to install, so its steps are not shown.
     let is_preparation =
         pod.spec.is_some_and(|spec| spec.containers.iter().any(|one| one.name.starts_with("download-")));
     let status = pod.status.unwrap_or_default();

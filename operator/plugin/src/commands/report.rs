@@ -1,4 +1,5 @@
-//! `report`: a support bundle. It reads no Secret and no ConfigMap, and all that it reads passes [`Redactor`].
+//! `report`: creates a support bundle. It does not read any Secret or ConfigMap, and passes everything that it reads
+//! through [`Redactor`].
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -16,9 +17,9 @@ use crate::cluster::workload::Workload;
 use crate::host::local_file::LocalFile;
 use crate::output;
 
-/// The end of a log, with a limit for very long lines.
+/// Selects the end of a log, with a size limit in case of very long lines.
 const LOG_LIMITS: [&str; 2] = ["--tail=2000", "--limit-bytes=2000000"];
-/// Pods that are asked at the same time.
+/// The number of pods that are read in parallel.
 const PODS_AT_ONCE: usize = 4;
 const OWN_CONTAINERS: [&str; 3] = ["sidecar", "mycelium-restore", "mycelium-checkpoint"];
 const SYSTEM_PODS: &str =
@@ -107,7 +108,7 @@ fn name_of(object: &Value) -> &str {
     object["metadata"]["name"].as_str().unwrap_or_default()
 }
 
-/// What belongs to no namespace of a node.
+/// Collects the files that do not belong to a workload's namespace: versions, Networks, the operator and the gateway.
 fn cluster(kubectl: &Kubectl, args: &Args, workloads: &[Workload]) -> Files {
     output::note("reading Networks, operator and gateway");
     let is_used =
@@ -175,7 +176,7 @@ fn of_pod(kubectl: &Kubectl, directory: &str, pod: &Value, program_logs: bool) -
     files
 }
 
-/// The logs of the wanted containers, also those from before their last restart.
+/// Collects the logs of the selected containers, including the logs from before their last restart.
 fn logs(kubectl: &Kubectl, directory: &str, pod: &Value, is_wanted: impl Fn(&str) -> bool) -> Files {
     let lists = ["initContainerStatuses", "containerStatuses"].map(|list| pod["status"][list].as_array());
     let mut files = Files::new();
@@ -190,7 +191,7 @@ fn logs(kubectl: &Kubectl, directory: &str, pod: &Value, is_wanted: impl Fn(&str
     files
 }
 
-/// Mycelium's lines stay JSON.
+/// Redacts a log line. JSON lines, such as Mycelium's own, remain valid JSON.
 fn log_line(redactor: &Redactor, line: &str) -> String {
     match serde_json::from_str::<Value>(line) {
         Ok(value) if value.is_object() => redactor.json(value).to_string(),
@@ -199,7 +200,7 @@ fn log_line(redactor: &Redactor, line: &str) -> String {
 }
 
 fn pack(mut files: Files, root: &Path, program_logs: bool, bundle: &LocalFile) -> Result<()> {
-    // A secret of one file can appear in any other one, so all are known before the first text is written.
+    // A secret from one file can appear in any other file, so collect all secrets before writing anything.
     let mut redactor = Redactor::new(program_logs);
     let mut missing = Vec::new();
     for (path, content) in &mut files {

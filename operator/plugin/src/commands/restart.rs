@@ -1,4 +1,4 @@
-//! `restart`: a new pod, at a moment that the operator chooses.
+//! `restart`: asks the operator to replace the pod at a safe time.
 
 use anyhow::Result;
 use crds::v1alpha1::annotations::{CLEAN, RESTART};

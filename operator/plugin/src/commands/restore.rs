@@ -1,4 +1,4 @@
-//! `restore`: streams a local file into the program's directory, or into the store.
+//! `restore`: streams a local file into a workload's state volume or into the store.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -71,7 +71,7 @@ pub(crate) struct Args {
     fleet: fleet::RestoreFlags,
 }
 
-/// Where the files for `state` come from.
+/// The source of the files for `restore state`.
 #[derive(Clone, Copy)]
 enum Origin<'a> {
     Archive(&'a Path),
@@ -124,7 +124,7 @@ fn state(target: &Target, origin: Origin<'_>, args: &Args) -> Result<()> {
     let timeout = &args.transfer.timeout;
     let is_first = state_gate::is_closed(&target.kubectl, &target.workload)?;
     let mut target = target.clone();
-    // A suspended node gets no pod.
+    // Skip this for a suspended workload, which would never get a pod.
     if let (Origin::Archive(file), true, false) = (origin, is_first, target.workload.is_suspended()) {
         first_start::refuse_keys(open(file)?, &args.not_a_key)?;
         target = first_start::until_scheduled(&target, timeout)?;
@@ -148,7 +148,8 @@ fn state(target: &Target, origin: Origin<'_>, args: &Args) -> Result<()> {
     let replace = || -> Result<()> {
         target.until_stopped(timeout)?;
         import(&[])?;
-        // A saved set comes from the same volume, so it brings back nothing that an earlier PVC had.
+        // Only mark the PVC for an archive. A saved set comes from the same volume, so it cannot contain an earlier
+        // PVC's data.
         if let (Origin::Archive(_), Some(claim)) = (origin, &claim) {
             storage::mark_filled(&target, claim);
         }

@@ -1,4 +1,4 @@
-//! `retry`: another trial for a change that was rolled back.
+//! `retry`: puts a change that was rolled back on trial again.
 
 use anyhow::{Result, ensure};
 use crds::v1alpha1::annotations::RETRY;

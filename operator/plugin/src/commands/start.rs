@@ -1,4 +1,4 @@
-//! `start`: opens the gate of a node that waits for its data.
+//! `start`: opens the state gate of a workload that is waiting for its data.
 
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::Duration;
@@ -72,11 +72,12 @@ pub(crate) fn check(target: &Target, needs_data: bool) -> Result<(), Refusal> {
 pub(crate) fn open_gate(target: &Target) -> Result<()> {
     prepare::remove_pod(target)?;
     first_start::allow(target)?;
-    // The kubelet would try the mount again only after up to two minutes.
+    // Delete the pod, because the kubelet could take up to two minutes to retry the mount.
     target.kubectl.run(&["delete", "pod", &target.object_name(), "--ignore-not-found", "--wait=false"]).map(drop)
 }
 
-/// A host port would take the connections of the old program, without an error.
+/// Fails if another process listens on one of the pod's host ports. The host port would silently take over the old
+/// process's connections.
 fn refuse_taken_ports(target: &Target) -> Result<(), Refusal> {
     let Some(pod) = target.pod.as_ref().filter(|_| state_gate::is_mounted(&target.workload)) else { return Ok(()) };
     let ip = pod.status.as_ref().and_then(|status| status.host_ip.as_ref()?.parse::<IpAddr>().ok());

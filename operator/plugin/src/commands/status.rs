@@ -1,4 +1,4 @@
-//! `status`: all nodes in two tables.
+//! `status`: shows one table of validators and one of miners.
 
 mod limit;
 mod table;
@@ -83,7 +83,7 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The alpha of two subnets has different prices, so it has no common sum.
+/// Sums the daily earnings. Alpha is only shown for a single subnet, because each subnet's alpha has a different price.
 fn total(rows: &[&Summary]) -> Option<String> {
     let mut alpha = BTreeMap::<u16, f64>::new();
     for (netuid, amount) in rows.iter().filter_map(|row| row.netuid.zip(row.alpha_per_day)) {

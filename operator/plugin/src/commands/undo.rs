@@ -1,4 +1,4 @@
-//! `undo`: back to the pod before the last change. The operator decides whether there is one.
+//! `undo`: rolls back to the pod from before the last change. The operator decides whether such a pod exists.
 
 use anyhow::{Result, bail};
 use crds::v1alpha1::annotations::{CLEAN, RESTORE_FILES, UNDO, UNDO_REFUSED};
@@ -57,7 +57,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
             None => Ok(now.explain(UP_TO_DATE)),
         }
     })?;
-    // A pod that was evicted before the operator saw the request returns as it was.
+    // Compare fingerprints, because a pod that is evicted before the operator sees the request is recreated unchanged.
     let before = fingerprint(target.pod()?);
     let pod = target.until_ready(&args.wait.timeout, UP_TO_DATE, |_, pod| {
         Ok(fingerprint(pod) != before || (args.clean && target.is_other(pod)))

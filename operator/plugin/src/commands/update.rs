@@ -1,4 +1,4 @@
-//! `update`: the newest release, without the usual waits.
+//! `update`: installs the latest release without waiting for the delay or the update window.
 
 use anyhow::{Result, bail, ensure};
 use crds::v1alpha1::annotations::UPDATE_NOW;
@@ -42,7 +42,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     let is_replaced = target.until(&args.wait.timeout, |now| {
         let Some(pod) = now.pod.as_ref().filter(|pod| !target.is_other(pod)) else { return Ok(Progress::Done(true)) };
         let Some(condition) = now.current(IMAGE_CURRENT) else { return Ok(now.explain(IMAGE_CURRENT)) };
-        // The operator ends the request first, and then writes the status.
+        // The operator removes the request before it writes the status, so only trust the status one check later.
         let is_answered = std::mem::replace(&mut was_answered, annotation(pod, UPDATE_NOW).is_none());
         match condition.reason.as_str() {
             _ if !is_answered => Ok(now.explain(IMAGE_CURRENT)),

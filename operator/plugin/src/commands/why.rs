@@ -1,4 +1,4 @@
-//! `why`: the first reason why a node earns nothing, its evidence, and the command that fixes it.
+//! `why`: shows the main reason why a workload is not earning, the evidence, and the command that fixes it.
 
 mod evidence;
 mod fix;
@@ -25,11 +25,12 @@ use crate::view::problems::{self, Health, Problem};
 use crate::view::requests::Requests;
 use crate::view::summary::Summary;
 
-/// Number of submissions in the answer.
+/// The number of recent submissions shown.
 const SUBMISSIONS: usize = 5;
-/// Number of miners whose weight it compares with the consensus.
+/// The number of miners shown in the comparison of weights with the consensus.
 const DIFFERENCES: usize = 5;
-/// Time for all requests to the pod. Its machine may be frozen, and the status alone has an answer.
+/// The total time allowed for requests to the pod. Its Kubernetes node may be frozen, and the status alone is enough
+/// for an answer.
 const EVIDENCE_MAX: Duration = Duration::from_secs(7);
 
 /// Explain why a validator or miner is not earning, and how to fix it.
@@ -53,22 +54,22 @@ pub(crate) struct Args {
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Answer {
-    /// Set if no operator is running, which makes the rest out of date.
+    /// A warning if no operator is running, in which case the other fields are out of date.
     operator_outage: Option<String>,
     #[serde(flatten)]
     summary: Summary,
     /// Command that fixes the first problem, or shows more about it.
     fix: Option<String>,
     other_problems: Vec<Problem>,
-    /// When the operator replaces the pod unless it works, and the rule behind that.
+    /// When the operator will replace the pod unless it works, and the rule that sets this deadline.
     deadline: Option<String>,
-    /// The last ones, oldest first.
+    /// The most recent submissions, oldest first.
     submissions: Vec<SubmissionBody>,
     /// End of the program's log, if the cause is in the program.
     log: Vec<String>,
-    /// What has become of a miner's requests.
+    /// The outcomes of the requests that a miner received.
     requests: Option<Requests>,
-    /// What could explain a low vtrust, and the weights that differ most from the consensus.
+    /// Possible causes of a low vtrust. `differences` lists the weights that differ most from the consensus.
     possible_causes: Vec<String>,
     differences: Vec<Difference>,
     /// Features that most users want, but that the spec does not enable.
@@ -180,7 +181,8 @@ fn verdict(summary: &Summary) -> String {
     problem.sentence(summary.health)
 }
 
-/// The API server drops `state:` and `updates:` without a word if their `{}` is missing.
+/// Returns hints about features that the spec does not enable. The API server silently drops `state:` and `updates:` if
+/// their `{}` is missing.
 fn not_enabled(workload: &Workload) -> Vec<String> {
     let mut notes = Vec::new();
     let mut volumes = workload.spec["template"]["spec"]["volumes"].as_array().into_iter().flatten();
@@ -206,7 +208,7 @@ fn deadline(workload: &Workload) -> Option<String> {
     Some(format!("{when}: {}", watchdog.deadline_rule?.explanation()))
 }
 
-/// What the owner of a node asks first.
+/// Returns the key figures of a workload, such as its earnings, restarts and rank.
 fn figures(workload: &Workload, summary: &Summary) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some(alpha) = summary.alpha_per_day {

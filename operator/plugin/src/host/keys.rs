@@ -1,7 +1,7 @@
-//! Recognises the secret keys of wallets in values and files. Pure.
+//! Detects wallet secrets in values and files, without any I/O.
 //!
-//! A mnemonic and an encrypted key file have forms of their own. A seed looks like a hash or an API token, so only the name in front of
-//! it tells them apart. Hotkeys and coldkeys also differ only in their names.
+//! Mnemonics and encrypted key files have recognisable formats. A seed looks like a hash or an API token, so it can
+//! only be recognised by the name that precedes it. Likewise, only the name distinguishes a hotkey from a coldkey.
 
 mod mnemonic;
 mod name;
@@ -14,19 +14,19 @@ use flate2::read::GzDecoder;
 
 use self::name::Name;
 
-/// The size limit of a Secret. Callers read no more of a file.
+/// How much of a file callers read and search. This is the size limit of a Secret.
 pub(crate) const SEARCHED_BYTES: u64 = 1 << 20;
-/// Enough for Base64 of a compressed file that contains Base64.
+/// The maximum number of nested encodings, which is enough for Base64 of a compressed file that contains Base64.
 const MAX_ENCODINGS: usize = 3;
-/// No key has a shorter text.
+/// The length of the shortest text that can encode a key.
 pub(crate) const MIN_LENGTH: usize = 43;
 
-/// In the order of the harm that a thief can do.
+/// The kind of a key, in increasing order of the harm that its theft can cause.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     Hotkey,
     Unknown,
-    /// The user can overrule this guess.
+    /// Probably a coldkey. The user can override this guess.
     LikelyColdkey,
     Coldkey,
 }
@@ -49,17 +49,18 @@ impl Kind {
     }
 }
 
-/// The most harmful key in the value of a variable, or in the content of a file, with this name.
+/// Returns the most sensitive kind of key in the value of an environment variable or the content of a file. `name` is
+/// the name of that variable or file.
 pub(crate) fn find(name: &str, content: &[u8]) -> Option<Kind> {
     search(name, content, 0)
 }
 
-/// The key in a file, by its path or by the start of its content.
+/// Returns the kind of key in a file, judging by its path or the start of its content.
 pub(crate) fn in_file(path: &Path, content: &[u8]) -> Option<Kind> {
     at_path(path).or_else(|| find(&path.file_name()?.to_string_lossy(), content))
 }
 
-/// The key that a wallet stores at this path.
+/// Returns the kind of key that a wallet stores at this path.
 pub(crate) fn at_path(path: &Path) -> Option<Kind> {
     if path.ends_with("coldkey") {
         return Some(Kind::Coldkey);
@@ -74,18 +75,18 @@ fn search(name: &str, content: &[u8], depth: usize) -> Option<Kind> {
     }
     if content.starts_with(&[0x1f, 0x8b]) {
         let mut unpacked = Vec::new();
-        // The start of a damaged file counts too.
+        // Ignore errors, so that the readable start of a damaged file is still searched.
         GzDecoder::new(content).take(SEARCHED_BYTES).read_to_end(&mut unpacked).ok();
         return search(name, &unpacked, depth + 1);
     }
-    // Without its zero bytes, UTF-16 is readable.
+    // Removing the zero bytes makes UTF-16 text readable.
     let text = String::from_utf8_lossy(content).replace('\0', "").replace("\\n", "\n");
     let outer = Name::new(name);
     let mut found = in_words(name, &text, depth).max(encrypted(&outer, &text));
     if mnemonic::is_mistyped(&text) || outer.is_coldkey_password() {
         found = found.max(Some(outer.kind()));
     }
-    // `base64` wraps its lines.
+    // Also try the lines joined together, because `base64` wraps its output.
     if text.trim().contains('\n') {
         let joined: String = text.split_whitespace().collect();
         found = found.max(decode(&joined).and_then(|bytes| search(name, &bytes, depth + 1)));
@@ -101,18 +102,19 @@ fn encrypted(name: &Name, text: &str) -> Option<Kind> {
         // By default, btcli encrypts only coldkeys.
         return Some(name.kind().or(Kind::Coldkey));
     }
-    // Old wallets use Ansible Vault or Fernet, as other secrets do.
+    // Old wallets use Ansible Vault or Fernet. Other secrets use those too, so the name must also suggest a key.
     let is_old = text.starts_with("$ANSIBLE_VAULT") || text.starts_with("gAAAAA");
     (is_old && name.is_of_key()).then(|| name.kind().or(Kind::LikelyColdkey))
 }
 
-/// Takes each word as the name of the next word. That fits variables, flags, JSON, YAML and TOML.
+/// Searches a text word by word, treating each word as the name of the next. This works for environment variables,
+/// flags, JSON, YAML and TOML.
 fn in_words<'a>(mut name: &'a str, text: &'a str, depth: usize) -> Option<Kind> {
     let (mut found, mut section) = (None, Kind::Unknown);
     let mut phrase = Vec::new();
     let mut previous = name;
     for word in text.lines().flat_map(words) {
-        // `//1` derives another key, and `-` starts the default value of a variable.
+        // Strip a derivation path such as `//1`, and the `-` that starts a variable's default value.
         let bare = word.text.split("//").next().unwrap_or_default().trim_matches(['.', '-']).to_ascii_lowercase();
         if bare.len() <= 2 && bare.parse::<u8>().is_ok() && !phrase.is_empty() {
             // The words of a mnemonic can be numbered.
@@ -142,7 +144,7 @@ fn in_words<'a>(mut name: &'a str, text: &'a str, depth: usize) -> Option<Kind> 
     found
 }
 
-/// Whether the text after `=` is neither empty nor another variable.
+/// Returns whether the text after `=` is a literal value, rather than empty or a reference to another variable.
 fn is_literal(value: &str) -> bool {
     value.trim_start_matches(['"', '\'']).starts_with(|c: char| !c.is_whitespace() && c != '$')
 }
@@ -156,7 +158,7 @@ fn in_word(name: &str, word: &Word, bare: &str, depth: usize) -> Option<Kind> {
         found = search(name, bare.replace(['-', '_'], " ").as_bytes(), depth + 1);
     }
     let digits = hex(bare);
-    // Without the padding, it can be an address in Base58.
+    // Only accept Base64 with padding, because the word could otherwise be a Base58 address.
     let is_bytes = digits.is_some() || word.rest.starts_with('=');
     let Some(bytes) = digits.or_else(|| decode(word.text)) else { return found };
     if is_bytes && matches!(bytes.len(), 32 | 64) {
@@ -168,17 +170,17 @@ fn in_word(name: &str, word: &Word, bare: &str, depth: usize) -> Option<Kind> {
 struct Word<'a> {
     text: &'a str,
     line: &'a str,
-    /// The line after this word.
+    /// The rest of the line after this word.
     rest: &'a str,
 }
 
 impl Word<'_> {
-    /// Whether it is the name of a flag, a variable or a field.
+    /// Returns whether the word is the name of a flag, variable or field.
     fn is_label(&self) -> bool {
         self.text.starts_with("--") || self.rest.trim_start_matches(['"', '\'', '\\', ' ']).starts_with([':', '='])
     }
 
-    /// Whether it describes what follows: a command of btcli, a comment, or the start of a section.
+    /// Returns whether the word describes what follows it, as in a btcli command, a comment or a section heading.
     fn is_heading(&self) -> bool {
         self.text.starts_with("regen")
             || self.line.starts_with('#')

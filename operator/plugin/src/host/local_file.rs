@@ -1,4 +1,4 @@
-//! A file that only its owner can read, and that gets its name when it is whole.
+//! An output file that only its owner can read, and that appears under its final name only when it is complete.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ pub(crate) struct LocalFile {
 }
 
 impl LocalFile {
-    /// `force` allows it to replace a file.
+    /// Starts writing a temporary file next to `path`. An existing file may only be replaced with `force`.
     pub(crate) fn create(path: &Path, force: bool) -> Result<Self> {
         let name = path.display();
         ensure!(path != Path::new("-"), "the result must be a file, so that it can be checked: enter its name");
@@ -32,7 +32,7 @@ impl LocalFile {
         self.partial.as_file()
     }
 
-    /// Gives the file its name, and returns its size.
+    /// Renames the file to its final name, and returns its size.
     pub(crate) fn finish(self) -> Result<u64> {
         let Self { partial, path, force } = self;
         let unwritable = || format!("cannot write `{}`", path.display());

@@ -1,4 +1,4 @@
-//! What Linux shows of a running program: its processes, sockets and open files. What cannot be read counts as absent.
+//! Reads a running program's processes, sockets and open files from `/proc`. Anything unreadable is treated as absent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -10,10 +10,10 @@ use procfs_core::net::{TcpNetEntries, TcpNetEntry, TcpState};
 use procfs_core::process::Stat;
 use procfs_core::{ExplicitSystemInfo, FromRead as _, FromReadSI as _};
 
-/// The kernel chooses ports from this one on. Libraries listen there for their own processes.
+/// The first ephemeral port. The kernel assigns these ports, and libraries listen on them for their own processes.
 const EPHEMERAL: u16 = 32768;
 
-/// A process and its descendants, parents first.
+/// Returns the PIDs of a process and its descendants, parents first.
 pub(crate) fn tree(root: u32) -> Vec<u32> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let all: Vec<Stat> = entries.filter_map(|entry| Stat::from_file(entry.path().join("stat")).ok()).collect();
@@ -26,7 +26,7 @@ pub(crate) fn tree(root: u32) -> Vec<u32> {
     found
 }
 
-/// The entries of a file such as `cmdline`.
+/// Returns the NUL-separated entries of a file in `/proc/PID`, such as `cmdline`.
 pub(crate) fn words(pid: u32, file: &str) -> Vec<String> {
     let bytes = fs::read(format!("/proc/{pid}/{file}")).unwrap_or_default();
     String::from_utf8_lossy(&bytes).split_terminator('\0').map(String::from).collect()
@@ -41,7 +41,7 @@ pub(crate) fn link(pid: u32, name: &str) -> Option<PathBuf> {
     fs::read_link(format!("/proc/{pid}/{name}")).ok()
 }
 
-/// What a program and its children have open for writing. A socket has the form `socket:[INODE]`.
+/// Returns the files that a process and its descendants have open for writing. Sockets appear as `socket:[INODE]`.
 pub(crate) fn written(root: u32) -> BTreeSet<PathBuf> {
     let lists = tree(root).into_iter().filter_map(|pid| fs::read_dir(format!("/proc/{pid}/fd")).ok());
     let is_written = |entry: &fs::DirEntry| entry.metadata().is_ok_and(|link| link.permissions().mode() & 0o200 != 0);
@@ -53,7 +53,7 @@ pub(crate) fn written(root: u32) -> BTreeSet<PathBuf> {
 pub(crate) struct Sockets(Vec<TcpNetEntry>);
 
 impl Sockets {
-    /// All those in the network namespace of a process. Each user may read them.
+    /// Returns all sockets in the network namespace of a process. Any user may read this list.
     pub(crate) fn beside(pid: u32) -> Self {
         let is_little_endian = cfg!(target_endian = "little");
         let system = ExplicitSystemInfo { boot_time_secs: 0, ticks_per_second: 0, page_size: 0, is_little_endian };
@@ -61,7 +61,7 @@ impl Sockets {
         Self(["tcp", "tcp6"].into_iter().filter_map(read).flat_map(|table| table.0).collect())
     }
 
-    /// Those of a program and its children.
+    /// Returns the sockets of a process and its descendants.
     pub(crate) fn of(root: u32) -> Self {
         let (open, mut all) = (written(root), Self::beside(root));
         all.0.retain(|socket| open.contains(&PathBuf::from(format!("socket:[{}]", socket.inode))));
@@ -72,12 +72,12 @@ impl Sockets {
         self.0.iter().filter(|socket| socket.state == TcpState::Listen).map(|socket| plain(socket.local_address))
     }
 
-    /// The servers whose port the program has chosen.
+    /// Returns the listening addresses whose port is not ephemeral, and so was chosen by the program.
     pub(crate) fn fixed_servers(&self) -> impl Iterator<Item = SocketAddr> {
         self.servers().filter(|server| server.port() < EPHEMERAL)
     }
 
-    /// The servers to which it has connections.
+    /// Returns the remote addresses of the outgoing connections.
     pub(crate) fn called(&self) -> BTreeSet<SocketAddr> {
         let own: Vec<u16> = self.servers().map(|server| server.port()).collect();
         let outgoing = self.0.iter().filter(|socket| !own.contains(&socket.local_address.port()));

@@ -1,13 +1,13 @@
-//! The form in which objects are printed.
+//! Serialises objects in the form in which they are printed.
 
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 use serde_saphyr::DoubleQuoted;
 
-/// Readers look for these fields first.
+/// Fields that are printed first, because readers look for them first.
 const FIRST: [&str; 6] = ["apiVersion", "kind", "metadata", "name", "image", "command"];
 
-/// A value in the usual order of a manifest, whose strings reach kubectl unchanged.
+/// Serialises a value in the usual field order of a manifest, and quotes strings so that kubectl reads them unchanged.
 pub(super) struct Manifest<'a>(pub(super) &'a Value);
 
 impl Serialize for Manifest<'_> {
@@ -20,7 +20,8 @@ impl Serialize for Manifest<'_> {
             }
             Value::Array(items) => serializer.collect_seq(items.iter().map(Manifest)),
             Value::String(text) if !is_plain(text) => DoubleQuoted(text).serialize(serializer),
-            // With one of its features, `serde_json` gives a number to other formats as a mapping.
+            // Convert numbers explicitly, because one `serde_json` feature makes them serialise as mappings in other
+            // formats.
             Value::Number(number) => match number.as_i128() {
                 Some(integer) => serializer.serialize_i128(integer),
                 None => number.as_f64().serialize(serializer),
@@ -30,7 +31,8 @@ impl Serialize for Manifest<'_> {
     }
 }
 
-/// kubectl reads YAML 1.1, where `1_000` is a number and `2026-01-31` a date. Escapes work only in double quotes.
+/// Returns whether a string can be written without double quotes. kubectl reads YAML 1.1, in which `1_000` is a number
+/// and `2026-01-31` is a date. Escape sequences only work in double quotes.
 fn is_plain(text: &str) -> bool {
     (text.starts_with(|c: char| c.is_ascii_alphabetic() || "/$".contains(c)) || text.starts_with("--"))
         && text.chars().all(|c| c.is_ascii_graphic())

@@ -1,4 +1,4 @@
-//! Carries the newest progress line of a background process to the command that follows it, through a small file.
+//! Passes the newest progress line of a background process, through a small file, to the command that follows it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{REDRAW_INTERVAL, WAIT_TEMPLATE, WAITING, has_terminal, lock};
 use crate::output;
 
-/// The lines of this process, the newest last.
+/// This process's progress lines, oldest first.
 static LINES: Mutex<Vec<WeakProgressBar>> = Mutex::new(Vec::new());
 
 #[derive(PartialEq, Serialize, Deserialize)]
@@ -33,14 +33,14 @@ pub(super) fn register(line: &ProgressBar) {
     lines.push(line.downgrade());
 }
 
-/// Keeps the file up to date until this process ends.
+/// Starts a thread that writes the newest progress line to `file` until this process exits.
 pub(crate) fn publish(file: PathBuf) {
     thread::spawn(move || {
         let mut written = String::new();
         loop {
             let newest = lock(&LINES).iter().rev().find_map(WeakProgressBar::upgrade).map(|line| Snapshot::of(&line));
             let json = serde_json::json!(newest).to_string();
-            // A full disk must not stop the work, and the log has the steps anyway.
+            // Ignore errors: a full disk must not stop the work, and the steps are also in the log.
             if json != written && fs::write(&file, &json).is_ok() {
                 written = json;
             }
@@ -63,7 +63,7 @@ impl Follower {
         }
     }
 
-    /// Reads the file that [`publish`] writes.
+    /// Updates the progress line from the file that [`publish`] writes.
     pub(crate) fn update(&mut self, file: &Path) {
         // The file is empty for a moment whenever it is written.
         let Ok(newest) = serde_json::from_slice::<Option<Snapshot>>(&fs::read(file).unwrap_or_default()) else {

@@ -1,4 +1,4 @@
-//! What `undo`, `restart` and `history` say about the program's files.
+//! Describes what happened to a workload's files, for `undo`, `restart` and `history`.
 
 use std::time::Duration;
 
@@ -11,15 +11,15 @@ use crate::cluster::target::Target;
 use crate::cluster::volume_pod::VolumePod;
 use crate::cluster::wait::Timeout;
 
-/// `history` must also answer when the machine with the volume is down.
+/// A short timeout, so that `history` still answers when the volume's Kubernetes node is down.
 const LIST_TIMEOUT: Timeout = Timeout::new(Duration::from_secs(30));
 
-/// The sets of files on the state volume, the oldest first.
+/// Lists the file sets saved on the state volume, oldest first.
 pub(crate) fn saved_sets(target: &Target) -> Result<Vec<SetSummary>> {
     VolumePod::start(target, 0, &LIST_TIMEOUT)?.sets()
 }
 
-/// What a pod has done with the files before its program started.
+/// Returns the init container's message about what it did with the files before the program started.
 pub(crate) fn result(pod: &Pod) -> Option<&String> {
     let mut containers = pod.status.iter().flat_map(|status| status.init_container_statuses.iter().flatten());
     containers.find(|one| one.name == CONTAINER)?.state.as_ref()?.terminated.as_ref()?.message.as_ref()
@@ -35,7 +35,7 @@ pub(crate) fn check_clean(target: &Target, is_asked: bool) -> Result<()> {
     Ok(())
 }
 
-/// Prints what the new pod has done with the files. `is_asked` tells that it must have done something.
+/// Prints what the new pod did with the files. If it did nothing although the user asked for it (`is_asked`), fails.
 pub(crate) fn report(target: &Target, pod: &Pod, is_asked: bool) -> Result<()> {
     match result(pod) {
         Some(result) => crate::output::print(&format!("Files: {}\n", crate::output::line(result))),

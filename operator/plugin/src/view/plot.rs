@@ -1,6 +1,6 @@
-//! A validator's weights next to the consensus, both as shares of one validator's weights.
+//! Compares a validator's weights with the consensus. Both are expressed as shares of a validator's total weight.
 //!
-//! The consensus is not scaled to a sum of 1: the chain clips each share at the unscaled value.
+//! The consensus is not normalised to a sum of 1, because the chain clips each share at the unnormalised value.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::workload::Workload;
 
-/// The chain rounds shares to 1/65535.
+/// Smaller differences are ignored, because the chain rounds shares to 1/65535.
 const NOISE: f64 = 0.0001;
 
 /// The output of `mycelium-sidecar weights`.
@@ -57,7 +57,7 @@ pub(crate) type Shares = BTreeMap<u16, f64>;
 pub(crate) struct Plot {
     block: u64,
     mechanism: u8,
-    /// Whether the consensus is computed here, and is not the chain's.
+    /// Whether the plugin estimated the consensus, instead of reading it from the chain.
     is_estimate: bool,
     /// The miners with a weight or a consensus, the highest consensus first.
     miners: Vec<Miner>,
@@ -79,7 +79,7 @@ pub(crate) struct Difference {
 }
 
 impl Plot {
-    /// Reads the weights of each mechanism through the node's sidecar. That costs calls to the chain endpoint.
+    /// Reads the weights of each mechanism through the workload's sidecar, which calls the chain endpoint.
     pub(crate) fn read(kubectl: &Kubectl, workload: &Workload) -> Result<Vec<Self>> {
         let neuron = workload.status.neuron.as_ref().context("the hotkey has no UID on the subnet")?;
         let neurons: Neurons = workload.ask_sidecar(kubectl, &["nodes"])?;
@@ -94,7 +94,7 @@ impl Plot {
         neuron.mechanisms.iter().map(|one| plot(one.mechanism)).collect()
     }
 
-    /// The miners whose weight differs from the consensus in any of these mechanisms, the largest difference first.
+    /// Returns the miners whose weight differs from the consensus in any of these mechanisms, largest difference first.
     pub(crate) fn differences(plots: &[Self]) -> Vec<Difference> {
         let mut all = Vec::new();
         for plot in plots {
@@ -115,8 +115,8 @@ impl Plot {
         Self::new(uid, matrix, &neurons.nodes.iter().map(|neuron| (neuron.uid, neuron.consensus)).collect(), false)
     }
 
-    /// For one of several mechanisms. The metagraph's consensus mixes all of them, so this compares with the stake-weighted median
-    /// of the active validators.
+    /// For a subnet with several mechanisms: compares with the stake-weighted median of the active validators, because
+    /// the metagraph's consensus combines all mechanisms.
     fn with_median(uid: u16, matrix: &Matrix, neurons: &Neurons) -> Self {
         let validators = neurons.nodes.iter().filter(|neuron| neuron.active && neuron.validator_permit);
         let votes: Vec<(f64, Shares)> = validators
@@ -138,7 +138,7 @@ impl Plot {
 }
 
 impl Matrix {
-    /// The weights of a validator, with a sum of 1. Empty if it has none.
+    /// Returns a validator's weights, normalised to a sum of 1. The result is empty if it has no weights.
     fn shares(&self, uid: u16) -> Shares {
         let row = self.rows.iter().filter(|row| row.uid == uid);
         let weights = row.flat_map(|row| &row.values).filter(|weight| weight.value > 0);
@@ -151,7 +151,7 @@ pub(crate) fn share(shares: &Shares, uid: u16) -> f64 {
     shares.get(&uid).copied().unwrap_or(0.0)
 }
 
-/// The highest share that at least half of the stake gives to a miner.
+/// Returns the stake-weighted median: the highest share that at least half of the stake gives to a miner.
 pub(crate) fn median(votes: &[(f64, Shares)], miner: u16) -> f64 {
     let mut votes: Vec<_> = votes.iter().map(|(stake, shares)| (*stake, share(shares, miner))).collect();
     votes.sort_by(|a, b| b.1.total_cmp(&a.1));

@@ -1,4 +1,4 @@
-//! What has become of a miner's requests in the last hour and day, for `why` and the dashboard.
+//! Summarises the outcomes of a miner's requests in the last hour and day, for `why` and the dashboard.
 
 use crds::v1alpha1::requests::{Fate, explain_result};
 use jiff::{SignedDuration, Timestamp};
@@ -19,12 +19,12 @@ struct Row {
     label: &'static str,
     hour: u32,
     day: u32,
-    /// The main cause of a loss in the hour, or else in the day.
+    /// The main cause of this outcome in the last hour, or else in the last day. `None` for answered requests.
     cause: Option<String>,
 }
 
 impl Requests {
-    /// `None` without the gate.
+    /// Returns the summary, or `None` if the miner has no axon gate to count its requests.
     pub(crate) fn of(workload: &Workload, now: Timestamp) -> Option<Self> {
         let requests = workload.status.requests.as_ref().filter(|requests| requests.counted)?;
         let [hour, day] = [1, 24].map(|hours| requests.since(now - SignedDuration::from_hours(hours)));

@@ -1,4 +1,4 @@
-//! One node in one row: what `status`, `why` and the dashboard show. It needs nothing but the resource.
+//! Summarises a workload in one row for `status`, `why` and the dashboard, using only the resource itself.
 
 use crds::v1alpha1::Phase;
 use jiff::Timestamp;
@@ -8,7 +8,7 @@ use crate::cluster::workload::Workload;
 use crate::output;
 use crate::view::problems::{self, BLOCK_SECONDS, Health, Problem};
 
-/// The state of a node.
+/// The state of a workload.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Summary {
@@ -25,16 +25,16 @@ pub(crate) struct Summary {
     pub(crate) vtrust: Option<String>,
     /// Time since a miner last answered a validator. Only the axon gate knows it.
     pub(crate) answer_age_seconds: Option<u64>,
-    /// Place among the paid miners, and their number.
+    /// The miner's rank among the paid miners. `paid_miners` is their number.
     pub(crate) rank: Option<u32>,
     pub(crate) paid_miners: Option<u32>,
-    /// Rates of the last epoch.
+    /// Daily earnings at the rate of the last epoch.
     pub(crate) alpha_per_day: Option<f64>,
     pub(crate) tao_per_day: Option<f64>,
     /// Time until the immunity ends, as of the last status.
     pub(crate) immunity_seconds: Option<u64>,
     pub(crate) replaced_after_registrations: Option<u32>,
-    /// The one of these two that matters, such as `immune 5h20m` or `12 registrations`.
+    /// Whichever of the previous two fields matters, such as `immune 5h20m` or `12 registrations`.
     pub(crate) uid_safety: Option<String>,
     /// Number of the replica that runs the program. Absent without standbys.
     pub(crate) active_replica: Option<u8>,
@@ -45,9 +45,9 @@ pub(crate) struct Summary {
     /// Number of the running revision, and the image of its first container.
     pub(crate) revision: Option<u32>,
     pub(crate) image: Option<String>,
-    /// Time for which a newer release has waited.
+    /// How long a newer release has been waiting.
     pub(crate) update_waiting_seconds: Option<u64>,
-    /// Mean of the epochs around this time yesterday, and the change since then. 0.1 is a tenth more.
+    /// The mean over the epochs around this time yesterday. `change` is relative to it, so 0.1 means 10% more.
     pub(crate) alpha_per_day_yesterday: Option<f64>,
     pub(crate) change: Option<f64>,
     /// Restarts of the program since yesterday, and the time since its last start.
@@ -112,11 +112,11 @@ impl Summary {
         self.kind == "Miner"
     }
 
-    /// The nodes with the worst one first.
+    /// Summarises several workloads, worst first.
     pub(crate) fn of_all(workloads: &[Workload], now: Timestamp) -> Vec<Self> {
         let mut rows: Vec<Self> = workloads.iter().map(|workload| Self::of(workload, now)).collect();
         rows.sort_by_cached_key(|row| {
-            // Healthy rows keep their places, whichever has set weights last.
+            // Do not sort healthy rows by their cutoff, so that they keep their order when they set weights.
             let urgency = if row.health == Health::Ok { None } else { row.cutoff_seconds };
             (row.health, urgency, row.netuid, row.namespace.clone(), row.name.clone())
         });
@@ -125,7 +125,7 @@ impl Summary {
 }
 
 fn uid_safety(immunity_seconds: Option<u64>, registrations: Option<u32>) -> Option<String> {
-    // With few other neurons, the chain replaces immune ones too.
+    // If there are few other neurons, the chain also deregisters immune neurons.
     let is_near = registrations.is_some_and(|count| count < problems::PRUNING_NEAR);
     match (immunity_seconds, registrations) {
         (Some(seconds), _) if !is_near => Some(format!("immune {}", output::duration(seconds))),

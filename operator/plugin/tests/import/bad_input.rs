@@ -1,4 +1,4 @@
-//! Each error names file, line and fix, and nothing is printed to standard output.
+//! Tests that each error names the file, the line and the fix, and that nothing is printed to standard output.
 
 use std::fmt::Write as _;
 

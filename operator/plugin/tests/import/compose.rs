@@ -1,4 +1,4 @@
-//! Compose files.
+//! Tests the import of Compose files.
 
 use serde_json::json;
 
@@ -262,7 +262,7 @@ fn guessed_wallet_gets_no_command_and_keeps_its_names() {
     );
 }
 
-/// The state and the directories `cache` and `bind+validator-models` are those that 328bdb4 chose.
+/// The state path and the directories `cache` and `bind+validator-models` must match imports made with commit 328bdb4.
 #[test]
 fn all_data_is_permanent_and_stays_where_earlier_imports_have_it() {
     for (home, state) in [("/home/app/.bittensor", "~/.bittensor/miners"), ("/bt", "/data")] {

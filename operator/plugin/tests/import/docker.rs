@@ -1,4 +1,4 @@
-//! Programs that start containers.
+//! Tests the import of programs that start Docker containers.
 
 use serde_json::json;
 
@@ -21,7 +21,7 @@ fn program_gets_the_socket_and_the_paths_that_it_knows_on_one_host() {
     let imported = project.import(&["compose.yaml", "--netuid=7", "--allow-host-access", "--machine=m"]);
     assert_eq!(host_paths(&imported), ["/var/run/docker.sock", "/srv/s/jobs", "/srv/same"]);
     assert_eq!(imported.pod()["nodeSelector"], json!({ "kubernetes.io/hostname": "m" }));
-    // An import of 328bdb4 has `/jobs` on the state's volume, and `/data` on the claim.
+    // An import made with commit 328bdb4 has `/jobs` on the state volume and `/data` on the PVC.
     assert_eq!(imported.container("validator")["volumeMounts"][3]["subPath"], "bind+validator-data");
     imported.warns("compose.yaml:2", "remote signer");
 }

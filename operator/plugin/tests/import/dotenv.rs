@@ -13,7 +13,8 @@ use serde_json::json;
 use crate::Project;
 use crate::git::clone_of;
 
-/// Prints the environment after `load_dotenv()`, for each of the files. It fails for a quoted name with a `=`.
+/// Prints the environment after `load_dotenv()` for each file, or `null` if that fails, as it does for a quoted name
+/// that contains `=`.
 const LOAD: &str = "
 import dotenv, json, os, sys
 results = []

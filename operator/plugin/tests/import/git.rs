@@ -1,4 +1,4 @@
-//! A pm2 app in a clone.
+//! Tests the import of a pm2 app in a git clone.
 
 use std::process::Command;
 
@@ -8,7 +8,7 @@ use super::Project;
 
 const LINE: &str = "pm2 start neurons/validator.py -- --netuid 7";
 
-/// Its branch follows `stable` of this URL.
+/// Creates a git clone whose branch tracks the branch `stable` at this URL.
 pub(crate) fn clone_of(url: &str) -> Project {
     let project = Project::new(&[]);
     let commands: [&[&str]; 3] = [

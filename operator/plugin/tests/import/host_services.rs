@@ -1,4 +1,5 @@
-//! One run names all that is missing, what it has decided, and what a running program will lack.
+//! Tests that a single run reports all missing input, the import's decisions, and the host services that the pod will
+//! lack.
 
 use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;

@@ -1,4 +1,4 @@
-//! The output of `pm2 jlist`.
+//! Tests the import of `pm2 jlist` output.
 
 use std::path::Path;
 
@@ -20,7 +20,7 @@ fn process(name: &str, directory: &Path, interpreter: &str, script: &str, args: 
     } })
 }
 
-/// A clone with an updater and a stopped app, beside another subnet.
+/// Creates a git clone and a pm2 list with its validator, an updater, a stopped app and another subnet's app.
 fn host(interpreter: &str, script: &str, args: &[&str]) -> Project {
     let project = clone_of("https://git.example/s");
     let (root, flags) = (project.0.path().canonicalize().unwrap(), FLAGS.split(' ').collect::<Vec<_>>());

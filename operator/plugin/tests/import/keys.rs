@@ -1,4 +1,4 @@
-//! No key reaches a program or the cluster unless the user asks for it, and a coldkey never does.
+//! Tests that a key only reaches a container or the cluster if the user asks for it, and that a coldkey never does.
 
 use std::io::Write as _;
 
@@ -52,7 +52,7 @@ fn each_form_of_a_key_needs_the_flag() {
         let project = Project::validator(&format!("environment: {}", json!({ name: value })));
         let flag = format!("--mount-hotkey={name}");
         project.fails(ARGS, "compose.yaml:4: ", &flag);
-        // The name does not show that it is no coldkey.
+        // The flag must name the variable, because the variable's name does not rule out a coldkey.
         project.fails(&with(&["--mount-hotkey"]), "compose.yaml:4: ", &flag);
         let imported = project.import(&with(&[&flag]));
         assert_eq!(imported.spec()["wallet"]["mode"], "Mounted");

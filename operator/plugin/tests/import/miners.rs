@@ -1,4 +1,4 @@
-//! A file with several miners.
+//! Tests the import of a file with several miners.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Files and command lines of pm2.
+//! Tests the import of pm2 ecosystem files and command lines.
 
 use serde_json::json;
 

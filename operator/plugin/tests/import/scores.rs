@@ -1,4 +1,4 @@
-//! The program gets its old scores before its first start.
+//! Tests that a validator receives its old scores before its first start.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
@@ -10,7 +10,7 @@ use crate::{PHRASE, Project, has_secret};
 
 const ARGS: &[&str] = &["compose.yaml", "--netuid=7", "--wait-for-state"];
 
-/// A cluster whose pod appears after the first look. It records each change in `calls`.
+/// A fake kubectl for a cluster whose pod appears after the first query. It records each change in `calls`.
 const KUBECTL: &str = r#"#!/bin/sh
 case "$*" in
   *"get configmap"*) ;;
@@ -31,7 +31,8 @@ fn assert_order(text: &str, parts: &[&str]) {
     assert!(places.is_some_and(|places| places.is_sorted()), "{text}");
 }
 
-/// Imports with this further file, packs the scores and restores them. Returns the calls, and the error if there is one.
+/// Imports a project with this additional file, then packs and restores the scores. Returns the recorded kubectl calls,
+/// and the error if the restore failed.
 fn restore(file: &str, content: &str, flags: &[&str]) -> (String, Option<String>) {
     let project = Project::validator("volumes: ['./data:/app/data']");
     let imported = project.write("kubectl", KUBECTL).write("data/scores.json", "[1]").write(file, content).import(ARGS);

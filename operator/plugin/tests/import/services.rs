@@ -1,4 +1,4 @@
-//! Several services behave as in Compose. `docker compose config` is the oracle.
+//! Tests that several services behave as they do in Compose, using `docker compose config` as the reference.
 
 use std::collections::BTreeSet;
 use std::env;
@@ -34,8 +34,8 @@ fn import(project: &Project, flags: &[&str]) -> Imported {
     project.import(&[&["compose.yaml", "--netuid=7"], flags].concat())
 }
 
-/// Docker Compose: the one in `COMPOSE`, the pinned one that the Makefile has installed, or one in PATH. It gets no
-/// environment variables that Compose files could read.
+/// Returns a Docker Compose command with an almost empty environment, because Compose files can read variables. Uses
+/// `COMPOSE` or the pinned version that the Makefile installs, and falls back to `PATH`.
 fn compose() -> Command {
     let home = env::home_dir().unwrap();
     let cache = env::var_os("MYCELIUM_HOME").map_or_else(|| home.join(".cache/mycelium"), PathBuf::from);

@@ -1,4 +1,5 @@
-//! `.env` and `${NAME}`. Unless a test says otherwise, the expected values are those of `docker compose config`.
+//! Tests `.env` files and `${NAME}` interpolation. Unless a test says otherwise, the expected values match
+//! `docker compose config`.
 
 use crate::Project;
 

@@ -1,6 +1,7 @@
-//! Packs the files that may go to the cluster into a `.tar.gz` stream. At most the start of one file is in memory.
+//! Packs the files that may be copied to the cluster into a `.tar.gz` stream. Only the start of one file is held in
+//! memory at a time.
 //!
-//! Without an output, the same code only reports what it would do. The plan of `adopt` comes from such a scan.
+//! Without an output, the same code only reports what it would copy. `adopt` builds its plan from such a scan.
 
 use std::fs;
 use std::io::{self, Read, Write};
@@ -18,26 +19,28 @@ use crate::host::checksum::Hashing;
 use crate::host::keys::{self, Kind};
 use crate::output;
 
-/// Unless the top directory of a volume has these bits, the kubelet changes the mode of every file at the next start.
+/// Mode bits for the root directory of a volume. Without them, the kubelet changes the mode of every file at the next
+/// start.
 const VOLUME_ROOT_MODE: u32 = 0o2770;
 
 fn is_gone(error: &anyhow::Error) -> bool {
     error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::NotFound)
 }
 
-/// Users save these files in their clone. They have the login of the repository, or the variables of other subnets.
+/// Returns whether a file looks like an input or output of `import`. Users save these in their git clone, and they
+/// contain repository credentials or the environment variables of other subnets.
 fn is_of_import(start: &[u8]) -> bool {
     let text = String::from_utf8_lossy(start);
     text.contains("\"pm2_env\":") || (text.contains("hotkeySecretRef") && text.contains("stringData"))
 }
 
-/// Whether a directory on this machine is a wallet.
+/// Returns whether a local directory is a Bittensor wallet.
 fn is_wallet(directory: &Path) -> bool {
     directory.join("hotkeys").is_dir() && ["coldkey", "coldkeypub.txt"].iter().any(|name| directory.join(name).exists())
 }
 
 pub(super) struct Packer<W: Write> {
-    /// The checksum of gzip shows the receiver that it has everything.
+    /// The output, or `None` for a scan. The gzip checksum lets the receiver verify that the stream is complete.
     archive: Option<tar::Builder<GzEncoder<W>>>,
     from: PathBuf,
     to: PathBuf,
@@ -67,7 +70,7 @@ impl<W: Write> Packer<W> {
         self.finish()
     }
 
-    /// Returns whether the entry is taken.
+    /// Adds a local entry unless the rules exclude it. Returns whether the rules accepted the entry.
     fn add_local(&mut self, entry: &Entry, path: &Path) -> Result<bool> {
         let (metadata, mut header, mut class) = (&entry.metadata, Header::new_gnu(), entry.class);
         header.set_metadata(metadata);
@@ -82,7 +85,7 @@ impl<W: Write> Packer<W> {
         } else if metadata.is_dir() {
             self.add(path, class, header, None, io::empty())?;
         } else if metadata.is_file() && self.rules.is_in_use {
-            // The header has the size, so a file that shrinks is filled up.
+            // The header already states the size, so pad the file with zeros if it shrinks.
             self.add(path, class, header, None, entry.open()?.chain(io::repeat(0)))?;
         } else if metadata.is_file() {
             self.add(path, class, header, None, entry.open()?)?;
@@ -91,7 +94,7 @@ impl<W: Write> Packer<W> {
         Ok(true)
     }
 
-    /// Whether a directory contains nothing but wallets.
+    /// Returns whether a directory is a wallet, or a `wallets` directory that contains only wallets.
     fn has_wallets(&self, directory: &Path, path: &Path) -> bool {
         if self.rules.is_overruled(&self.from, path) {
             return false;
@@ -126,14 +129,15 @@ impl<W: Write> Packer<W> {
             }
             anyhow::Ok(())
         });
-        // The library's message quotes the input.
+        // Replace the library's error message, because it quotes the input.
         let mut rest = rest.map_err(|error| if error.is::<DamagedArchive>() { anyhow!(DAMAGED) } else { error })?;
-        // The reader has taken the first of the two empty blocks at the end.
+        // A complete archive ends with two empty blocks, and the reader has already consumed the first.
         ensure!(io::copy(&mut rest, &mut io::sink())? >= 512, DAMAGED);
         self.finish()
     }
 
-    /// A stream shows the content of a directory only after its name.
+    /// Marks the suspected wallet directories that contain `key` as confirmed. In a stream, a directory has to be
+    /// judged by its name before its contents arrive.
     fn confirm_wallets(&mut self, key: &Path) {
         for omission in &mut self.report.omitted {
             if omission.cause == Cause::SuspectedWallets && self.from.join(key).starts_with(&omission.path) {
@@ -142,14 +146,14 @@ impl<W: Write> Packer<W> {
         }
     }
 
-    /// Reports why an entry is left out, unless that is obvious.
+    /// Returns whether an entry should be copied. If not, records the reason in the report, unless it is obvious.
     fn takes(&mut self, path: &Path, is_directory: bool, class: Class) -> bool {
-        // The pod has its own links to the repositories of submodules.
+        // Skip the `.git` files of submodules, because the pod has its own.
         if self.rules.is_excluded(path) || (self.rules.is_of_host && path.ends_with(".git") && !is_directory) {
             return false;
         }
         let is_key_in = |side: &Path| Class::of_path(&side.join(path), is_directory) == Class::Key;
-        // A tracked directory with that name is a Python package. Its untracked files are still searched for keys.
+        // A `wallets` directory that git tracks is a Python package. Its untracked files are still searched for keys.
         let is_suspected = is_directory && path.ends_with("wallets") && class != Class::Code;
         if class == Class::Environment && !path.ends_with("__pycache__") {
             self.leave_out(path, class, Cause::Environment);
@@ -212,7 +216,8 @@ impl<W: Write> Packer<W> {
         archive.append_link(&mut header, plain(self.to.join(path)), target)
     }
 
-    /// The absolute paths of this machine do not exist in the pod.
+    /// Returns the target that a symlink should have in the pod, or `None` to omit the symlink. The host's absolute
+    /// paths do not exist in the pod, so targets inside the copied directory are made relative.
     fn target_in_pod(&mut self, path: &Path, class: Class, link: &Path) -> Option<PathBuf> {
         if !self.rules.has_local_links {
             return Some(link.into());
@@ -249,7 +254,8 @@ impl<W: Write> Packer<W> {
     fn add_file(&mut self, path: &Path, class: Class, mut header: Header, content: impl Read) -> Result<Option<Item>> {
         let bytes = header.size()?;
         let (mut start, mut rest) = (Vec::new(), content.take(bytes));
-        // The search for keys is slow, and a plan only has to decide about data.
+        // Searching for keys is slow, so a scan only searches data files, which are all that a plan has to decide
+        // about.
         if self.archive.is_some() || class == Class::Data {
             rest.by_ref().take(keys::SEARCHED_BYTES).read_to_end(&mut start)?;
         }
@@ -259,7 +265,7 @@ impl<W: Write> Packer<W> {
         }
         self.report.files += 1;
         self.report.bytes += bytes;
-        // The size of a stream is not known before.
+        // Check the space for each file, because the total size of a stream is not known in advance.
         if let Some(free_space) = &self.rules.free_space {
             free_space.check(self.report.bytes)?;
         }

@@ -19,7 +19,8 @@ pub(super) fn path_in_pod(text: &str, home: &Path) -> PathBuf {
     path.strip_prefix("~").map_or(path.to_owned(), |rest| home.join(rest))
 }
 
-/// The path in the archive, and the container of the temporary pod.
+/// Resolves `[CONTAINER:]PATH` to a path in the archive and a container for the temporary pod that mounts the volumes
+/// involved. Fails if the path is not on a persistent volume.
 pub(in crate::commands) fn destination(
     pod: &PodSpec,
     text: &str,
@@ -38,7 +39,8 @@ pub(in crate::commands) fn destination(
     let (claims, mut permanent) = (storage::claims(pod.clone()), Vec::new());
     for mount in mounts(container).filter(|mount| claims.contains_key(&mount.name)) {
         let own = mount.mount_path.as_str();
-        // The kubelet would create a directory for a mounted file that does not exist yet.
+        // Mount the whole volume, because the kubelet would create a directory for a `subPath` file that does not exist
+        // yet.
         if let Some(file) = &mount.sub_path
             && path == Path::new(own)
             && is_file
@@ -66,7 +68,7 @@ pub(in crate::commands) fn destination(
     Ok((path, sidecar))
 }
 
-/// The mounts of [`destination`] that are a whole volume, each with the pod's `fsGroup`.
+/// Returns the paths at which the container from [`destination`] mounts a whole volume, each with the pod's `fsGroup`.
 pub(super) fn volume_roots(pod: &PodSpec, container: &Container) -> Vec<(PathBuf, u64)> {
     let group = pod.security_context.as_ref().and_then(|security| u64::try_from(security.fs_group?).ok());
     let whole = mounts(container).filter(|mount| mount.sub_path.is_none());

@@ -1,4 +1,4 @@
-//! What a copy contains, and what it leaves out.
+//! The report of which files a copy included and which it omitted.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -15,9 +15,9 @@ pub(crate) struct Report {
     pub(crate) omitted: Vec<Omission>,
 }
 
-/// A file or directory whose content does not arrive, although the user has not excluded it.
+/// A file or directory that is not copied, although the user did not exclude it.
 pub(crate) struct Omission {
-    /// Its whole path on the machine or in the container.
+    /// The full path on the host or in the old container.
     pub(crate) path: PathBuf,
     pub(crate) cause: Cause,
     /// False for a log or a download cache.
@@ -35,14 +35,14 @@ pub(crate) enum Cause {
         kind: Kind,
         bytes: u64,
     },
-    /// A symlink that leads out of the copied directory, with its target.
+    /// A symlink that points outside the copied directory, with its target.
     Symlink(PathBuf),
     DanglingSymlink,
     HardLink,
 }
 
 impl Omission {
-    /// Whether the validator may need it.
+    /// Returns whether the omitted path may contain data that the validator needs.
     pub(crate) fn may_lose_data(&self) -> bool {
         self.is_data && !self.cause.is_harmless()
     }
@@ -53,7 +53,7 @@ impl Cause {
         matches!(self, Self::Environment | Self::Wallet | Self::ImportFile | Self::DanglingSymlink)
     }
 
-    /// Whether `--not-a-key` applies.
+    /// Returns whether the cause is a guess that `--not-a-key` can override.
     pub(crate) fn is_guess(&self) -> bool {
         match self {
             Self::SuspectedWallets => true,

@@ -1,4 +1,4 @@
-//! Which files a copy takes, as far as their paths and attributes decide that.
+//! Rules that select the files to copy by their paths and metadata.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
@@ -13,31 +13,32 @@ use sidecar_data::{Class, Entry, Inventory, Tracked, Walker};
 
 use crate::cluster::space::FreeSpace;
 
-/// An unknown file counts as a download if it has this size, and has not changed for this time.
+/// An unrecognised file counts as a download if it has at least this size and has not changed for `DOWNLOAD_AGE`.
 const DOWNLOAD_BYTES: u64 = 16 << 20;
 const DOWNLOAD_AGE: Duration = Duration::from_mins(10);
 
-/// A directory can be copied in two passes, so that the validator is not stopped while its models are copied.
+/// Selects the files for one pass. Copying in two passes lets the validator keep running while its models are copied.
 #[derive(Clone, Default)]
 pub(crate) enum Pass {
     #[default]
     Everything,
-    /// Only downloads. Another file, such as a journal, may be deleted before the second pass, and would remain in the pod.
+    /// Only downloads. Other files, such as journals, may be deleted before the second pass and would then remain in
+    /// the pod.
     Downloads,
-    /// What was written at this Unix time or later.
+    /// Files that were changed at or after this Unix time.
     Since(i64),
-    /// What differs from an earlier pass.
+    /// Files that an earlier pass did not copy, or that have changed since.
     Rest(Rc<Inventory>),
 }
 
-/// Paths are relative to the copied directory.
+/// The settings that decide which files are copied. Paths are relative to the copied directory.
 pub(super) struct Rules {
     pub(super) excluded: BTreeSet<PathBuf>,
     pub(super) walker: Rc<Walker>,
     not_a_key: Vec<PathBuf>,
-    /// Whether the old program ran on the machine itself. Its user and its absolute paths then mean nothing in the pod.
+    /// Whether the old process ran directly on the host. If so, its user and absolute paths do not apply in the pod.
     pub(super) is_of_host: bool,
-    /// Whether symlinks were resolved on the machine, and not in a container.
+    /// Whether symlinks refer to paths on the host rather than in a container.
     pub(super) has_local_links: bool,
     pub(super) free_space: Option<FreeSpace>,
     /// Counts the bytes of the copied files.
@@ -45,7 +46,7 @@ pub(super) struct Rules {
     /// Whether a file may change or disappear during the copy.
     pub(super) is_in_use: bool,
     pub(super) pass: Pass,
-    /// The top directories of the pod's volumes, as names in the archive, and the pod's `fsGroup`.
+    /// The archive path of each volume's root directory, with the pod's `fsGroup`.
     pub(super) volume_roots: Vec<(PathBuf, u64)>,
 }
 
@@ -65,7 +66,8 @@ impl Rules {
         }
     }
 
-    /// The bytes that a copy would write. What cannot be read fails the copy itself.
+    /// Returns the number of bytes that a copy would write. Read errors are ignored, because the copy itself fails on
+    /// them.
     pub(super) fn size_of(&self, from: &Path, to: &Path) -> u64 {
         let mut bytes = 0;
         let _ = walk(&self.walker, from, to, |entry, path| {
@@ -87,7 +89,7 @@ impl Rules {
                 let is_model = file.database.is_none() && file.bytes() >= DOWNLOAD_BYTES && age >= DOWNLOAD_AGE;
                 file.class == Class::Cache || is_model
             }
-            // A rename changes only the second time.
+            // Renaming a file only changes its ctime.
             Pass::Since(time) => metadata.mtime().max(metadata.ctime()) >= *time,
             Pass::Rest(copied) => {
                 !copied.get(path).is_some_and(|item| item.has_stamp(file.bytes(), metadata.mtime().unsigned_abs()))
@@ -95,7 +97,8 @@ impl Rules {
         }
     }
 
-    /// The pod has a commit of its own, which can be newer. Returns the edited files, which are copied.
+    /// Excludes the unmodified files that git tracks, because the pod has its own checkout, which may be newer. Returns
+    /// the modified files, which are still copied.
     pub(super) fn leave_commit(&mut self, clone: &Path) -> Result<BTreeSet<PathBuf>> {
         let list = |args: &[&str]| -> Result<BTreeSet<PathBuf>> {
             let output =
@@ -118,18 +121,19 @@ impl Rules {
         path.ancestors().any(|part| self.excluded.contains(part)) || (self.is_of_host && is_package_metadata(path))
     }
 
-    /// `--not-a-key` takes a path in the directory `from`, or a whole path.
+    /// Returns whether `--not-a-key` covers a path. The flag accepts both full paths and paths relative to `from`.
     pub(super) fn is_overruled(&self, from: &Path, path: &Path) -> bool {
         self.not_a_key.iter().any(|allowed| path.starts_with(plain(allowed)) || from.join(path).starts_with(allowed))
     }
 }
 
-/// Each side keeps its own, because Python would read the version of the other installation from there.
+/// Returns whether a path is part of an `.egg-info` directory. The host and the pod each keep their own, because Python
+/// would otherwise report the version of the other installation.
 pub(crate) fn is_package_metadata(path: &Path) -> bool {
     path.ancestors().any(|part| part.extension().is_some_and(|end| end == "egg-info"))
 }
 
-/// Visits the entries of `from` with their relative paths. They are classified by the paths that they will have in the pod.
+/// Visits the entries below `from` with their relative paths. Each entry is classified by its future path in the pod.
 pub(super) fn walk(
     walker: &Walker,
     from: &Path,
@@ -140,7 +144,7 @@ pub(super) fn walk(
     walker.walk(&root, &mut |entry| visit(entry, entry.local.strip_prefix(from)?))
 }
 
-/// Whether a migration takes this class. Caches and logs move too, and the pod installs its own code.
+/// Returns whether entries of this class are copied. Caches and logs are included, but the pod installs its own code.
 pub(super) fn is_portable(class: Class, path: &Path, is_directory: bool) -> bool {
     match class {
         Class::Data | Class::Cache | Class::Log => true,
@@ -149,7 +153,7 @@ pub(super) fn is_portable(class: Class, path: &Path, is_directory: bool) -> bool
     }
 }
 
-/// The path without `/`, `.` and `..`.
+/// Returns the path without its root and without `.` and `..` components.
 pub(super) fn plain(path: impl AsRef<Path>) -> PathBuf {
     path.as_ref().components().filter(|part| matches!(part, Component::Normal(_))).collect()
 }

@@ -1,4 +1,4 @@
-//! Fetches the files that a stopped node has written below a directory of `copy`.
+//! Fetches the files that a stopped workload has written below a destination of `copy`.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -23,11 +23,12 @@ pub(crate) struct Request<'a> {
     pub(crate) is_file: bool,
     /// The Unix time of the copy.
     pub(crate) since: i64,
-    /// `None` for a migration that has no list of its files. Its sidecar may be too old to compare them.
+    /// The files to compare with, or `None` if the migration has no file list. In that case, the sidecar may be too old
+    /// to compare files.
     pub(crate) compare: Option<&'a PackRequest>,
 }
 
-/// The paths among `others` that are below `path`, relative to it. All have the form `[CONTAINER:]PATH`.
+/// Returns those of `others` that are below `path`, relative to it. All inputs have the form `[CONTAINER:]PATH`.
 pub(crate) fn nested<'a>(pod: &Pod, path: &str, others: impl Iterator<Item = &'a str>) -> Result<Vec<PathBuf>> {
     let pod = volume_pod::spec(pod)?;
     let (top, mut found) = (copy::destination(pod, path, &[], false)?.0, Vec::new());
@@ -38,7 +39,8 @@ pub(crate) fn nested<'a>(pod: &Pod, path: &str, others: impl Iterator<Item = &'a
     Ok(found)
 }
 
-/// Writes a `.tar.gz`, and returns the start of its names. `pod` is one that the node has had.
+/// Writes the files to a `.tar.gz` archive, and returns the common prefix of their names. `pod` must be a current or
+/// former pod of the workload.
 pub(crate) fn fetch(
     target: &Target,
     pod: &Pod,
@@ -60,7 +62,7 @@ pub(crate) fn fetch(
         input = Some(file.into());
     }
     let activity = &format!("{}: copying {} back", target.workload.reference(), request.path);
-    // A revert must not fail while there is any space left.
+    // Do not reserve any space, because reverting a migration must not fail while there is space left.
     Download { file: archive, reserve: Reserve(0), activity }.receive(|output| volumes.state(&args, input, output))?;
     Ok(path.into())
 }

@@ -1,7 +1,7 @@
-//! Opens the user's browser.
+//! Opens the dashboard in the user's browser.
 //!
-//! All users of a machine can read the arguments of its processes. So the browser gets a private file that redirects to the
-//! address with the token, as with Jupyter. Crates such as `open` would pass the address itself.
+//! Process arguments are visible to all users of a host. As in Jupyter, the browser is therefore given a private file
+//! that redirects to the URL with the token. Crates such as `open` would pass the URL itself.
 
 use std::env;
 use std::io::Write as _;

@@ -1,4 +1,4 @@
-//! A value that is read on demand, by one reader at a time, and at most once in an interval.
+//! Caches a value that is read on demand, by one reader at a time and at most once per interval.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,10 +9,10 @@ use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-/// Time that a request waits for a read. After it, a slow part no longer holds back the other parts of the page.
+/// How long a request waits for a read, so that one slow part does not hold up the rest of the page.
 const WAIT: Duration = Duration::from_secs(2);
 
-/// The last data, and why there is no newer one. Both are absent until the first read ends.
+/// The latest data, and the error if the last read failed. Both are `None` until the first read ends.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Reading<T> {
@@ -46,8 +46,8 @@ impl<T: Clone + Send + Sync + 'static> Cache<T> {
         Arc::new(Self { interval, state })
     }
 
-    /// Returns the value, and calls `read` first if that is due. `read` may block. A failed read is not repeated earlier than a
-    /// successful one.
+    /// Returns the cached value, first calling `read` if a refresh is due. `read` may block. The interval also applies
+    /// after a failed read.
     pub(super) async fn get(self: &Arc<Self>, read: impl FnOnce() -> Result<T> + Send + 'static) -> Reading<T> {
         let starts = self.state.send_if_modified(|state| {
             let starts = !state.is_reading && Instant::now() >= state.due;
@@ -55,7 +55,7 @@ impl<T: Clone + Send + Sync + 'static> Cache<T> {
             starts
         });
         if starts {
-            // The read outlives a request that ends first.
+            // Spawn a task, so that the read continues even if the request ends first.
             let cache = Arc::clone(self);
             tokio::spawn(async move {
                 let result = tokio::task::spawn_blocking(read).await;

@@ -1,4 +1,4 @@
-//! Reads what the page shows. Only the node that is open costs more than the list of nodes and the operator's Lease.
+//! Reads the dashboard's data: the list of workloads, the operator's Lease, and the details of the open workload only.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,11 +19,12 @@ use crate::view::plot::Plot;
 use crate::view::requests::Requests;
 use crate::view::summary::Summary;
 
-/// Less than the five seconds between two requests of a page, so that each of them gets a new list.
+/// Shorter than the page's polling interval of five seconds, so that each request gets a fresh list.
 const LIST_INTERVAL: Duration = Duration::from_secs(4);
-/// About one block. These reads do not reach the chain.
+/// About one block. These reads do not query the chain.
 const DETAIL_INTERVAL: Duration = Duration::from_secs(12);
-/// Weights come from the chain endpoint, which has a rate limit. The consensus changes once in an epoch.
+/// Plots are refreshed less often, because weights come from the rate-limited chain endpoint, and the consensus only
+/// changes once per epoch.
 const PLOT_INTERVAL: Duration = Duration::from_mins(1);
 const LOG_LINES: u32 = 20;
 
@@ -31,15 +32,15 @@ pub(super) struct Cluster {
     kubectl: Kubectl,
     all_namespaces: bool,
     context: String,
-    /// Absent with all namespaces.
+    /// `None` if all namespaces are shown.
     namespace: Option<String>,
     workloads: Arc<Cache<Arc<Vec<Workload>>>>,
     outage: Arc<Cache<Option<String>>>,
-    /// By the uid of the resource.
+    /// The cached details, keyed by the workload's UID.
     details: Mutex<BTreeMap<Option<String>, Details>>,
 }
 
-/// The parts of a node's page. Each of them can fail alone.
+/// The parts of a workload's page, each of which can fail independently.
 #[derive(Clone)]
 struct Details {
     events: Arc<Cache<Vec<Value>>>,
@@ -51,7 +52,7 @@ struct Details {
 
 impl Cluster {
     pub(super) fn new(kubectl: Kubectl, all_namespaces: bool) -> Self {
-        // These names are only labels, and a pod has no kubeconfig.
+        // Ignore errors, because these names are only for display, and there is no kubeconfig inside a pod.
         let path = "--output=jsonpath={.current-context}{'\\n'}{.contexts[0].context.namespace}";
         let names = kubectl.run(&["config", "view", "--minify", path]).unwrap_or_default();
         let mut names = names.lines().map(String::from);
@@ -68,7 +69,7 @@ impl Cluster {
         }
     }
 
-    /// All nodes, and the details of the one that is `open`: `NAMESPACE/KIND/NAME`.
+    /// Returns all workloads, and the details of the workload that `open` names as `NAMESPACE/KIND/NAME`.
     pub(super) async fn view(&self, open: Option<&str>) -> Value {
         let (kubectl, all_namespaces) = (self.kubectl.clone(), self.all_namespaces);
         let list = self.workloads.get(move || Workload::list(&kubectl, all_namespaces).map(Arc::new));
@@ -77,7 +78,7 @@ impl Cluster {
         let workloads = list.data.as_deref().map_or(&[][..], Vec::as_slice);
         self.details.lock().await.retain(|uid, _| workloads.iter().any(|workload| workload.metadata.uid == *uid));
 
-        // The text of the request only selects a node. It never becomes an argument of kubectl.
+        // The request's text only selects a workload from the list, and is never passed to kubectl.
         let workload = match workloads.iter().find(|workload| open == Some(&path(workload))) {
             Some(workload) => self.workload(workload, workloads).await,
             None => Value::Null,
@@ -113,14 +114,14 @@ impl Cluster {
             source.read(true, &details.log, |source| logs::last(&source.kubectl, &source.workload, LOG_LINES)),
         );
 
-        // One hotkey runs on many subnets, so it names a validator only within a Network.
+        // A hotkey can run on many subnets, so it only identifies a validator within one Network.
         let is_peer =
             |other: &&Workload| other.is_validator() && other.spec["networkRef"] == workload.spec["networkRef"];
         let peers =
             workloads.iter().filter(is_peer).filter_map(|peer| Some((peer.status.hotkey.as_ref()?, path(peer))));
         let why = [vec!["why".into(), workload.reference()], source.kubectl.flags()].concat();
         let why = shell(why.iter().map(String::as_str));
-        // The spec stays here: its variables can hold secrets.
+        // Do not send the spec, because its environment variables can contain secrets.
         json!({
             "status": workload.status,
             "why": format!("kubectl mycelium {why}"),
@@ -140,7 +141,7 @@ fn path(workload: &Workload) -> String {
     format!("{}/{}", workload.namespace(), workload.reference())
 }
 
-/// The blocking reads for one node.
+/// Performs the blocking reads for one workload.
 struct Source {
     kubectl: Kubectl,
     workload: Workload,

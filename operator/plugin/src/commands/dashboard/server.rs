@@ -1,6 +1,7 @@
-//! The HTTP server: the files of the page, which hold no data, and the data for those who have the token.
+//! The dashboard's HTTP server. The static files contain no data and are public, while the data requires the token.
 //!
-//! The token is a header and not a cookie, because browsers send a cookie to all ports of 127.0.0.1, also those of other users.
+//! The token is sent in a header, because browsers would send a cookie to every port of 127.0.0.1, including ports that
+//! other users listen on.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use super::cluster::Cluster;
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
-/// Path, type and content.
+/// The path, content type and content of each static file.
 const FILES: [(&str, &str, &str); 10] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
@@ -30,7 +31,8 @@ const FILES: [(&str, &str, &str); 10] = [
     ("/week.js", SCRIPT, include_str!("page/week.js")),
 ];
 
-/// With Trusted Types and no policy, the browser refuses to parse any string as HTML.
+/// The Content Security Policy. It requires Trusted Types but allows no policy, so the browser refuses to parse any
+/// string as HTML.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
@@ -57,7 +59,7 @@ pub(super) fn router(cluster: Cluster, token: &str) -> Router {
     router.layer(middleware::from_fn(guard)).with_state(Arc::new(app))
 }
 
-/// Refuses a web site that has pointed its own name to 127.0.0.1, and adds the security headers.
+/// Rejects requests for other host names, which prevents DNS rebinding, and adds the security headers.
 async fn guard(request: Request, next: Next) -> Response {
     let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
     let mut response = if host.is_some_and(is_loopback) {
@@ -69,7 +71,8 @@ async fn guard(request: Request, next: Next) -> Response {
     response
 }
 
-/// All ports pass, because an SSH tunnel may have another one.
+/// Returns whether a `Host` header names the loopback interface. Any port is accepted, because an SSH tunnel may use a
+/// different port.
 fn is_loopback(host: &str) -> bool {
     let name = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(name, _)| name);
     matches!(name, "127.0.0.1" | "localhost")

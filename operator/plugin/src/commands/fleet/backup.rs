@@ -1,4 +1,4 @@
-//! `backup all`: saves the chart values, the stores, and then the nodes one after another.
+//! `backup all`: saves the chart values, the stores, and then each workload in turn.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -68,7 +68,7 @@ pub(in crate::commands) fn back_up(
         }
     }
 
-    // A store is not available for a moment after --stop.
+    // Save the stores first, because a store is briefly unavailable after `--stop`.
     for network in workloads.values().map(Workload::network).collect::<BTreeSet<_>>() {
         let validators: Vec<_> =
             workloads.values().filter(|workload| workload.is_validator() && workload.network() == network).collect();
@@ -95,7 +95,7 @@ pub(in crate::commands) fn back_up(
                 None => say(&format!("{name}: INCOMPLETE. It has no complete backup")),
             }
         }
-        // The index does not record this as a problem, because a restore would then prefer older scores.
+        // Do not record this as a problem in the index, because a restore would then prefer a backup with older scores.
         if !flags.skip_host_paths {
             failures.check(name, host_paths::check(&storage::template(workload)));
         }
@@ -115,7 +115,8 @@ pub(in crate::commands) fn back_up(
     Ok(())
 }
 
-/// Adds a node's backup to the index. Fails if it is incomplete. A lost volume is a failure too, but the rest is usable.
+/// Adds a workload's backup to the index, and fails if the backup is incomplete. A lost volume is added to `failures`,
+/// but the rest of the backup remains usable.
 fn record(directory: &mut Directory, name: &str, saved: Saved, failures: &mut Failures) -> Result<()> {
     let mut limit = "";
     for (volume, loss) in saved.losses() {
@@ -165,7 +166,8 @@ fn back_up_store(
     result
 }
 
-/// A node that is gone keeps its backup, because it may have been deleted by mistake.
+/// Marks the backups of workloads that are no longer in the cluster. They are only removed with `prune`, because a
+/// workload may have been deleted by mistake.
 fn mark_deleted(
     kubectl: &Kubectl,
     directory: &mut Directory,

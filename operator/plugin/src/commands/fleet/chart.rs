@@ -1,6 +1,6 @@
-//! The chart values, and each Secret and ConfigMap that they name.
+//! Saves and restores the chart values, and every Secret and ConfigMap that they refer to.
 //!
-//! The values come from Helm's release Secret, because cron may not have Helm in its `PATH`.
+//! The values are read from Helm's release Secret, because Helm may not be in the `PATH` of a cron job.
 
 use std::io::Write as _;
 
@@ -25,7 +25,7 @@ const DEFAULT_NOTIFICATION_SECRET: &str = "mycelium-notifications";
 
 /// Mycelium's Helm release.
 pub(super) struct Release {
-    /// Has the release's namespace.
+    /// Uses the release's namespace.
     kubectl: Kubectl,
     /// The values that the user has set. `None` if another tool has rendered the chart, as Argo CD does.
     pub(super) values: Option<Value>,
@@ -75,7 +75,7 @@ fn notification_secret(values: &Value) -> &str {
     values["operator"]["notificationSecret"].as_str().unwrap_or(DEFAULT_NOTIFICATION_SECRET)
 }
 
-/// Verifies the saved files, and says how to apply the values if this installation has others.
+/// Verifies the saved files. If the installed chart values differ, returns a hint on how to apply the saved values.
 pub(super) fn compare(kubectl: &Kubectl, directory: &Directory) -> Result<Option<String>> {
     let (Some(chart), installed) = (&directory.index.chart, Release::find(kubectl)?.values) else { return Ok(None) };
     directory.verify(&chart.resources)?;
@@ -85,7 +85,8 @@ pub(super) fn compare(kubectl: &Kubectl, directory: &Directory) -> Result<Option
         return Ok(None);
     }
     let mut file = directory.path_of(&chart.values);
-    // Version 1 has saved the images too. The backup may be read-only, and its files must keep their checksums.
+    // Version 1 backups also contain the images. Write the values without them to a temporary file, because the backup
+    // may be read-only and its checksums must remain valid.
     if saved != stored {
         let mut copy = tempfile::Builder::new().prefix("mycelium-values-").suffix(".yaml").tempfile()?;
         copy.write_all(Format::Yaml.text(&saved)?.as_bytes())?;
@@ -95,7 +96,7 @@ pub(super) fn compare(kubectl: &Kubectl, directory: &Directory) -> Result<Option
     Ok(Some(format!("This installation has different chart values. To use the saved ones: {command}")))
 }
 
-/// Each installation has its own images, and a new server may not have those of the old one.
+/// Removes the image settings from chart values, because a new server may not have the old server's images.
 fn without_images(mut values: Value) -> Value {
     if let Some(sections) = values.as_object_mut() {
         sections.retain(|_, section| {
@@ -106,7 +107,8 @@ fn without_images(mut values: Value) -> Value {
     values
 }
 
-/// A practice restore gets no notification URLs: it would send false alerts, and its heartbeat would hide a real outage.
+/// Restores every Secret and ConfigMap that the chart values refer to. A practice restore skips the notification
+/// Secret, because it would send false alerts, and its heartbeat would hide a real outage.
 pub(super) fn restore(kubectl: &Kubectl, directory: &Directory, is_production: bool) -> Result<()> {
     let Some(chart) = &directory.index.chart else { return Ok(()) };
     let (values, release) = (directory.read_yaml(&chart.values)?, Release::find(kubectl)?);

@@ -1,7 +1,8 @@
-//! The directory of a backup: `index.yaml`, and the subdirectory `files`.
+//! A backup directory, which contains `index.yaml` and the subdirectory `files`.
 //!
-//! The name of each file contains its checksum, so a new file never overwrites one that the index lists. The index is
-//! replaced by a rename, and only then are unlisted files deleted. So the directory is a usable backup at every moment.
+//! Each file name includes the file's checksum, so a new file never overwrites a file that the index lists. The index
+//! is replaced by an atomic rename, and only then are unlisted files deleted. The directory is therefore a usable
+//! backup at all times.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
@@ -23,14 +24,14 @@ use crate::progress;
 
 const INDEX: &str = "index.yaml";
 const FILES: &str = "files";
-/// Starts the last line of the index, which has the checksum of the lines before it.
+/// Prefix of the index's last line, which contains the checksum of the preceding lines.
 const CHECKSUM: &str = "# sha256: ";
 const DAMAGED: &str = "is truncated or altered: use another copy of the backup";
 
 pub(super) struct Directory {
     pub(super) path: PathBuf,
     pub(super) index: Index,
-    /// Keeps a second backup from deleting the files that this command uses.
+    /// Prevents a concurrent backup from deleting the files that this command uses.
     _lock: File,
 }
 
@@ -64,7 +65,7 @@ impl Directory {
             format!("cannot make `{name}` private, and it will contain API tokens: name a directory that you own")
         })?;
         let directory = Self { path: path.into(), index, _lock: lock };
-        // The drafts of a run that was killed may fill the disk.
+        // Partial files left by a killed run could otherwise fill the disk.
         directory.remove_unlisted();
         directory.write_index(&directory.index)?;
         create(&path.join(FILES))?;
@@ -75,7 +76,7 @@ impl Directory {
         format!("cannot write to `{}`: check its free space", self.path.display())
     }
 
-    /// Adds a file, which only stays if the next [`Self::update`] lists it.
+    /// Adds a file. It is deleted again unless the next [`Self::update`] lists it in the index.
     pub(super) fn add<T>(
         &self,
         stem: &str,
@@ -115,9 +116,9 @@ impl Directory {
             .with_context(|| self.unwritable())
     }
 
-    /// A file that cannot be deleted only costs space.
+    /// Deletes the files that the index does not list. Errors are ignored, because a leftover file only wastes space.
     pub(super) fn remove_unlisted(&self) {
-        // After a failed write, the index on the disk can be the old or the new one.
+        // After a failed write, either the old or the new index may be on disk, so keep its files as well.
         let Ok(index) = read_index(&self.path.join(INDEX)) else { return };
         let listed: BTreeSet<PathBuf> =
             index.files().chain(self.index.files()).map(|file| self.path_of(file)).collect();
@@ -150,7 +151,7 @@ impl Directory {
     }
 }
 
-/// A file system without locks, such as some network shares, is used without one.
+/// Locks the directory. If the file system does not support locks, as on some network shares, continues without a lock.
 fn lock(path: &Path, try_lock: fn(&File) -> Result<(), TryLockError>) -> Result<File> {
     let directory = File::open(path).with_context(|| format!("cannot open `{}`", path.display()))?;
     if let Err(TryLockError::WouldBlock) = try_lock(&directory) {
@@ -159,7 +160,8 @@ fn lock(path: &Path, try_lock: fn(&File) -> Result<(), TryLockError>) -> Result<
     Ok(directory)
 }
 
-/// The day of the restore is too late to learn that a file cannot be read.
+/// Serialises a value as YAML and checks that it reads back unchanged, so that a problem is found during the backup
+/// rather than during the restore.
 fn yaml(value: &impl Serialize) -> Result<String> {
     let text = Format::Yaml.text(value)?;
     let is_faithful = serde_saphyr::from_str::<Value>(&text).is_ok_and(|read| read == json!(value));

@@ -1,4 +1,4 @@
-//! Data in `hostPath` volumes, which a backup does not copy.
+//! Detects data in `hostPath` volumes, which a backup does not copy.
 
 use std::path::Path;
 
@@ -7,10 +7,10 @@ use k8s_openapi::api::core::v1::PodSpec;
 
 use crate::cluster::volume_pod::{containers, mounts};
 
-/// These hold sockets, devices, logs and temporary files, which a new server does not need.
+/// Directories for sockets, devices, logs and temporary files, which a new server does not need.
 const TRANSIENT: [&str; 7] = ["/dev", "/proc", "/run", "/sys", "/tmp", "/var/log", "/var/run"];
 
-/// Fails if the pod can keep data on its server.
+/// Fails if the pod has a writable `hostPath` volume that could contain data.
 pub(super) fn check(pod: &PodSpec) -> Result<()> {
     let mut paths = Vec::new();
     for volume in pod.volumes.iter().flatten() {

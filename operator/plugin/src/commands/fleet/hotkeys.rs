@@ -1,7 +1,8 @@
 //! Keeps keys out of a backup, and finds them in the local wallets for a restore.
 //!
-//! An API token looks like a seed, and a token that is left out by mistake is lost with the server. So an entry is only left
-//! out if a spec uses it as a key, if it repeats such a key, or if it is clearly a wallet's secret.
+//! An API token can look like a seed, and a token that is omitted by mistake is lost with the server. A Secret entry is
+//! therefore only omitted if a spec uses it as a key, if it is a copy of such a key, or if it is clearly a wallet
+//! secret. If a Secret is only referenced for its keys, its unused entries are omitted too.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -22,7 +23,8 @@ use crate::cluster::kubectl::Kubectl;
 use crate::cluster::workload::Workload;
 use crate::host::keys::{self, Kind};
 
-/// A shorter secret, such as a password, could be part of another value by chance.
+/// The minimum length for substring matches. A shorter secret, such as a password, could occur in another value by
+/// chance.
 const DISTINCTIVE_LENGTH: usize = 32;
 
 #[derive(Default, Deserialize)]
@@ -43,14 +45,15 @@ impl WalletFile {
         [&self.secret_seed, &self.secret_phrase, &self.private_key].into_iter().flatten()
     }
 
-    /// The address, if the file can sign for it.
+    /// Returns the address if the file also contains a secret to sign with.
     fn signer(&self) -> Option<String> {
         self.secrets().next().and(self.ss58_address.clone())
     }
 }
 
 impl OmittedKey {
-    /// Such as `the hotkey 5Grw…`. Several Secrets can contain the same key.
+    /// Describes the key, such as `the hotkey 5Grw…`. The Secret is not named, because several can contain the same
+    /// key.
     pub(super) fn describe(&self) -> String {
         self.address.as_ref().map_or(self.content.clone(), |address| format!("{} {address}", self.content))
     }
@@ -62,7 +65,7 @@ impl fmt::Display for OmittedKey {
     }
 }
 
-/// The Secret entries that a node's spec uses as keys.
+/// Returns the Secret entries that a workload's spec uses as keys.
 fn declared(workload: &Workload) -> Result<Vec<OmittedKey>> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
@@ -105,7 +108,7 @@ fn normalize(content: &[u8]) -> String {
     String::from_utf8_lossy(content).trim().trim_start_matches("0x").to_lowercase()
 }
 
-/// The keys of the fleet, to recognise their copies in other Secrets.
+/// The fleet's keys, which are used to recognise copies in other Secrets.
 #[derive(Default)]
 pub(super) struct KnownKeys(BTreeSet<String>);
 
@@ -123,7 +126,8 @@ impl KnownKeys {
         self.0.extend(forms.map(normalize).filter(|form| !form.is_empty()));
     }
 
-    /// Whether an object contains one of the keys in plain text, as a ConfigMap or a literal environment variable can.
+    /// Returns whether an object contains a known key in plain text, for example in a ConfigMap or an environment
+    /// variable.
     pub(super) fn occur_in(&self, object: &Object) -> bool {
         let text = json!(object).to_string().to_lowercase();
         self.0.iter().any(|key| key.len() >= DISTINCTIVE_LENGTH && text.contains(key))
@@ -153,7 +157,7 @@ impl KnownKeys {
             || keys::find(name, content).is_some_and(|kind| kind != Kind::Unknown)
     }
 
-    /// Removes the keys from a Secret that a node references, and describes them.
+    /// Removes the keys from a Secret that a workload references, and returns a description of each.
     pub(super) fn remove_from(&self, secret: &mut Object, workload: &Workload) -> Result<Vec<OmittedKey>> {
         let (name, mut declared) = (secret.name().to_owned(), declared(workload)?);
         declared.retain(|key| key.secret == name);
@@ -181,14 +185,14 @@ impl KnownKeys {
         }
         entries.retain(|key, _| omitted.iter().all(|one| one.key != *key));
         if !omitted.is_empty() {
-            // The restore has to add the key later.
+            // The Secret must be mutable, so that the key can be added after a restore.
             secret.content.remove("immutable");
         }
         Ok(omitted)
     }
 }
 
-/// Where a restore gets a key.
+/// Where a restore finds a key.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum KeySource {
     Cluster,
@@ -209,12 +213,13 @@ pub(super) fn locate(kubectl: &Kubectl, key: &OmittedKey, wallets: &Path) -> Res
     }
 }
 
-/// Only searches `WALLET/hotkeys`, so that no coldkey reaches the cluster.
+/// Finds the hotkey file for an address. Only `WALLET/hotkeys` is searched, so that a coldkey never reaches the
+/// cluster.
 fn find_in_wallets(wallets: &Path, address: &str) -> Option<PathBuf> {
     let content = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     content(wallets).flat_map(|wallet| content(&wallet.join("hotkeys"))).filter(|file| file.is_file()).find(|file| {
         let key = fs::read(file).unwrap_or_default();
-        // Only the public file beside an encrypted key shows its address.
+        // The address of an encrypted key can only be read from the public key file next to it.
         let found = if key.starts_with(b"$") {
             WalletFile::parse(&fs::read(format!("{}pub.txt", file.display())).unwrap_or_default()).ss58_address
         } else {

@@ -1,4 +1,4 @@
-//! `index.yaml`: what a backup contains.
+//! The format of `index.yaml`, which lists the contents of a backup.
 
 use std::collections::BTreeMap;
 
@@ -7,16 +7,16 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use sidecar_data::Area;
 
-/// Version 2 adds the PVC and the loss of a [`Volume`].
+/// The format version. Version 2 adds the PVC's identity and the loss record to [`Volume`].
 pub(super) const VERSION: u32 = 2;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Index {
     pub(super) version: u32,
     pub(super) chart: Option<Chart>,
-    /// Snapshots, by the name of their Network.
+    /// Store snapshots, keyed by Network name.
     pub(super) stores: BTreeMap<String, StoredFile>,
-    /// By `NAMESPACE/KIND/NAME`.
+    /// The backups of each workload, keyed by `NAMESPACE/KIND/NAME`.
     pub(super) nodes: BTreeMap<String, Backups>,
 }
 
@@ -31,7 +31,7 @@ pub(super) struct StoredFile {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Chart {
     pub(super) values: StoredFile,
-    /// Each Secret and ConfigMap that the values name.
+    /// Every Secret and ConfigMap that the values refer to.
     pub(super) resources: StoredFile,
 }
 
@@ -40,13 +40,15 @@ pub(super) struct Chart {
 #[serde(rename_all = "camelCase")]
 pub(super) struct Backups {
     pub(super) complete: Option<Saved>,
-    /// A later backup that has problems.
+    /// A backup that has problems, and is newer than the complete backup.
     pub(super) incomplete: Option<Saved>,
-    /// Whether it was missing from the cluster at the last backup. It is then only restored by name.
+    /// Whether the workload was missing from the cluster at the last backup. If so, it is only restored when the user
+    /// names it.
     pub(super) is_deleted: bool,
 }
 
-/// Resources, revision and data from one run, which are only restored together. Only the archive of a lost volume is older.
+/// A workload's resources, revision and data from one backup run, which are always restored together. Only the archive
+/// of a lost volume comes from an earlier run.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Saved {
@@ -56,12 +58,12 @@ pub(super) struct Saved {
     pub(super) revisions: Revisions,
     /// The Validator or Miner, and the objects that it needs.
     pub(super) resources: StoredFile,
-    /// By the name of the volume in the pod.
+    /// Keyed by the volume's name in the pod.
     pub(super) volumes: BTreeMap<String, Volume>,
     pub(super) omitted_keys: Vec<OmittedKey>,
-    /// Why it is incomplete.
+    /// The reasons why the backup is incomplete. Empty if it is complete.
     pub(super) problems: Vec<String>,
-    /// What else a restore will need.
+    /// Notes on what a restore will need besides the backup.
     pub(super) notes: Vec<String>,
 }
 
@@ -71,7 +73,7 @@ pub(super) struct Volume {
     pub(super) archive: StoredFile,
     pub(super) data_files: BTreeMap<Area, u64>,
     pub(super) data_bytes: u64,
-    /// The PVC from which the archive was made.
+    /// The UID of the PVC from which the archive was made.
     pub(super) claim_uid: Option<String>,
     /// The last known value of the PVC's annotation [`crate::cluster::storage::FILLED_AT`].
     pub(super) filled_at: Option<String>,
@@ -89,9 +91,9 @@ pub(super) struct Loss {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) enum Cause {
-    /// The same PVC had no data.
+    /// The PVC is the same, but no longer contained any data.
     Emptied,
-    /// The volume has another PVC, which no restore, copy or checkpoint has filled.
+    /// The volume has a different PVC, which was not filled by a restore, copy or checkpoint.
     Replaced,
     /// The volume has no bound PVC, or was removed from the spec.
     Missing,
@@ -103,11 +105,11 @@ pub(super) enum Cause {
 pub(super) struct OmittedKey {
     pub(super) secret: String,
     pub(super) key: String,
-    /// For people, such as `the hotkey's password`.
+    /// A human-readable description, such as `the hotkey's password`.
     pub(super) content: String,
     /// The SS58 address, if the entry is a wallet file.
     pub(super) address: Option<String>,
-    /// Whether the pod reads it.
+    /// Whether the pod reads this entry.
     pub(super) is_required: bool,
 }
 
@@ -127,7 +129,7 @@ impl Backups {
         self.complete.iter().chain(&self.incomplete)
     }
 
-    /// An incomplete backup never replaces a complete one.
+    /// Records a new backup. An incomplete backup never replaces a complete backup.
     pub(super) fn add(&mut self, saved: Saved) {
         if saved.problems.is_empty() {
             *self = Self { complete: Some(saved), ..Self::default() };
@@ -142,12 +144,12 @@ impl Saved {
         self.volumes.values().map(|volume| &volume.archive).chain([&self.resources])
     }
 
-    /// The lost volumes, by their names.
+    /// Returns the name and loss record of each lost volume.
     pub(super) fn losses(&self) -> impl Iterator<Item = (&str, &Loss)> {
         self.volumes.iter().filter_map(|(name, volume)| Some((&**name, volume.loss.as_ref()?)))
     }
 
-    /// Such as `12 files, 3 MiB`.
+    /// Summarises the data, such as `12 files, 3 MiB`.
     pub(super) fn describe_data(&self) -> String {
         let size = sidecar_data::format_size(self.volumes.values().map(|volume| volume.data_bytes).sum());
         match self.volumes.values().flat_map(|volume| volume.data_files.values()).sum::<u64>() {

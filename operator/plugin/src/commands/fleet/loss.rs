@@ -1,7 +1,8 @@
-//! Recognises a volume that has lost its data, so that its last good archive is not replaced.
+//! Detects volumes that have lost their data, so that their last good archive is not replaced.
 //!
-//! A validator writes fresh scores within minutes of a start on an empty volume. So a volume also counts as lost if it has
-//! another PVC that nothing has filled, and it stays lost until the user restores it or passes `--force`.
+//! A validator that starts on an empty volume writes fresh scores within minutes, so checking for an empty volume is
+//! not enough. A volume also counts as lost if it has a different PVC that no restore, copy or checkpoint has filled.
+//! It remains lost until the user restores it or passes `--force`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -19,7 +20,7 @@ use crate::cluster::storage::FILLED_AT;
 use crate::cluster::workload::Workload;
 use crate::output;
 
-/// What a backup has found on a volume.
+/// The state in which a backup found a volume.
 #[derive(Clone, Default)]
 pub(super) struct Found {
     pub(super) claim_uid: Option<String>,
@@ -41,7 +42,7 @@ impl Found {
     }
 }
 
-/// Gives a new backup the earlier archive of each volume that is lost. `found` has the volumes by their names.
+/// Carries the earlier archive of each lost volume over into the new backup. `found` is keyed by volume name.
 pub(super) fn keep_archives(
     directory: &Directory,
     earlier: &Backups,
@@ -49,7 +50,7 @@ pub(super) fn keep_archives(
     found: &BTreeMap<String, Found>,
     new: &mut Saved,
 ) {
-    // The incomplete backup is the later one, so its archives take precedence.
+    // The incomplete backup is newer and comes last, so its archives take precedence.
     let mut latest = BTreeMap::new();
     for saved in earlier.all() {
         latest.extend(saved.volumes.iter().map(|(name, volume)| (name, (volume, saved.time))));
@@ -73,19 +74,20 @@ pub(super) fn keep_archives(
         } else if cause == Cause::Missing {
             new.problems.push(format!("the volume `{name}` is missing"));
         }
-        // Only a restore after this loss may end it.
+        // Record the current `filled_at`, so that only a later restore clears the loss.
         let filled_at = now.map_or(&volume.filled_at, |now| &now.filled_at).clone();
         new.volumes
             .insert(name.clone(), Volume { filled_at, loss: Some(Loss { cause, archive_time }), ..volume.clone() });
     }
 }
 
-/// `is_restored` says whether `restore all` has restored the node from the earlier backup.
+/// Returns why a volume counts as lost, or `None` if it is intact. `is_restored` says whether `restore all` restored
+/// the workload from the earlier backup.
 fn cause(earlier: &Volume, archive_time: Timestamp, is_restored: bool, now: Option<&Found>) -> Option<Cause> {
     let Some(now) = now else { return Some(Cause::Missing) };
     let is_same_claim = match &earlier.claim_uid {
         Some(_) => now.claim_uid == earlier.claim_uid,
-        // Version 1 has not recorded the PVC, and its restore has not marked it.
+        // Version 1 backups did not record the PVC, and version 1 restores did not annotate it.
         None => now.created <= archive_time || is_restored,
     };
     let is_filled = now.filled_at.is_some() && now.filled_at != earlier.filled_at;
@@ -104,9 +106,10 @@ fn cause(earlier: &Volume, archive_time: Timestamp, is_restored: bool, now: Opti
     if is_same_claim || is_takeover { None } else { Some(Cause::Replaced) }
 }
 
-/// Whether an archive has data that today's patterns would not exclude. An archive that cannot be read counts.
+/// Returns whether an archive contains data that the current patterns do not exclude. An unreadable archive is assumed
+/// to contain such data.
 fn has_wanted_files(directory: &Directory, volume: &Volume, exclude: &[String]) -> bool {
-    // The installer empties that directory after a rollback.
+    // Ignore `Area::Replaced`, because the installer empties that directory after a rollback.
     let areas = volume.data_files.iter().filter(|(area, _)| **area != Area::Replaced);
     let files: u64 = areas.map(|(_, count)| count).sum();
     if files == 0 || exclude.is_empty() {
@@ -134,7 +137,7 @@ fn count_excluded(directory: &Directory, volume: &Volume, exclude: &[String]) ->
 }
 
 impl Loss {
-    /// Such as ``the data on the volume `data` has disappeared``.
+    /// Describes the loss, and says which archive is kept.
     pub(super) fn describe(&self, volume: &str) -> String {
         let event = match self.cause {
             Cause::Emptied => "has disappeared",

@@ -1,6 +1,6 @@
-//! The Kubernetes objects that a spec needs, in a form that another cluster accepts.
+//! The Kubernetes objects that a spec needs, in a form that can be applied to another cluster.
 //!
-//! Their content stays JSON, so that a backup keeps the fields of newer releases.
+//! Their content is kept as untyped JSON, so that a backup preserves fields from newer releases.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,8 @@ use crate::cluster::kubectl::Kubectl;
 pub(super) const SECRET: &str = "Secret";
 pub(super) const CLAIM: &str = "PersistentVolumeClaim";
 pub(super) const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
-/// Annotations with these prefixes describe the old cluster. kubectl's own one would also repeat the keys in a Secret.
+/// Prefixes of annotations that describe the old cluster and are not saved. kubectl's last-applied annotation would
+/// also contain a copy of a Secret's keys.
 const TRANSIENT: [&str; 6] = [
     "kubectl.kubernetes.io/",
     "kapp.k14s.io/",
@@ -40,7 +41,7 @@ impl Object {
         self.metadata.name.as_deref().unwrap_or_default()
     }
 
-    /// Its name for kubectl.
+    /// Returns the object's reference for kubectl, such as `secret/NAME`.
     pub(super) fn resource(&self) -> String {
         let group = self.api_version.split_once('/').map(|(group, _)| format!(".{group}")).unwrap_or_default();
         format!("{}{group}/{}", self.kind.to_lowercase(), self.name())
@@ -62,7 +63,7 @@ impl Object {
         self.metadata.annotations.get_or_insert_default().insert(name.into(), value.into());
     }
 
-    /// Whether the operator creates it by itself.
+    /// Returns whether the operator generates the object, so that it need not be saved.
     pub(super) fn is_generated(&self) -> bool {
         self.kind != CLAIM
             && self.metadata.labels.as_ref().and_then(|all| all.get(MANAGED_BY)).is_some_and(|by| by == "mycelium")
@@ -90,7 +91,8 @@ impl Object {
         kubectl.send(&["create", "--filename=-"], &json!(self)).map(drop)
     }
 
-    /// Creates it, or adds the entries that an existing Secret or ConfigMap lacks. It never changes a value.
+    /// Creates the object, or adds the missing entries to an existing Secret or ConfigMap. Existing values are never
+    /// changed.
     pub(super) fn provide(&self, kubectl: &Kubectl) -> Result<()> {
         let Some(live) = self.live(kubectl)? else { return self.create(kubectl) };
         let mut missing = self.field("data").as_object().cloned().unwrap_or_default();
@@ -105,12 +107,13 @@ impl Object {
     }
 }
 
-/// A file that `kubectl apply` accepts too.
+/// Wraps objects in a `List`, so that `kubectl apply` also accepts the saved file.
 pub(super) fn list(objects: &[Object]) -> Value {
     json!({ "apiVersion": "v1", "kind": "List", "items": objects })
 }
 
-/// Each Secret, ConfigMap, PVC and ServiceAccount that a spec or the chart values name, such as `secret/NAME`.
+/// Returns every Secret, ConfigMap, PVC and ServiceAccount that a spec or the chart values refer to, in the form
+/// `secret/NAME`.
 pub(super) fn references(value: &Value) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     for item in value.as_array().into_iter().flatten() {
@@ -133,7 +136,7 @@ pub(super) fn references(value: &Value) -> BTreeSet<String> {
     found
 }
 
-/// The references without which a pod cannot start.
+/// Returns the references without which a pod cannot start.
 pub(super) fn required_references(template: &Value) -> BTreeSet<String> {
     fn without_optional(value: &Value) -> Value {
         match value {
@@ -150,7 +153,8 @@ pub(super) fn required_references(template: &Value) -> BTreeSet<String> {
     references(&without_optional(template))
 }
 
-/// Those of the objects that exist. A reference can be optional.
+/// Fetches objects in portable form, except those that the operator generates. Missing objects are skipped, because a
+/// reference can be optional.
 pub(super) fn fetch(kubectl: &Kubectl, references: &BTreeSet<String>) -> Result<Vec<Object>> {
     let found =
         references.iter().filter_map(|name| kubectl.find::<Object>(name).transpose()).collect::<Result<Vec<_>>>()?;

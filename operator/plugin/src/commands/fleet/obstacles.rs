@@ -1,6 +1,7 @@
-//! Finds out whether a restored validator or miner could start: it needs its images, and a Kubernetes node.
+//! Checks that a restored workload can start: its images must be available, and a Kubernetes node must match its
+//! placement.
 //!
-//! This runs after the restore of the data and the resource, so that the user has something to correct.
+//! The check runs after the data and the resource are restored, so that the user has a resource to correct.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +18,8 @@ use crate::cluster::{storage, volume_pod};
 use crate::commands::prepare;
 use crate::output::shell;
 
-/// Reads the spec from the cluster, because the user may have corrected it since an earlier run.
+/// Fails with instructions if a suspended workload cannot start. The spec is read from the cluster, because the user
+/// may have corrected it since an earlier run.
 pub(super) fn check(directory: &Directory, plan: &WorkloadPlan, request: &Request<'_>) -> Result<()> {
     let target = Target { pod: None, ..plan.target.now()? };
     if !target.workload.is_suspended() {
@@ -26,7 +28,7 @@ pub(super) fn check(directory: &Directory, plan: &WorkloadPlan, request: &Reques
     let (mut model, revisions) = (storage::model_pod(&target)?, save::read_revisions(&target)?);
     let is_unmatched = placement::remove_unmatched(&target.kubectl, &mut model);
 
-    // With the volumes, the pod pulls the images on the machine that has the data.
+    // Mount the volumes, so that the images are pulled on the Kubernetes node that has the data.
     let claims = rebuild::restored_claims(&target, plan)?;
     let mut manifest = save::manifest(&target, &model, &claims.keys().map(String::as_str).collect::<Vec<_>>())?;
     let templates: BTreeSet<_> = volume_pod::containers(&model).filter_map(|one| one.image.as_deref()).collect();

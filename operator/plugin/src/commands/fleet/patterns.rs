@@ -1,8 +1,8 @@
-//! The files that a backup leaves out of a volume.
+//! Builds the patterns that exclude files from a volume's backup.
 //!
 //! The sidecar only sees paths on the volume, so it cannot tell that a PVC is mounted at `~/.cache/huggingface` or
-//! `~/.bittensor/wallets`. The plugin passes such paths to it as exclusion patterns, which also makes a restore leave them
-//! alone.
+//! `~/.bittensor/wallets`. The plugin passes such paths to the sidecar as exclusion patterns, which also makes a
+//! restore leave them untouched.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -14,7 +14,8 @@ use crate::cluster::storage;
 use crate::cluster::volume_pod::{containers, mounts};
 use crate::cluster::workload::Workload;
 
-/// The user's patterns come last, so that one with `!` can bring a cache back.
+/// Returns a volume's exclusion patterns. The user's patterns come last, so that a `!` pattern can include a cache
+/// again.
 pub(super) fn of_volume(workload: &Workload, volume: &str) -> Vec<String> {
     let mounts = mounts_of(workload, volume);
     let wallets = mounts.iter().filter(|mount| mount.is_wallet()).map(|mount| pattern(&mount.sub_path));
@@ -23,12 +24,12 @@ pub(super) fn of_volume(workload: &Workload, volume: &str) -> Vec<String> {
     patterns
 }
 
-/// Whether [`of_volume`] leaves out a wallet, which the user must then be told.
+/// Returns whether [`of_volume`] excludes a wallet, in which case the user must be told.
 pub(super) fn has_wallet(workload: &Workload, volume: &str) -> bool {
     mounts_of(workload, volume).iter().any(Mount::is_wallet)
 }
 
-/// Where a directory of a volume appears in the pod.
+/// A directory on a volume, and the path at which the pod mounts it.
 struct Mount {
     sub_path: PathBuf,
     in_pod: PathBuf,
@@ -41,7 +42,7 @@ impl Mount {
 }
 
 fn mounts_of(workload: &Workload, volume: &str) -> Vec<Mount> {
-    // Patterns would also apply to the checkout and the home directory on this volume.
+    // Skip this volume, because the patterns would also match in its git checkout and home directory.
     if volume == DATA_VOLUME && workload.has_source() {
         return Vec::new();
     }
@@ -60,9 +61,9 @@ fn mounts_of(workload: &Workload, volume: &str) -> Vec<Mount> {
     found
 }
 
-/// The paths on a volume that are download caches in the pod.
+/// Returns the paths on a volume that the pod uses as download caches.
 fn caches(mounts: &[Mount]) -> BTreeSet<PathBuf> {
-    // If the same directory is also mounted as ordinary data, it may contain scores.
+    // A path only counts if it is a cache in every mount of its directory. Otherwise it may contain scores.
     let mut by_directory = BTreeMap::<_, BTreeSet<PathBuf>>::new();
     for Mount { sub_path, in_pod } in mounts {
         let found: BTreeSet<_> = caches_below(in_pod).map(|cache| sub_path.join(cache)).collect();
@@ -71,7 +72,7 @@ fn caches(mounts: &[Mount]) -> BTreeSet<PathBuf> {
     by_directory.into_values().flatten().collect()
 }
 
-/// The gitignore pattern for exactly this path.
+/// Returns the gitignore pattern that matches exactly this path.
 fn pattern(path: &Path) -> String {
     let mut pattern = String::new();
     for part in path.iter().filter(|part| *part != ".") {
@@ -93,7 +94,7 @@ mod tests {
 
     use super::*;
 
-    /// Which of some files a backup takes from a volume with these mounts.
+    /// Returns the sample files that a backup would save from a volume with these mounts.
     fn saved(mounts: &[(&str, Option<&str>)], exclude: &[&str]) -> Vec<&'static str> {
         let mounts: Value = mounts
             .iter()

@@ -1,7 +1,7 @@
-//! `--stop`: suspends a node for the duration of its copy, and resumes it however the copy ends.
+//! `--stop`: suspends a workload while its data is copied, and resumes it no matter how the copy ends.
 //!
-//! A signal handler resumes it after Ctrl-C. After SIGKILL, a guard process does. After a power failure, an annotation
-//! tells the next backup to do so.
+//! After Ctrl-C, a signal handler resumes the workload. After SIGKILL, a guard process resumes it. After a power
+//! failure, an annotation tells the next backup to resume it.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
@@ -21,24 +21,25 @@ use crate::commands::prepare;
 use crate::output;
 use crate::output::own_errors;
 
-/// Of a node: the time at which a backup has suspended it.
+/// Workload annotation with the time at which a backup suspended the workload.
 pub(super) const PAUSED: &str = "mycelium.network/stopped-for-backup";
 /// How long to keep trying while the API server is down.
 const RESUME_TIMEOUT: Timeout = Timeout::new(Duration::from_mins(30));
 const EXIT_INTERRUPTED: i32 = 130;
 
-/// The node that is suspended now. The signal handler keeps the lock until the process ends, so no other one is suspended after it.
+/// Locks the record of the currently suspended workload. The signal handler holds the lock until the process exits, so
+/// that no other workload can be suspended in the meantime.
 fn paused() -> MutexGuard<'static, Option<Target>> {
     static WORKLOAD: Mutex<Option<Target>> = Mutex::new(None);
     WORKLOAD.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Must run before the first [`while_stopped`].
+/// Installs the signal handlers. Must be called before the first [`while_stopped`].
 pub(super) fn handle_signals() -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let listen = |kind| runtime.block_on(async { signal(kind) });
     let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
-    // The backup continues if its terminal is closed.
+    // Ignore SIGHUP, so that the backup continues if its terminal is closed.
     drop(listen(SignalKind::hangup())?);
     thread::spawn(move || {
         runtime.block_on(async {
@@ -59,7 +60,7 @@ pub(super) fn handle_signals() -> Result<()> {
     Ok(())
 }
 
-/// Returns the result of `copy`, and whether the node runs again.
+/// Runs `copy` while the workload is suspended. Returns the result of `copy` and the result of resuming the workload.
 pub(super) fn while_stopped<T>(
     target: &Target,
     timeout: &Timeout,
@@ -95,10 +96,10 @@ pub(super) fn while_stopped<T>(
     (copied, resumed.and_then(|()| target.until_ready(timeout, READY, |_, _| Ok(true)).map(drop)))
 }
 
-/// Starts a shell that resumes the node when its input closes, which happens however this process ends.
+/// Starts a shell that resumes the workload when its standard input closes, which happens however this process exits.
 fn start_guard(target: &Target) -> Result<Child> {
     let (resume, mut shell) = (resume_command(target), Command::new("/bin/sh"));
-    // The request that suspends the node may still be under way.
+    // Sleep first, because the request that suspends the workload may still be in flight.
     shell.args(["-c", r#"read -r line; sleep 2; exec "$@""#, "-"]).arg(resume.get_program()).args(resume.get_args());
     shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
     shell.process_group(0).spawn().context("cannot run /bin/sh")

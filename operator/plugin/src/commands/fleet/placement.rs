@@ -1,6 +1,6 @@
-//! Whether any Kubernetes node matches a pod's placement, and how to change the placement if none does.
+//! Checks whether any Kubernetes node matches a pod's placement, and suggests a fix if none does.
 //!
-//! Only labels and names count. A node that is cordoned or full is worth waiting for.
+//! Only labels and names are compared, because a Kubernetes node that is cordoned or full is worth waiting for.
 
 use k8s_openapi::api::core::v1::{Node, NodeSelector, PodSpec};
 use serde_json::{Map, Value, json};
@@ -15,7 +15,7 @@ const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// Removes a placement that no Kubernetes node matches, and returns whether it did.
 pub(super) fn remove_unmatched(kubectl: &Kubectl, pod: &mut PodSpec) -> bool {
-    // A user who may not list the nodes leaves the decision to the scheduler.
+    // If the user may not list Kubernetes nodes, leave the decision to the scheduler.
     let Ok(kube_nodes) = kubectl.get::<List<Node>>(&["nodes"]) else { return false };
     if kube_nodes.items.iter().any(|kube_node| Changes::for_kube_node(pod, kube_node).is_empty()) {
         return false;
@@ -24,7 +24,7 @@ pub(super) fn remove_unmatched(kubectl: &Kubectl, pod: &mut PodSpec) -> bool {
     true
 }
 
-/// The commands after which a template matches this machine.
+/// Returns the commands that make a pod template match this Kubernetes node.
 pub(super) fn fix(target: &Target, template: &PodSpec, kube_node: &Node) -> Vec<String> {
     let Changes { spec, labels } = Changes::for_kube_node(template, kube_node);
     let (name, mut commands) = (kube_node.metadata.name.as_deref().unwrap_or_default(), Vec::new());
@@ -40,12 +40,12 @@ pub(super) fn fix(target: &Target, template: &PodSpec, kube_node: &Node) -> Vec<
     commands
 }
 
-/// What keeps a pod from a machine.
+/// The changes that are needed before a pod can run on a given Kubernetes node.
 #[derive(Debug, Default, PartialEq)]
 struct Changes {
     /// A merge patch for the pod's spec.
     spec: Map<String, Value>,
-    /// The labels that the machine lacks, as `NAME=VALUE`.
+    /// The labels that the Kubernetes node lacks, as `NAME=VALUE`.
     labels: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! What `restore all` will do. Making the plan verifies the backup, and changes nothing.
+//! Plans what `restore all` will do. Planning verifies the backup and does not change anything.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +26,7 @@ pub(super) struct Plan {
 pub(super) enum Step {
     Create,
     Replace,
-    /// An earlier run has restored it from this backup.
+    /// An earlier run has already restored the workload from this backup.
     Keep,
 }
 
@@ -34,14 +34,14 @@ pub(super) struct WorkloadPlan {
     /// `NAMESPACE/KIND/NAME`.
     pub(super) name: String,
     pub(super) saved: Saved,
-    /// The backup that is not restored, if there are two.
+    /// The backup that is not used, if there is both a complete and an incomplete backup.
     other: Option<Saved>,
     pub(super) step: Step,
     /// The saved Validator or Miner.
     pub(super) resource: Object,
-    /// The saved objects that it needs.
+    /// The saved objects that the workload needs.
     pub(super) objects: Vec<Object>,
-    /// The node in the cluster, or else the saved one.
+    /// The workload in the cluster if it exists, and otherwise the saved workload.
     pub(super) target: Target,
     pub(super) keys: Vec<(OmittedKey, KeySource)>,
 }
@@ -51,7 +51,7 @@ impl WorkloadPlan {
         self.target.workload.metadata.uid.is_some()
     }
 
-    /// Whether `--newest` applies. It also does if an earlier run has restored the node, as long as that has not started.
+    /// Returns whether `--newest` applies. This includes a workload that an earlier run restored but has not started.
     pub(super) fn takes_newest(&self, request: &Request<'_>) -> bool {
         request.flags.newest
             && (self.step != Step::Keep || (self.awaits_start() && self.target.workload.is_suspended()))
@@ -66,7 +66,7 @@ impl WorkloadPlan {
     }
 }
 
-/// Whether the user's `NAME`, `KIND/NAME` or `NAMESPACE/KIND/NAME` means a node of the index.
+/// Returns whether a key of the index matches the user's `NAME`, `KIND/NAME` or `NAMESPACE/KIND/NAME`.
 fn is_named(key: &str, name: &str) -> bool {
     key == name || key.ends_with(&format!("/{name}"))
 }
@@ -144,7 +144,7 @@ impl Plan {
         Ok(WorkloadPlan { name: name.into(), saved, other, step, resource, objects, target, keys })
     }
 
-    /// Returns the backup to restore, and the other one.
+    /// Returns the backup to restore, and the unused backup if there is one.
     fn choose(&mut self, name: &str, backups: &Backups, accepts_incomplete: bool) -> Result<(Saved, Option<Saved>)> {
         match (backups.complete.clone(), backups.incomplete.clone()) {
             (complete, Some(latest)) if accepts_incomplete => Ok((latest, complete)),
@@ -163,7 +163,8 @@ impl Plan {
         }
     }
 
-    /// Other nodes may use an object that exists, so it is never overwritten.
+    /// Adds a note if an existing object differs from the saved object, and fails if a Network has a different netuid.
+    /// Existing objects are never overwritten, because other workloads may use them.
     fn compare(&mut self, saved: &Object, kubectl: &Kubectl) -> Result<()> {
         let Some(live) = saved.live(kubectl)? else { return Ok(()) };
         let (name, wanted, found) = (saved.name(), &saved.field("spec")["netuid"], &live.field("spec")["netuid"]);
@@ -231,7 +232,8 @@ impl Plan {
 fn step(target: &Target, saved: &Saved, request: &Request<'_>) -> Result<Step> {
     let workload = &target.workload;
     if workload.annotation(RESTORED_FROM) == Some(&saved.time.to_string()) {
-        // An interrupted command is repeated with all its flags, and the command that starts the fleet may have --replace too.
+        // Do not replace the data twice. An interrupted command is repeated with all its flags, and the command that
+        // starts the fleet may also include `--replace`.
         let is_repeated = workload.annotation(AWAITS_START).is_some() && !request.flags.newest;
         return Ok(if request.replace && !is_repeated { Step::Replace } else { Step::Keep });
     }

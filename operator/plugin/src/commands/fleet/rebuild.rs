@@ -1,6 +1,6 @@
-//! Restores one validator or miner, and leaves it suspended. Every step can be repeated.
+//! Restores one workload and leaves it suspended. Every step is safe to repeat.
 //!
-//! Nothing here needs the node's own images or its placement. [`super::obstacles`] checks those afterwards.
+//! The restore does not depend on the workload's own images or placement. [`super::obstacles`] checks those afterwards.
 
 use std::collections::BTreeMap;
 use std::process::Stdio;
@@ -24,7 +24,8 @@ use crate::cluster::transfer::upload;
 use crate::cluster::volume_pod::{self, VolumePod};
 use crate::cluster::wait::Progress;
 
-/// `filled` has the namespace and the name of each PVC that this run has restored, because nodes can share one.
+/// Restores a workload's objects, data and history. `filled` records the namespace and name of each PVC that this run
+/// has restored, because workloads can share a PVC.
 pub(super) fn run(
     directory: &Directory,
     plan: &WorkloadPlan,
@@ -87,7 +88,7 @@ pub(super) fn run(
     mark(&target, &claims, &Value::Null)
 }
 
-/// The PVCs for which the backup has an archive, by the name of their volume.
+/// Returns the PVCs for which the backup has an archive, keyed by volume name.
 pub(super) fn restored_claims(target: &Target, plan: &WorkloadPlan) -> Result<BTreeMap<String, String>> {
     let mut claims = storage::data_claims(target)?;
     claims.retain(|volume, claim| {
@@ -99,7 +100,8 @@ pub(super) fn restored_claims(target: &Target, plan: &WorkloadPlan) -> Result<BT
     Ok(claims)
 }
 
-/// `adopt` pins the digest of the day of the migration, which the registry may have deleted as well.
+/// Removes the digests from tagged images if the spec enables auto-updates. `adopt` pins the digest that was running at
+/// the time of the migration, which the registry may also have deleted.
 pub(super) fn unpin_followed_images(spec: &mut Value) {
     if spec["updates"].is_null() {
         return;
@@ -117,7 +119,7 @@ fn provide_claim(kubectl: &Kubectl, mut claim: Object) -> Result<()> {
     if claim.live(kubectl)?.is_some() {
         return Ok(());
     }
-    // Kubernetes has filled in the old cluster's default class.
+    // Kubernetes filled in the old cluster's default StorageClass, which may not exist in this cluster.
     let class = claim.field("spec")["storageClassName"].as_str().unwrap_or_default();
     if class.is_empty() || kubectl.find::<Value>(&format!("storageclass/{class}"))?.is_none() {
         claim.spec_mut()["storageClassName"] = Value::Null;
@@ -151,7 +153,7 @@ fn start_writer(
         return Ok(pod);
     }
 
-    // The spec or the Network may name a sidecar image that only the old server had.
+    // Retry with the default sidecar image. The spec or Network may name an image that only the old server had.
     drop(pod);
     let image = storage::default_sidecar_image(&target.kubectl)?;
     for container in &mut manifest.containers {
@@ -169,7 +171,8 @@ pub(super) struct MissingImage {
     pub(super) cause: String,
 }
 
-/// Waits until each container of a temporary pod has its image, or is known not to get it.
+/// Starts a temporary pod, and waits until each image has been pulled or has failed to pull. Returns the pod and the
+/// missing images.
 pub(super) fn start_pod(
     target: &Target,
     manifest: &PodSpec,
@@ -177,7 +180,7 @@ pub(super) fn start_pod(
 ) -> Result<(VolumePod, Vec<MissingImage>)> {
     let name = format!("mycelium-files-{}", target.object_name());
     target.kubectl.run(&["delete", "pod", &name, "--ignore-not-found"])?;
-    // A new namespace accepts no pod until it has this account.
+    // A new namespace rejects pods until its default ServiceAccount exists.
     request.timeout.until(|| {
         let account = target.kubectl.find::<Value>("serviceaccount/default")?;
         Ok(account.map_or(Progress::Pending("the namespace is being set up".into()), |_| Progress::Done(())))
@@ -206,7 +209,7 @@ fn missing_images(pod: Pod) -> Progress<Vec<MissingImage>> {
     Progress::Done(missing.into_iter().map(|(image, cause)| MissingImage { image, cause }).collect())
 }
 
-/// Replaces the node's history, so that the operator starts the saved revision.
+/// Replaces the workload's history, so that the operator starts the saved revision.
 fn write_history(target: &Target, revisions: &Revisions) -> Result<()> {
     let name = save::history_name(target);
     target.kubectl.run(&["delete", "configmap", &name, "--ignore-not-found"])?;

@@ -1,4 +1,4 @@
-//! The backup of one validator or miner: its resources, its revision, and an archive for each PVC.
+//! Backs up one workload: its resources, its revision, and an archive of each PVC.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -34,17 +34,18 @@ pub(super) struct Saver<'a> {
     /// The chart's image pull Secrets, which each namespace needs.
     pub(super) pull_secrets: BTreeSet<String>,
     pub(super) may_stop: bool,
-    /// Whether the archive of a lost volume is replaced.
+    /// Whether to discard the earlier archive of a lost volume (`--force`).
     pub(super) accepts_losses: bool,
     pub(super) reserve: Reserve,
     pub(super) timeout: &'a Timeout,
 }
 
-/// The archive of each volume, by the name of the volume.
+/// The archive of each volume, keyed by volume name.
 type Archives = BTreeMap<String, (StoredFile, ExportReport)>;
 
 impl Saver<'_> {
-    /// A node that does not start again after `--stop` is added to `failures`, and its backup stays valid.
+    /// Backs up a workload. If it does not restart after `--stop`, it is added to `failures`, but its backup remains
+    /// valid.
     pub(super) fn save(
         &self,
         directory: &Directory,
@@ -59,7 +60,8 @@ impl Saver<'_> {
         let mut saved = Saved {
             time,
             network: target.workload.network().into(),
-            // The old program of an unfinished migration may still run.
+            // A closed gate counts as suspended, because the old process of an unfinished migration may still be
+            // running.
             is_suspended: (target.workload.is_suspended() || state_gate::is_closed(&target.kubectl, &target.workload)?)
                 && target.workload.annotation(AWAITS_START).is_none(),
             resources: directory.add_yaml(&file_stem(name), &objects::list(&resources))?,
@@ -97,7 +99,7 @@ impl Saver<'_> {
             if patterns::has_wallet(&target.workload, &volume) {
                 saved.notes.push(format!("the backup leaves out the wallet on the volume `{volume}`"));
             }
-            // The new archive of a lost volume was discarded.
+            // Ignore the omissions of a lost volume, because its new archive was discarded.
             if saved.volumes[&volume].loss.is_none() {
                 report_omissions(&mut saved, &claims[&volume], &skipped);
             }
@@ -105,7 +107,7 @@ impl Saver<'_> {
         Ok(saved)
     }
 
-    /// Copies the volumes, and again while the node is stopped if that is necessary and allowed.
+    /// Copies the volumes. If files were in use and `--stop` is set, copies them again while the workload is suspended.
     fn copy(
         &self,
         directory: &Directory,
@@ -119,7 +121,7 @@ impl Saver<'_> {
             return Ok(Archives::new());
         }
         let mut model = storage::model_pod(target)?;
-        // A restored node that still waits for a new placement has data too.
+        // A restored workload has data to save even if no Kubernetes node matches its placement yet.
         if model.node_name.is_none() {
             placement::remove_unmatched(&target.kubectl, &mut model);
         }
@@ -165,12 +167,13 @@ impl Saver<'_> {
         Ok(archives)
     }
 
-    /// The objects in the order of their creation, and the Secret entries that they lack.
+    /// Returns the objects to save, in the order in which to create them, and the Secret entries that were omitted.
     fn resources(&self, target: &Target, state_claim: Option<&String>) -> Result<(Vec<Object>, Vec<OmittedKey>)> {
         let (kubectl, workload) = (&target.kubectl, &target.workload);
         let mut own = kubectl.get::<Object>(&[&target.resource()])?.portable();
         remove_instructions(own.spec_mut());
-        // Somebody who applies the file by hand must not start a second signer, or a validator without its data.
+        // Save it as suspended, so that applying the file by hand cannot start a second signer, or a validator without
+        // its data.
         own.spec_mut()["suspend"] = json!(true);
 
         let shared = [format!("namespace/{}", workload.namespace()), storage::network_resource(workload.network())];
@@ -193,7 +196,8 @@ impl Saver<'_> {
     }
 }
 
-/// A running pod survives the deletion of its Secret, but a restored pod could not start.
+/// Reports the objects that the template requires but that do not exist. A running pod survives the deletion of its
+/// Secret, but a restored pod could not start.
 fn missing_objects(target: &Target, saved: &[Object]) -> Result<Vec<String>> {
     let mut problems = Vec::new();
     for name in saved.iter().flat_map(|object| objects::required_references(&object.field("spec")["template"]["spec"]))
@@ -207,7 +211,7 @@ fn missing_objects(target: &Target, saved: &[Object]) -> Result<Vec<String>> {
     Ok(problems)
 }
 
-/// Waits until the files on the volume belong to the revision in the history, which is not so in the middle of a rollback.
+/// Waits until the files on the volume match the revision in the history, which is not the case during a rollback.
 fn until_settled(target: &Target, timeout: &Timeout) -> Result<Target> {
     let has_its_files = |pod: &Pod| {
         let mut containers = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
@@ -239,7 +243,7 @@ pub(super) fn read_revisions(target: &Target) -> Result<Revisions> {
     Revisions::read(&data, &storage::template_images(&target.workload)).context("cannot read its history")
 }
 
-/// The PVCs by the name of their volume. One that was never bound has no data.
+/// Returns the metadata of the bound PVCs, keyed by volume name. A PVC that was never bound has no data.
 fn bound_claims(target: &Target, claims: &BTreeMap<String, String>) -> Result<BTreeMap<String, ObjectMeta>> {
     let mut bound = BTreeMap::new();
     for (volume, name) in claims {
@@ -251,7 +255,7 @@ fn bound_claims(target: &Target, claims: &BTreeMap<String, String>) -> Result<BT
     Ok(bound)
 }
 
-/// The temporary pod for a copy of any length.
+/// Builds the spec of the temporary pod, with the exclusion patterns and a deadline that allows for long copies.
 pub(super) fn manifest(target: &Target, model: &PodSpec, volumes: &[&str]) -> Result<PodSpec> {
     let settings = |volume: &str| Settings {
         exclude: patterns::of_volume(&target.workload, volume),
@@ -281,7 +285,7 @@ fn report_omissions(saved: &mut Saved, claim: &str, skipped: &[Skipped]) {
     }
 }
 
-/// What a restore will need besides the backup and the keys.
+/// Returns notes on what a restore will need besides the backup and the keys.
 fn notes(workload: &Workload, revisions: &Revisions) -> Vec<String> {
     let (template, mut notes) = (storage::template(workload), Vec::new());
     for image in storage::template_images(workload).into_values().collect::<BTreeSet<_>>() {

@@ -1,7 +1,7 @@
-//! `--old-server-is-off`: starts the restored nodes, and restores the stores.
+//! `--old-server-is-off`: starts the restored workloads and restores the stores.
 //!
-//! Only running sidecars can receive a store. So the programs of such a Network wait behind the gate of
-//! [`crate::cluster::state_gate`] while their sidecars run, and never see an empty store.
+//! A store can only be restored through running sidecars. If a Network has a store snapshot, its sidecars therefore
+//! start first, while the programs wait behind the gate of [`crate::cluster::state_gate`] and never see an empty store.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +40,7 @@ pub(super) fn run(directory: &Directory, workloads: &[&WorkloadPlan], request: &
     }
     for WorkloadPlan { name, target, .. } in started {
         let ready = target.until_ready(request.timeout, READY, |_, _| Ok(true));
-        // Updates wait for this step, and an update may be what repairs the node.
+        // Do this even if the pod is not ready: updates wait for this step, and an update may repair the workload.
         failures.check(name, target.now().and_then(|now| first_start::finish(&now)));
         let done = json!({ "metadata": { "annotations": { AWAITS_START: null } } });
         if failures.check(name, ready.and_then(|_| target.patch_workload(&done))).is_some() {
@@ -84,7 +84,7 @@ fn restore_store(
     record(IN_PROGRESS)?;
     workloads.iter().try_for_each(|workload| start_sidecar(&workload.target.now()?))?;
     let mut last_error = String::new();
-    // The only keys that it can replace are the checkpoints of these pods.
+    // Replacing is safe, because the only keys in the store so far are the checkpoints of these pods.
     let restored = target.until(request.timeout, |now| match restore::store(&now, directory.read(snapshot)?, true) {
         Ok(()) => Ok(Progress::Done(())),
         Err(error) => {
@@ -98,7 +98,7 @@ fn restore_store(
     Ok(())
 }
 
-/// Starts the pod, and holds back its containers.
+/// Starts the pod and its sidecar, but holds back the other containers with the state gate.
 fn start_sidecar(target: &Target) -> Result<()> {
     let gate = state_gate::name(&target.object_name());
     target.kubectl.run(&["delete", "configmap", &gate, "--ignore-not-found"])?;

@@ -1,4 +1,4 @@
-//! The result of a check: one line, with its fix.
+//! Preflight check results, each printed as one line that includes the fix.
 
 use anyhow::{Result, ensure};
 
@@ -32,7 +32,7 @@ impl Check {
     }
 }
 
-/// Prints the checks, and fails if one of them has.
+/// Prints the checks, and returns an error if any of them failed.
 pub(super) fn report(checks: &[Check]) -> Result<()> {
     for Check { level, name, text } in checks {
         let word = match level {

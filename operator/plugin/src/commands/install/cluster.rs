@@ -1,4 +1,4 @@
-//! The cluster that gets the installation, and its checks.
+//! Finds and checks the cluster to install into.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,27 +17,28 @@ use crate::cluster::kubectl::{Kubectl, List};
 use crate::cluster::wait::{Progress, Timeout};
 use crate::host;
 
-/// Native sidecars are stable from this minor version of Kubernetes.
+/// The oldest supported minor version of Kubernetes, in which native sidecars became stable.
 const MINOR_MIN: u32 = 33;
-/// Each disk takes two requests.
+/// The maximum number of disks to check, because each takes two API requests.
 const DISKS_MAX: usize = 10;
 
 pub(super) struct Cluster {
-    /// With a fixed context, because the current one can change during the installation.
+    /// Pinned to `context`, because the current context could change during the installation.
     pub(super) kubectl: Kubectl,
     pub(super) context: String,
-    /// A file with only that context, for Helm. Unlike the kubectl of k3s, Helm does not find the file of k3s.
+    /// A kubeconfig for Helm with only that context. Unlike k3s's kubectl, Helm does not find the k3s kubeconfig.
     pub(super) kubeconfig: PathBuf,
-    /// Whether it is the k3s of this machine, which the user's kubectl does not know.
+    /// Whether the cluster is this host's k3s, and the user's kubectl has no context for it.
     pub(super) is_without_context: bool,
-    /// Such as `v1.34.3+k3s1`.
+    /// The Kubernetes version, such as `v1.34.3+k3s1`.
     pub(super) version: String,
     server: String,
     kube_nodes: Vec<Node>,
 }
 
 impl Cluster {
-    /// `None` if the user has no cluster. One that does not respond is an error, and never a reason for a second one.
+    /// Returns the user's cluster, or `None` if there is none. A cluster that does not respond is an error, so that it
+    /// never leads to a second cluster being installed.
     pub(super) fn find(kubectl: &Kubectl, scratch: &Path) -> Result<Option<Self>> {
         match kubectl.run(&["config", "view", "--minify", "--flatten", "--output=json"]) {
             Ok(config) => return Self::open(kubectl, &config, scratch).map(Some),
@@ -71,7 +72,7 @@ impl Cluster {
             )
         })?;
         let version = serde_json::from_str::<Value>(&version)?["gitVersion"].as_str().unwrap_or_default().to_owned();
-        // A user without this right fails the check of the rights.
+        // Ignore errors: a user who may not list Kubernetes nodes fails the access check later.
         let kube_nodes = kubectl.get::<List<Node>>(&["nodes"]).map(|list| list.items).unwrap_or_default();
         Ok(Self { kubectl, context, kubeconfig, is_without_context: false, version, server, kube_nodes })
     }
@@ -94,7 +95,7 @@ impl Cluster {
         self.version.contains("+k3s") || self.is_only_this_host()
     }
 
-    /// Without a registry, only this machine gets the images.
+    /// Returns whether the cluster is a k3s on this host alone. Without a registry, images can only reach this host.
     pub(super) fn is_only_this_host(&self) -> bool {
         self.kube_nodes.len() == 1 && self.includes_local_k3s()
     }
@@ -151,7 +152,7 @@ impl Cluster {
         Check::ok("cluster", text)
     }
 
-    /// Name and namespace of the Helm release that has created an object.
+    /// Returns the name and namespace of the Helm release that created an object.
     pub(super) fn owner(&self, object: &str) -> Result<Option<(String, String)>> {
         let text =
             self.kubectl.run(&["get", object, "--ignore-not-found", "--output=jsonpath={.metadata.annotations}"])?;
@@ -170,7 +171,8 @@ impl Cluster {
         Ok(self.kubectl.in_namespace(&release.namespace).get::<List<Deployment>>(&["deployments", &selector])?.items)
     }
 
-    /// Helm's own wait would leave the release locked if the command is killed.
+    /// Waits until the release's Deployments are rolled out. Helm's `--wait` would leave the release locked if the
+    /// command were killed.
     pub(super) fn until_ready(&self, release: &Release, timeout: &Timeout) -> Result<()> {
         let waited = timeout.until(|| {
             let deployments = match self.deployments(release) {
@@ -191,7 +193,8 @@ impl Cluster {
     }
 }
 
-/// One full disk of several is no reason to refuse an upgrade.
+/// Checks a disk's free space. A full disk only fails the check in a cluster with a single Kubernetes node, because one
+/// full disk among several should not block an upgrade.
 fn disk_check(kube_node: &str, disk: Disk, is_only: bool) -> Check {
     let text = format!("{kube_node}: {}", disk.describe());
     match disk.free_space() / GIB {

@@ -1,4 +1,4 @@
-//! Helm, the charts inside this program, and their releases. Rust has no library for Helm, so this runs the program.
+//! Installs the charts that are embedded in the plugin. There is no Rust library for Helm, so this runs the binary.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -19,7 +19,7 @@ use super::release;
 use super::values::Values;
 use crate::{host, output};
 
-/// The version that the tests use, and the sums that Helm has published with it.
+/// The Helm version that the tests use. `SUMS` contains its published checksums.
 pub(super) const VERSION: &str = "3.19.0";
 const SUMS: [(&str, &str); 4] = [
     ("darwin-amd64", "09a108c0abda42e45af172be65c49125354bf7cd178dbe10435e94540e49c7b9"),
@@ -28,7 +28,7 @@ const SUMS: [(&str, &str); 4] = [
     ("linux-arm64", "440cf7add0aee27ebc93fada965523c1dc2e0ab340d4348da2215737fc0d76ad"),
 ];
 
-/// Path and content of each file of the charts.
+/// The path and content of each chart file.
 const CHARTS: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/charts.rs"));
 
 pub(super) struct Helm {
@@ -36,7 +36,7 @@ pub(super) struct Helm {
     pub(super) scratch: PathBuf,
 }
 
-/// A chart, and what the cluster has of it.
+/// A chart, and the state of its Helm release in the cluster.
 pub(super) struct Release {
     chart: &'static str,
     pub(super) name: String,
@@ -61,7 +61,8 @@ struct Revision {
 }
 
 impl Revision {
-    /// A revision that only failed while Helm waited for its pods is in effect. `charts/install.sh` has the same rule.
+    /// Returns whether the cluster rejected the revision. A revision that only failed while Helm was waiting for its
+    /// pods is still in effect. `charts/install.sh` uses the same rule.
     fn was_rejected(&self) -> bool {
         let waits = ["context deadline exceeded", "context canceled", "timed out waiting", "not ready"];
         self.status == "failed" && !waits.iter().any(|text| self.description.contains(text))
@@ -69,7 +70,7 @@ impl Revision {
 }
 
 impl Helm {
-    /// Unpacks the charts, and downloads Helm unless the machine has one.
+    /// Unpacks the charts, and downloads Helm unless it is already installed.
     pub(super) fn get(scratch: &Path) -> Result<Self> {
         for (name, content) in CHARTS {
             let path = scratch.join(name);
@@ -83,7 +84,7 @@ impl Helm {
         Ok(Self { program, scratch: scratch.into() })
     }
 
-    /// Where a Helm that was downloaded stays, if it can.
+    /// Returns where to save a downloaded Helm, or `None` if it was not downloaded or cannot be saved.
     pub(super) fn destination(&self, as_root: bool) -> Option<PathBuf> {
         let path = beside_plugin()?;
         (self.program.starts_with(&self.scratch) && (as_root || can_write(&path))).then_some(path)
@@ -95,7 +96,8 @@ impl Helm {
         host::run(install.args(["-m", "755"]).args([&self.program, &path])).map(drop)
     }
 
-    /// Renders a chart in the temporary directory. Helm would otherwise warn about the user's own kubeconfig.
+    /// Builds a `helm template` command for an unpacked chart. `KUBECONFIG` points to a file that does not exist,
+    /// because Helm would otherwise warn about the user's kubeconfig.
     pub(super) fn template(&self, name: &str, chart: &str) -> Command {
         let mut helm = Command::new(&self.program);
         helm.args(["template", name]).arg(self.scratch.join(chart)).env("KUBECONFIG", self.scratch.join("none"));
@@ -110,14 +112,14 @@ impl Helm {
         helm
     }
 
-    /// The releases of the CRDs and of the operator. An earlier installation keeps its names, because Helm would refuse to take its
-    /// objects into another release.
+    /// Returns the CRD release and the operator release. An existing installation keeps its release names, because Helm
+    /// refuses to move objects to another release.
     pub(super) fn releases(&self, cluster: Option<&Cluster>) -> Result<(Release, Release)> {
         let (mut of_crds, mut of_main) = (None, None);
         if let Some(cluster) = cluster {
             of_crds = cluster.owner(&format!("crd/validators.{GROUP}"))?;
             of_main = cluster.owner("clusterrole/mycelium-operator")?;
-            // The Network outlives its release. Without the CRDs, the request fails.
+            // Fall back to the Network, which outlives its release. Ignore errors, because the CRDs may be missing.
             of_main = of_main.or_else(|| cluster.owner(&format!("networks.{GROUP}/default")).ok()?);
         }
         let of_main = of_main.unwrap_or_else(|| ("mycelium".into(), "mycelium-system".into()));
@@ -142,7 +144,7 @@ impl Helm {
         release.accepted = history.iter().rfind(|revision| !revision.was_rejected()).map(|revision| revision.number);
         release.last = history.pop();
         let Some(number) = release.accepted else { return Ok(release) };
-        // `--reuse-values` would also keep the defaults of the earlier chart.
+        // Read the values explicitly, because `--reuse-values` would also keep the earlier chart's defaults.
         let words = ["get", "values", "--output=json", &format!("--revision={number}")];
         let values = host::run(&mut self.on(cluster, &release, &words))?;
         release.values = serde_json::from_str(&values)?;
@@ -155,7 +157,7 @@ impl Helm {
         objects(&host::run(&mut helm)?)
     }
 
-    /// Whether the release was installed from the chart inside this program. Only then do its images fit that chart.
+    /// Returns whether the release was installed from the embedded chart. Only then do its images match that chart.
     pub(super) fn has_chart_of(&self, cluster: &Cluster, release: &Release) -> Result<bool> {
         let Some(number) = release.accepted else { return Ok(false) };
         let installed =
@@ -181,7 +183,7 @@ impl Helm {
         }
     }
 
-    /// Renders the chart, which finds wrong values, and compares the result with the cluster.
+    /// Renders the chart, which detects invalid values, and sets `is_current` if the cluster matches the result.
     pub(super) fn compare(
         &self,
         cluster: Option<&Cluster>,
@@ -209,7 +211,7 @@ impl Helm {
     ) -> Result<()> {
         output::note(&format!("applying the chart {}", release.chart));
         if let Some(last) = release.unfinished() {
-            // Helm refuses every change while this record exists. The values that it has were read before.
+            // Helm refuses all changes while this pending record exists. Its values have already been read.
             let record = format!("secret/sh.helm.release.v1.{}.v{}", release.name, last.number);
             cluster.kubectl.in_namespace(&release.namespace).run(&["delete", &record, "--ignore-not-found"])?;
         }

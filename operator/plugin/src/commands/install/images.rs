@@ -1,4 +1,4 @@
-//! How the images reach the cluster: through a registry, or as archives for k3s on this machine and for kind.
+//! Delivers the images to the cluster, either through a registry, or as archives for kind and for k3s on this host.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -15,14 +15,14 @@ use super::{Args, VERSION, k3s, release};
 use crate::cluster::kubectl::Kubectl;
 use crate::{host, output};
 
-/// The sections of the chart's values that have an image.
+/// The sections of the chart values that specify an image.
 const PARTS: [&str; 3] = ["operator", "sidecar", "devchain"];
 
-/// Puts an image into a cluster that has no registry.
+/// Loads an image into a cluster without using a registry.
 pub(crate) struct Loader(ImageDestination);
 
 impl Loader {
-    /// `None` if the cluster is neither kind nor k3s on this machine alone.
+    /// Returns a loader, or `None` unless the cluster is kind or a k3s on this host alone.
     pub(crate) fn find(kubectl: &Kubectl) -> Result<Option<Self>> {
         let scratch = tempfile::tempdir()?;
         Ok(Cluster::find(kubectl, scratch.path())?.as_ref().and_then(local_way).map(Self))
@@ -36,7 +36,7 @@ impl Loader {
 enum ImageDestination {
     Registry(String),
     K3s,
-    /// With the name of the cluster.
+    /// A kind cluster, with its name.
     Kind(String),
 }
 
@@ -55,7 +55,7 @@ impl ImageDestination {
 pub(super) struct Images {
     destination: ImageDestination,
     archives: Vec<PathBuf>,
-    /// Repository and tag of each part.
+    /// The repository and tag of each image, keyed by its section in the chart values.
     pub(super) names: BTreeMap<&'static str, (String, String)>,
 }
 
@@ -91,7 +91,8 @@ impl Images {
         Ok(images)
     }
 
-    /// Older versions of containerd cannot read a compressed archive, so it is unpacked to `plain`.
+    /// Adds an image archive and reads its image names. A compressed archive is first decompressed to `plain`, because
+    /// older versions of containerd cannot read it.
     fn add(&mut self, file: &Path, plain: &Path) -> Result<()> {
         #[derive(Deserialize)]
         struct Image {
@@ -150,7 +151,7 @@ fn local_way(cluster: &Cluster) -> Option<ImageDestination> {
 fn destination(args: &Args, cluster: Option<&Cluster>) -> Result<ImageDestination> {
     if let Some(registry) = &args.registry {
         let registry = registry.trim_end_matches('/');
-        // Without a host, the image would come from a stranger on Docker Hub, and get the hotkeys.
+        // Without a host, the image would be pulled from a stranger's Docker Hub account and given the hotkeys.
         let has_host = registry.split('/').next().is_some_and(|host| host.contains(['.', ':']) || host == "localhost");
         ensure!(
             has_host && !registry.contains("://") && !registry.contains([',', ' ']),

@@ -1,6 +1,7 @@
-//! All that is specific to k3s: its installer, its settings and its paths. The variables are those that k3s itself reads.
+//! Everything that is specific to k3s: its installer, settings and paths. Paths can be overridden with the same
+//! environment variables that k3s reads.
 //!
-//! The settings of a k3s that exists are never changed, because that takes a restart at a time that the user should choose.
+//! The settings of an existing k3s are never changed, because that needs a restart, whose time the user should choose.
 
 mod config;
 mod inotify;
@@ -26,15 +27,15 @@ use super::server::Server;
 use crate::cluster::disk::Disk;
 use crate::{host, output};
 
-/// A release from the stable channel of k3s. The local cluster of the tests runs an older Kubernetes.
+/// A release from the k3s stable channel. The local test cluster runs an older Kubernetes version.
 pub(super) const VERSION: &str = "v1.36.4+k3s1";
 const INSTALLER: &str = "https://get.k3s.io";
-/// The default ranges of k3s for pods and for Services, together.
+/// The network that covers k3s's default address ranges for both pods and Services.
 pub(super) const POD_NETWORK: &str = "10.42.0.0/15";
-/// Free space below which the kubelet evicts pods. The default of k3s is 5 %, and pods return only at 15 %.
+/// The free space below which the kubelet evicts pods. By default, k3s evicts at 5% and only readmits pods at 15%.
 pub(super) const DISK_LIMIT_GIB: u64 = 3;
 
-/// Pods get the first half of this network, and Services the second one.
+/// A private /15 network. Pods use the first half, and Services use the second half.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PodNetwork(Ipv4Addr);
 
@@ -92,12 +93,12 @@ fn disk_limits() -> String {
     settings.to_string()
 }
 
-/// The program, if k3s is installed here.
+/// Returns the path of the k3s binary, if it is installed on this host.
 pub(super) fn program() -> Option<PathBuf> {
     host::find("k3s").or(Some(path("INSTALL_K3S_BIN_DIR", "/usr/local/bin").join("k3s")).filter(|path| path.is_file()))
 }
 
-/// The kubeconfig of the k3s on this machine. `None` if a new one may be installed.
+/// Returns the kubeconfig of this host's k3s, or `None` if k3s is absent and may be installed.
 pub(super) fn kubeconfig() -> Result<Option<String>> {
     let file = path("K3S_KUBECONFIG_OUTPUT", "/etc/rancher/k3s/k3s.yaml");
     if file.try_exists().unwrap_or(true) {
@@ -121,13 +122,14 @@ pub(super) fn copy_of_kubeconfig() -> Result<PathBuf> {
     Ok(host::home()?.join(".kube/k3s.yaml"))
 }
 
-/// Another file with that name can be the only access to another cluster, so it is kept aside.
+/// Copies the k3s kubeconfig to `~/.kube/k3s.yaml`. A different file at that path is renamed rather than overwritten,
+/// because it may be the only way to access another cluster.
 pub(super) fn copy_kubeconfig() -> Result<()> {
     let (path, text) = (copy_of_kubeconfig()?, kubeconfig()?.context("k3s did not write a kubeconfig")?);
     let directory = path.parent().context("the kubeconfig has no directory")?;
     let write = || -> Result<()> {
         fs::create_dir_all(directory)?;
-        // Such a file has the mode 0600.
+        // A temporary file is created with mode 0600.
         let mut file = tempfile::NamedTempFile::new_in(directory)?;
         file.write_all(text.as_bytes())?;
         if fs::read_to_string(&path).is_ok_and(|old| old != text) {
@@ -140,7 +142,8 @@ pub(super) fn copy_kubeconfig() -> Result<()> {
     write().with_context(|| format!("cannot write `{}`", path.display()))
 }
 
-/// k3s protects the images whose archives are in its directory from the garbage collection. It reads new ones only after a delay.
+/// Imports an image archive, and also copies it to k3s's image directory, which protects the images from garbage
+/// collection. The copy alone is not enough, because k3s only reads new archives after a delay.
 pub(super) fn import(archive: &Path) -> Result<()> {
     let k3s = program().context("k3s is not installed")?;
     host::run(host::as_root(k3s).args(["ctr", "--namespace", "k8s.io", "images", "import"]).arg(archive))?;
@@ -158,7 +161,7 @@ fn write_file(text: &str, to: &Path) -> Result<()> {
     install_file(draft.path(), to).with_context(|| format!("cannot write `{}`: run the command as root", to.display()))
 }
 
-/// A line for a shell that gives the server a fixed name.
+/// Returns a shell command that gives the Kubernetes node a fixed name.
 pub(crate) fn command_for_name(name: &str) -> String {
     let directory = "/etc/rancher/k3s/config.yaml.d";
     let setting = output::shell([&*format!("node-name: {name}")]);
@@ -167,7 +170,8 @@ pub(crate) fn command_for_name(name: &str) -> String {
     )
 }
 
-/// What should change in a k3s that somebody else has installed. k3s records its settings in annotations.
+/// Returns warnings about the settings of a k3s that Mycelium did not install. k3s records its settings in annotations
+/// on the Kubernetes node.
 pub(super) fn advice(kube_node: &Node, disk: Option<Disk>) -> Vec<Check> {
     let annotations = kube_node.metadata.annotations.clone().unwrap_or_default();
     let has = |name: &str, part: &str| annotations.get(name).is_some_and(|value| value.contains(part));
@@ -257,7 +261,8 @@ impl Installation {
         text + "\n"
     }
 
-    /// The script runs sudo itself, and checks the sum of its download.
+    /// Writes the settings and runs the k3s installer, which calls sudo itself and verifies the checksum of its
+    /// download.
     pub(super) fn run(&self) -> Result<()> {
         write_file(&disk_limits(), &kubelet_settings())?;
         self.config().write()?;
@@ -266,7 +271,7 @@ impl Installation {
         }
         let mut script = Command::new("sh");
         script.arg(&self.script).arg("server").env("INSTALL_K3S_VERSION", VERSION);
-        // These would install something else.
+        // These variables would make the script install something other than this k3s server.
         script.env_remove("K3S_URL").env_remove("INSTALL_K3S_EXEC").env_remove("INSTALL_K3S_COMMIT");
         let status = script.status().context("cannot run sh")?;
         ensure!(
@@ -277,7 +282,7 @@ impl Installation {
     }
 }
 
-/// A host name can have characters that Kubernetes does not allow.
+/// Derives a valid Kubernetes node name from a host name, which may contain characters that Kubernetes does not allow.
 fn node_name(host_name: &str) -> String {
     let label = host_name.split('.').next().unwrap_or_default().to_lowercase();
     let name: String = label.chars().take(63).map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).collect();

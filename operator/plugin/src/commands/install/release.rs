@@ -1,6 +1,6 @@
-//! The files of a release, from a web server or a directory. `make dist` writes them.
+//! Fetches the release files, which `make dist` builds, from a web server or a directory.
 //!
-//! curl downloads them, because it knows the proxy and the certificates of the machine. `install.sh` and k3s need it too.
+//! Downloads use curl, because it knows the host's proxy and certificates. `install.sh` and k3s need curl anyway.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,14 +12,14 @@ use sha2::{Digest as _, Sha256};
 use super::VERSION;
 use crate::{host, output};
 
-/// What `install.sh` has recorded beside the program: `url` or `registry`.
+/// Returns a setting, `url` or `registry`, that `install.sh` recorded when it installed the plugin.
 pub(super) fn recorded(name: &str) -> Option<String> {
     let prefix = env::current_exe().ok()?.parent()?.parent()?.to_owned();
     let text = fs::read_to_string(prefix.join("share/mycelium").join(name)).ok()?;
     Some(text.trim().to_owned()).filter(|text| !text.is_empty())
 }
 
-/// Gets a file of the release at `from`, and checks its sum.
+/// Fetches a file of the release at `from`, and verifies its checksum.
 pub(super) fn fetch(from: &str, name: &str, scratch: &Path) -> Result<PathBuf> {
     let get = |name: &str| {
         if !from.contains("://") {
@@ -59,7 +59,7 @@ pub(super) fn verify(path: &Path, sum: &str) -> Result<()> {
     Ok(())
 }
 
-/// The architecture of this program, as Go and Kubernetes name it.
+/// Returns the plugin's CPU architecture, under the name that Go and Kubernetes use.
 pub(super) fn architecture() -> &'static str {
     match env::consts::ARCH {
         "x86_64" => "amd64",

@@ -1,4 +1,5 @@
-//! Whether this machine can run k3s beside its other programs. The checks are pure functions of what [`Server::read`] has found.
+//! Checks whether this host can run k3s alongside its other programs. The checks are pure functions of the data that
+//! [`Server::read`] collects.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -14,20 +15,21 @@ use crate::host;
 
 /// Red Hat 8 has the oldest kernel that k3s supports.
 const KERNEL_MIN: (u32, u32) = (4, 18);
-/// The API server, its load balancer, containerd, kubelet, proxy, controllers and scheduler.
+/// The ports of the API server, its load balancer, containerd, the kubelet, kube-proxy, the controllers and the
+/// scheduler.
 const PORTS: [u16; 10] = [6443, 6444, 10010, 10248, 10249, 10250, 10256, 10257, 10258, 10259];
-/// k3s with its images, and those of Mycelium.
+/// The disk space needed for k3s, its images and Mycelium's images.
 const DISK_MIN: u64 = 3 * GIB;
-/// A subnet with `torch` takes about half of this.
+/// With less disk space than this, the check warns. A subnet that uses `torch` takes about half of it.
 const DISK_COMFORTABLE: u64 = 20 * GIB;
 
-/// Files and outputs of the machine, as text.
+/// Information about the host, mostly as raw file contents and command output.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Server {
     pub(super) host_name: String,
     kernel: String,
     has_service_manager: bool,
-    /// Of cgroup v2. `None` with v1.
+    /// The cgroup v2 controllers, or `None` with cgroup v1.
     controllers: Option<String>,
     /// `/proc/cgroups`
     cgroups: String,
@@ -158,7 +160,7 @@ impl Server {
     }
 
     fn addresses(&self, network: PodNetwork) -> Check {
-        // A VPN replaces the default route with two halves.
+        // Ignore very wide routes, because a VPN replaces the default route with two /1 routes.
         let collisions =
             self.routes().filter(|route| route.prefix >= 8 && network.overlaps(route.address, route.prefix));
         let Some(Route { interface, address, prefix }) = collisions.max_by_key(|route| route.prefix) else {
@@ -182,13 +184,13 @@ impl Server {
         self.controllers.is_none()
     }
 
-    /// These versions add the same rules again and again, until the machine is slow.
+    /// Returns whether iptables is version 1.8.0 to 1.8.4, which keep adding duplicate rules until the host slows down.
     pub(super) fn has_faulty_iptables(&self) -> bool {
         (0..=4).any(|patch| self.iptables.split_whitespace().any(|word| word == format!("v1.8.{patch}")))
     }
 }
 
-/// The controllers of cgroup v2. `None` with v1.
+/// Returns the cgroup v2 controllers, or `None` with cgroup v1.
 pub(super) fn cgroup_controllers() -> Option<String> {
     fs::read_to_string("/sys/fs/cgroup/cgroup.controllers").ok()
 }

@@ -1,4 +1,5 @@
-//! The values of the chart. From the weakest: our defaults, the installed values, `--values`, `--set`, `--endpoint`, the images.
+//! Merges the chart values. In increasing order of precedence, they come from the plugin's defaults, the installed
+//! values, `--values`, `--set`, `--endpoint` and the images.
 
 use std::ffi::OsString;
 use std::fs;
@@ -16,18 +17,18 @@ use super::images::Images;
 use crate::host;
 
 const PUBLIC_ENDPOINTS: [&str; 2] = ["wss://entrypoint-finney.opentensor.ai:443", FALLBACK];
-/// The fallback of the Bittensor SDK that another party operates.
+/// The Bittensor SDK's fallback endpoint, which a third party operates.
 const FALLBACK: &str = "wss://lite.sub.latent.to:443";
-/// Two names of one server, which were the defaults of earlier releases.
+/// Two names for the same server, which were the default endpoints of earlier releases.
 const ALIASES: [&str; 2] = ["wss://entrypoint-finney.opentensor.ai", "wss://lite.chain.opentensor.ai"];
-/// The kubelet evicts no pod of this class.
+/// The kubelet does not evict pods of this priority class.
 const PRIORITY_CLASS: &str = "system-cluster-critical";
 
 #[derive(Default)]
 pub(super) struct Values {
-    /// For Helm.
+    /// The flags that pass the values to Helm.
     pub(super) flags: Vec<OsString>,
-    /// What Helm makes of these flags, without the defaults of the chart.
+    /// The values that Helm computes from these flags, without the chart's defaults.
     pub(super) merged: Value,
 }
 
@@ -60,7 +61,8 @@ impl Values {
         Ok(Self { merged: merged(helm, &flags)?, flags })
     }
 
-    /// An endpoint can be open only to the cluster, so this is never a failure.
+    /// Checks the chain endpoints. Problems are only warnings, because an endpoint may be reachable only from the
+    /// cluster.
     pub(super) fn endpoint_checks(&self) -> Vec<Check> {
         let lists = ["gateway", "network"].map(|section| self.merged[section]["endpoints"].as_array());
         let urls: Vec<_> = lists.into_iter().flatten().flatten().filter_map(Value::as_str).collect();
@@ -89,7 +91,7 @@ pub(super) fn check_endpoints(urls: &[String]) -> Result<()> {
     urls.iter().try_for_each(|url| Endpoint::from(url.as_str()).check().context("--endpoint"))
 }
 
-/// `own` has the values of the user.
+/// Returns the plugin's default values, which depend on the user's values in `own`.
 fn defaults(own: &Value, is_new: bool, is_k3s: bool) -> Value {
     let mut defaults = json!({});
     if is_k3s {
@@ -107,7 +109,7 @@ fn defaults(own: &Value, is_new: bool, is_k3s: bool) -> Value {
     defaults
 }
 
-/// Only Helm knows its syntax of `--set`, so a chart that prints its values does the merge.
+/// Merges the values by rendering a chart that prints them, because only Helm can parse its `--set` syntax.
 fn merged(helm: &Helm, flags: &[OsString]) -> Result<Value> {
     let chart = helm.scratch.join("values");
     fs::create_dir_all(chart.join("templates"))?;

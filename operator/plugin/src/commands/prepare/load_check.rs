@@ -1,4 +1,5 @@
-//! The last step of `prepare` for a repository: the new environment loads the program's libraries. `load_check.py` has the design.
+//! The last step of `prepare` for code from git: checks that the new environment can load the program's libraries. See
+//! `load_check.py` for the design.
 
 use anyhow::{Result, ensure};
 use crds::v1alpha1::source;
@@ -25,7 +26,8 @@ pub(crate) struct Flags {
 }
 
 impl Flags {
-    /// It is the installation's container, which has neither wallet nor socket, with the program's launcher.
+    /// Returns the container that runs the check with the program's launcher. It is based on the installer's container,
+    /// which has neither the wallet nor the sidecar's socket.
     pub(crate) fn container(&self, pod: &PodSpec) -> Option<Container> {
         let installer = containers(pod).find(|one| one.name == source::INSTALL)?;
         let launcher = installer.command.as_ref()?;
@@ -36,7 +38,7 @@ impl Flags {
         if self.skip_libraries {
             own.clear();
         }
-        // The kubelet expands `$(NAME)`.
+        // Escape `$`, because the kubelet expands `$(NAME)`.
         words.extend(["python", "-c", &SCRIPT.replace('$', "$$"), &self.copied_module.join(",")].map(String::from));
         words.extend(own);
         Some(Container {
@@ -47,7 +49,7 @@ impl Flags {
         })
     }
 
-    /// Shows the packages that the check has found to differ.
+    /// Prints the packages that differ from the old environment. With `--same-packages`, any difference is an error.
     pub(crate) fn report(&self, pod: &Pod) -> Result<()> {
         let mut steps = pod.status.iter().flat_map(|status| status.init_container_statuses.iter().flatten());
         let message = steps.find(|step| step.name == NAME).and_then(|step| step.state.clone()?.terminated?.message);

@@ -1,4 +1,4 @@
-//! Says when the rate limit of the chain endpoint is short, and which nodes use it.
+//! Reports when the chain endpoint's rate limit is exhausted, and which pods make the most calls.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -11,16 +11,17 @@ use crate::cluster::kubectl::{Kubectl, List};
 use crate::cluster::workload::Workload;
 use crate::output;
 
-/// Time for each request. A gateway on a frozen machine does not answer.
+/// The timeout for each request, because a gateway on a frozen Kubernetes node does not answer.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Share of the gateway's rate from which the limit is used up. That rate is an estimate, which rises above the limit until a refusal.
+/// The fraction of the gateway's rate at which the limit counts as exhausted. That rate is an estimate, which rises
+/// above the real limit until the endpoint refuses a call.
 const USED_UP: f64 = 0.7;
 
-/// Number of the largest users that are shown.
+/// The number of clients shown, busiest first.
 const ROWS_MAX: usize = 10;
 
-/// `None` if the limit is sufficient for these nodes, or the user may not read Networks.
+/// Returns the report, or `None` if the limit is sufficient for these workloads or the user may not read Networks.
 pub(super) fn report(kubectl: &Kubectl, workloads: &[Workload]) -> Option<String> {
     let in_time = || kubectl.until(Instant::now() + TIMEOUT);
     let networks = in_time().get::<List<Value>>(&[&format!("networks.{GROUP}")]).ok()?.items;
@@ -51,7 +52,8 @@ pub(super) fn report(kubectl: &Kubectl, workloads: &[Workload]) -> Option<String
     }
     let cause = match short {
         Some(condition) => text(&condition["message"]),
-        // The condition is about the operator's reads, which get their turn while a few busy programs wait.
+        // Check the metrics too. The condition only covers the operator's reads, which still get their turn while a few
+        // busy programs are queued.
         None if metrics.iter().any(|one| is_used_up(one)) => {
             "calls are queued at the gateway: make fewer calls, or use your own subtensor node"
         }
@@ -60,7 +62,7 @@ pub(super) fn report(kubectl: &Kubectl, workloads: &[Workload]) -> Option<String
     Some(format!("\nYou are hitting the rate limit: {cause}\n{}", users(&metrics.join("\n"), &pods(""))))
 }
 
-/// Whether the clients of one gateway wait long, or take about all calls that it allows.
+/// Returns whether a gateway's clients wait for a long time, or use most of the calls that it allows.
 fn is_used_up(metrics: &str) -> bool {
     let value = |name| metrics.lines().find_map(|line| line.strip_prefix(name)?.parse::<f64>().ok()).unwrap_or(0.0);
     let limit = value("mycelium_gateway_upstream_rate ");

@@ -1,12 +1,12 @@
-//! The table of the validators, or that of the miners.
+//! Formats the table of validators or miners.
 
 use crate::output;
 use crate::view::problems::Health;
 use crate::view::summary::Summary;
 
-/// Columns of a terminal that the short table fits.
+/// The terminal width, in characters, that the short table must fit.
 const TERMINAL: usize = 120;
-/// A shorter name would tell no nodes apart.
+/// Names are not shortened below this length, because workloads could no longer be told apart.
 const NAME_CHARS_MIN: usize = 9;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -70,7 +70,7 @@ fn cell(row: &Summary, heading: &str) -> Option<String> {
     })
 }
 
-/// `rows` are of one kind.
+/// Formats the table. `rows` must contain either only validators or only miners.
 pub(super) fn text(rows: &[&Summary], width: Width, with_namespace: bool) -> String {
     let mut headings = headings(rows.iter().any(|row| row.is_miner()), width);
     if with_namespace {
@@ -92,7 +92,8 @@ pub(super) fn text(rows: &[&Summary], width: Width, with_namespace: bool) -> Str
     output::table(&cells).into_iter().zip(colours).map(paint).collect()
 }
 
-/// Shortens the longest cells until the table fits. Names keep both ends, which often have the subnet and a number.
+/// Shortens the longest cells until the table fits. Both ends of a name are kept, because they often contain the subnet
+/// and a number.
 fn fit(cells: &mut [Vec<String>]) {
     let length = |text: &String| text.chars().count();
     let mut limit = cells.iter().flatten().map(length).max().unwrap_or(0).min(TERMINAL);

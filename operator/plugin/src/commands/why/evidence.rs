@@ -1,4 +1,5 @@
-//! What pod and sidecar add to the status of a node. Each part can be missing, because the pod is down or the user lacks a right.
+//! Collects evidence from the pod and the sidecar to supplement a workload's status. Any part can be missing, because
+//! the pod is down or the user lacks permission.
 
 use anyhow::Result;
 use crds::v1alpha1::conditions::{self as c, reason};
@@ -14,13 +15,14 @@ use crate::cluster::workload::Workload;
 use crate::output::without_colours;
 use crate::view::problems::{self, Health, Problem};
 
-/// The status is older than the chain.
+/// The reason reported when the status lags behind the chain.
 pub(super) const STATUS_OUTDATED: &str = "StatusOutdated";
-/// The kubelet also forgets the crashes of a container after this time.
+/// How long a crash counts as recent. The kubelet resets its crash back-off after the same time.
 const CRASH_RECENT: SignedDuration = SignedDuration::from_mins(10);
 /// A shorter run with exit code 0 is more likely a failed start than a round of work.
 const ROUND_MIN: SignedDuration = SignedDuration::from_mins(1);
-/// Problems that keep even a perfect pod from earning. Problems of the pod and of its submissions follow them.
+/// Conditions whose problems prevent even a healthy pod from earning. They are listed before problems with the pod and
+/// its submissions.
 const OF_NEURON: [&str; 6] =
     [c::SUSPENDED, c::HOTKEY_RESERVED, c::CHAIN_SYNCED, c::REGISTERED, c::STAKE_SUFFICIENT, c::VALIDATOR_PERMIT];
 
@@ -52,7 +54,7 @@ impl Evidence {
         result.map_err(|error| self.missing.push(format!("{what}: {}", first_line(error)))).ok()
     }
 
-    /// Adds the causes that the resource does not show to its problems.
+    /// Adds causes that the status does not show to a workload's problems.
     pub(super) fn explain(&self, workload: &Workload, mut problems: Vec<Problem>, now: Timestamp) -> Vec<Problem> {
         for problem in &mut problems {
             let detail = match problem.reason.as_str() {
@@ -84,13 +86,14 @@ impl Evidence {
         problems
     }
 
-    /// The account that could not pay a fee. The sidecar names it in the text of the failure.
+    /// Returns the account that could not pay a fee, which the sidecar names in the failure's detail.
     pub(super) fn payer(&self) -> Option<&str> {
         let failed = self.submissions.iter().rev().find(|one| one.reason.as_deref() == Some("Payment"))?;
         failed.detail.as_ref()?.split(' ').find(|word| word.parse::<Hotkey>().is_ok())
     }
 
-    /// The chain's error for the last weights. Many programs try too early, and succeed later.
+    /// Returns a problem if the chain refused the last weights. Rate limit errors are ignored, because many validators
+    /// try too early and succeed later.
     fn refused_weights(&self) -> Option<Problem> {
         let is_too_early = |reason: &str| reason.ends_with("TooFast") || reason == "RateLimitExceeded";
         let last = self.submissions.iter().rev().find(|one| {
@@ -100,12 +103,13 @@ impl Evidence {
         })?;
         let reason =
             last.reason.as_deref().filter(|reason| last.state == SubmissionState::Failed && *reason != "Payment")?;
-        // The detail ends with the fix. The answer shows the whole of it further down.
+        // The detail ends with the fix. The full detail is shown further down in the output.
         let fix = last.detail.as_deref().and_then(|detail| detail.rsplit("; ").next()).unwrap_or_default();
         Some(Problem::new(Health::Failing, reason, format!("the last weights were refused: {fix}")))
     }
 
-    /// Weights look late in every status while the operator is down.
+    /// Returns a problem if the sidecar sees newer weights than the status. While the operator is down, weights appear
+    /// late in every status.
     fn outdated(&self, workload: &Workload, problems: &[Problem]) -> Option<Problem> {
         let sidecar = self.sidecar.as_ref()?;
         let oldest = sidecar.mechanisms.iter().filter_map(|mechanism| mechanism.weights_age_blocks).max()?;
@@ -117,7 +121,7 @@ impl Evidence {
             .then(|| Problem::new(Health::Warning, STATUS_OUTDATED, message))
     }
 
-    /// A container that keeps ending. The status misses it at the moments in which it runs.
+    /// Finds a container in a crash loop, which the status misses while the container is briefly running.
     fn crash(&self, now: Timestamp) -> Option<(&ContainerStatus, &ContainerStateTerminated)> {
         let status = self.pod.as_ref()?.status.as_ref()?;
         let containers = status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
@@ -127,7 +131,7 @@ impl Evidence {
             let (started, finished) = (end.started_at.as_ref()?.0, end.finished_at.as_ref()?.0);
             let is_loop =
                 finished.duration_since(started) < CRASH_RECENT && now.duration_since(finished) < CRASH_RECENT;
-            // An init container that has succeeded at last is done.
+            // An init container that finally succeeded is not in a crash loop.
             let is_done = end.exit_code == 0 && container.ready;
             // Some validators exit after each round.
             let is_round = end.exit_code == 0 && finished.duration_since(started) >= ROUND_MIN;
@@ -135,7 +139,7 @@ impl Evidence {
         })
     }
 
-    /// The arguments of kubectl for the log that explains a crash, or else for that of the program.
+    /// Returns the kubectl arguments that print the log of a crashing container, or else the program's log.
     pub(super) fn log_args(&self, pod: &str, now: Timestamp) -> Vec<String> {
         let mut args = vec!["logs".to_owned(), format!("pod/{pod}")];
         if let Some((container, _)) = self.crash(now) {
@@ -146,7 +150,8 @@ impl Evidence {
         args
     }
 
-    /// The end of the log, if the cause of the problem is in the program. After a rollback, it is that of the failed pod.
+    /// Returns the end of the log if the problem is caused by the program. After a rollback, returns the failed pod's
+    /// log.
     pub(super) fn log(
         &mut self,
         kubectl: &Kubectl,
@@ -172,7 +177,8 @@ impl Evidence {
     }
 }
 
-/// The status tells whether such a container keeps the program from working.
+/// Returns whether a container is a validator's side container. The status already says whether its crashes stop the
+/// program from working.
 fn is_beside_validator(workload: &Workload, container: &str) -> bool {
     let mut others = workload.spec["template"]["spec"]["containers"].as_array().into_iter().flatten().skip(1);
     let mut programs = workload.spec["sidecar"]["containers"].as_array().into_iter().flatten();

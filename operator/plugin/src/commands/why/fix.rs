@@ -1,4 +1,4 @@
-//! The command that fixes a problem. If no command can, the one that shows most about it.
+//! Suggests the command that fixes a problem or, if there is none, the command that reveals most about it.
 
 use crds::v1alpha1::conditions::{self as c, reason};
 use crds::v1alpha1::source::INSTALL;
@@ -15,12 +15,12 @@ use crate::commands::install::k3s;
 use crate::output::shell;
 use crate::view::problems::{self, Problem};
 
-/// The chain accepts the weights only from another release of the program.
+/// The chain only accepts weights from a different release of the subnet's code.
 const PROGRAM_OUTDATED: &str = "ProgramOutdated";
 /// Dividends have fallen because stake has left the hotkey.
 const STAKE_LEFT: &str = "StakeLeft";
 
-/// The reason that selects the command. For a lost commit, it depends on the check that the commit has failed.
+/// Returns the reason that selects the command. For a lost weight commit, it depends on which check the commit failed.
 fn cause<'a>(workload: &'a Workload, problem: &'a Problem) -> &'a str {
     let check = workload.status.lost_commits.first().and_then(|lost| lost.reason.as_deref());
     match (problem.reason.as_str(), check) {
@@ -28,7 +28,7 @@ fn cause<'a>(workload: &'a Workload, problem: &'a Problem) -> &'a str {
         (reason::COMMIT_LOST, Some(check)) => match check {
             "NotEnoughStakeToSetWeights" | "NeuronNoValidatorPermit" => check,
             "HotKeyNotRegisteredInSubNet" => reason::NOT_REGISTERED,
-            // The subnet has changed since the commit, so new weights of the same program can pass.
+            // The subnet has changed since the weight commit, so new weights from the same code may be accepted.
             "UidsLengthExceedUidsInSubNet" | "UidVecContainInvalidOne" | "SettingWeightsTooFast" => reason::COMMIT_LOST,
             _ => PROGRAM_OUTDATED,
         },
@@ -37,7 +37,7 @@ fn cause<'a>(workload: &'a Workload, problem: &'a Problem) -> &'a str {
     }
 }
 
-/// A line for a shell. Words in capitals are for the user to fill in.
+/// Returns the shell command to suggest for a problem. Upper-case words are placeholders for the user to fill in.
 pub(super) fn command(kubectl: &Kubectl, workload: &Workload, evidence: &Evidence, problem: &Problem) -> String {
     let flags = kubectl.flags();
     let with_flags =
@@ -76,7 +76,7 @@ pub(super) fn command(kubectl: &Kubectl, workload: &Workload, evidence: &Evidenc
         (reason::SUSPENDED, _) => {
             with_flags(&["patch", &name, "--type=merge", "--patch", r#"{"spec":{"suspend":false}}"#])
         }
-        // A new release is the usual cure.
+        // A new release usually fixes these problems.
         (reason::AWAITING_APPROVAL | PROGRAM_OUTDATED | reason::COMMIT_LOST, _)
             if has(c::IMAGE_CURRENT, reason::AWAITING_APPROVAL) =>
         {
@@ -142,7 +142,7 @@ pub(super) fn command(kubectl: &Kubectl, workload: &Workload, evidence: &Evidenc
     }
 }
 
-/// The command for a problem that only the machine itself shows or repairs.
+/// Returns the command for a problem that can only be inspected or fixed on the Kubernetes node itself.
 fn on_kube_node(workload: &Workload, problem: &Problem) -> Option<String> {
     match problem.reason.as_str() {
         reason::MACHINE_RENAMED => {
@@ -155,7 +155,7 @@ fn on_kube_node(workload: &Workload, problem: &Problem) -> Option<String> {
     }
 }
 
-/// The command for a pod that waits for its data.
+/// Returns the command for a pod that is waiting for its data.
 fn for_data(
     kubectl: &Kubectl,
     workload: &Workload,
@@ -170,12 +170,13 @@ fn for_data(
             "{prepare} # the pod is waiting for its data: next, stop the old process, and run `copy` and `start`"
         ));
     }
-    // The kubelet names the ConfigMap that is missing.
+    // The kubelet's message names the missing ConfigMap.
     let lacks_state = state_gate::of(workload).is_some_and(|gate| problem.message.contains(&gate));
     lacks_state.then(|| with_flags(&["mycelium", "restore", "state", &name, "ARCHIVE"]))
 }
 
-/// The upgrade of the chart that sets other endpoints, unless they are a field of the user's own Network.
+/// Returns the `helm upgrade` command that changes the chain endpoints, or `None` if they are set in a Network that
+/// Helm does not manage.
 fn other_endpoint(kubectl: &Kubectl, network: &str) -> Option<String> {
     let get = |name: &str| kubectl.get::<Value>(&[&format!("networks.{GROUP}/{name}")]).ok();
     let network = get(network)?;

@@ -1,4 +1,5 @@
-//! What could explain a low vtrust. The chain names no cause, so these are the events near its fall.
+//! Lists possible causes of a low vtrust. The chain does not give a cause, so these are events around the time of the
+//! drop.
 
 use crds::v1alpha1::problems::BLOCK_SECONDS;
 use crds::v1alpha1::week::four_digits;
@@ -9,9 +10,10 @@ use crate::cluster::workload::Workload;
 use crate::output;
 use crate::view::plot::Difference;
 
-/// Scores are averages, and weights are revealed later, so a cause can be this much older than the fall.
+/// How long before the drop a cause can lie. Scores are averages, and weights are revealed with a delay.
 const NEAR: SignedDuration = SignedDuration::from_secs(6 * 360 * BLOCK_SECONDS.cast_signed());
-/// Miners serve validators with much stake first.
+/// Stake below this fraction of its recent maximum is a possible cause, because miners prioritise validators with more
+/// stake.
 const STAKE_LOW: f64 = 0.8;
 
 pub(super) fn causes(workload: &Workload, now: Timestamp) -> Vec<String> {

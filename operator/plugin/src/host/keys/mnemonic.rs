@@ -1,18 +1,19 @@
-//! Tells a mnemonic from a sentence, with the word list and the checksum of BIP 39.
+//! Distinguishes a mnemonic from ordinary text, using the BIP 39 word list and checksum.
 
 use std::collections::BTreeSet;
 
 use bip39::{Language, Mnemonic};
 
 const LENGTHS: [usize; 5] = [12, 15, 18, 21, 24];
-/// One in 16 lists of 12 words has a valid checksum, and `true` and `false` are such words.
+/// Rules out repetitive text: one in 16 sequences of 12 words has a valid checksum, and the word list includes `true`
+/// and `false`.
 const MIN_DIFFERENT_WORDS: usize = 9;
 
 pub(super) fn is_word(word: &str) -> bool {
     Language::English.find_word(word).is_some()
 }
 
-/// Whether the last words are a mnemonic.
+/// Returns whether the words end with a valid mnemonic.
 pub(super) fn ends(words: &[String]) -> bool {
     LENGTHS.iter().filter_map(|length| words.rchunks_exact(*length).next()).any(|last| {
         last.iter().collect::<BTreeSet<_>>().len() >= MIN_DIFFERENT_WORDS
@@ -20,7 +21,7 @@ pub(super) fn ends(words: &[String]) -> bool {
     })
 }
 
-/// Whether the whole text is a mnemonic with at most one wrong word, which a thief can guess.
+/// Returns whether the whole text looks like a mnemonic with at most one wrong word, which a thief could guess.
 pub(super) fn is_mistyped(text: &str) -> bool {
     let words: Vec<_> = text.split_whitespace().collect();
     LENGTHS.contains(&words.len())

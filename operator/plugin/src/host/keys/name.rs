@@ -1,10 +1,10 @@
-//! What the name of a variable, flag, field or file says about its value.
+//! Infers from the name of a variable, flag, field or file whether its value is a key.
 
 use super::Kind;
 
 const SECRET: [&str; 6] = ["seed", "priv", "mnemonic", "suri", "secretphrase", "keypair"];
 const WALLET: [&str; 5] = ["hotkey", "coldkey", "wallet", "signer", "keyfile"];
-/// Words for public values, and for the secrets of other systems.
+/// Words that indicate a public value, or a secret of another system.
 const OTHER: &str = "pub address addr id hash digest sha256 checksum token api jwt random rng eth evm";
 
 pub(super) struct Name {
@@ -30,7 +30,7 @@ impl Name {
         OTHER.split(' ').any(|word| self.has_word(word)) || self.contains(&["public", "pubkey", "keypub"])
     }
 
-    /// The kind of a key with this name.
+    /// Returns the kind of key that this name suggests.
     pub(super) fn kind(&self) -> Kind {
         if self.contains(&["cold"]) {
             Kind::Coldkey
@@ -50,14 +50,15 @@ impl Name {
         is_password && self.contains(&["coldkey", "btcoldpw"])
     }
 
-    /// What 32 or 64 bytes with this name are. Wallets write `0x` in front of them, and API tokens have no such prefix.
+    /// Classifies a value of 32 or 64 bytes that has this name. `has_prefix` says whether it starts with `0x`, which
+    /// wallets write but API tokens do not have.
     pub(super) fn of_seed(&self, has_prefix: bool) -> Option<Kind> {
         let is_key = self.is_of_key() || (has_prefix && self.contains(&["key", "secret"]) && !self.is_other());
         if !is_key {
             return None;
         }
         let is_secret = self.contains(&SECRET) || self.contains(&["secret"]);
-        // `COLDKEY` alone can be a public key.
+        // A name such as `COLDKEY` alone may refer to a public key.
         Some(if is_secret { self.kind() } else { self.kind().min(Kind::LikelyColdkey) })
     }
 }

@@ -7,7 +7,7 @@ use crate::view::summary::Summary;
 
 pub(crate) const NOW: Timestamp = Timestamp::constant(1_800_000_000, 0);
 
-/// A validator with weights of this age, whose conditions are normal apart from the given ones.
+/// Returns a validator with weights of this age, whose conditions are normal except for `unusual`.
 pub(crate) fn validator(age_blocks: u64, unusual: &[(&str, &str, &str)]) -> Workload {
     let normal = [(c::READY, "True", reason::AS_EXPECTED), (c::WEIGHTS_CURRENT, "True", reason::AS_EXPECTED)];
     let condition = |(type_, status, reason): &(&str, &str, &str)| json!({ "type": type_, "status": status, "reason": reason, "message": "text", "lastTransitionTime": NOW });

@@ -8,7 +8,7 @@ use super::*;
 use crate::cluster::space::FreeSpace;
 use crate::commands::copy::{CopyError, Pass};
 
-/// The public development phrase of Substrate.
+/// Substrate's public development mnemonic.
 const PHRASE: &str = "bottom drive obey lake curtain smoke basket hold race lonely fit walk";
 
 fn directory(files: &[(&str, &str)]) -> TempDir {
@@ -27,7 +27,7 @@ fn run(root: &TempDir, script: &str) -> Vec<u8> {
     output.stdout
 }
 
-/// The names of the files and links that arrive.
+/// Packs and unpacks an archive, and returns the names of its files and links.
 fn copied(rules: Rules, pack: impl Fn(Packer<&mut Vec<u8>>) -> Result<Report>) -> Vec<String> {
     let (mut bytes, root) = (Vec::new(), directory(&[]));
     pack(Packer::new(Some(&mut bytes), Path::new("/code/subnet"), rules)).unwrap();

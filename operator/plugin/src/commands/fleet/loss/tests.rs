@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use super::*;
 
-/// The backups of one validator, night after night.
+/// Simulates the nightly backups of one validator.
 struct Nights {
     directory: Directory,
     backups: Backups,
@@ -55,7 +55,7 @@ impl Nights {
         Volume {
             archive: self.directory.add("volume", "tar.gz", write).unwrap().0,
             data_files: files.first().map(|_| (Area::State, files.len() as u64)).into_iter().collect(),
-            // Identifies the night of an archive.
+            // Misuse the size to record the night on which the archive was made.
             data_bytes: self.count.unsigned_abs(),
             claim_uid: found.claim_uid.clone(),
             filled_at: found.filled_at.clone(),
@@ -63,7 +63,7 @@ impl Nights {
         }
     }
 
-    /// Returns the causes of the losses.
+    /// Runs the next backup, and returns the cause of each loss.
     fn back_up(&mut self, volumes: &[Content]) -> Vec<Cause> {
         self.back_up_with_problems(volumes, &[])
     }
@@ -90,7 +90,7 @@ impl Nights {
         causes
     }
 
-    /// The night from which each archive of a default restore is.
+    /// Returns the night of each archive that a restore would use by default.
     fn restored(&self) -> Vec<u64> {
         self.backups.complete.iter().flat_map(|saved| saved.volumes.values()).map(|volume| volume.data_bytes).collect()
     }

@@ -15,10 +15,10 @@ use crate::commands::install::check::Check;
 
 /// The flags of every k3s that Mycelium installs.
 pub(super) const FIXED_FLAGS: [&str; 4] = [
-    // Traefik would take the ports 80 and 443 from other programs.
+    // Traefik would take ports 80 and 443 away from other programs.
     "--disable=traefik",
     "--secrets-encryption",
-    // The default opens 8472/udp, which leads into the network of the pods.
+    // The default backend opens 8472/udp, which gives access to the pod network.
     "--flannel-backend=host-gw",
     "--write-kubeconfig-mode=0600",
 ];
@@ -70,12 +70,13 @@ impl ServiceFlags {
         Self::parse(&service_files().iter().find_map(|file| fs::read_to_string(file).ok()).unwrap_or_default())
     }
 
-    /// The installer puts each argument in single quotes, on a line of its own.
+    /// Parses a service file, in which the k3s installer puts each argument in single quotes on its own line.
     fn parse(service: &str) -> Self {
         let arguments = service.lines().filter_map(|line| line.trim().strip_prefix('\'')?.split('\'').next());
         let flags: Vec<&str> = arguments.filter(|argument| argument.starts_with("--")).collect();
         let is_ours = FIXED_FLAGS.iter().all(|flag| flags.contains(flag));
-        // k3s concatenates the lists of its file and its flags. A copy of `--cluster-cidr` would therefore name two networks.
+        // k3s concatenates list values from its file and its flags, so repeating `--cluster-cidr` would specify two
+        // networks.
         let can_repeat = |flag: &str| {
             FIXED_FLAGS.contains(&flag) || flag.starts_with("--node-name=") || flag == "--prefer-bundled-bin"
         };
@@ -83,7 +84,7 @@ impl ServiceFlags {
         Self { own, others }
     }
 
-    /// The file that an installation by Mycelium 0.1.0 lacks. Writing it needs no restart.
+    /// Returns the configuration file that an installation by Mycelium 0.1.0 lacks. Writing it does not need a restart.
     pub(crate) fn missing_config(&self, has_cgroup_v1: bool) -> Option<Config> {
         if self.own.is_empty() || Config::file().exists() {
             return None;
@@ -95,7 +96,8 @@ impl ServiceFlags {
         Some(Config { flags })
     }
 
-    /// Warns about flags that an upgrade of k3s would lose. Values are left out, because one can be a token.
+    /// Warns about flags that a k3s upgrade would discard. Their values are not shown, because they may include a
+    /// token.
     pub(crate) fn check(&self) -> Option<Check> {
         if self.others.is_empty() {
             return None;

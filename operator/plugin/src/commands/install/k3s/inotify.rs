@@ -1,8 +1,8 @@
-//! The kernel's limit on inotify instances for each user.
+//! Checks and raises the kernel's per-user limit on inotify instances.
 //!
-//! With cgroup v2, containerd takes one of root's instances for every container, and Kubernetes itself takes dozens.
-//! The usual limit of 128 therefore runs out at 15 to 30 validators. `kubectl logs --follow` then fails, and so does
-//! every other program of root that watches files.
+//! With cgroup v2, containerd uses one of root's instances for every container, and Kubernetes itself uses dozens. The
+//! usual limit of 128 is therefore reached at 15 to 30 validators. `kubectl logs --follow` then fails, as does every
+//! other program that watches files as root.
 
 use std::fs;
 use std::path::Path;
@@ -20,7 +20,7 @@ const KERNEL_FILE: &str = "/proc/sys/fs/inotify/max_user_instances";
 const FILE: &str = "/etc/sysctl.d/90-mycelium.conf";
 /// The limit that the installer sets. Unused instances cost nothing.
 const WANTED: u32 = 8192;
-/// A limit that needs no change. It is enough for more pods than a kubelet runs by default.
+/// The lowest limit that is left unchanged. It is enough for more pods than a kubelet runs by default.
 const ENOUGH: u32 = 1024;
 
 /// A limit that is too low for a server with many validators.
@@ -28,7 +28,7 @@ const ENOUGH: u32 = 1024;
 pub(crate) struct LowInotifyLimit(u32);
 
 impl LowInotifyLimit {
-    /// The limit of this machine. `None` if it is high enough, or if the kernel does not report it.
+    /// Reads this host's limit. Returns `None` if it is high enough, or if the kernel does not report it.
     pub(crate) fn read() -> Option<Self> {
         Self::parse(&fs::read_to_string(KERNEL_FILE).ok()?)
     }
@@ -38,12 +38,12 @@ impl LowInotifyLimit {
         if limit < ENOUGH { Some(Self(limit)) } else { None }
     }
 
-    /// The step in the plan for a new k3s.
+    /// Describes the step in the plan for a new k3s.
     pub(super) fn describe(self) -> String {
         format!("Raise {SETTING} from {} to {WANTED}, and save it in {FILE}", self.0)
     }
 
-    /// The warning for a k3s that is already installed.
+    /// Returns the warning for a k3s that is already installed.
     pub(crate) fn check(self) -> Check {
         Check::warning("inotify", self.advice())
     }
@@ -70,7 +70,7 @@ fn save_and_apply() -> Result<()> {
         format!("# Written by `kubectl mycelium install`. Each container needs an instance.\n{SETTING} = {WANTED}\n");
     write_file(&text, Path::new(FILE))?;
     host::run(host::as_root("sysctl").args(["-p", FILE]))?;
-    // sysctl reports success for a setting that it may not write.
+    // Check the result, because sysctl reports success even if it is not allowed to write the setting.
     ensure!(LowInotifyLimit::read().is_none(), "the kernel has not accepted the new value");
     Ok(())
 }

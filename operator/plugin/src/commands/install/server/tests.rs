@@ -1,4 +1,4 @@
-//! The texts have the formats of Linux on amd64 and arm64.
+//! Tests of the host checks. The sample texts use the Linux formats of amd64 and arm64.
 
 use super::*;
 use crate::commands::install::check::Level;
@@ -8,7 +8,7 @@ enp5s0\t00000000\t016433C6\t0003\t0\t0\t0\t00000000\t0\t0\t0
 docker0\t000011AC\t00000000\t0001\t0\t0\t0\t0000FFFF\t0\t0\t0
 tun0\t00000000\t0100080A\t0003\t0\t0\t0\t00000080\t0\t0\t0
 ";
-/// A miner listens on 8091, and has a connection from the port 10250.
+/// A miner that listens on port 8091 and has an outgoing connection from port 10250.
 const SOCKETS: &str = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
    0: 00000000:1F9B 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 31415 1
    1: 026433C6:280A 016433C6:01BB 01 00000000:00000000 00:00000000 00000000  1000        0 31416 1
