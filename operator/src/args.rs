@@ -1,4 +1,4 @@
-//! Command line and environment.
+//! Command-line flags and environment variables.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -76,7 +76,7 @@ pub(crate) struct Args {
 }
 
 impl Args {
-    /// Each selected namespace once; none means all. An empty variable is not a namespace.
+    /// Returns the selected namespaces without duplicates or empty names. An empty list means all namespaces.
     pub(crate) fn namespaces(&self) -> Vec<String> {
         let names = self.namespaces.iter().map(|name| name.trim().to_owned()).filter(|name| !name.is_empty());
         names.collect::<BTreeSet<_>>().into_iter().collect()
@@ -97,7 +97,7 @@ pub(crate) enum LogFormat {
     Text,
 }
 
-/// A time of the day, or none.
+/// An optional time of day, parsed from `HH:MM`. An empty string is parsed as `None`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TimeOfDay(pub(crate) Option<jiff::civil::Time>);
 

@@ -1,4 +1,4 @@
-//! What all reconciles share.
+//! The context that is passed to every reconcile.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use crate::rollout::ended_pods::EndedPods;
 use crate::rollout::endpoints::{EndpointList, Endpoints};
 use crate::telemetry::metrics::Metrics;
 
-/// What all reconciles share.
+/// Clients, caches and in-memory state shared by all reconciles.
 pub(crate) struct Context {
     pub(crate) client: Client,
     pub(crate) stores: Stores,
@@ -45,31 +45,31 @@ pub(crate) struct Context {
     pub(crate) recorder: Recorder,
     pub(crate) metrics: Metrics,
     pub(crate) ended_pods: EndedPods,
-    /// Limits the reconciles of each Network.
+    /// Rate-limits the reconciles of each Network.
     pub(crate) reconcile_throttle: Throttle,
-    /// Limits the updates of a Network's file in namespaces without validators.
+    /// Rate-limits updates of the network file in namespaces without validators.
     pub(crate) file_throttle: Throttle,
     pub(crate) dry_runs: DryRuns,
     pub(crate) disruptions: Disruptions,
     pub(crate) leases: Leases,
-    /// Image of Networks that name none.
+    /// Sidecar image for Networks that do not specify one.
     pub(crate) default_image: DefaultImage,
-    /// Endpoints of Networks that name none.
+    /// Chain endpoints for Networks that do not specify any.
     pub(crate) default_endpoints: Vec<String>,
-    /// By Network: what its nodes were made from last.
+    /// The result of each Network's last reconcile, by name.
     pub(crate) versions: Mutex<HashMap<String, NetworkVersion>>,
 }
 
-/// What a Network's nodes are made from.
+/// The state of a Network that its workloads depend on. A change triggers their reconciles.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct NetworkVersion {
-    /// Hash of the file that its pods should have.
+    /// Hash of the network file that the pods should have.
     pub(crate) file: String,
-    /// The same without the part on the group of validators, which miners do not read.
+    /// Hash of the network file without the validator group's details, which miners do not read.
     pub(crate) file_of_miners: String,
-    /// The namespaces of its nodes. Where the file could not be written, with the reason.
+    /// The namespaces of the Network's workloads, each with an error message if the file could not be written there.
     pub(crate) namespaces: BTreeMap<String, Result<(), String>>,
-    /// Generation of its spec.
+    /// Generation of the Network's spec.
     pub(crate) generation: Option<i64>,
 }
 
@@ -88,18 +88,17 @@ impl Context {
         Rollout { disruptions, stores, sidecars, chains, triggers }
     }
 
-    /// A Network by name.
     pub(crate) fn network(&self, name: &str) -> Option<Arc<Network>> {
         self.stores.network(name)
     }
 
-    /// The endpoints that the nodes of a Network use.
+    /// Returns the chain endpoints that a Network's workloads currently use.
     pub(crate) async fn endpoints_in_force(&self, network: &Network) -> Result<EndpointList, Error> {
         let wanted = EndpointList::of_spec(network, &self.default_endpoints);
         self.endpoints.in_force((&self.client, &self.caches), network, wanted).await
     }
 
-    /// A Network without the endpoints that have yet to answer.
+    /// Returns a Network as its workloads should see it, without new endpoints that have not responded yet.
     pub(crate) async fn network_of_workloads(&self, name: &str) -> Result<Option<Arc<Network>>, Error> {
         let Some(mut network) = self.network(name) else { return Ok(None) };
         let EndpointList { urls, is_default } = self.endpoints_in_force(&network).await?;
@@ -107,8 +106,8 @@ impl Context {
         Ok(Some(network))
     }
 
-    /// Hash of the Network's file as a node reads it, or why the file is not in the node's namespace; `None` until it was written
-    /// there.
+    /// Returns the hash of the network file as it applies to this workload, or an error message if the file could not
+    /// be written to the workload's namespace. Returns `None` until either result is known.
     pub(crate) fn config_version(&self, network: &str, workload: &WorkloadKey) -> Option<Result<String, String>> {
         let versions = self.versions.lock();
         let version = versions.get(network)?;
@@ -119,7 +118,7 @@ impl Context {
         }))
     }
 
-    /// Records the result of a Network's reconcile, and triggers the nodes that it affects.
+    /// Records the result of a Network's reconcile, and triggers the affected workloads.
     pub(crate) fn set_network_version(&self, network: &str, version: NetworkVersion) {
         let mut versions = self.versions.lock();
         let before = versions.get(network).cloned();
@@ -133,7 +132,7 @@ impl Context {
         workloads.filter(|key| !of_group || key.kind == Kind::Validator).for_each(|key| self.triggers.workload(&key));
     }
 
-    /// Triggers a reconcile of every node of a Network.
+    /// Triggers a reconcile of every workload of a Network.
     pub(crate) fn trigger_workloads_of(&self, network: &str) {
         for key in self.stores.keys_of(network) {
             self.triggers.workload(&key);

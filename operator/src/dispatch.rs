@@ -1,4 +1,4 @@
-//! Decides which reconciles a watch event, a new block or a change of a sidecar triggers.
+//! Maps watch events, new blocks and sidecar status changes to the reconciles that they trigger.
 
 use std::collections::HashMap;
 use std::fmt::Debug;
@@ -33,13 +33,13 @@ pub(crate) struct Dispatcher {
     ctx: Arc<Context>,
     client: Client,
     watches: Arc<Watches>,
-    /// All, if there are none.
+    /// Namespaces to watch. An empty list means all namespaces.
     namespaces: Vec<String>,
     tasks: JoinSet<()>,
 }
 
 impl Dispatcher {
-    /// The tasks end when the set is dropped.
+    /// Starts all watch tasks. They are aborted when the returned set is dropped.
     pub(crate) fn start(
         ctx: &Arc<Context>,
         client: Client,
@@ -101,13 +101,13 @@ impl Dispatcher {
             N::watched(&ctx.stores).handle(&event, |workload| {
                 let (namespace, name) = (workload.namespace().unwrap_or_default(), workload.name_any());
                 ctx.triggers.workload(&WorkloadKey { kind: N::KIND, namespace, name });
-                // The status of the Network aggregates its nodes.
+                // The Network's status aggregates its workloads.
                 workload.0.iter().for_each(|workload| ctx.triggers.network(workload.network()));
             });
         });
     }
 
-    /// A released hotkey triggers the nodes that wait for it.
+    /// Watches reservations. When a hotkey is released, this triggers the workloads that are waiting for it.
     fn watch_reservations(&mut self) {
         self.watch(self.everywhere(), watcher::Config::default(), |ctx, event: Event<HotkeyReservation>| {
             ctx.caches.reservations.handle(&event, |change| match change {
@@ -132,7 +132,7 @@ impl Dispatcher {
         });
     }
 
-    /// A kind that the operator creates. A change triggers the owner.
+    /// Watches a kind that the operator creates. A change triggers the object's owner.
     fn watch_owned<K: Cached + kube::Resource<Scope = NamespaceResourceScope>>(&mut self) {
         let managed = watcher::Config::default().labels(labels::MANAGED);
         self.watch(self.in_namespaces(), managed, |ctx, event: Event<K>| {
@@ -146,10 +146,10 @@ impl Dispatcher {
     }
 }
 
-/// Triggers the node, or else the Network, that an object was created for.
+/// Triggers the workload that an object was created for, or its Network if there is no such workload.
 fn trigger_owner(triggers: &Triggers, object: &ObjectMeta) {
     let label = |name: &str| object.labels.as_ref()?.get(name);
-    // A download pod lacks the labels of its node.
+    // A download pod lacks the workload labels, so fall back to the owner reference.
     let owner = object.owner_references.iter().flatten().next();
     let name = label(labels::WORKLOAD).or(label(labels::REPLICA_OF)).or(owner.map(|owner| &owner.name));
     let kind = label(labels::KIND).or(owner.map(|owner| &owner.kind));
@@ -165,7 +165,7 @@ fn trigger_all(ctx: &Context) {
     ctx.stores.keys_with(|_| true).iter().for_each(|key| ctx.triggers.workload(key));
 }
 
-/// Triggers a reconcile of every Validator and Miner with a pod on a machine.
+/// Triggers a reconcile of every workload that has a pod on this Kubernetes node.
 fn trigger_workloads_on(ctx: &Context, kube_node: &str) {
     let is_on_it = |status: &WorkloadStatus| {
         let kube_nodes =
@@ -175,7 +175,7 @@ fn trigger_workloads_on(ctx: &Context, kube_node: &str) {
     ctx.stores.keys_with(is_on_it).iter().for_each(|key| ctx.triggers.workload(key));
 }
 
-/// Triggers the node whose sidecar has changed, and for a validator also its Network.
+/// Returns the callback for sidecar status changes. It triggers the workload, and for a validator also its Network.
 pub(crate) fn on_sidecar_change(stores: Stores, triggers: Arc<Triggers>) -> OnStatusChange {
     Arc::new(move |key| {
         triggers.workload(key);
@@ -187,8 +187,8 @@ pub(crate) fn on_sidecar_change(stores: Stores, triggers: Arc<Triggers>) -> OnSt
     })
 }
 
-/// Triggers the Network and all its nodes when a chain problem starts or ends, and otherwise the nodes whose values
-/// changed.
+/// Returns the callback for chain changes. When a chain problem starts or ends, it triggers the Network and all its
+/// workloads. Otherwise it triggers the workloads whose on-chain values changed, and the Network once per tempo.
 pub(crate) fn on_chain_change(stores: Stores, triggers: Arc<Triggers>) -> OnChange {
     let previous: Mutex<HashMap<String, (Option<Problem>, bool)>> = Mutex::default();
     Arc::new(move |network, state| {

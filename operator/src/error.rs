@@ -1,6 +1,6 @@
 //! Errors of a reconcile. The controller retries them.
 
-/// A failed reconcile. What a user must correct is reported as a condition instead.
+/// A failed reconcile. Problems that the user must fix are reported as conditions instead.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     /// A request to the API server failed.
@@ -14,10 +14,10 @@ pub(crate) enum Error {
     /// An object with the name that the operator needs is controlled by something else.
     #[error("{object} belongs to {owner}: rename one of them")]
     OwnedByAnother { object: String, owner: String },
-    /// An object of ours cannot be written as JSON.
+    /// An object that the operator built cannot be serialised to JSON.
     #[error("cannot serialize {what}")]
     Serialize {
-        /// What it was.
+        /// Description of the object.
         what: &'static str,
         #[source]
         source: serde_json::Error,
@@ -35,7 +35,7 @@ impl Error {
     }
 }
 
-/// Adds the operation to an error of the API server.
+/// Adds the name of the failed operation to an API server error.
 pub(crate) trait ApiContext<T> {
     fn during(self, operation: impl FnOnce() -> String) -> Result<T, Error>;
 }
@@ -46,13 +46,13 @@ impl<T> ApiContext<T> for Result<T, kube::Error> {
     }
 }
 
-/// Whether the API server will give this error again until somebody changes the spec or the cluster. An admission webhook that is
-/// down gives the code 500, as passing faults do.
+/// Returns whether an API server error will recur until somebody changes the spec or the cluster. An admission webhook
+/// that is down is recognised by its message, because it has status 500 like transient errors.
 pub(crate) fn is_lasting(status: &kube::core::Status) -> bool {
     matches!(status.code, 400 | 403 | 422) || status.message.contains("failed calling webhook")
 }
 
-/// The whole chain of causes on one line.
+/// Formats an error and all its causes on one line.
 pub(crate) fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

@@ -1,16 +1,17 @@
-//! The operator: creates a pod for each Validator and Miner, and reports the state of chain and sidecar in their
+//! The operator creates a pod for each Validator and Miner, and reports the state of the chain and the sidecar in their
 //! status.
 //!
 //! Each module imports only those below it in this list:
 //!
 //! - `run` starts everything, and `dispatch` turns changes into triggers.
-//! - `node` and `network` are the reconciles. They do not depend on what triggered them. `notify` tells people of their results.
-//! - `context` holds what they share, and `lifecycle` decides which revision the pod of a node runs.
-//! - `rollout` decides about disruptions, and `telemetry` serves health and metrics.
-//! - `probes` reads chains, sidecars, axons and registries.
+//! - `workload` and `network` are the reconcilers. They do not depend on what triggered them. `notify` sends
+//!   notifications about their results.
+//! - `context` holds their shared state, and `lifecycle` decides which revision a workload's pod runs.
+//! - `rollout` decides when a pod may be disrupted, and `telemetry` serves health checks and metrics.
+//! - `probes` polls chains, sidecars, axons and registries.
 //! - `cluster` reads from and writes to the API server.
 //! - `resources` builds the Kubernetes objects.
-//! - `model` has the shared types.
+//! - `model` defines the shared types.
 
 use std::process::ExitCode;
 
@@ -38,10 +39,10 @@ mod fixtures;
 #[cfg(test)]
 mod simulation;
 
-/// Runs the program until it ends.
+/// Runs the operator, and returns its exit code.
 ///
-/// The runtime starts here and not in `main.rs`: async code is compiled in the crate that polls it, so the operator would be
-/// compiled twice.
+/// The runtime is started here rather than in `main.rs`. Async code is compiled in the crate that polls it, so the
+/// operator would otherwise be compiled twice.
 #[expect(clippy::missing_panics_doc, reason = "the runtime of Tokio panics only without memory or threads")]
 pub fn main() -> ExitCode {
     let args = args::Args::parse();

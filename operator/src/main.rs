@@ -1,4 +1,4 @@
-//! The program `mycelium-operator`.
+//! The `mycelium-operator` binary.
 
 use std::process::ExitCode;
 

@@ -1,5 +1,5 @@
-//! The reconcile of a Network. It follows the chain, records the identity of the validator group, and writes the
-//! status, the file `network.json` for the sidecars, and the disruption budgets.
+//! The Network reconciler. It follows the chain and records the identity of the validator group. It writes the status,
+//! the sidecars' `network.json` file and the disruption budgets.
 
 mod budget;
 mod deny_rules;
@@ -41,13 +41,13 @@ use crate::resources::{config_map, disruption_budget};
 
 /// A Network is reconciled this often even without a trigger.
 const RESYNC: Duration = Duration::from_mins(1);
-/// The same for a Network whose group has no leader: the next step depends on the time since then.
+/// Requeue delay while the group has no leader, because the next step depends on how long that has lasted.
 const LEADERLESS_RECHECK: Duration = Duration::from_secs(10);
-/// The same while a new endpoint has yet to answer.
+/// Requeue delay while waiting for a new endpoint to respond, or for the gateways' key.
 const ENDPOINT_RECHECK: Duration = Duration::from_secs(2);
 
-/// Namespaces without validators get the list of validators this often. To the kubelets, it makes no difference: they
-/// hand on a changed file within a minute or so.
+/// How often the validator list is updated in namespaces without validators. The delay hardly matters, because the
+/// kubelet takes about a minute to update a mounted file anyway.
 const SPREAD_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Reconciles one Network and returns the requeue delay.
@@ -69,7 +69,7 @@ pub(crate) async fn reconcile(guarded: &Guarded<Network>, ctx: &Context) -> Resu
     result
 }
 
-/// Drops the state of a deleted Network, and triggers its nodes, which report that it is missing.
+/// Drops the state of a deleted Network, and triggers its workloads, which then report that it is missing.
 pub(crate) fn forget(name: &str, ctx: &Context) {
     ctx.chains.retain(|known| known != name);
     ctx.versions.lock().remove(name);
@@ -82,7 +82,7 @@ async fn reconcile_network(network: &Network, ctx: &Context) -> Result<Duration,
     let workloads = ctx.stores.keys_of(&network.name_any()).len();
     let is_deleted = network.metadata.deletion_timestamp.is_some();
     if is_deleted && workloads == 0 {
-        // Removes the copies of the file, which have no owner any more.
+        // Delete the copies of the network file, which no longer have an owner reference.
         write_file(ctx, network, None).await?;
         return finalizer::set(ctx, network, false).await.map(|_| RESYNC);
     }
@@ -109,14 +109,15 @@ async fn reconcile_network(network: &Network, ctx: &Context) -> Result<Duration,
         verdicts.push((c::IN_USE, in_use(workloads)));
     }
     status.conditions.extend(conditions(&before.conditions, verdicts, network.metadata.generation, now));
-    // The identity of the group is on record before any sidecar reads it: founded twice is worse than founded late.
+    // Persist the group's identity before any sidecar can read it. Bootstrapping a group twice is worse than
+    // bootstrapping it late.
     if status::worth_writing(&before, &status) {
         write_status(ctx, network, &status).await?;
     }
     let messages = events::of_conditions(&before.conditions, &status.conditions);
     events::publish(&ctx.recorder, &network.object_ref(&()), &messages).await;
     let written = write_file(ctx, network, status.group.as_ref()).await;
-    // A deletion in the foreground removes the budgets, and would remove new ones again.
+    // Foreground deletion removes the disruption budgets, and would remove recreated ones again.
     if is_deleted { Ok(()) } else { write_budgets(ctx, network).await }.and(written)?;
     if tries_endpoints {
         return Ok(ENDPOINT_RECHECK);
@@ -132,8 +133,9 @@ fn in_use(workloads: usize) -> Verdict {
     Verdict { reason: reason::DELETING.into(), ..Verdict::yes(message) }
 }
 
-/// Writes the file into every namespace that has nodes of the Network, and triggers the nodes. A namespace that refuses
-/// the file stops only its own nodes, and they say why.
+/// Writes the network file to every namespace that has workloads of the Network, deletes it from other namespaces, and
+/// triggers the affected workloads. If a namespace rejects the file, only its own workloads are blocked, and they
+/// report the reason.
 async fn write_file(ctx: &Context, network: &Network, group: Option<&NetworkGroupStatus>) -> Result<(), Error> {
     let (name, object) = (network.name_any(), config_map::name(&network.name_any()));
     let text = |file: NetworkConfig| {
@@ -141,11 +143,11 @@ async fn write_file(ctx: &Context, network: &Network, group: Option<&NetworkGrou
     };
     let version = |text: &str| hex::encode(&Sha256::digest(text)[..8]);
     let whole = text(file::file(network, group))?;
-    // Miners need the group only for its store, and one validator is enough for that. So a new validator does not
-    // affect them.
+    // Miners need the group only to reach its store, and one validator is enough for that. Their hash therefore covers
+    // only the group's ID, so that adding a validator does not affect them.
     let of_miners = text(file::file(network, None))? + group.map_or("", |group| &group.cluster_id);
     let (version, version_of_miners) = (version(&whole), version(&of_miners));
-    // By namespace: whether it has validators.
+    // Maps each namespace with workloads to whether it contains validators.
     let mut with_workloads = BTreeMap::<_, bool>::new();
     for key in ctx.stores.keys_of(&name) {
         *with_workloads.entry(key.namespace).or_default() |= key.kind == Kind::Validator;
@@ -169,7 +171,7 @@ async fn write_file(ctx: &Context, network: &Network, group: Option<&NetworkGrou
         match written.as_ref().map_err(refusal) {
             Ok(_) => drop(namespaces.insert(namespace.clone(), Ok(()))),
             Err(Some(message)) => drop(namespaces.insert(namespace.clone(), Err(message))),
-            // It is tried again, and until then nobody knows.
+            // A transient error: the state of this namespace stays unknown until the retry.
             Err(None) => {}
         }
         result = result.and(written.map(drop));
@@ -187,20 +189,21 @@ async fn write_file(ctx: &Context, network: &Network, group: Option<&NetworkGrou
     result
 }
 
-/// Tells the API server how many validators an eviction must leave running.
+/// Writes the disruption budgets, which set how many validators must keep running during evictions.
 async fn write_budgets(ctx: &Context, network: &Network) -> Result<(), Error> {
     let mut result = Ok(());
     for (namespace, validators) in
         ctx.rollout().eviction_budgets(&network.name_any(), clock::now()).into_iter().flatten()
     {
         let wanted = disruption_budget::disruption_budget(network, &namespace, validators);
-        // A namespace that refuses its budget must not cost the others theirs.
+        // A failure in one namespace must not prevent the writes to the others.
         result = result.and(ctx.writer().apply_if_needed(&namespace, wanted).await.map(drop));
     }
     result
 }
 
-/// Writes only over the status that was read: a stale read must not give the group a second identity.
+/// Writes the status, unless the Network has changed since it was read. The precondition prevents a stale read from
+/// giving the group a second identity.
 async fn write_status(ctx: &Context, network: &Network, status: &NetworkStatus) -> Result<(), Error> {
     let api: Api<Network> = Api::all(ctx.client.clone());
     let name = network.name_any();

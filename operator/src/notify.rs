@@ -1,7 +1,8 @@
-//! Tells people of problems, updates, rollbacks and the last day, and sends a heartbeat.
+//! Sends notifications about problems, updates and rollbacks, a daily summary, and a heartbeat.
 //!
-//! The task reads the statuses that the reconciles have written, so a slow receiver delays none of them. It has no queue: [`pending`]
-//! compares the statuses with what was sent, which a ConfigMap keeps across restarts. The URLs are secrets, and appear in no message.
+//! A separate task reads the statuses that the reconciles have written, so a slow receiver never delays a reconcile.
+//! There is no queue: [`pending`] compares the statuses with a record of what was sent, which a ConfigMap preserves
+//! across restarts. The URLs are secrets, and must not appear in any message.
 
 mod daily;
 #[cfg(test)]
@@ -37,19 +38,20 @@ use crate::context::Context;
 use crate::error::chain;
 use crate::model::labels;
 
-/// Time between two looks at the statuses. It keeps the messages below the rate limits of all receivers.
+/// Interval between checks of the statuses. It keeps notifications below the rate limits of all receivers.
 const PENDING_INTERVAL: Duration = Duration::from_secs(15);
-/// Time between two heartbeats, and two reads of the Secret.
+/// Interval between heartbeats, and between reads of the Secret.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_mins(1);
-/// The pause after a failure doubles up to this time.
+/// Maximum backoff after a failed notification.
 const BACKOFF_MAX: Duration = Duration::from_mins(10);
-/// After this many failed messages in a row, the heartbeat stops, because its service is the only way left to reach a person.
+/// The heartbeat stops after this many consecutive failed notifications, because the heartbeat service is then the only
+/// remaining way to alert the user.
 const FAILURES_MAX: u32 = 5;
 
 const URL: &str = "url";
 const HEARTBEAT_URL: &str = "heartbeatUrl";
 
-/// The content of the Secret. It has no `Debug`.
+/// The URLs from the Secret. This type does not implement `Debug`, so that they cannot be logged.
 #[derive(Clone, Default)]
 struct Urls {
     messages: Option<String>,
@@ -59,17 +61,17 @@ struct Urls {
 pub(crate) struct Notifier {
     namespace: String,
     secret: String,
-    /// Name of the ConfigMap.
+    /// Name of the ConfigMap that records what was sent.
     record: String,
-    /// Time of the daily message in UTC.
+    /// Time of the daily summary in UTC, or `None` if it is disabled.
     daily: Option<Time>,
     urls: Mutex<Urls>,
-    /// Failed messages in a row.
+    /// Number of consecutive failed notifications.
     failures: Mutex<u32>,
 }
 
 impl Notifier {
-    /// `None` without the name of a Secret.
+    /// Returns `None` if no notification Secret is configured.
     pub(crate) fn new(args: &Args) -> Option<Self> {
         let secret = args.notification_secret.clone().filter(|name| !name.is_empty())?;
         let (namespace, record) = (args.lease_namespace.clone(), format!("{}-notifications", args.lease_name));
@@ -83,7 +85,7 @@ impl Notifier {
         })
     }
 
-    /// Runs until `stop`. A message that is on its way is finished and recorded.
+    /// Runs until `stop`. A notification that is being sent is completed and recorded first.
     pub(crate) async fn run(&self, ctx: &Context, stop: &CancellationToken) {
         tokio::join!(stop.run_until_cancelled(self.beat(ctx)), self.tell(ctx, stop));
     }
@@ -91,7 +93,7 @@ impl Notifier {
     async fn read_urls(&self, client: &Client) -> kube::Result<Urls> {
         let secret = Api::<Secret>::namespaced(client.clone(), &self.namespace).get_opt(&self.secret).await?;
         let data = secret.and_then(|secret| secret.data).unwrap_or_default();
-        // A file ends with a line break, and can start with a byte order mark.
+        // A value read from a file may end with a line break and start with a byte order mark.
         let text =
             |key: &str| Some(String::from_utf8_lossy(sidecar_util::without_bom(&data.get(key)?.0)).trim().to_owned());
         let [messages, heartbeat] = [URL, HEARTBEAT_URL].map(|key| text(key).filter(|url| !url.is_empty()));
@@ -108,7 +110,7 @@ impl Notifier {
                     }
                     *known = urls;
                 }
-                // Without the API server, the operator is blind.
+                // Stop the heartbeat, because the operator cannot detect problems without the API server.
                 Err(error) => {
                     self.urls.lock().heartbeat = None;
                     tracing::warn!(
@@ -171,14 +173,14 @@ impl Notifier {
         daily.message(now)
     }
 
-    /// Returns the backoff.
+    /// Counts a failed notification, and returns the backoff.
     fn count_failure(&self) -> Duration {
         let mut failures = self.failures.lock();
         *failures = failures.saturating_add(1);
         PENDING_INTERVAL.saturating_mul(2_u32.saturating_pow(*failures)).min(BACKOFF_MAX)
     }
 
-    /// `None` if the API server fails.
+    /// Loads the record of sent notifications. Returns `None` if the API request fails.
     async fn load(&self, client: &Client) -> Option<Sent> {
         let found = Api::<ConfigMap>::namespaced(client.clone(), &self.namespace).get_opt(&self.record).await;
         let found =
@@ -208,14 +210,15 @@ impl Notifier {
     }
 }
 
-/// Whether the operator reads the chain of any Network. Each node reports a single Network that fails.
+/// Returns whether the operator can read the chain of at least one Network, or has no Networks. If only some Networks
+/// fail, their workloads report that.
 fn reads_chain(ctx: &Context) -> bool {
     let networks = ctx.stores.all_networks();
     let mut conditions = networks.iter().flat_map(|network| &network.status).flat_map(|status| &status.conditions);
     networks.is_empty() || conditions.any(|condition| condition.type_ == CHAIN_SYNCED && condition.status == "True")
 }
 
-/// `--test-notifications`.
+/// Implements `--test-notifications`.
 pub(crate) async fn test(args: &Args) -> ExitCode {
     match send_test(args).await {
         Ok(()) => ExitCode::SUCCESS,

@@ -1,5 +1,5 @@
-//! Background tasks that read what no watch reports: chains, gateways, sidecars, axons and registries. Reconciles and metrics use their last
-//! results.
+//! Background tasks that poll what Kubernetes watches do not cover: chains, gateways, sidecars, axons and registries.
+//! Reconciles and metrics use their latest results.
 
 pub(crate) mod axons;
 pub(crate) mod chains;

@@ -1,4 +1,5 @@
-//! What the operator makes, one kind a file. Builders are pure: the same spec gives the same object.
+//! Builders for the Kubernetes objects that the operator creates. They are pure functions: the same spec always
+//! produces the same object.
 
 pub(crate) mod checkpoint;
 pub(crate) mod claim;
@@ -30,7 +31,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use crate::model::labels;
 use crate::model::workload::Workload;
 
-/// Metadata of an object that goes when its node goes.
+/// Returns the metadata for an object that a workload owns, and that is garbage-collected with it.
 pub(crate) fn owned_meta(workload: &Workload, name: String) -> ObjectMeta {
     ObjectMeta {
         name: Some(name),

@@ -44,17 +44,18 @@ use crate::workload::{finalize, reconcile};
 
 /// Read timeout of a request to the API server.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long reconciles may go on after the signal to stop: well below a pod's 30 s, so that the Lease is given back.
+/// How long reconciles may continue after a stop signal. This is well below the pod's 30 s grace period, which leaves
+/// time to release the Lease.
 const GRACE: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
 #[error("the Lease was lost")]
 struct LeaseLost;
 
-/// Runs until a signal comes.
+/// Runs the operator until it receives a stop signal.
 ///
-/// An operator that loses its Lease starts over, because the kubelet would delay a restart by up to five minutes. It replaces the
-/// whole runtime, so that no task of the former leader survives.
+/// An operator that loses its Lease restarts in the same process, because the kubelet would delay a container restart
+/// by up to five minutes. It replaces the whole Tokio runtime, so that no task of the former leader survives.
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     loop {
         let runtime = Runtime::new()?;
@@ -90,15 +91,15 @@ async fn run_once(args: &Args) -> anyhow::Result<()> {
 
 /// The clients for everything outside the process. The simulation replaces them.
 pub(crate) struct Clients {
-    /// For requests, which have a deadline.
+    /// Kubernetes client for ordinary requests, with a short timeout.
     pub(crate) client: Client,
-    /// For watches, which stay open.
+    /// Kubernetes client for watches, which stay open.
     pub(crate) watching: Client,
     /// Connects to a chain.
     pub(crate) connect: Arc<dyn Connect>,
     /// Requests the status of a sidecar.
     pub(crate) poll: PollFn,
-    /// Asks a registry for its newest image.
+    /// Queries a registry or git server for the newest release.
     pub(crate) check: CheckFn,
 }
 
@@ -162,7 +163,7 @@ async fn lead(
         tokio::select! {
             ended = &mut controllers => ended.context("the controllers panicked")??,
             () = leadership.lost() => {
-                // Another replica may lead already, so running reconciles are cancelled.
+                // Another replica may already be the leader, so cancel the running reconciles.
                 controllers.abort();
                 return if stop.is_cancelled() { Ok(()) } else { Err(LeaseLost.into()) };
             }
@@ -184,7 +185,7 @@ async fn run_controllers(ctx: Arc<Context>, notifier: Option<Notifier>, stop: Ca
     let (shared, until) = (Arc::clone(&ctx), stop.clone());
     let axons = tokio::spawn(async move { shared.axons.run(&shared.stores, &shared.triggers, until).await });
     let controllers = async {
-        // Before the initial lists are complete, a reconcile would take existing objects for missing.
+        // Wait for the initial lists. Otherwise a reconcile would treat existing objects as missing.
         if stop.run_until_cancelled(ctx.ready()).await.is_some() {
             tokio::join!(
                 run_networks(&ctx, &stop),

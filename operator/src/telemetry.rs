@@ -1,4 +1,4 @@
-//! The log, the metrics, and the HTTP endpoints for health and metrics.
+//! Logging, metrics, and the HTTP endpoints for health checks and metrics.
 
 pub(crate) mod admin;
 pub(crate) mod metrics;
@@ -7,7 +7,7 @@ use tracing_subscriber::EnvFilter;
 
 use crate::args::{Args, LogFormat};
 
-/// Starts the log as the command line asks for it; a filter that cannot be read becomes `info`.
+/// Initialises logging from the command-line flags. An invalid filter falls back to `info`.
 pub(crate) fn init(args: &Args) {
     let filter = EnvFilter::try_new(&args.log).unwrap_or_else(|_| EnvFilter::new("info"));
     let filter = filter.add_directive(sidecar_transport::LOG_DIRECTIVE.parse().expect("the directive is valid"));

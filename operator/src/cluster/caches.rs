@@ -1,12 +1,13 @@
-//! Caches of the objects that the operator creates. A reconcile reads from them, so it costs no request if nothing has
-//! changed.
+//! Caches of the objects that the operator creates. A reconcile reads from them, so it sends no API requests if nothing
+//! has changed.
 //!
-//! A cluster can have ten thousand nodes with eight objects each. So a cache keeps no whole objects. It keeps hashes of their
-//! fields, which tell whether an object is as it should be, and of some kinds the facts that a reconcile needs.
+//! A cluster can have ten thousand workloads with eight objects each, so the caches do not store whole objects. They
+//! store field hashes, which show whether an object is in its desired state. For some kinds they also store *facts*,
+//! the parts of an object that a reconcile reads.
 //!
-//! A cache receives watch events and the responses to the operator's own writes, and ignores older versions. So a
-//! reconcile always sees the writes of the previous one. Only decisions that cannot be undone, such as handing over a
-//! hotkey, read from the API server.
+//! A cache receives both watch events and the responses to the operator's own writes, and ignores older resource
+//! versions. A reconcile therefore always sees the writes of the previous reconcile. Only decisions that cannot be
+//! undone, such as handing over a hotkey, read from the API server.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt::Debug;
@@ -30,11 +31,11 @@ mod fields;
 pub(crate) use facts::Reserved;
 pub(crate) use fields::{Live, controller};
 
-/// A kind with a cache.
+/// A resource kind that the operator caches.
 pub(crate) trait Cached:
     Resource<DynamicType = ()> + Clone + Debug + Serialize + DeserializeOwned + Send + Sync + 'static
 {
-    /// What reconciles need to know of an object, besides whether it is as it should be.
+    /// The parts of an object that reconciles read, stored in addition to its field hashes.
     type Facts: Clone + PartialEq + Send + 'static;
 
     /// Whether the operator changes objects of this kind after it has created them.
@@ -45,7 +46,8 @@ pub(crate) trait Cached:
     fn cache(caches: &Caches) -> &Cache<Self>;
 }
 
-/// The caches of machines, and of all kinds that the operator makes, except Leases: sidecars change them all the time.
+/// The caches of Kubernetes nodes and of the kinds that the operator creates. Leases are not cached, because sidecars
+/// update them constantly.
 #[derive(Default)]
 pub(crate) struct Caches {
     pub(crate) pods: Cache<Pod>,
@@ -77,7 +79,8 @@ impl Caches {
         );
     }
 
-    /// A machine by name, also if its Node was deleted.
+    /// Returns a Kubernetes node by name, or a placeholder if its Node object was deleted. If the Kubernetes node is
+    /// down, this also looks for a successor with a new name.
     pub(crate) fn kube_node(&self, name: &str) -> KubeNode {
         let mut kube_node = self.kube_nodes.get("", name).unwrap_or_else(|| KubeNode::deleted(name));
         if kube_node.is_down() {
@@ -87,7 +90,7 @@ impl Caches {
     }
 }
 
-/// Namespace and name. Objects of the cluster have an empty namespace.
+/// Namespace and name. Cluster-scoped objects have an empty namespace.
 type Key = (String, String);
 
 pub(crate) struct Cache<K: Cached> {
@@ -96,9 +99,9 @@ pub(crate) struct Cache<K: Cached> {
 }
 
 struct Content<F> {
-    /// In boxes, because half of a tree node can be empty.
+    /// The entries are boxed to save memory, because half of the slots in a B-tree node can be empty.
     entries: BTreeMap<Key, Box<Entry<F>>>,
-    /// What the list that is being read has named.
+    /// Keys seen so far in the current list. Entries that the list does not contain are removed when it completes.
     listed: HashSet<Key>,
 }
 
@@ -106,13 +109,13 @@ struct Content<F> {
 struct Entry<F> {
     version: u64,
     live: Live,
-    /// Hash of the desired object that this one is known to agree with. A cluster may write values in another way than we do, and
-    /// applying them once more would not help.
+    /// Hash of the desired object that the live object is known to match. The API server may store a value in a
+    /// different form than the operator sent, and applying it again would not change that.
     applied: Option<u64>,
     facts: F,
 }
 
-/// A change of a cache.
+/// A change to a cache.
 pub(crate) enum CacheEvent<'a, K> {
     /// An object is new, or has changed.
     Changed(&'a K),
@@ -128,7 +131,7 @@ impl<K: Cached> Default for Cache<K> {
 }
 
 impl<K: Cached> Cache<K> {
-    /// Applies an event of the watch.
+    /// Applies a watch event, and calls `notify` if the change needs a reconcile.
     pub(crate) fn handle(&self, event: &Event<K>, notify: impl Fn(CacheEvent<'_, K>)) {
         match event {
             Event::Init => self.content.lock().listed.clear(),
@@ -145,7 +148,7 @@ impl<K: Cached> Cache<K> {
                 content.entries.retain(|key, _| listed.contains(key));
                 let lost = content.entries.len() < before;
                 drop(content);
-                // After a relist, this is set already.
+                // After a relist, the flag is already set.
                 let _ = self.read.set(());
                 if lost {
                     notify(CacheEvent::DeletedUnknown);
@@ -159,7 +162,7 @@ impl<K: Cached> Cache<K> {
             Event::Delete(object) => {
                 let (key, version) = (key(object), version(object));
                 let mut content = self.content.lock();
-                // Another object with this name may be there already.
+                // A newer object with the same name may already be cached.
                 let gone = content.entries.get(&key).is_some_and(|entry| entry.version <= version);
                 if gone {
                     content.entries.remove(&key);
@@ -177,7 +180,8 @@ impl<K: Cached> Cache<K> {
         self.insert(object, None);
     }
 
-    /// Returns whether the object may have a change that no reconcile has seen.
+    /// Stores an object unless a newer version is cached. Returns whether the object may contain a change that no
+    /// reconcile has seen.
     fn insert(&self, object: &K, applied: Option<u64>) -> bool {
         let (key, version) = (key(object), version(object));
         let known = |entry: &Entry<K::Facts>| entry.version != 0 && entry.version == version;
@@ -205,7 +209,7 @@ impl<K: Cached> Cache<K> {
         }
     }
 
-    /// The facts of an object; `None` if there is none.
+    /// Returns the facts of an object, or `None` if the object is not cached.
     pub(crate) fn get(&self, namespace: &str, name: &str) -> Option<K::Facts> {
         let content = self.content.lock();
         content.entries.get(&(namespace.to_owned(), name.to_owned())).map(|entry| entry.facts.clone())
@@ -225,20 +229,20 @@ impl<K: Cached> Cache<K> {
         content.entries.values().map(|entry| &entry.facts).filter(|facts| wanted(facts)).cloned().collect()
     }
 
-    /// The namespaces with an object of this name.
+    /// Returns the namespaces that contain an object with this name.
     pub(crate) fn namespaces_with(&self, name: &str) -> Vec<String> {
         let content = self.content.lock();
         content.entries.keys().filter(|(_, found)| found == name).map(|(namespace, _)| namespace.clone()).collect()
     }
 
-    /// How an object stands, and the hash of what was applied last if it is still as that left it.
+    /// Returns an object's field hashes, and the hash of the desired object that it is known to match, if any.
     pub(crate) fn live(&self, namespace: &str, name: &str) -> Option<(Live, Option<u64>)> {
         let content = self.content.lock();
         let entry = content.entries.get(&(namespace.to_owned(), name.to_owned()))?;
         Some((entry.live.clone(), entry.applied))
     }
 
-    /// Remembers that an object agrees with the desired one that has this hash.
+    /// Records that an object matches the desired object with this hash.
     pub(crate) fn agrees(&self, namespace: &str, name: &str, live: &Live, hash: u64) {
         let mut content = self.content.lock();
         let entry = content.entries.get_mut(&(namespace.to_owned(), name.to_owned()));
@@ -258,7 +262,8 @@ fn key<K: Resource>(object: &K) -> Key {
     (object.namespace().unwrap_or_default(), object.name_any())
 }
 
-/// Versions grow with every write, in every API server that there is. 0 if there is none.
+/// Returns the resource version as a number, or 0 if it is missing or not numeric. In all existing API servers, it
+/// increases with every write.
 pub(crate) fn version(object: &impl Resource) -> u64 {
     object.meta().resource_version.as_ref().and_then(|version| version.parse().ok()).unwrap_or_default()
 }

@@ -1,6 +1,6 @@
-//! Runs the `Controller` of kube-runtime for one kind: concurrent reconciles, but never two of the same object.
+//! Runs a kube-runtime `Controller` for one kind. Reconciles run concurrently, but never for the same object.
 //!
-//! The controllers start no watches of their own. All three need the same kinds, so they share one watch per kind, and
+//! The controllers do not start their own watches. All three need the same kinds, so they share one watch per kind, and
 //! receive the names of changed objects through a [`Trigger`].
 
 use std::collections::HashMap;
@@ -21,14 +21,14 @@ use crate::error::{Error, chain};
 
 /// Concurrent reconciles, per kind.
 const CONCURRENCY: u16 = 16;
-/// First and longest backoff after a failed reconcile.
+/// Initial and maximum backoff after a failed reconcile.
 const BACKOFF_MIN: Duration = Duration::from_millis(500);
 const BACKOFF_MAX: Duration = Duration::from_mins(1);
 
 /// Requests reconciles from one controller.
 ///
-/// The channel needs no limit: the controller moves each request into its work queue at once, which holds each object
-/// once.
+/// The channel can be unbounded, because the controller immediately moves each request into its work queue, which
+/// deduplicates them.
 pub(crate) struct Trigger<K: Resource>(OnceLock<UnboundedSender<ObjectRef<K>>>);
 
 impl<K: Resource> Default for Trigger<K> {
@@ -38,7 +38,8 @@ impl<K: Resource> Default for Trigger<K> {
 }
 
 impl<K: Resource> Trigger<K> {
-    /// Does nothing while the controller does not run. It reconciles all objects when it starts.
+    /// Requests a reconcile of an object. Does nothing before the controller has started, because the controller
+    /// reconciles all objects at startup.
     pub(crate) fn send(&self, object: ObjectRef<K>) {
         if let Some(sender) = self.0.get() {
             let _ = sender.unbounded_send(object);

@@ -1,8 +1,8 @@
-//! Whether the API server would accept a pod, checked before the pod that it replaces is deleted.
+//! Checks with a server-side dry run that a new pod would be accepted, before the pod that it replaces is deleted.
 //!
-//! The API server checks more than the schema of a Validator can: volumes that containers mount, limits below requests,
-//! service accounts, Pod Security, quotas and the cluster's own policies. A pod that fails such a check after the old pod is
-//! gone would leave the node without any pod.
+//! The API server checks more than the Validator schema can: mounts of missing volumes, limits below requests, service
+//! accounts, Pod Security, quotas and the cluster's own policies. If the new pod failed such a check after the old pod
+//! was deleted, the workload would have no pod at all.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -20,8 +20,8 @@ use crate::model::revision::{Refusal, Revision};
 use crate::model::workload::WorkloadKey;
 use crate::model::{labels, quantity};
 
-/// A result is used for this long. Later the dry run is repeated, because a quota, a policy or a service account can
-/// change without the spec.
+/// How long a result is cached. The dry run is then repeated, because a quota, a policy or a service account can change
+/// while the spec stays the same.
 const RESULT_TTL: Duration = Duration::from_mins(1);
 
 /// The last dry run of each pod.
@@ -29,7 +29,8 @@ const RESULT_TTL: Duration = Duration::from_mins(1);
 pub(crate) struct DryRuns(Mutex<HashMap<String, DryRun>>);
 
 impl DryRuns {
-    /// Returns why the API server refuses a pod that is to replace a running one, or `None` if it accepts the pod.
+    /// Returns why the API server would reject `wanted` as a replacement for `running`, or `None` if it would accept
+    /// it.
     pub(crate) async fn refusal(&self, client: &Client, running: &Pod, wanted: &Pod) -> Result<Option<String>, Error> {
         let namespace = wanted.namespace().unwrap_or_default();
         let name = wanted.name_any();
@@ -43,7 +44,7 @@ impl DryRuns {
         }
         let api: Api<Pod> = Api::namespaced(client.clone(), &namespace);
         let mut trial = wanted.clone();
-        // The name of the running pod is taken.
+        // Use a different name, because the running pod still exists.
         trial.metadata.name = Some(format!("{name}-check"));
         let params = PostParams { dry_run: true, field_manager: Some(labels::FIELD_MANAGER.into()) };
         let refusal = match api.create(&params, &trial).await {
@@ -58,21 +59,22 @@ impl DryRuns {
         Ok(refusal)
     }
 
-    /// Records a refusal of the operator itself, so that the lifecycle knows that the pod cannot start.
+    /// Records that the operator itself rejected a pod, so that the lifecycle code knows that the pod cannot start.
     pub(crate) fn refuse(&self, workload: &WorkloadKey, wanted: &Pod, message: String) {
         let result =
             DryRun { pod: wanted.clone(), at: Instant::now(), refusal: Some(message), is_of_api_server: false };
         self.0.lock().insert(key_of(workload), result);
     }
 
-    /// The refusal that a node has got in its last reconcile. Such a node is reconciled once in [`RESULT_TTL`].
+    /// Returns why a workload's new pod was rejected in the last reconcile, if it was. Such a workload is reconciled
+    /// every [`RESULT_TTL`], so a result older than twice that time is ignored.
     pub(crate) fn last_refusal(&self, workload: &WorkloadKey) -> Option<Refusal> {
         let results = self.0.lock();
         let result = results.get(&key_of(workload)).filter(|result| result.at.elapsed() < 2 * RESULT_TTL)?;
         Some(Refusal { revision: Revision::of(&result.pod), message: result.refusal.clone()? })
     }
 
-    /// Removes the result for a node that is gone.
+    /// Removes the result for a deleted workload.
     pub(crate) fn forget(&self, workload: &WorkloadKey) {
         self.0.lock().remove(&key_of(workload));
     }
@@ -90,16 +92,17 @@ struct DryRun {
     is_of_api_server: bool,
 }
 
-/// Whether the real request would be refused, too.
+/// Returns whether the real request would be rejected too, after the running pod has been deleted.
 fn is_final(status: &Status, running: &Pod) -> bool {
     // A webhook with side effects refuses every dry run.
     let untested = status.message.contains("does not support dry run");
-    // The running pod still counts against the quota, and it will be gone.
+    // The running pod still counts against the quota, but will be deleted first.
     let makes_room = fits_without(&status.message, running) == Some(true);
     !untested && !makes_room
 }
 
-/// Whether a quota admits the new pod when the running one is gone. The message names only the exceeded resources:
+/// Returns whether a quota admits the new pod once the running pod is deleted, or `None` if `message` cannot be parsed
+/// as a quota error. The message lists only the exceeded resources:
 /// `exceeded quota: NAME, requested: pods=1,limits.memory=2Gi, used: …, limited: …`
 fn fits_without(message: &str, running: &Pod) -> Option<bool> {
     let (_, lists) = message.split_once("exceeded quota")?.1.split_once("requested: ")?;
@@ -107,7 +110,7 @@ fn fits_without(message: &str, running: &Pod) -> Option<bool> {
     let (used, limited) = lists.split_once(", limited: ")?;
     let (used, limited) = (amounts(used)?, amounts(limited)?);
     let fits = |(resource, requested): (&str, f64)| {
-        // Fractions such as 100m are not exact.
+        // Allow for rounding errors, because fractions such as 100m are not exact in floating point.
         Some(used.get(resource)? - usage(running, resource) + requested <= limited.get(resource)? + 1e-6)
     };
     amounts(requested)?.into_iter().try_fold(true, |all, amount| Some(all & fits(amount)?))
@@ -121,7 +124,7 @@ fn amounts<'a>(list: &'a str) -> Option<HashMap<&'a str, f64>> {
     list.split(',').map(amount).collect()
 }
 
-/// What a pod uses of a resource of a quota, such as `limits.memory`.
+/// Returns how much of a quota resource, such as `limits.memory`, a pod uses.
 fn usage(pod: &Pod, resource: &str) -> f64 {
     if ["pods", "count/pods"].contains(&resource) {
         return 1.0;
@@ -135,7 +138,7 @@ fn usage(pod: &Pod, resource: &str) -> f64 {
         quantity::value(amount?)
     };
     let Some(spec) = &pod.spec else { return 0.0 };
-    // An init container runs beside the sidecars before it.
+    // An init container runs at the same time as the native sidecars that are listed before it.
     let (mut sidecars, mut peak) = (0.0, 0.0_f64);
     for container in spec.init_containers.iter().flatten() {
         let amount = of(container).unwrap_or_default();

@@ -22,7 +22,7 @@ pub(crate) struct EventMessage {
 /// Reason of the event for a deleted pod.
 pub(crate) const POD_DELETED: &str = "PodDeleted";
 
-/// The API server refuses longer notes.
+/// Maximum length of an event's note. The API server rejects longer notes.
 const NOTE_LENGTH_MAX: usize = 1024;
 
 impl EventMessage {
@@ -30,7 +30,7 @@ impl EventMessage {
         Self { warning: false, reason: reason.into(), text }
     }
 
-    /// Whether this reports a pod that was deleted to make place for another.
+    /// Returns whether this event reports that a pod was deleted in order to replace it.
     pub(crate) fn is_pod_deletion(&self) -> bool {
         self.reason == POD_DELETED
     }
@@ -40,11 +40,11 @@ impl EventMessage {
     }
 }
 
-/// Texts whose repetitions are counted. After that many, the counts start again.
+/// Maximum number of distinct texts whose repetitions are counted. When it is reached, all counts are reset.
 const TEXTS_MAX: usize = 200;
 
-/// Writes events, and counts repetitions of the same text. Kubernetes does not allow a change of an event's text, so another text
-/// is another event.
+/// Writes events, and counts repetitions of the same text. Kubernetes does not allow an event's text to change, so a
+/// different text becomes a separate event.
 pub(crate) struct Recorder {
     client: Client,
     reporter: Reporter,
@@ -56,7 +56,8 @@ impl Recorder {
         Self { client, reporter, by_text: Mutex::default() }
     }
 
-    /// The recorder of kube-runtime counts by object and reason, and repeats the first text.
+    /// Returns the kube-runtime recorder for this text. Each text needs its own, because a recorder groups events by
+    /// object and reason, and would keep repeating the first text.
     fn of_text(&self, text: &str) -> events::Recorder {
         let mut by_text = self.by_text.lock();
         if by_text.len() >= TEXTS_MAX {
@@ -67,8 +68,8 @@ impl Recorder {
     }
 }
 
-/// Publishes events about an object. An event that cannot be written is logged and forgotten: status has the same
-/// facts.
+/// Publishes events about an object. A failed write is logged and not retried, because the status contains the same
+/// information.
 pub(crate) async fn publish(recorder: &Recorder, regarding: &ObjectReference, messages: &[EventMessage]) {
     for message in messages {
         let event = Event {
@@ -84,14 +85,13 @@ pub(crate) async fn publish(recorder: &Recorder, regarding: &ObjectReference, me
     }
 }
 
-/// Events for the conditions that changed: a warning for each that turned bad, and a normal event for each that
-/// recovered.
+/// Returns the events for changed conditions: a warning for each new problem, and a normal event for each recovery.
 pub(crate) fn of_conditions(before: &[Condition], after: &[Condition]) -> Vec<EventMessage> {
     let mut messages = Vec::new();
     for condition in after {
         let old = before.iter().find(|old| old.type_ == condition.type_);
         let same = old.is_some_and(|old| old.status == condition.status && old.reason == condition.reason);
-        // A condition that starts good, or is unknown, needs no event.
+        // No event is needed if the condition is unchanged, unknown, or healthy from the start.
         if same || condition.status == "Unknown" || (old.is_none() && !is_bad(condition)) {
             continue;
         }
@@ -99,7 +99,7 @@ pub(crate) fn of_conditions(before: &[Condition], after: &[Condition]) -> Vec<Ev
             messages
                 .push(EventMessage::warning(&condition.reason, format!("{}: {}", condition.type_, condition.message)));
         } else if old.is_some_and(is_bad) {
-            // `InvalidSpec` is good when it is false, so its type does not name the event.
+            // `InvalidSpec` is healthy when false, so its type would be a misleading reason for the recovery event.
             let reason = if condition.type_ == c::INVALID_SPEC { "SpecAccepted" } else { condition.type_.as_str() };
             messages.push(EventMessage::normal(reason, condition.message.clone()));
         }
@@ -107,19 +107,19 @@ pub(crate) fn of_conditions(before: &[Condition], after: &[Condition]) -> Vec<Ev
     messages
 }
 
-/// Whether a condition needs attention: most conditions are good when true, a few are when false.
+/// Returns whether a condition needs attention. Most conditions are healthy when true, and a few when false.
 fn is_bad(condition: &Condition) -> bool {
     match condition.type_.as_str() {
         c::INVALID_SPEC | c::DATA_LEFT_BEHIND | c::FUNDS_EXPOSED => condition.status == "True",
-        // Another validator sets the weights, as the subnet wants it.
+        // Under Null consensus, another validator is expected to set the weights.
         _ if condition.reason == reason::NULL_CONSENSUS => false,
-        // Most pods that do not match the spec wait for their turn.
+        // Most outdated pods are just waiting for their turn in a rollout.
         c::UP_TO_DATE => [reason::REJECTED, reason::PORT_IN_USE, reason::DOWNLOAD_FAILED].contains(&&*condition.reason),
         c::IMAGE_CURRENT if [reason::UPDATE_PENDING, reason::UPDATING].contains(&&*condition.reason) => false,
         c::SERVING if condition.reason == reason::POD_STARTING => false,
         c::AXON_EXPOSED => condition.reason == reason::PORT_CLOSED,
-        // A pause was asked for; Ready repeats what another condition said first; a learner or an unexposed axon is as the
-        // user wanted it. Refusals of the wallet have events of their own.
+        // These need no warning. The user asked for the suspension, the learner or the unexposed axon. `Ready` only
+        // repeats another condition, and refused wallet requests have their own events.
         c::SUSPENDED | c::READY | c::VOTER | c::AXON_PUBLISHED | c::VOLUME_BOUND | c::WALLET_REQUESTS => false,
         _ => condition.status == "False",
     }

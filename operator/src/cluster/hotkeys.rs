@@ -1,5 +1,5 @@
-//! Caches the hotkey address of each node. The operator never lists or watches Secrets: it reads each one by name from
-//! time to time, and keeps only the public key.
+//! Caches the hotkey address of each workload. The operator never lists or watches Secrets. It periodically reads each
+//! Secret by name, and keeps only the public key.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -10,30 +10,31 @@ use tokio::time::Instant;
 
 use crate::model::workload::{Workload, WorkloadKey};
 
-/// Shorter than the time between two resyncs, so that each resync reads the Secret.
+/// How long an entry is valid. This is shorter than the resync interval, so that each resync reads the Secret again.
 const AGE_MAX: Duration = Duration::from_mins(8);
 
-/// The hotkey of a node.
+/// A workload's hotkey.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FoundHotkey {
     pub(crate) hotkey: Hotkey,
-    /// Whether the node's Secret has its private key. That of an encrypted file is not known.
+    /// Whether the workload's Secret is known to contain the private key. This is not known for an encrypted file.
     pub(crate) has_secret: bool,
 }
 
 struct Entry {
-    /// Another spec can name another Secret.
+    /// UID and generation of the workload. A change invalidates the entry, because the new spec may name another
+    /// Secret.
     spec: (String, Option<i64>),
     hotkey: FoundHotkey,
     at: Instant,
 }
 
-/// By node.
+/// The cached hotkeys, by workload.
 #[derive(Default)]
 pub(crate) struct Hotkeys(Mutex<HashMap<WorkloadKey, Entry>>);
 
 impl Hotkeys {
-    /// The hotkey of a node, if its Secret need not be read now.
+    /// Returns a workload's cached hotkey, or `None` if its Secret must be read.
     pub(crate) fn get(&self, workload: &Workload) -> Option<FoundHotkey> {
         let known = self.0.lock();
         let known = known.get(&workload.key)?;
@@ -47,7 +48,7 @@ impl Hotkeys {
         self.0.lock().insert(workload.key.clone(), known);
     }
 
-    /// The next reconcile reads the Secret.
+    /// Removes a workload's entry, so that the next reconcile reads the Secret again.
     pub(crate) fn forget(&self, workload: &WorkloadKey) {
         self.0.lock().remove(workload);
     }

@@ -1,11 +1,14 @@
 //! Leader election: only the replica that holds the Lease runs the controllers.
 //!
-//! All replicas watch the Lease. So the next one acts as soon as the holder gives the Lease back, and does not wait for its end.
-//! Replicas never compare clocks. The Lease ends for its holder counted from before the last renewal was sent, and for the others
-//! later, counted from when they saw that renewal. The times in the Lease are for people.
+//! All replicas watch the Lease, so a successor takes over as soon as the holder releases it, without waiting for it to
+//! expire.
 //!
-//! kube-lease-manager 0.13 does not fit. It still reports leadership while it cannot renew. It also clears an expired
-//! Lease without a precondition, and so can take the Lease from a replica that has just acquired it.
+//! Replicas never compare clocks. The holder measures the Lease duration from just before it sent the last renewal. The
+//! others measure it from when they saw that renewal, so the Lease always expires for the holder first. The timestamps
+//! in the Lease are informational only.
+//!
+//! kube-lease-manager 0.13 is not suitable. It keeps reporting leadership while it cannot renew. It also clears an
+//! expired Lease without a precondition, and so can take the Lease from a replica that has just acquired it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,9 +35,10 @@ use crate::model::labels;
 /// Name of the election in the response of `/readyz`.
 const HEALTH: &str = "Lease";
 
-/// A replica that stops renewing is replaced after this long. Validators can keep every core busy, and sign without the operator.
+/// Lease duration: a replica that stops renewing is replaced after this time. It is long because validators can keep
+/// every CPU core busy, and do not need the operator in order to sign.
 const DURATION: Duration = Duration::from_mins(1);
-/// The holder stops acting this much earlier.
+/// The holder stops acting this long before the Lease expires.
 const MARGIN: Duration = Duration::from_secs(5);
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -69,9 +73,9 @@ impl Leadership {
         Ok(())
     }
 
-    /// Returns once the Lease is held no more: from then on another replica may act.
+    /// Waits until this replica has lost the Lease. From then on, another replica may act.
     pub(crate) async fn lost(&mut self) {
-        // An error means that the task is gone, and with it the Lease.
+        // An error means that the renewal task has ended, so the Lease is lost too.
         let _ = self.held.wait_for(|held| !*held).await;
     }
 
@@ -89,7 +93,8 @@ struct Election {
     watched: Api<Lease>,
     name: String,
     identity: String,
-    /// A replica that cannot take the Lease never acts, so it must not be ready.
+    /// Receives election errors for `/readyz`. A replica that cannot acquire the Lease never acts, so it must not
+    /// report that it is ready.
     health: Arc<Watches>,
 }
 
@@ -106,7 +111,7 @@ impl Election {
         }
     }
 
-    /// Waits until nobody holds the Lease, and takes it. Returns it with the end of this replica's time.
+    /// Waits until the Lease is free, and acquires it. Returns the Lease and the deadline for renewing it.
     async fn acquire(&self) -> (Lease, Instant) {
         let config = watcher::Config::default().fields(&format!("metadata.name={}", self.name));
         let mut events = std::pin::pin!(watcher(self.watched.clone(), config).default_backoff());
@@ -142,8 +147,8 @@ impl Election {
         }
     }
 
-    /// How long a Lease that was just renewed keeps this replica from acting. The holder with its own name is an earlier process
-    /// of the same pod.
+    /// Returns how long this replica must wait after seeing a renewal of the Lease. There is no wait if the Lease is
+    /// free or held under this replica's own identity, which means an earlier process in the same pod.
     fn time_left(&self, lease: &Lease) -> Duration {
         let spec = lease.spec.as_ref();
         let holder = spec.and_then(|spec| spec.holder_identity.as_ref()).filter(|holder| !holder.is_empty());
@@ -168,7 +173,7 @@ impl Election {
                 Ok(Err(error)) => {
                     tracing::warn!(error = chain(&error), "cannot renew the Lease, will retry");
                     pause = RETRY_INTERVAL;
-                    // Somebody may have changed something else, such as a label.
+                    // The write may have conflicted with an unrelated change, such as a label, so read the Lease again.
                     if let Ok(Ok(found)) = timeout_at(until, self.leases.get(&self.name)).await {
                         if !self.time_left(&found).is_zero() {
                             return None;
@@ -181,7 +186,8 @@ impl Election {
         }
     }
 
-    /// Writes over the Lease that was read and no other one.
+    /// Sets the holder of the Lease, or creates the Lease if `before` is `None`. Fails with a conflict if the Lease has
+    /// changed since `before` was read.
     async fn write(&self, before: Option<&Lease>, holder: Option<&str>) -> Result<Lease, kube::Error> {
         let now = MicroTime(clock::now());
         let mut spec = before.and_then(|before| before.spec.clone()).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The Networks, Validators and Miners in reflector stores. Like the caches, they also contain the responses to the
+//! Reflector stores for Networks, Validators and Miners. Like the caches, they also receive the responses to the
 //! operator's own writes.
 
 use std::sync::Arc;
@@ -17,7 +17,8 @@ use crate::cluster::watches::strip;
 use crate::model::labels;
 use crate::model::workload::{Kind, WorkloadKey, WorkloadResource};
 
-/// An object whose spec may not be readable, as after a downgrade; one such object must not stop the watch of all others.
+/// An object that may have failed to deserialise, for example after a downgrade. One such object must not stop the
+/// watch for all others.
 pub(crate) type Guarded<K> = DeserializeGuard<K>;
 
 /// The reflector store of one kind, and whether its initial list is complete.
@@ -25,7 +26,7 @@ pub(crate) type Guarded<K> = DeserializeGuard<K>;
 pub(crate) struct Watched<K: kube::Resource<DynamicType = ()> + Clone + 'static> {
     store: Store<Guarded<K>>,
     writer: Arc<Mutex<Writer<Guarded<K>>>>,
-    // `Store::wait_until_ready` wakes the latest of its waiters only.
+    // Used instead of `Store::wait_until_ready`, which wakes only its most recent waiter.
     read: Arc<SetOnce<()>>,
 }
 
@@ -62,7 +63,7 @@ where
         match event {
             watcher::Event::Apply(object) | watcher::Event::Delete(object) => notify(object),
             watcher::Event::InitDone => {
-                // After a relist, this is set already.
+                // After a relist, the flag is already set.
                 let _ = self.read.set(());
                 self.store.state().iter().for_each(|object| notify(object));
             }
@@ -110,7 +111,8 @@ impl Stores {
         tokio::join!(self.networks.read.wait(), self.validators.read.wait(), self.miners.read.wait());
     }
 
-    /// A Network by name. One that is deleted counts for as long as it waits for its nodes.
+    /// Returns a Network by name. A Network that is being deleted is returned for as long as its finalizer waits for
+    /// its workloads.
     pub(crate) fn network(&self, name: &str) -> Option<Arc<Network>> {
         let found = self.networks.store.get(&ObjectRef::new(name))?;
         let waits = |network: &Network| network.finalizers().iter().any(|name| name == labels::NETWORK_FINALIZER);
@@ -119,7 +121,7 @@ impl Stores {
         found.map(|network| Arc::new(network.clone()))
     }
 
-    /// Why a Network cannot be read although it exists.
+    /// Returns the deserialisation error of a Network that exists but cannot be parsed.
     pub(crate) fn network_problem(&self, name: &str) -> Option<String> {
         let found = self.networks.store.get(&ObjectRef::new(name))?;
         found.0.as_ref().err().map(|invalid| invalid.error.clone())
@@ -135,7 +137,7 @@ impl Stores {
         readable(&self.networks, |_| true)
     }
 
-    /// Calls `visit` with key, Network and status of each node that has a status.
+    /// Calls `visit` with the key, Network name and status of each workload that has a status.
     pub(crate) fn visit_workloads(&self, mut visit: impl FnMut(&WorkloadKey, &str, &WorkloadStatus)) {
         fn each<N: WorkloadResource>(
             watched: &Watched<N>,
@@ -151,26 +153,26 @@ impl Stores {
         each(&self.miners, &mut visit);
     }
 
-    /// Keys of all nodes with such a status.
+    /// Returns the keys of all workloads whose status matches `wanted`.
     pub(crate) fn keys_with(&self, wanted: impl Fn(&WorkloadStatus) -> bool) -> Vec<WorkloadKey> {
         let mut keys = self.validators.keys(|validator| validator.status.as_ref().is_some_and(&wanted));
         keys.extend(self.miners.keys(|miner| miner.status.as_ref().is_some_and(&wanted)));
         keys
     }
 
-    /// Keys of all nodes of a Network.
+    /// Returns the keys of a Network's workloads.
     pub(crate) fn keys_of(&self, network: &str) -> Vec<WorkloadKey> {
         let mut keys = self.validators.keys(|validator| validator.network() == network);
         keys.extend(self.miners.keys(|miner| miner.network() == network));
         keys
     }
 
-    /// Keys of all nodes.
+    /// Returns the keys of all workloads.
     pub(crate) fn all_keys(&self) -> Vec<WorkloadKey> {
         [self.validators.keys(|_| true), self.miners.keys(|_| true)].concat()
     }
 
-    /// Uid and Network of a node.
+    /// Returns a workload's UID and the name of its Network.
     pub(crate) fn workload(&self, key: &WorkloadKey) -> Option<(String, String)> {
         fn find<N: WorkloadResource>(watched: &Watched<N>, key: &WorkloadKey) -> Option<(String, String)> {
             let found = watched.store.get(&ObjectRef::new(&key.name).within(&key.namespace))?;
@@ -183,7 +185,7 @@ impl Stores {
         }
     }
 
-    /// The whole resource of a node.
+    /// Returns the whole Validator or Miner resource as JSON.
     pub(crate) fn workload_json(&self, key: &WorkloadKey) -> Option<serde_json::Value> {
         fn find<N: WorkloadResource>(watched: &Watched<N>, key: &WorkloadKey) -> Option<serde_json::Value> {
             let found = watched.store.get(&ObjectRef::new(&key.name).within(&key.namespace))?;
@@ -221,7 +223,7 @@ where
         .collect()
 }
 
-/// A kind of node that has a store.
+/// A workload kind that has a reflector store.
 pub(crate) trait StoredWorkload: WorkloadResource {
     fn watched(stores: &Stores) -> &Watched<Self>;
 }
@@ -253,7 +255,7 @@ mod tests {
         network
     }
 
-    /// Passes the event of a version to the store, and returns whether it triggers a reconcile.
+    /// Passes a watch event with this resource version to the store, and returns whether it triggers a reconcile.
     fn triggers(networks: &Watched<Network>, version: u64) -> bool {
         let is_triggered = Cell::new(false);
         networks.handle(&watcher::Event::Apply(DeserializeGuard(Ok(network(version)))), |_| is_triggered.set(true));
@@ -300,7 +302,7 @@ mod tests {
                 tokio::spawn(async move { *networks.read.wait().await })
             })
             .collect();
-        // All of them wait before the first event.
+        // Let all tasks start waiting before the first event.
         tokio::task::yield_now().await;
         networks.handle(&watcher::Event::Init, |_| {});
         networks.handle(&watcher::Event::InitDone, |_| {});

@@ -1,4 +1,4 @@
-//! Limits how often something is done for each Network.
+//! Rate-limits an action per Network.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -6,16 +6,17 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Shortest time between two reconciles of a Network. A burst of changes of its nodes causes two: one at once, and one
-/// later.
+/// Minimum time between two reconciles of a Network. A burst of workload changes causes two reconciles: one
+/// immediately, and one after this interval.
 pub(crate) const RECONCILE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// When something was last done for each Network.
+/// The time at which the action last started, by Network.
 #[derive(Default)]
 pub(crate) struct Throttle(Mutex<HashMap<String, Instant>>);
 
 impl Throttle {
-    /// Begins, or returns when it may begin.
+    /// Records that the action starts now. If less than `interval` has passed since the last start, returns the
+    /// remaining wait as the error instead.
     pub(crate) fn begin(&self, network: &str, interval: Duration, now: Instant) -> Result<(), Duration> {
         let mut begun = self.0.lock();
         let since = begun.get(network).map_or(interval, |last| now.saturating_duration_since(*last));

@@ -17,7 +17,7 @@ pub(crate) struct Triggers {
 }
 
 impl Triggers {
-    /// Triggers a reconcile of a node.
+    /// Triggers a reconcile of a workload.
     pub(crate) fn workload(&self, key: &WorkloadKey) {
         match key.kind {
             Kind::Validator => self.validators.send(ObjectRef::new(&key.name).within(&key.namespace)),

@@ -1,4 +1,4 @@
-//! The watches of the operator: one task and one backoff for each kind, so that a kind that cannot be watched delays no other.
+//! The operator's watches. Each kind has its own task and backoff, so a failing watch does not delay the others.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::{Debug, Write as _};
@@ -18,12 +18,13 @@ use serde::de::DeserializeOwned;
 
 use crate::error::chain;
 
-/// The API server ends a watch after this time. One that stays silent for longer has lost its connection.
+/// The API server closes a watch after this time. A watch that stays silent for longer has lost its connection.
 pub(crate) const WATCH_TIMEOUT: Duration = Duration::from_mins(1);
 /// Backoff between attempts. Short, because changes during an outage arrive only after the next attempt.
 const RETRY_FIRST: Duration = Duration::from_millis(250);
 const RETRY_LAST: Duration = Duration::from_secs(4);
-/// A watch that resumes yields no event until an object changes. So an error counts as over if it has not repeated for this time.
+/// An error is cleared if it has not recurred for this long. A timer is needed because a resumed watch yields no event
+/// until an object changes.
 const ERROR_TTL: Duration = Duration::from_secs(15);
 /// Page size of lists. The operator holds one page of each kind in memory while it starts.
 const PAGE: u32 = 100;
@@ -33,7 +34,8 @@ const PAGE: u32 = 100;
 pub(crate) struct Watches(Mutex<BTreeMap<String, Option<String>>>);
 
 impl Watches {
-    /// The failing watches, one per line; `None` if there are none.
+    /// Returns the failing watches, one per line, or `None` if all are healthy. Before any watch has started, returns
+    /// an empty string.
     pub(crate) fn problems(&self) -> Option<String> {
         let kinds = self.0.lock();
         let mut text = String::new();
@@ -43,7 +45,7 @@ impl Watches {
         (kinds.is_empty() || !text.is_empty()).then_some(text)
     }
 
-    /// Forgets a problem of something that is no watch.
+    /// Removes a health entry that does not belong to a watch, such as the leader election's.
     pub(super) fn clear(&self, name: &str) {
         self.0.lock().remove(name);
     }
@@ -52,7 +54,8 @@ impl Watches {
         self.0.lock().insert(kind.to_owned(), problem.clone()) != Some(problem)
     }
 
-    /// Passes all events of a kind to `handle`. A kind that does not exist has no objects: its CRD may come later.
+    /// Watches a kind, and passes all events to `handle`. A kind whose CRD is missing is treated as an empty list,
+    /// because the CRD may be installed later.
     pub(crate) async fn follow<K>(
         self: Arc<Self>,
         places: Vec<Api<K>>,
@@ -113,7 +116,7 @@ fn is_missing(error: &watcher::Error) -> bool {
     refused_with(error) == Some(404)
 }
 
-/// HTTP status of the request that starts a watch.
+/// Returns the HTTP status code if the API server rejected the initial list or the watch request.
 fn refused_with(error: &watcher::Error) -> Option<u16> {
     match error {
         watcher::Error::InitialListFailed(kube::Error::Api(status))
@@ -124,14 +127,14 @@ fn refused_with(error: &watcher::Error) -> Option<u16> {
 
 type Events<K> = BoxStream<'static, watcher::Result<Event<K>>>;
 
-/// The watches of several namespaces as if they were one. When one of them has to read everything again, all do.
+/// Merges the watches of several namespaces into one stream. When one watch has to relist, all of them do.
 struct Merged<K> {
     places: Vec<Api<K>>,
     config: watcher::Config,
     watches: SelectAll<BoxStream<'static, (usize, watcher::Result<Event<K>>)>>,
-    /// The namespaces that are not read yet.
+    /// Indexes of the namespaces whose initial list is not complete yet.
     reading: BTreeSet<usize>,
-    /// What happened in the other ones since they were read.
+    /// Events from namespaces that are already listed, held back until all lists are complete.
     later: VecDeque<Event<K>>,
 }
 
@@ -150,7 +153,7 @@ fn watch_one<K>(place: Api<K>, config: watcher::Config) -> Events<K>
 where
     K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + 'static,
 {
-    // Each attempt begins with an event, so only time tells that the watch works again.
+    // Every attempt begins with an event, even if it then fails, so the backoff is reset by a timer instead.
     watcher(place, config).backoff(ResetTimerBackoff::new(WatchBackoff(RETRY_FIRST), WATCH_TIMEOUT)).boxed()
 }
 
@@ -199,7 +202,7 @@ where
                 Ok(event @ (Event::Apply(_) | Event::Delete(_))) if !self.reading.is_empty() => {
                     self.later.push_back(event);
                 }
-                // A namespace without rights for the operator must not stop the others.
+                // A namespace in which the operator lacks permissions must not block the others.
                 Err(error) if refused_with(&error) == Some(403) && self.read(place) => {
                     tracing::warn!(error = chain(&error), "cannot watch a namespace, will retry");
                     return Some(Ok(Event::InitDone));
@@ -220,13 +223,14 @@ where
         Event::Init
     }
 
-    /// Returns whether this namespace was the last one.
+    /// Marks a namespace as listed, and returns whether it was the last one.
     fn read(&mut self, place: usize) -> bool {
         self.reading.remove(&place) && self.reading.is_empty()
     }
 }
 
-/// Removes what is as large as the object itself, and what nobody reads.
+/// Removes `managedFields` and kubectl's last-applied annotation. They are as large as the object itself, and the
+/// operator does not read them.
 pub(crate) fn strip(meta: &mut ObjectMeta) {
     meta.managed_fields = None;
     meta.annotations.as_mut().map(|all| all.remove("kubectl.kubernetes.io/last-applied-configuration"));

@@ -1,4 +1,4 @@
-//! Writes to the API server. Objects are written under one field manager, and only if they differ from the cached ones.
+//! Writes to the API server. Objects are written under one field manager, and only if they differ from the cache.
 
 use std::fmt::Debug;
 
@@ -18,8 +18,9 @@ use crate::error::{ApiContext as _, Error, is_lasting};
 use crate::model::labels;
 use crate::model::workload::WorkloadKey;
 
-/// Kinds that are created and merged, not applied, which costs the API server less CPU time. A merge keeps fields that the desired
-/// object no longer has. Of these kinds, that can only be the owner.
+/// Kinds that are written with create and merge patch requests, which cost the API server less CPU time than
+/// server-side apply. A merge patch keeps fields that were removed from the desired object. For these kinds, that can
+/// only be the owner reference, which the patch therefore always sets.
 const MERGED: [&str; 5] = ["ServiceAccount", "Role", "RoleBinding", "Lease", "PersistentVolumeClaim"];
 
 /// Writes objects, and stores the responses in the caches.
@@ -29,7 +30,8 @@ pub(crate) struct ObjectWriter<'a> {
 }
 
 impl ObjectWriter<'_> {
-    /// Creates a reservation. Losing the race for it is no error: the next reconcile sees who won.
+    /// Creates a reservation. It is not an error if another workload created it first: the next reconcile sees who
+    /// holds it.
     pub(crate) async fn reserve(&self, reservation: &HotkeyReservation) -> Result<(), Error> {
         let api: Api<HotkeyReservation> = Api::all(self.client.clone());
         match api.create(&PostParams::default(), reservation).await {
@@ -42,12 +44,14 @@ impl ObjectWriter<'_> {
         }
     }
 
-    /// A pod is created and not applied: applying would change a pod that somebody else made in the meantime.
+    /// Creates a pod. Server-side apply is not used, because it would modify a pod that somebody else has created in
+    /// the meantime.
     pub(crate) async fn create_pod(&self, namespace: &str, pod: &Pod) -> Result<(), Error> {
         let api: Api<Pod> = Api::namespaced(self.client.clone(), namespace);
         let params = PostParams { field_manager: Some(labels::FIELD_MANAGER.into()), ..PostParams::default() };
         let made = match api.create(&params, pod).await {
-            // Its labels were removed, so that the watch does not see it. The next reconcile puts them back.
+            // The pod exists, but the watch misses it because its labels were removed. Cache it, so that the next
+            // reconcile restores them.
             Err(kube::Error::Api(status)) if status.is_already_exists() => self.get(namespace, pod).await?,
             other => Some(other.during(|| format!("create Pod {namespace}/{}", pod.name_any()))?),
         };
@@ -80,10 +84,12 @@ impl ObjectWriter<'_> {
             .during(|| format!("add ephemeral containers to Pod {namespace}/{name}"))
     }
 
-    /// Releases an expired signing Lease as its holder would, so that the next sidecar need not wait for it again. Returns its new
-    /// version, or `None` if the Lease has changed: then its holder lives.
+    /// Releases an expired signing Lease on behalf of its holder, so that the next sidecar does not wait for it to
+    /// expire again. Returns the new resource version, or `None` if the Lease has no holder or has changed since
+    /// `version`. A change means that the holder is still alive.
     ///
-    /// A holder that is cut off still sets weights. The next sidecar must know of it, or would stop at them.
+    /// The holder is recorded as the predecessor, because it still sets weights while it is cut off. Without this
+    /// record, the next sidecar would stop signing when it saw those weights.
     pub(crate) async fn release_lease(
         &self,
         namespace: &str,
@@ -103,12 +109,13 @@ impl ObjectWriter<'_> {
         ignore_missing(released).map(|()| next_version).during(|| format!("release Lease {namespace}/{name}"))
     }
 
-    /// Deletes this pod and no later one of the same name.
+    /// Deletes a pod. A UID precondition protects a newer pod with the same name.
     pub(crate) async fn delete_pod(&self, pod: &Pod) -> Result<(), Error> {
         self.delete_pod_with(pod, None).await
     }
 
-    /// With a grace period of 0, the API server does not wait for the kubelet of the pod's machine.
+    /// Deletes a pod with the given grace period. With 0, the API server removes the pod without waiting for the
+    /// kubelet.
     pub(crate) async fn delete_pod_with(&self, pod: &Pod, grace_period_seconds: Option<u32>) -> Result<(), Error> {
         let namespace = pod.namespace().unwrap_or_default();
         let api: Api<Pod> = Api::namespaced(self.client.clone(), &namespace);
@@ -129,8 +136,8 @@ impl ObjectWriter<'_> {
         ignore_missing(deleted).during(|| format!("delete Pod {namespace}/{name}"))
     }
 
-    /// Applies an object, unless the live one has all its fields and was last applied from the same object. Returns
-    /// whether that needed a write.
+    /// Applies an object, unless the live object contains all its fields and was last applied from the same desired
+    /// object. Returns whether it wrote anything.
     pub(crate) async fn apply_if_needed<K>(&self, namespace: &str, desired: K) -> Result<bool, Error>
     where
         K: Cached + Resource<DynamicType = (), Scope = NamespaceResourceScope>,
@@ -153,8 +160,8 @@ impl ObjectWriter<'_> {
         Ok(response.is_some())
     }
 
-    /// Applies an object that no watch has seen. The watches select by label, so an object of somebody else may have this name. It is
-    /// read first.
+    /// Applies an object that is not in the cache. The live object is read first, because the watches select by label,
+    /// and so miss an object with the same name that belongs to somebody else.
     pub(crate) async fn apply_unseen<K>(
         &self,
         namespace: &str,
@@ -177,12 +184,13 @@ impl ObjectWriter<'_> {
         api.get_opt(&name).await.during(|| format!("get {} {namespace}/{name}", K::kind(&())))
     }
 
-    /// Returns the API server's response; `None` if the live object is as desired.
+    /// Writes `desired` over the live object. Returns the API server's response, or `None` if no write was needed.
     async fn apply_over<K>(&self, namespace: &str, mut desired: K, live: Option<&Live>) -> Result<Option<K>, Error>
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + Serialize + DeserializeOwned,
     {
-        // An earlier node of the same name is no other owner: the garbage collector is about to remove what it left.
+        // Owners are compared by kind and name, so an earlier workload with the same name is not a conflict. The
+        // garbage collector is about to remove what that workload left behind.
         let owner = live.and_then(|live| live.controller.clone());
         if let Some(owner) = owner.filter(|owner| controller(&desired).is_some_and(|ours| ours != *owner)) {
             let object = format!("{} {namespace}/{}", K::kind(&()), desired.name_any());
@@ -209,7 +217,8 @@ impl ObjectWriter<'_> {
             api.patch(&name, &merge, &Patch::Merge(&patch)).await
         } else {
             match api.patch(&name, &params, &Patch::Apply(&desired)).await {
-                // An apply keeps what somebody else added to a list, such as a port with the same name. A merge replaces the list.
+                // Server-side apply keeps list items that somebody else added, such as a port with the same name, which
+                // can make the object invalid. A merge patch replaces the whole list.
                 Err(kube::Error::Api(status)) if status.code == 422 && live.is_some() => {
                     api.patch(&name, &merge, &Patch::Merge(&desired)).await
                 }
@@ -226,7 +235,7 @@ impl ObjectWriter<'_> {
             .during(|| format!("patch the claim {name}"))
     }
 
-    /// Deletes this reservation and no later one of the same name.
+    /// Deletes a reservation. A UID precondition protects a newer reservation with the same name.
     pub(crate) async fn delete_reservation(&self, name: &str, uid: Option<String>) -> Result<(), Error> {
         let api: Api<HotkeyReservation> = Api::all(self.client.clone());
         let preconditions = Some(Preconditions { uid, resource_version: None });
@@ -235,7 +244,8 @@ impl ObjectWriter<'_> {
     }
 }
 
-/// The message of an error that persists until somebody changes the spec or the cluster's rules.
+/// Returns the message of an error that persists until somebody changes the spec or the cluster's policies, or `None`
+/// for other errors.
 pub(crate) fn refusal(error: &Error) -> Option<String> {
     match error {
         Error::Api { operation, source: kube::Error::Api(status) } if is_lasting(status) => {
@@ -246,7 +256,7 @@ pub(crate) fn refusal(error: &Error) -> Option<String> {
     }
 }
 
-/// Treats "not found" and a failed precondition as success: the object that was meant is gone.
+/// Treats "not found" and a failed precondition as success, because the targeted object no longer exists.
 pub(crate) fn ignore_missing<T>(response: Result<T, kube::Error>) -> Result<(), kube::Error> {
     match response {
         Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => Ok(()),
@@ -262,7 +272,8 @@ fn to_value(object: &impl Serialize) -> Result<Value, Error> {
     serde_json::to_value(object).map_err(|source| Error::Serialize { what: "an object of the operator", source })
 }
 
-/// Parameters of an apply. It refuses unknown fields in any case. To validate them too, the API server would parse the patch twice.
+/// Returns the parameters for a forced server-side apply. Field validation is disabled, because an apply rejects
+/// unknown fields anyway, and validation would make the API server parse the patch twice.
 pub(crate) fn params(manager: &str) -> PatchParams {
     PatchParams { field_validation: Some(ValidationDirective::Ignore), ..PatchParams::apply(manager).force() }
 }

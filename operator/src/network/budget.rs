@@ -1,6 +1,7 @@
-//! The condition `EndpointSufficient`. Pure.
+//! Computes the `EndpointSufficient` condition, without I/O.
 //!
-//! The operator waits in the same queue as the sidecars and the programs, so the time of its own reads shows the load.
+//! The operator's chain reads wait in the same queue as those of the sidecars and the subnet's code, so their duration
+//! indicates the load on the endpoint.
 
 use std::time::Duration;
 
@@ -10,12 +11,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use crate::model::conditions::Verdict;
 use crate::probes::chains::ChainState;
 
-/// Reason: calls wait long for the endpoint, or it refuses them.
+/// Reason: calls are delayed or rejected by the endpoint's rate limit.
 const BUDGET_SHORT: &str = "BudgetShort";
 
-/// A read that takes this long turns the condition false. The gateway's metric `budget_short` has the same limit.
+/// A read that takes this long makes the condition false. The gateway's `budget_short` metric uses the same threshold.
 const SLOW: Duration = Duration::from_secs(10);
-/// A read must be this fast to turn it true again. The gap keeps it from changing with each read.
+/// A read must be this fast to make the condition true again. The gap between the thresholds prevents flapping.
 const FAST: Duration = Duration::from_secs(2);
 
 pub(super) fn endpoint_sufficient(chain: &ChainState, before: &[Condition]) -> Verdict {

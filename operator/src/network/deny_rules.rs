@@ -1,7 +1,7 @@
-//! The condition `DenyRulesEffective`. Pure.
+//! Computes the `DenyRulesEffective` condition, without I/O.
 //!
-//! A miner that earns a validator permit and the minimum stake has the role `validator`. It keeps every binding to `miner`, but the
-//! denials to `miner` no longer apply to it.
+//! A miner that earns a validator permit and the minimum stake gets the `validator` role. It keeps everything that is
+//! granted to `miner`, but deny rules for `miner` no longer apply to it.
 
 use crds::v1alpha1::conditions::reason;
 use sidecar_util::access::{Grantee, KeyPrefix, StoreAccess, StoreRole};
@@ -11,7 +11,7 @@ use crate::model::conditions::Verdict;
 /// The prefixes under which every validator of the subnet can read some keys, without a binding in the Network.
 const BUILT_IN: [&str; 4] = ["shared/", "miners/", "validators/", "checkpoints/"];
 
-/// Checks that stake does not open any keys that are denied to miners. Returns `None` if the Network has no deny rules.
+/// Checks that a miner cannot reach denied keys by gaining stake. Returns `None` if the Network has no deny rules.
 pub(super) fn deny_rules_effective(access: &StoreAccess) -> Option<Verdict> {
     if access.deny.is_empty() {
         return None;
@@ -42,7 +42,8 @@ fn denied_to(access: &StoreAccess, role: StoreRole) -> Vec<String> {
     rules.flat_map(|rule| &rule.keys).map(KeyPrefix::to_string).collect()
 }
 
-/// Whether a key can start with both prefixes. They must agree until one of them ends, or has a placeholder that the other lacks.
+/// Returns whether a key can start with both prefixes. They must be equal until one of them ends, or has a placeholder
+/// that the other lacks.
 fn can_overlap(one: &str, other: &str) -> bool {
     let difference = one.bytes().zip(other.bytes()).find(|(one, other)| one != other);
     difference.is_none_or(|(one, other)| one == b'{' || other == b'{')

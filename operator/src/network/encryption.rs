@@ -1,4 +1,4 @@
-//! The condition `EndpointsEncrypted`.
+//! Computes the `EndpointsEncrypted` condition.
 
 use crds::v1alpha1::Network;
 use sidecar_util::Endpoint;
@@ -11,7 +11,8 @@ use crate::probes::gateways::Gateways;
 /// Reason: a sidecar can use an endpoint without TLS.
 const PLAIN_ENDPOINT: &str = "PlainEndpoint";
 
-/// Judges the endpoints that the sidecars get. `is_default` says that they are those of the chart.
+/// Checks that all endpoints given to the sidecars use TLS, unless the chain is local. `is_default` means that the
+/// endpoints come from the chart values.
 pub(super) fn endpoints_encrypted(network: &Network, is_default: bool, gateways: &Gateways) -> Verdict {
     let chain = &network.spec.chain;
     let urls = chain.endpoints.iter().chain(&chain.archive_endpoints);

@@ -1,4 +1,4 @@
-//! Tries the new endpoints of a Network before its nodes get them.
+//! Tests a Network's new endpoints before its workloads use them.
 
 use crds::v1alpha1::Network;
 use crds::v1alpha1::conditions::reason;
@@ -12,12 +12,12 @@ use crate::model::genesis::confirmed_genesis;
 use crate::probes::chains::ChainState;
 use crate::rollout::endpoints::EndpointList;
 
-/// The endpoints that the nodes get now, and the condition `EndpointsAccepted`.
+/// Returns the endpoints that the workloads should use now, and the `EndpointsAccepted` condition.
 pub(super) async fn accept(ctx: &Context, network: &Network) -> Result<(EndpointList, Verdict), Error> {
     let name = network.name_any();
     let wanted = EndpointList::of_spec(network, &ctx.default_endpoints);
     let current = ctx.endpoints_in_force(network).await?;
-    // Without nodes, or with endpoints that have never worked, there is nothing to lose.
+    // Skip the test if there are no workloads or the current endpoints have never worked, because nothing can break.
     let is_in_use = confirmed_genesis(network).is_some() && !ctx.stores.keys_of(&name).is_empty();
     let new: Vec<String> = wanted.urls.iter().filter(|url| is_in_use && !current.urls.contains(url)).cloned().collect();
     let states = ctx.chains.try_endpoints(network, &ctx.gateways.secure(&new));
@@ -47,7 +47,7 @@ pub(super) async fn accept(ctx: &Context, network: &Network) -> Result<(Endpoint
     Ok((next, verdict))
 }
 
-/// A reused netuid or a new runtime is no fault of the endpoint.
+/// Returns whether an endpoint works. A reused netuid or an unreadable new runtime is not the endpoint's fault.
 fn serves_chain(state: &ChainState) -> bool {
     match &state.problem {
         Some(problem) => problem.reason == reason::SUBNET_REPLACED || state.is_unreadable(),

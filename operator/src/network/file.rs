@@ -1,4 +1,4 @@
-//! Builds `network.json`, the file that the Network's sidecars read. Pure.
+//! Builds `network.json`, the configuration file that a Network's sidecars read. This module does no I/O.
 
 use crds::v1alpha1::{
     BindingSpec, DenialSpec, GroupTiming, LimitSpec, Network, NetworkGroupStatus, RemoteStoreSpec, StoreSpec,
@@ -14,7 +14,7 @@ use sidecar_util::{Hotkey, NetUid, ValueError};
 use super::owners;
 use crate::model::genesis::{confirmed_registration, genesis};
 
-/// The file that the Network's sidecars read.
+/// Builds the content of the network file.
 pub(super) fn file(network: &Network, group: Option<&NetworkGroupStatus>) -> NetworkConfig {
     let spec = &network.spec;
     NetworkConfig {
@@ -43,8 +43,11 @@ pub(super) fn file(network: &Network, group: Option<&NetworkGroupStatus>) -> Net
     }
 }
 
-/// Sidecars remember their subnet themselves, and those of earlier releases refuse this field. So the file has it only after the
-/// netuid was reused: first with the old subnet, for sidecars on new volumes, and then with the accepted one.
+/// Returns the subnet's registration block, if the network file needs it.
+///
+/// Sidecars remember their subnet themselves, and sidecars from earlier releases reject this field. It is therefore
+/// written only after the netuid has been reused. It first identifies the old subnet, for sidecars on new volumes, and
+/// then the new subnet once the spec accepts it.
 fn subnet_registered_at(network: &Network) -> Option<u64> {
     let mut recorded = network.status.iter().flat_map(|status| &status.conditions);
     let is_replaced = recorded.any(|condition| condition.reason == conditions::reason::SUBNET_REPLACED);
@@ -52,7 +55,7 @@ fn subnet_registered_at(network: &Network) -> Option<u64> {
     confirmed_registration(network).filter(|_| is_needed).map(|registration| registration.block)
 }
 
-/// The store of other validators, without those with an invalid hotkey. [`store_problem`] reports these.
+/// Converts the remote store's spec, skipping validators with an invalid hotkey. [`store_problem`] reports those.
 fn remote_store(spec: &RemoteStoreSpec) -> RemoteStore {
     RemoteStore {
         group: spec.group.clone(),
@@ -61,7 +64,7 @@ fn remote_store(spec: &RemoteStoreSpec) -> RemoteStore {
     }
 }
 
-/// The rules for the store, without those for an invalid hotkey. [`store_problem`] reports these.
+/// Converts the store's access rules, skipping rules with an invalid hotkey. [`store_problem`] reports those.
 pub(super) fn store_access(spec: &StoreSpec) -> StoreAccess {
     let prefixes = |prefixes: &[String]| prefixes.iter().filter_map(|prefix| prefix.parse().ok()).collect();
     let binding = |BindingSpec { to, read, write }: &BindingSpec| {
@@ -77,13 +80,13 @@ pub(super) fn store_access(spec: &StoreSpec) -> StoreAccess {
         bindings: spec.bindings.iter().filter_map(binding).collect(),
         deny: spec.deny.iter().filter_map(denial).collect(),
         limits: spec.limits.iter().filter_map(limit).collect(),
-        // Sidecars of earlier releases refuse these fields.
+        // Omit default values, because sidecars from earlier releases reject these fields.
         size_mib: spec.size_mib.filter(|size| *size != SIZE_MIB_DEFAULT),
         retention_blocks: spec.retention_blocks.filter(|blocks| *blocks != RETENTION_BLOCKS_DEFAULT),
     }
 }
 
-/// The first invalid hotkey or prefix in the rules for the store. The schema of the resource finds all other mistakes.
+/// Returns the first invalid hotkey or prefix in the store's rules. The CRD schema catches all other mistakes.
 pub(super) fn store_problem(spec: &StoreSpec) -> Option<ValueError> {
     let owners =
         spec.owners.iter().map(|owner| owner.parse::<Hotkey>().map(drop).map_err(|error| error.of_field("owners")));

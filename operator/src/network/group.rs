@@ -1,4 +1,4 @@
-//! The group of a Network's validators in its status. [`sidecar_util::group`] has the state machine; this module translates.
+//! Translates between a Network's status and the validator group's state machine in [`sidecar_util::group`].
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use rand::RngCore as _;
 use sidecar_util::group::{GroupRecord, LEADERLESS_MAX, Observation, State};
 use sidecar_util::{Hotkey, random};
 
-/// The group after this observation; `None` if there is no validator that can bootstrap one.
+/// Returns the group's status after an observation, or `None` if no validator can bootstrap a group.
 pub(crate) fn next(
     before: Option<&NetworkGroupStatus>,
     members: &[MemberStatus],
@@ -20,12 +20,12 @@ pub(crate) fn next(
     let after = sidecar_util::group::next(before.and_then(record).as_ref(), seen, new_cluster_id)?;
     let joined_through = before.filter(|_| after.joined).map_or_else(Vec::new, |before| before.joined_through.clone());
     let names_before = before.map_or(&[][..], |before| &before.voters);
-    // Leader, term and times of an earlier group do not count.
+    // Discard the leader, term and timestamps of a previous group.
     let before = before.filter(|before| before.cluster_id == after.cluster_id).cloned().unwrap_or_default();
     let newest = seen.newest(&after.cluster_id);
     let leader = match newest {
         Some(report) => report.leader.map(|leader| leader.to_string()),
-        // Silence counts as soon as all sidecars were asked.
+        // No sidecar reported on the group. Keep the recorded leader only until all sidecars have been polled.
         None => before.leader.filter(|_| !seen.all_asked),
     };
     let name =
@@ -53,7 +53,7 @@ pub(crate) fn next(
     })
 }
 
-/// Time since which the group has had no leader.
+/// Returns how long the group has been without a leader.
 pub(crate) fn leaderless_for(group: Option<&NetworkGroupStatus>, now: Timestamp) -> Duration {
     let since = group.and_then(|group| group.leaderless_since.as_ref());
     since.and_then(|since| Duration::try_from(now.duration_since(since.0)).ok()).unwrap_or_default()
@@ -71,7 +71,7 @@ fn record(group: &NetworkGroupStatus) -> Option<GroupRecord> {
     })
 }
 
-/// Why a group without a leader has none, and what to do about it: reason and message.
+/// Explains why a group has no leader and how to fix that. Returns the condition's reason and message.
 pub(crate) fn problem(network: &str, group: &NetworkGroupStatus, seen: &Observation) -> (&'static str, String) {
     let Some(record) = record(group) else { return (NO_LEADER, "the status of the group is damaged".into()) };
     let names = |is_named: &dyn Fn(&Hotkey) -> bool| {
@@ -118,7 +118,7 @@ pub(crate) fn problem(network: &str, group: &NetworkGroupStatus, seen: &Observat
                 "the group has no leader: a majority of the voters must run and reach each other".to_owned();
             if seen.leaderless_for >= LEADERLESS_MAX {
                 message = if silent.is_empty() {
-                    // A voter can have lost its disk and run with an older one.
+                    // All voters respond, but one may have lost its disk and be running with an older one.
                     format!("{message}. If they run and elect no leader, {give_up}")
                 } else {
                     format!("{message}. No response from {}. If they cannot return, {give_up}", silent.join(", "))

@@ -1,4 +1,4 @@
-//! Collects the current state of a Network: its chain, its nodes and their group. It reads only from memory.
+//! Collects the current state of a Network's chain, workloads and validator group. It reads only from memory.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -22,7 +22,7 @@ use crate::resources::{claim, service};
 /// The current state of a Network.
 pub(super) struct ObservedNetwork {
     pub(super) chain: ChainState,
-    /// Validators that may be part of the group, in the order of hotkeys.
+    /// Validators that may be part of the group, sorted by hotkey.
     pub(super) members: Vec<MemberStatus>,
     pub(super) validators: u32,
     pub(super) miners: u32,
@@ -33,7 +33,7 @@ pub(super) fn observe(network: &Network, ctx: &Context, now: jiff::Timestamp) ->
     let name = network.name_any();
     let staying = |meta: &ObjectMeta| meta.deletion_timestamp.is_none();
     let mut validators = ctx.stores.validators_of(&name);
-    // A validator that is being deleted still knows who leads.
+    // Include validators that are being deleted, because they still know the leader.
     let bodies = validators.iter().filter_map(|validator| match ctx.sidecars.last_poll(&validator.key()) {
         PollResult::Status(body) => Some((body.hotkey, body.group.clone())),
         PollResult::NotPolled | PollResult::Unreachable => None,
@@ -55,7 +55,7 @@ pub(super) fn observe(network: &Network, ctx: &Context, now: jiff::Timestamp) ->
         members: hotkeys.map(|hotkey| (hotkey, stake(&hotkey))).collect(),
         undecided: validators.iter().any(|validator| !is_member(validator) && undecided(validator)),
         reports,
-        // Before a node's first reconcile, the operator does not know where its sidecar is.
+        // Until a workload's first reconcile, the operator does not know its sidecar's address.
         all_asked: ctx.disruptions.know(&keys)
             && !keys.iter().any(|key| matches!(ctx.sidecars.last_poll(key), PollResult::NotPolled)),
         volumes_kept: !members.is_empty() || !claims.is_empty(),
@@ -68,8 +68,8 @@ pub(super) fn observe(network: &Network, ctx: &Context, now: jiff::Timestamp) ->
     ObservedNetwork { chain, members, validators: count(validators.len()), miners: count(miners), group }
 }
 
-/// Whether it is not known yet whether a validator runs its hotkey. One that is suspended or must be corrected is not
-/// waited for.
+/// Returns whether it is still unknown if a validator holds its hotkey reservation. The group does not wait for a
+/// validator that is suspended or has an invalid spec.
 fn undecided(validator: &Validator) -> bool {
     let conditions = validator.status.as_ref().map_or(&[][..], |status| &status.conditions);
     let status = |type_: &str| conditions.iter().find(|condition| condition.type_ == type_).map(|found| &*found.status);
@@ -78,8 +78,8 @@ fn undecided(validator: &Validator) -> bool {
     !decided && !validator.spec.suspend
 }
 
-/// The Validators that may be part of the group, in the order of hotkeys: those that hold their hotkey. What else is wrong with a
-/// Validator, such as a missing Secret, does not cost it its vote.
+/// Returns the Validators that may be part of the group, sorted by hotkey. A Validator only has to hold its hotkey
+/// reservation. Other problems, such as a missing Secret, do not cost it its vote.
 fn members(ctx: &Context, network: &Network, validators: &[Validator]) -> Vec<MemberStatus> {
     let genesis = genesis(network);
     let reservations = ctx.caches.reservations.select(|reservation| {
@@ -93,7 +93,8 @@ fn members(ctx: &Context, network: &Network, validators: &[Validator]) -> Vec<Me
     let member = |validator: &Validator| {
         let recorded = validator.status.as_ref().and_then(|status| status.hotkey.as_deref());
         let held = by_holder.get(validator.metadata.uid.as_deref()?)?;
-        // One that gets another hotkey leaves the group with the old one, while its pod still runs, and joins with the new one.
+        // During a hotkey change, prefer the new hotkey. The validator then leaves the group with the old hotkey while
+        // its pod still runs, and rejoins with the new one.
         let hotkey = held.iter().max_by_key(|hotkey| Some(**hotkey) != recorded)?;
         let key = validator.key();
         let count = validator.spec.replicas.unwrap_or(1);
@@ -111,7 +112,7 @@ fn members(ctx: &Context, network: &Network, validators: &[Validator]) -> Vec<Me
     members
 }
 
-/// The volumes of this Network's validators in all namespaces, including those whose Validators are gone.
+/// Returns the sidecar PVCs of this Network's validators in all namespaces, including those of deleted Validators.
 fn claims(ctx: &Context, network: &str) -> Vec<PersistentVolumeClaim> {
     let mut claims: Vec<_> = ctx.caches.claims.select(|_| true).iter().map(Json::read).collect();
     claims.retain(|claim| {

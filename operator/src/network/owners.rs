@@ -1,4 +1,4 @@
-//! A group with several owners: its part of the network file, and the condition `MembersJoined`. Pure.
+//! Groups with several owners: builds their section of the network file and the `MembersJoined` condition, without I/O.
 
 use crds::v1alpha1::conditions::reason;
 use crds::v1alpha1::{ExternalMemberSpec, JoinSpec, Network, NetworkGroupStatus, RemoteValidatorSpec};
@@ -17,7 +17,7 @@ const STORE_NOT_EMPTY: &str = "StoreNotEmpty";
 /// Reason: a Validator has no address for the other owners.
 const ADDRESS_MISSING: &str = "AddressMissing";
 
-/// Validators with their addresses. Those with an invalid hotkey are left out, and each hotkey counts once.
+/// Converts listed validators to group members, skipping invalid and duplicate hotkeys.
 pub(super) fn members(validators: &[RemoteValidatorSpec]) -> Vec<Member> {
     let mut members: Vec<Member> = Vec::new();
     for validator in validators {
@@ -28,12 +28,13 @@ pub(super) fn members(validators: &[RemoteValidatorSpec]) -> Vec<Member> {
     members
 }
 
-/// Without a valid hotkey of the founder, the sidecars would take the group for their own.
+/// Returns whether `join` lists at least one valid hotkey of the founder. Without one, the sidecars would treat the
+/// group as their own.
 pub(super) fn is_usable(join: &JoinSpec) -> bool {
     !members(&join.validators).is_empty()
 }
 
-/// Records the founder's validators. They stay on record while the spec names another group, or none.
+/// Records the founder's validators in the status. The record is kept while the spec names another group, or none.
 pub(super) fn with_founder(mut group: NetworkGroupStatus, network: &Network) -> NetworkGroupStatus {
     if let Some(join) = network.spec.group.join.as_ref().filter(|join| join.id == group.cluster_id && is_usable(join)) {
         group.joined_through.clone_from(&join.validators);
@@ -41,7 +42,8 @@ pub(super) fn with_founder(mut group: NetworkGroupStatus, network: &Network) -> 
     group
 }
 
-/// The other owners in the network file. Sidecars would refuse the whole file for a hotkey with two owners.
+/// Builds the network file's section on other owners. External members that use one of this Network's own hotkeys are
+/// skipped, because sidecars would reject the whole file if a hotkey had two owners.
 pub(super) fn shared(network: &Network, group: &NetworkGroupStatus) -> SharedGroup {
     let is_foreign = |hotkey: &Hotkey| group.members.iter().all(|own| own.hotkey != hotkey.to_string());
     if !group.joined_through.is_empty() {
@@ -56,7 +58,7 @@ pub(super) fn shared(network: &Network, group: &NetworkGroupStatus) -> SharedGro
     SharedGroup { external, addresses, join: Vec::new() }
 }
 
-/// `None` if the group has one owner.
+/// Computes the `MembersJoined` condition. Returns `None` if the group has a single owner.
 pub(super) fn members_joined(
     network: &Network,
     group: Option<&NetworkGroupStatus>,
@@ -100,7 +102,7 @@ pub(super) fn members_joined(
     })
 }
 
-/// The first hotkey in `group` that has no effect, with the reason.
+/// Describes the first hotkey in `spec.group` that is invalid, or is wrongly listed as another owner's.
 fn invalid_hotkey(network: &Network, seen: &Observation) -> Option<String> {
     let spec = &network.spec.group;
     let external = spec.external.iter().map(|member| ("external", &member.hotkey));
@@ -130,7 +132,7 @@ mod tests {
         RemoteValidatorSpec { hotkey: hotkey(seed).to_string(), address: format!("public-{seed}:9101") }
     }
 
-    /// Reconciles a Network whose only validator has hotkey 1. Returns the next group, and the reason of the condition.
+    /// Reconciles a Network whose only validator has hotkey 1. Returns the next group and the condition's reason.
     fn reconcile(
         network: &Network,
         before: Option<&NetworkGroupStatus>,

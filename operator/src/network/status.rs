@@ -1,4 +1,4 @@
-//! What a Network reports: pure.
+//! Computes a Network's status, without I/O.
 
 use crds::v1alpha1::{Network, NetworkChainStatus, NetworkGroupStatus, NetworkStatus, conditions as c};
 use jiff::Timestamp;
@@ -18,7 +18,6 @@ const TWO_GROUPS: &str = "TwoGroups";
 /// Reason: there is no validator, so there is no group.
 const NO_VALIDATORS: &str = "NoValidators";
 
-/// The status of a Network.
 pub(super) fn network_status(
     network: &Network,
     observed: &ObservedNetwork,
@@ -26,7 +25,7 @@ pub(super) fn network_status(
     now: Timestamp,
 ) -> NetworkStatus {
     let before = network.status.clone().unwrap_or_default();
-    // Right after the start of an operator the chain was not read: what is on record stands until it has been.
+    // Just after the operator starts, the chain has not been read yet. Keep the recorded condition until then.
     let on_record = before.conditions.iter().find(|condition| condition.type_ == c::CHAIN_SYNCED);
     let synced = match on_record {
         Some(condition) if !observed.chain.attempted => Verdict::on_record(condition),
@@ -99,11 +98,12 @@ fn chain_status(chain: &ChainState, before: Option<&NetworkChainStatus>, pinned:
     NetworkChainStatus {
         endpoint: match &chain.endpoint {
             Some(endpoint) => Some(endpoint.to_string()),
-            // Right after the start of an operator the chain was not read.
+            // Keep the recorded endpoint until a newly started operator has tried to read the chain.
             None => before.endpoint.clone().filter(|_| !chain.attempted),
         },
         endpoints_hash: before.endpoints_hash,
-        // A Network never moves to another chain by itself. A hash in the spec moves it, once that chain serves the subnet.
+        // A Network never switches chains by itself. It switches only if the spec pins a genesis hash, and only once
+        // that chain serves the subnet.
         genesis_hash: if pinned { served.or(before.genesis_hash) } else { before.genesis_hash.or(served) },
         subnet_registered_at: chain.registered_at.or(before.subnet_registered_at),
         spec_version: chain.spec_version.or(before.spec_version),
@@ -115,7 +115,8 @@ fn chain_status(chain: &ChainState, before: Option<&NetworkChainStatus>, pinned:
     }
 }
 
-/// Whether a new status should be written over an old one: blocks alone are written once a tempo.
+/// Returns whether the status has changed enough to be written. If only the block number has changed, it is written
+/// once per tempo.
 pub(super) fn worth_writing(old: &NetworkStatus, new: &NetworkStatus) -> bool {
     let block = |status: &NetworkStatus| status.chain.as_ref().and_then(|chain| chain.block);
     let without_block = |status: &NetworkStatus| {

@@ -1,4 +1,4 @@
-//! Follows a Network through status and file while its netuid is reused.
+//! Tests a Network's status and network file while its netuid is reused.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use super::{file, status};
 use crate::fixtures::{GENESIS, metagraph, network};
 use crate::probes::chains::Chains;
 
-/// Writes the status, and returns the reason of `ChainSynced` and the block in the file.
+/// Updates the status, and returns the reason of `ChainSynced` and the registration block in the network file.
 async fn reconcile(chains: &Chains, network: &mut Network) -> (String, Option<Value>) {
     chains.follow(network);
     // The clock is paused, so this ends after the querier has done its work.

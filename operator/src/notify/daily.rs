@@ -1,6 +1,6 @@
-//! The message of each morning: what the nodes have earned in the last day, and what has changed. Pure.
+//! Builds the daily summary of what the workloads earned in the last day and what changed. This module does no I/O.
 //!
-//! It has only names, reasons and numbers, and so nothing to redact.
+//! The summary contains only names, reasons and numbers, so it needs no redaction.
 
 use std::collections::BTreeMap;
 
@@ -17,25 +17,25 @@ use crate::model::earnings;
 use crate::model::workload::{Kind, WorkloadKey};
 
 const DAY: SignedDuration = SignedDuration::from_hours(24);
-/// After an outage, the morning is over this much later.
+/// A summary that is this late, for example after an outage, is skipped.
 const LATE_MAX: SignedDuration = SignedDuration::from_hours(6);
-/// A new installation has nothing to tell.
+/// No summary is sent until a workload has this much history, because a new installation has nothing to report.
 const KNOWN_MIN: SignedDuration = SignedDuration::from_hours(12);
-/// A smaller change of one node's earnings is noise.
+/// A smaller relative change in a workload's earnings is treated as noise.
 const CHANGE_MIN: f64 = 0.2;
 
-/// Whether the message for this time of the day in UTC has yet to be sent.
+/// Returns whether the summary that is scheduled for `time` (UTC) is due and has not been sent yet.
 pub(super) fn is_due(time: Time, sent: &Sent, now: Timestamp) -> bool {
     let late = Offset::UTC.to_datetime(now).time().duration_since(time);
     let late = if late.is_negative() { late + DAY } else { late };
     late < LATE_MAX && sent.get(DAILY).is_none_or(|last| last.time < now - late)
 }
 
-/// Mean amounts a day, in the last day and in the day before.
+/// Sum of the workloads' mean daily earnings in the last day, with a comparison to the day before.
 #[derive(Default)]
 struct Sum {
     today: f64,
-    /// Only of the nodes that have both.
+    /// Sums for the last day and the day before, counting only workloads that have values for both.
     compared: (f64, f64),
 }
 
@@ -57,7 +57,8 @@ fn change((today, before): (f64, f64)) -> Option<f64> {
     (before > 0.0).then(|| today / before - 1.0)
 }
 
-/// The earnings of all validators, or of all miners. Most of a validator's dividends go to other people, so the two have no common sum.
+/// The earnings of all validators, or of all miners. The two are not added together, because most of a validator's
+/// dividends go to other people.
 #[derive(Default)]
 struct Total {
     workloads: usize,
@@ -66,14 +67,15 @@ struct Total {
 }
 
 impl Total {
-    /// Such as "3 miners in the last day: 1.2 TAO". `None` without such nodes.
+    /// Formats the total, such as "3 miners in the last day: 1.2 TAO". Returns `None` if there are no workloads of this
+    /// kind.
     fn text(&self, kind: Kind) -> Option<String> {
         let plural = match self.workloads {
             0 => return None,
             1 => "",
             _ => "s",
         };
-        // The alpha of two subnets has no common sum.
+        // Alpha amounts from different subnets cannot be added together.
         let mut sums = Vec::from_iter(self.tao.as_ref().map(|tao| tao.text("TAO")));
         if self.alpha.len() == 1 || sums.is_empty() {
             sums.extend(self.alpha.iter().map(|(netuid, alpha)| alpha.text(&format!("alpha on subnet {netuid}"))));
@@ -124,7 +126,7 @@ impl Daily {
         {
             parts.push(format!("earned {} instead of {} alpha", four_digits(today), four_digits(before)));
         }
-        // A shared loss has had no notification, so this is the only place that explains it.
+        // A subnet-wide loss causes no notification, so only the summary explains it.
         if let Some(problem) = status.problems.iter().find(|problem| problem.is_shared_loss()) {
             parts.push(format!("is affected by a subnet-wide loss ({})", problem.message));
         } else if let [Some(today), Some(before)] = &means

@@ -1,4 +1,5 @@
-//! A fleet of ten validators and ten miners with ordinary noise, from the chain's values and the sidecars' counts to the messages.
+//! Simulates ten validators and ten miners with ordinary noise, and tests which notifications result from the chain's
+//! values and the sidecars' request counts.
 
 use crds::v1alpha1::{NeuronStatus, Phase, WatchdogStatus, WorkloadStatus, neuron_status, problems};
 use jiff::civil::time;
@@ -18,16 +19,16 @@ use crate::workload::status::{losses, week, weights};
 const STEP: SignedDuration = SignedDuration::from_mins(4);
 const STEPS_OF_EPOCH: u32 = 18;
 const EPOCHS_OF_DAY: u32 = 20;
-/// The UID of the subnet's owner, whose incentive is burned.
+/// The UID of the subnet owner, whose incentive is burned.
 const OWNER: usize = 20;
 
 struct SimulatedValidator {
     key: WorkloadKey,
     status: WorkloadStatus,
     sidecar: http::RequestsStatus,
-    /// Epochs for which its vtrust stays down after an update.
+    /// Remaining epochs of low vtrust after an update.
     dip: u32,
-    /// Epochs for which it sets no weights.
+    /// Remaining epochs in which the validator does not set weights.
     gap: u32,
 }
 
@@ -37,7 +38,7 @@ struct Fleet {
     workloads: Vec<SimulatedValidator>,
     pending: PendingNotifications,
     now: Timestamp,
-    /// Epochs for which the vtrust of all validators stays down.
+    /// Remaining epochs of low vtrust for all validators.
     shared_dip: u32,
     burn_percent: u32,
     disk_percent: f64,
@@ -93,8 +94,9 @@ impl Fleet {
         }
     }
 
-    /// Vtrust is from 0.8 to 1. Once in five days, it halves for two epochs for each validator, and for ten for all of them.
-    /// As often, a validator skips its weights for four epochs. A miner's pay varies by half, and it misses one epoch in 30.
+    /// Adds one epoch of noise to the chain. Vtrust varies from 0.8 to 1. About once in five days, each validator's
+    /// vtrust halves for two epochs, and the vtrust of all validators halves for ten. Equally often, a validator skips
+    /// its weights for four epochs. A miner's emission varies by 50%, and is zero in one epoch out of 30.
     fn chain_noise(&mut self) {
         let rng = &mut self.rng;
         let mut next_dip = |dip: u32, epochs: u32| {
@@ -123,8 +125,8 @@ impl Fleet {
         }
     }
 
-    /// Miners get from 0.1 to 40 requests in a step. They fail up to a fifth of them, and all of them in one step a day.
-    /// Each has a blacklist, and visits of strangers.
+    /// Simulates one step of requests. Miners receive from 0.1 to 40 requests per step. They fail up to a fifth of
+    /// them, and all of them in about one step per day. Each miner also rejects blacklisted and unsigned requests.
     fn requests(&mut self) {
         for (workload, number) in self.workloads[10..].iter_mut().zip(0_u32..) {
             let has_fault = self.rng.random_ratio(1, STEPS_OF_EPOCH * EPOCHS_OF_DAY);
@@ -144,7 +146,7 @@ impl Fleet {
         }
     }
 
-    /// `fault` changes the chain's values.
+    /// Simulates one epoch. `fault` can modify the chain's values.
     fn epoch(&mut self, fault: impl Fn(&mut Metagraph)) {
         self.chain.last_step += 360;
         self.chain.block = self.chain.last_step;
@@ -200,7 +202,8 @@ impl Fleet {
     }
 }
 
-/// The target is a rate, which a rare seed exceeds. So this test keeps its seed, unless `SEED` names another one.
+/// The target is an average rate of false alarms, which a few seeds exceed. This test therefore uses a fixed seed,
+/// unless `SEED` is set.
 #[test]
 fn healthy_month_has_a_message_each_morning_and_at_most_one_other() {
     let seed = std::env::var("SEED").map_or(0, |seed| seed.parse().unwrap());
@@ -286,14 +289,15 @@ fn lasting_falls_are_told_in_their_third_epoch_and_the_next_morning() {
 #[derive(Debug, Clone, Copy)]
 enum Unusual {
     CutoffOfOneEpoch,
-    /// Another program sets weights in mechanism 1, in every fifth epoch.
+    /// A separate process sets weights in mechanism 1, in every fifth epoch.
     SeparatePrograms,
     /// All validators have abandoned mechanism 1.
     UnpaidMechanism,
 }
 
 impl Fleet {
-    /// All validators set weights once, at a varying point just after the start of the epoch, unless `n0` has stopped.
+    /// Simulates an epoch in which each validator sets weights once, a few blocks from the start of the epoch. With
+    /// `has_stopped`, `n0` does not set weights.
     fn unusual_epoch(&mut self, subnet: Unusual, has_stopped: bool) {
         let (previous, delay) = (self.chain.neurons[0].last_update, self.rng.random_range(0..20));
         self.epoch(|chain| {
@@ -312,7 +316,7 @@ impl Fleet {
         });
     }
 
-    /// The messages about weights, and the validators that report a problem with them.
+    /// Returns the notifications about weights, and the names of validators that report a weights problem.
     fn weights_alarms(&self) -> Vec<String> {
         let has_problem = |workload: &&SimulatedValidator| {
             let neuron =

@@ -1,8 +1,9 @@
-//! Decides what is worth a message. Pure.
+//! Decides which notifications to send, without I/O.
 //!
-//! Each problem of a node is a topic, and so is the result of its last change. A topic is news while it differs from what was sent.
-//! News waits for some minutes, so that short problems cause no message, and the nodes of one outage share one. Nodes share a paragraph
-//! only if the same sentence is true for each of them.
+//! Each problem of a workload is a *topic*, and so is the result of its last change. A topic is pending while it
+//! differs from what was last sent. Pending topics wait a few minutes, so that brief problems cause no notification and
+//! all workloads affected by one outage share a message. Workloads share a paragraph only if the same sentence applies
+//! to each of them.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -17,34 +18,37 @@ use serde_json::Value;
 use super::sent::{DAILY, Record, Sent};
 use crate::model::workload::WorkloadKey;
 
-/// With the time until a sidecar notices a dead server, a message takes less than five minutes.
+/// How long a topic must be pending before it is sent. Even with the time that a sidecar needs to notice a dead server,
+/// a notification arrives within five minutes.
 const WAIT: SignedDuration = SignedDuration::from_mins(3);
-/// News of this age goes along with a message about something else.
+/// A topic that has been pending for this long is included in a message that is sent for another reason.
 const WAIT_TO_JOIN: SignedDuration = SignedDuration::from_mins(1);
-/// A failure is repeated after this time. After the shorter one, it goes along with another message.
+/// An ongoing failure is reported again after this time. After `REPEAT_TO_JOIN`, the reminder is included in a message
+/// that is sent for another reason.
 const REPEAT: SignedDuration = SignedDuration::from_hours(4);
 const REPEAT_TO_JOIN: SignedDuration = SignedDuration::from_hours(3);
-/// An older result is history, as at the first start with a Secret.
+/// Updates and rollbacks older than this are not reported, for example when notifications are first enabled.
 const RESULT_MAX: SignedDuration = SignedDuration::from_hours(1);
-/// Further nodes with the same news that a message names.
+/// Maximum number of additional workloads that a paragraph lists by name.
 const NAMES_MAX: usize = 5;
-/// Leaves room for other news in the same message.
+/// Maximum length of a sentence, which leaves room for other topics in the same message.
 const SENTENCE_CHARS_MAX: usize = 500;
-/// The longest run of unpaid epochs that a miner's habits can excuse. This is a day on most subnets.
+/// The longest run of epochs without emission that can count as normal for a miner. This is a day on most subnets.
 const GAP_EPOCHS_MAX: usize = 20;
 
 const WORKS_AGAIN: &str = "works again";
 
-/// What can be said about a node.
+/// Everything that can be reported about one workload.
 pub(super) struct Topics {
     key: WorkloadKey,
-    /// Such as `miner default/a`.
+    /// The workload's display name, such as `miner default/a`.
     workload: String,
-    /// The problems that are worth a message.
+    /// The problems that warrant a notification.
     problems: Vec<Problem>,
-    /// The reasons of all problems that have not ended.
+    /// The reasons of all ongoing problems, including those that cause no notification.
     open: Vec<String>,
-    /// Whether the node starts, fails or is suspended. Then it is too early to say that a problem is over.
+    /// Whether the workload is starting, failing or suspended. In these states it is too early to report that a problem
+    /// has ended.
     is_unsettled: bool,
     change: Option<Change>,
 }
@@ -64,18 +68,18 @@ pub(super) fn topics(key: &WorkloadKey, status: &WorkloadStatus, now: Timestamp)
     let (mut pending, mut is_starting, mut is_unsettled) = (Vec::new(), false, false);
     for problem in &status.problems {
         match (problem.health, &*problem.reason) {
-            // The change has that news.
+            // Reported as the result of the change instead.
             (_, reason::ROLLED_BACK | reason::UPDATE_FAILED) => {}
             (Health::Suspended, _)
             | (Health::Warning, reason::POD_STARTING | reason::REPLACING | reason::INSTALLING) => {
                 (is_starting, is_unsettled) = (true, true);
             }
             (Health::Warning, problems::NO_OWN_WEIGHTS) => is_unsettled = true,
-            // The daily summary has that news.
+            // Reported in the daily summary instead.
             _ if problem.is_shared_loss() => {}
             (_, problems::NO_INCENTIVE) if is_usual_gap(status) => {}
             (Health::Warning, problems::WEIGHTS_LATE) if can_weights_wait(status, now) => {}
-            // The start causes the other problems that follow it.
+            // While the workload is starting, most lower-ranked problems are caused by the start.
             (_, reason) if is_starting && ![problems::CLOSE_TO_PRUNING, problems::DISK_FILLING].contains(&reason) => {}
             (health, _) => {
                 is_unsettled |= health == Health::Failing;
@@ -84,14 +88,14 @@ pub(super) fn topics(key: &WorkloadKey, status: &WorkloadStatus, now: Timestamp)
         }
     }
     let mut open: Vec<String> = status.problems.iter().map(|problem| problem.reason.clone()).collect();
-    // An epoch without any pay hides this problem.
+    // An epoch without any emission hides this problem in the status, although it has not ended.
     if status.week.as_ref().is_some_and(|week| week.earnings_fall.is_some()) {
         open.push(problems::EARNINGS_FELL.into());
     }
     Topics { key: key.clone(), workload: name(key), problems: pending, open, is_unsettled, change: change(status, now) }
 }
 
-/// Whether an unpaid miner has only missed some epochs, as many do now and then.
+/// Returns whether a miner without emission has only missed a few epochs, as many miners occasionally do.
 fn is_usual_gap(status: &WorkloadStatus) -> bool {
     let Some(week) = &status.week else { return false };
     let is_habit = !week.baseline.is_empty() && week.earnings_fall.as_ref().is_none_or(EarningsFall::is_shared);
@@ -103,7 +107,8 @@ fn is_usual_gap(status: &WorkloadStatus) -> bool {
         .any(|epoch| epoch.alpha_per_day > 0.0 || epoch.burn >= Some(problems::FULL_BURN))
 }
 
-/// Real validators often skip a few epochs and recover, which costs almost nothing. The usual age limit still leaves eight hours to act.
+/// Returns whether it is too early to notify about late weights. Real validators often skip a few epochs and recover,
+/// which costs almost nothing. The usual age limit still leaves eight hours to act.
 fn can_weights_wait(status: &WorkloadStatus, now: Timestamp) -> bool {
     if matches!(status.phase, Some(Phase::OnTrial | Phase::RollbackOnTrial)) {
         return false;
@@ -134,13 +139,13 @@ fn change(status: &WorkloadStatus, now: Timestamp) -> Option<Change> {
 /// A topic that differs from what was sent.
 struct Item<'a> {
     topics: &'a Topics,
-    /// Its key in [`Sent`], and its entry after the message.
+    /// The topic's key in [`Sent`]. `record` is stored under it once the message is sent, and `None` removes the entry.
     name: String,
     record: Option<Record>,
-    /// When one item of a group is due, all are.
+    /// When one item in a group is due, the whole group is sent.
     group: String,
     health: Health,
-    /// It follows the name of the node.
+    /// The text that follows the workload's name.
     sentence: String,
     age: SignedDuration,
 }
@@ -152,7 +157,8 @@ pub(super) struct Message {
 
 pub(super) struct PendingNotifications {
     sent: Sent,
-    /// Since when each topic has been news. The new problems of a node share an entry, so a change between two does not restart the wait.
+    /// When each topic became pending. All new problems of a workload share one entry, so the wait does not restart
+    /// when one problem replaces another.
     waiting: HashMap<String, Timestamp>,
 }
 
@@ -165,7 +171,8 @@ impl PendingNotifications {
         &self.sent
     }
 
-    /// The message that is due. It stays due until [`Self::confirm`]. `resource` returns a node's resource, whose secrets it must not quote.
+    /// Returns the message that is due, if any. It stays due until [`Self::confirm`] is called. `resource` returns a
+    /// workload's resource, so that secrets in it can be redacted from the message.
     pub(super) fn next(
         &mut self,
         workloads: &[Topics],
@@ -207,7 +214,8 @@ impl PendingNotifications {
         Some(Message { text, records: items.into_iter().map(|item| (item.name, item.record)).collect() })
     }
 
-    /// Forgets the nodes that are gone, and falls of earnings that have ended. Those can end because they have become usual.
+    /// Removes the records of deleted workloads, and of earnings drops that have ended. The end of a drop is not
+    /// announced, because it may only mean that the lower earnings have become the baseline.
     fn forget(&mut self, workloads: &[Topics]) {
         let by_name: HashMap<&str, &Topics> = workloads.iter().map(|topics| (&*topics.workload, topics)).collect();
         self.sent.retain(|name, _| {
@@ -233,7 +241,8 @@ impl PendingNotifications {
     }
 }
 
-/// The problems that are new, worse or have another cause, and the first failure if it is time to repeat it.
+/// Returns the problems that are new, have become worse or have a different cause. Also includes the first failure if a
+/// reminder is due.
 fn new_problems<'a>(
     topics: &'a Topics,
     sent: &Sent,
@@ -295,7 +304,8 @@ fn new_change<'a>(
     Some(Item { topics, name, record, group: (*result).into(), health: *health, sentence: sentence.clone(), age })
 }
 
-/// A line break in the text of a log could forge the news of another node.
+/// Formats one sentence for a list of workloads. Control characters are replaced, because a line break in quoted log
+/// output could forge a notification about another workload.
 fn paragraph(workloads: &[&str], sentence: &str) -> String {
     let sentence: String =
         sentence.chars().take(SENTENCE_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect();

@@ -1,8 +1,8 @@
-//! Sends a text to Discord, Slack or Telegram, and a heartbeat to any URL.
+//! Sends notifications to Discord, Slack or Telegram, and heartbeats to any URL.
 //!
-//! The path of a URL shows its service, so a proxy of one's own works too. Each format keeps the text from mentioning or formatting
-//! anything. A status of 200 is not always a success, so the answer is read. An error quotes only
-//! the field in which a service explains it, and no part of the URL.
+//! The service is detected from the URL's path, so a self-hosted proxy works too. Each request format prevents mentions
+//! and markup in the text. Status 200 does not always mean success, so the response body is checked as well. An error
+//! quotes only the service's explanation field, and never any part of the URL.
 
 use std::time::Duration;
 
@@ -12,18 +12,19 @@ use serde_json::{Value, json};
 
 use crate::probes::registries::root_cause;
 
-/// Within the grace period of an operator that stops.
+/// Request timeout. It fits within the operator's shutdown grace period.
 const TIMEOUT: Duration = Duration::from_secs(8);
-/// Discord accepts 2,000 characters, and the others more. All of them may count in UTF-16.
+/// Maximum text length in UTF-16 code units, which any of the services may count in. Discord accepts 2,000 characters,
+/// and the others accept more.
 const TEXT_UNITS_MAX: usize = 1900;
-/// Limits what a receiver can ask for.
+/// Upper limit for the retry delay that a receiver requests.
 const RETRY_AFTER_MAX: Duration = Duration::from_hours(1);
-/// The answers with an error are short. That of a success can repeat the message.
+/// How much of a response is read. Error responses are short, but a successful one can echo the message.
 const ANSWER_BYTES_MAX: usize = 32 << 10;
 const QUOTE_CHARS_MAX: usize = 200;
-/// Shorter parts of a URL are no secret, and occur in words by chance.
+/// Shorter parts of a URL are not redacted. They are not secret, and can occur in ordinary words by chance.
 const SECRET_BYTES_MIN: usize = 5;
-/// The flag `SUPPRESS_EMBEDS` of Discord.
+/// Discord's `SUPPRESS_EMBEDS` message flag.
 const NO_PREVIEWS: u8 = 4;
 
 #[derive(Debug, thiserror::Error)]
@@ -57,7 +58,7 @@ pub(super) async fn beat(url: &str) -> Result<(), Failure> {
     check(client()?.get(parse(url)?).send().await?).await
 }
 
-/// A redirect would turn the POST into a GET that succeeds.
+/// Builds a client that does not follow redirects, because a redirect would turn the POST into a GET that succeeds.
 fn client() -> oci_http::Result<Client> {
     Client::builder().user_agent("mycelium").timeout(TIMEOUT).redirect(Policy::none()).build()
 }
@@ -81,9 +82,9 @@ fn shorten(text: &str) -> String {
 fn request(mut url: Url, text: &str) -> Result<(Url, Value), Failure> {
     let path = url.path().trim_end_matches('/').to_owned();
     let body = if path.starts_with("/api/") && path.contains("/webhooks/") {
-        // Guides for other tools add this ending, whose format cannot turn mentions off.
+        // Guides for other tools add the `/slack` suffix, but that format cannot disable mentions.
         url.set_path(path.trim_end_matches("/slack"));
-        // Without this, Discord reports no error for a message that it does not save.
+        // Without `wait`, Discord does not report an error when it fails to save a message.
         if url.query_pairs().all(|(name, _)| name != "wait") {
             url.query_pairs_mut().append_pair("wait", "true");
         }
@@ -92,11 +93,11 @@ fn request(mut url: Url, text: &str) -> Result<(Url, Value), Failure> {
     } else if path.starts_with("/bot") {
         let chat = url.query_pairs().find(|(name, _)| name == "chat_id").filter(|_| path.ends_with("/sendMessage"));
         let chat = chat.ok_or_else(|| Failure::new("a Telegram URL must end with /sendMessage?chat_id=NUMBER"))?.1;
-        // Outside of such a block, Telegram finds mentions and links by itself.
+        // Outside a preformatted block, Telegram detects mentions and links automatically.
         let block = json!({ "type": "pre", "offset": 0, "length": text.encode_utf16().count() });
         json!({ "chat_id": chat, "text": text, "entities": [block] })
     } else {
-        // Other services with Slack's format mention `@all`, unless a zero-width space splits it.
+        // Other services that accept Slack's format treat `@all` as a mention, unless a zero-width space splits it.
         let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('@', "@\u{200b}");
         json!({ "text": text, "mrkdwn": false, "unfurl_links": false })
     };
@@ -116,7 +117,7 @@ async fn check(mut response: Response) -> Result<(), Failure> {
     let status = response.status().as_u16();
     let mut cause = match (status, text.trim(), body["parameters"]["migrate_to_chat_id"].as_i64()) {
         (_, _, Some(chat)) => format!("the group has become a supergroup: enter chat_id={chat} in the URL"),
-        // These two are from Healthchecks.io.
+        // Healthchecks.io reports these two errors with status 200.
         (200, "OK (not found)", _) => "the service does not know this check: copy its URL again".into(),
         (200, "OK (rate limited)", _) | (429, ..) => "the receiver is rate-limiting requests".into(),
         (200..300, ..) if body["ok"] != false => return Ok(()),
@@ -125,14 +126,14 @@ async fn check(mut response: Response) -> Result<(), Failure> {
             "the receiver rejected the request with status {status}: check the URL, and that its channel still exists"
         ),
     };
-    // Telegram and Discord explain an error in a field, and Slack in one word.
+    // Telegram and Discord explain an error in a JSON field. Slack responds with a single word.
     let is_word = text.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
     let explanation = body["description"].as_str().or(body["message"].as_str()).or(is_word.then_some(&*text));
     if let Some(explanation) = explanation.filter(|explanation| !explanation.is_empty()) {
         cause = format!("{cause}. Its response was `{}`", quote(explanation, response.url()));
     }
 
-    // Slack has a header, Discord also a field, and Telegram only a nested field.
+    // Slack sends the delay in a header, Discord also in a field, and Telegram only in a nested field.
     let header = response.headers().get("retry-after").and_then(|value| value.to_str().ok()?.parse().ok());
     let seconds = header.or(body["retry_after"].as_f64()).or(body["parameters"]["retry_after"].as_f64());
     let retry_after = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
@@ -141,7 +142,7 @@ async fn check(mut response: Response) -> Result<(), Failure> {
 
 fn quote(answer: &str, url: &Url) -> String {
     let mut answer = answer.to_owned();
-    // Telegram's token follows the word `bot`.
+    // In a Telegram URL, the token directly follows the prefix `bot`.
     let parts = url.as_str().split(['/', ':', '@', '?', '&', '=']).map(|part| part.trim_start_matches("bot"));
     for part in parts.filter(|part| part.len() >= SECRET_BYTES_MIN && *part != "chat_id") {
         answer = answer.replace(part, "…");

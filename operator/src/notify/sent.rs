@@ -1,4 +1,4 @@
-//! What was sent, as the operator's `ConfigMap` keeps it.
+//! The record of sent notifications, which the operator stores in a ConfigMap.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,11 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 pub(super) const FILE: &str = "sent.v2.json";
-/// The file of b397633 has only a text for each key, and only the first problem of a node: `"NODE problem": "REASON HEALTH"`.
+/// The file that release b397633 wrote. Its values are plain strings, and it records only a workload's first problem:
+/// `"WORKLOAD problem": "REASON HEALTH"`.
 const FILE_V1: &str = "sent.v1.json";
 
-/// The keys are `NODE problem REASON`, `NODE change` and [`DAILY`].
+/// The last record sent for each topic. The keys are `WORKLOAD problem REASON`, `WORKLOAD change` and [`DAILY`].
 pub(super) type Sent = BTreeMap<String, Record>;
 
 pub(super) const DAILY: &str = "daily";
@@ -29,7 +30,8 @@ impl Record {
     }
 }
 
-/// A damaged record costs one repeated message, and must not cost all others.
+/// Parses the ConfigMap's data, and converts the earlier format. A damaged file is treated as empty, which repeats one
+/// message instead of blocking all notifications.
 pub(super) fn read(data: &BTreeMap<String, String>, now: Timestamp) -> Sent {
     if let Some(text) = data.get(FILE) {
         return serde_json::from_str(text).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Connects to the published axons of all nodes, as their peers do, to find out whether peers can reach them.
+//! Checks that the published axon of each workload is reachable, by connecting to it as a peer would.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -17,9 +17,9 @@ use crate::model::workload::WorkloadKey;
 
 /// Time between two connections to an axon.
 const INTERVAL: Duration = Duration::from_mins(1);
-/// Peers give up after a similar time.
+/// Connection timeout. Peers give up after a similar time.
 const DEADLINE: Duration = Duration::from_secs(5);
-/// Connections at the same time.
+/// Maximum number of concurrent connections.
 const CONCURRENCY: usize = 32;
 
 /// Whether each published axon accepts connections.
@@ -27,12 +27,13 @@ const CONCURRENCY: usize = 32;
 pub(crate) struct Axons(Mutex<HashMap<WorkloadKey, bool>>);
 
 impl Axons {
-    /// Result of the last connection; `None` if the node has no axon on the chain, or before the first connection.
+    /// Returns the result of the last check, or `None` if the workload has no axon on the chain or has not been checked
+    /// yet.
     pub(crate) fn is_reachable(&self, key: &WorkloadKey) -> Option<bool> {
         self.0.lock().get(key).copied()
     }
 
-    /// Connects to all axons in turn until `stop`.
+    /// Checks all axons periodically until `stop`, and triggers the workloads whose result changes.
     pub(crate) async fn run(&self, stores: &Stores, triggers: &Triggers, stop: CancellationToken) {
         let rounds = async {
             stores.ready().await;
@@ -47,10 +48,10 @@ impl Axons {
         stop.run_until_cancelled(rounds).await;
     }
 
-    /// Returns the nodes whose result has changed.
+    /// Checks all axons once, and returns the workloads whose result has changed.
     async fn connect_to_all(&self, axons: Vec<(WorkloadKey, SocketAddr, bool)>) -> Vec<WorkloadKey> {
         let connect = async |(key, address, allow_private): (WorkloadKey, SocketAddr, bool)| {
-            // Every neuron chooses its own address, so the address can be one of another machine in this network.
+            // A neuron can publish any address, including that of another host on the operator's private network.
             let allowed = check_public_ip("axon", address.ip(), allow_private).is_ok();
             let connected = allowed && matches!(timeout(DEADLINE, TcpStream::connect(address)).await, Ok(Ok(_)));
             (key, connected)
@@ -86,7 +87,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_axon_is_reachable_while_it_accepts_connections_at_an_allowed_address() {
-        // No other test gets the port after the listener is closed.
+        // Reserve the port, so that no other test gets it after the listener is closed.
         let reserved = TcpSocket::new_v4().unwrap();
         reserved.set_reuseaddr(true).unwrap();
         reserved.bind(([127, 0, 0, 1], 0).into()).unwrap();

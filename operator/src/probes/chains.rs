@@ -1,7 +1,7 @@
-//! One view of the chain per Network, shared by all reconciles.
+//! Maintains one view of the chain per Network, shared by all reconciles.
 //!
-//! A querier keeps the view; a task beside it triggers only the nodes that the newest block changes,
-//! so that a block costs a comparison per node and not a reconcile.
+//! A querier updates the view. A second task triggers only the workloads that the newest block affects, so a block
+//! costs one comparison per workload instead of one reconcile.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,7 +18,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::model::genesis::{confirmed_registration, expected_genesis};
 
-/// Status is written once a tempo at the most often, so reading each block of a fast chain would be waste.
+/// Minimum interval between reads. Block numbers are written to the status at most once per tempo, so reading every
+/// block of a fast chain would be wasteful.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What the operator knows of a chain at one moment.
@@ -29,9 +30,9 @@ pub(crate) struct ChainState {
     /// Block in which the subnet of `metagraph` was registered.
     pub(crate) registered_at: Option<u64>,
     pub(crate) spec_version: Option<u32>,
-    /// The last one read. It stays during an outage, so the status keeps the last known values.
+    /// The most recently read metagraph. It is kept during an outage, so that the status shows the last known values.
     pub(crate) metagraph: Option<Arc<Metagraph>>,
-    /// The newest final block. The metagraph can be minutes older.
+    /// The newest finalised block. The metagraph can be several minutes older.
     pub(crate) finalized_block: Option<u64>,
     pub(crate) problem: Option<Problem>,
     /// Time since the metagraph was read.
@@ -43,7 +44,7 @@ pub(crate) struct ChainState {
     pub(crate) attempted: bool,
 }
 
-/// Why the chain is not being read, as a condition says it.
+/// Why the chain cannot be read, as the reason and message of a condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Problem {
     pub(crate) reason: &'static str,
@@ -51,7 +52,8 @@ pub(crate) struct Problem {
 }
 
 impl ChainState {
-    /// Whether the chain works, but this version cannot read its metagraph. That can last for weeks, so nothing may wait for its end.
+    /// Returns whether the chain works, but this operator version cannot decode its metagraph. That can last for weeks,
+    /// so nothing may wait for it to end.
     pub(crate) fn is_unreadable(&self) -> bool {
         self.problem.as_ref().is_some_and(|problem| problem.reason == reason::METAGRAPH_UNREADABLE)
     }
@@ -81,7 +83,7 @@ impl From<&ChainView> for ChainState {
     }
 }
 
-/// What a querier was started with; another one is started when this changes.
+/// The settings that a querier was started with. The querier is replaced when they change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Source {
     endpoints: Vec<Endpoint>,
@@ -94,7 +96,7 @@ impl Source {
     fn querier(&self, network: &Network, connect: &Arc<dyn Connect>) -> Querier {
         let config = ChainConfig {
             endpoints: self.endpoints.clone(),
-            // Only the newest block is read here.
+            // The operator reads only the newest block, so it needs no archive node.
             archive_endpoints: Vec::new(),
             netuid: self.netuid,
             genesis_hash: self.genesis_hash,
@@ -131,7 +133,7 @@ pub(crate) type OnChange = Arc<dyn Fn(&str, &ChainState) + Send + Sync>;
 /// The chains of all Networks.
 pub(crate) struct Chains {
     by_network: Mutex<HashMap<String, Chain>>,
-    /// By Network: one querier for each new endpoint.
+    /// One querier for each new endpoint that is being tested, by Network.
     trials: Mutex<HashMap<String, Vec<(Source, Querier)>>>,
     connect: Arc<dyn Connect>,
     on_change: OnChange,
@@ -142,7 +144,7 @@ impl Chains {
         Self { by_network: Mutex::default(), trials: Mutex::default(), connect, on_change }
     }
 
-    /// Reads the chain that the Network names from now on.
+    /// Starts following a Network's chain, or restarts the querier if its settings have changed.
     pub(crate) fn follow(&self, network: &Network) {
         let name = network.name_any();
         let source = Source::of(network);
@@ -158,7 +160,8 @@ impl Chains {
         chains.insert(name, Chain { source, view, querier, _notifier: notifier });
     }
 
-    /// Reads the chain through each of these endpoints from now on, and through no others that were tried for the Network.
+    /// Tests each of these endpoints with its own querier, and returns their current states. Stops testing any other
+    /// endpoints of the Network.
     pub(crate) fn try_endpoints(&self, network: &Network, urls: &[String]) -> Vec<ChainState> {
         let mut trials = self.trials.lock();
         let trials = trials.entry(network.name_any()).or_default();
@@ -174,7 +177,7 @@ impl Chains {
         urls.iter().map(state).collect()
     }
 
-    /// Stops reading chains of Networks that are gone.
+    /// Stops following the chains of deleted Networks.
     pub(crate) fn retain(&self, exists: impl Fn(&str) -> bool) {
         self.by_network.lock().retain(|name, _| exists(name));
         self.trials.lock().retain(|name, _| exists(name));
@@ -186,7 +189,8 @@ impl Chains {
         chains.get(&network.name_any()).map(|chain| ChainState::from(&**chain.view.borrow())).unwrap_or_default()
     }
 
-    /// The lowest version key with which the Network's subnet accepts weights; `None` if it cannot be read now.
+    /// Returns the minimum version key that the Network's subnet accepts for weights, or `None` if it cannot be read
+    /// now.
     pub(crate) async fn version_key(&self, network: &str) -> Option<u64> {
         let (handle, netuid) =
             self.by_network.lock().get(network).map(|chain| (chain.querier.handle(), chain.source.netuid))?;

@@ -1,10 +1,12 @@
-//! The TLS key of the chart's gateways.
+//! Manages the TLS key of the chart's gateways.
 //!
-//! The sidecar takes the meaning of a call from its endpoint, and a program can change what a name means in its pod. So the operator
-//! creates a key in a Secret that the gateways mount, and adds the key's id to their addresses in each Network's file.
+//! The sidecar relies on its chain endpoint to tell it what a call means, and the user's container can change what a
+//! hostname resolves to in its pod. To authenticate the gateways, the operator creates a key in a Secret that they
+//! mount, and adds the key's ID to their addresses in each network file.
 //!
-//! A gateway of an earlier release has no TLS. So the addresses stay plain while the gateways answer like that, but only until one of
-//! them has proved the key. The Secret records this, so that nobody can turn TLS off again by answering in a gateway's place.
+//! Gateways from earlier releases do not support TLS. The addresses therefore stay unencrypted while the gateways
+//! respond in plain text, but only until one of them has proved that it holds the key. The Secret records this proof,
+//! so that nobody can disable TLS again by impersonating a gateway.
 
 #[cfg(test)]
 mod tests;
@@ -29,29 +31,29 @@ use crate::cluster::writes::{self, refusal};
 use crate::error::{ApiContext as _, Error, chain};
 use crate::model::labels;
 
-/// The chart's admission policy and its gateways have the same type and file name.
+/// The Secret's type and file name. They must match the chart's admission policy and gateways.
 const TYPE: &str = "mycelium.network/gateway-identity";
 const FILE: &str = "identity.pem";
 
-/// Annotation of the Secret: the id of its key, once a gateway has proved it.
+/// Annotation on the Secret that stores the key's ID, once a gateway has proved that it holds the key.
 const PROVED: &str = "mycelium.network/proved-id";
 
 /// Time between two reads of the Secret, before and after a gateway has proved its key.
 const INTERVAL_UNPROVED: Duration = Duration::from_secs(3);
 const INTERVAL: Duration = Duration::from_secs(30);
 
-/// No Network is reconciled before the first handshakes have ended.
+/// Handshake timeout. No Network is reconciled until the first handshakes have finished.
 const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(2);
 
-/// How operator and sidecars reach the gateways.
+/// How the operator and the sidecars connect to the gateways.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum GatewayKey {
-    /// The Secret has not been read yet. A file that is written now could take TLS from running sidecars.
+    /// The Secret has not been read yet. Writing a network file in this state could disable TLS for running sidecars.
     #[default]
     Unknown,
     /// Only over TLS with this key.
     Known(KeyId),
-    /// In plain text, for this cause, which includes the fix.
+    /// In plain text. The message explains why, and how to fix it.
     Missing(String),
 }
 
@@ -60,12 +62,12 @@ pub(crate) enum GatewayKey {
 enum Handshake {
     Proved,
     PlainText,
-    /// The gateway is down, or the kubelet has yet to give it the key.
+    /// The gateway is down, or the kubelet has not mounted the key yet.
     Failed,
 }
 
 impl GatewayKey {
-    /// The state after handshakes with a key that no gateway had proved.
+    /// Returns the next state after handshakes with a key that no gateway had proved before.
     fn next(self, id: KeyId, handshakes: &[Handshake]) -> Self {
         if handshakes.contains(&Handshake::Proved) {
             return Self::Known(id);
@@ -77,7 +79,7 @@ impl GatewayKey {
         }
         match self {
             Self::Unknown => Self::Known(id),
-            // After the loss of the Secret, the gateways have the previous key for another minute.
+            // Keep the previous state. If the Secret was lost, the gateways use the old key for about another minute.
             before => before,
         }
     }
@@ -103,12 +105,12 @@ impl Gateways {
         }
     }
 
-    /// Whether [`Self::secure`] cannot answer yet.
+    /// Returns whether the key is still unknown, in which case the result of [`Self::secure`] must not be used yet.
     pub(crate) fn is_key_unknown(&self) -> bool {
         self.secret.is_some() && *self.key.lock() == GatewayKey::Unknown
     }
 
-    /// Why an endpoint has no TLS, if it is a gateway.
+    /// Returns why a gateway is used without TLS, or `None` if the endpoint is not such a gateway.
     pub(crate) fn lack_of_key(&self, endpoint: &Endpoint) -> Option<String> {
         match &*self.key.lock() {
             GatewayKey::Missing(cause) if self.contains(endpoint) => Some(cause.clone()),
@@ -116,7 +118,7 @@ impl Gateways {
         }
     }
 
-    /// The same addresses, and those of the gateways with the id of their key.
+    /// Returns the URLs with the key's ID added to those of the gateways, if the key is known.
     pub(crate) fn secure(&self, urls: &[String]) -> Vec<String> {
         let GatewayKey::Known(id) = *self.key.lock() else { return urls.to_vec() };
         let secure = |url: &String| {
@@ -130,7 +132,8 @@ impl Gateways {
         urls.iter().map(secure).collect()
     }
 
-    /// A Network can also name a gateway itself, with each name that a Service has in all namespaces.
+    /// Returns whether an endpoint is one of the gateways. A Network can specify a gateway itself, so this accepts
+    /// every DNS name of the Service that works across namespaces.
     fn contains(&self, endpoint: &Endpoint) -> bool {
         let short = |endpoint: &Endpoint| {
             endpoint.to_string().to_ascii_lowercase().replace(".svc.cluster.local:", ":").replace(".svc:", ":")
@@ -138,7 +141,7 @@ impl Gateways {
         self.endpoints.iter().any(|gateway| short(gateway) == short(endpoint))
     }
 
-    /// Keeps the Secret, and calls `on_change` when the addresses change.
+    /// Maintains the Secret, and calls `on_change` whenever the gateways' addresses change.
     pub(crate) async fn run(&self, client: &Client, on_change: impl Fn()) -> Infallible {
         let Some(name) = &self.secret else { return std::future::pending().await };
         let secrets = Api::namespaced(client.clone(), &self.namespace);
@@ -161,7 +164,8 @@ impl Gateways {
             Err(error) => error,
         };
         tracing::warn!(error = chain(&error), "cannot keep the key of the gateways");
-        // A key that is in use stays. Without any, plain text is better than no weights.
+        // Keep a key that is already in use. If no key is known and the error is permanent, fall back to plain text,
+        // which is better than not setting weights.
         if let Some(refusal) = refusal(&error)
             && self.is_key_unknown()
         {

@@ -1,4 +1,4 @@
-//! Finds out whether a signing Lease has expired, without trusting the clock of its holder alone.
+//! Detects whether a signing Lease has expired, without relying only on its holder's clock.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -12,9 +12,10 @@ use tokio::time::Instant;
 use crate::model::replicas::LeaseState;
 use crate::model::workload::WorkloadKey;
 
-/// A sidecar that works has renewed its Lease within this time.
+/// A healthy sidecar renews its Lease at least this often.
 const RENEWED_WITHIN: Duration = Duration::from_secs(20);
-/// Of the time between two reads, only this much counts. A longer gap can be an outage of the API server, in which nobody could renew.
+/// At most this much of the time between two reads counts towards expiry. A longer gap may be an API server outage,
+/// during which nobody could renew.
 const GAP_MAX: Duration = Duration::from_secs(5);
 
 /// The Leases of pods that may be lost.
@@ -25,12 +26,12 @@ struct Sighting {
     version: Option<String>,
     last_read: Instant,
     unchanged_for: Duration,
-    /// Whether the operator has written this version, to take the Lease from its holder.
+    /// Whether the operator itself wrote this version, when it released the Lease on behalf of the holder.
     is_released: bool,
 }
 
 impl Leases {
-    /// Records a read of a node's Lease.
+    /// Records a read of a workload's Lease, and returns the Lease's state.
     pub(crate) fn observe(&self, workload: &WorkloadKey, lease: Option<&Lease>, now: Timestamp) -> LeaseState {
         let version = lease.and_then(kube::ResourceExt::resource_version);
         let mut sightings = self.0.lock();
@@ -55,8 +56,8 @@ impl Leases {
         }
     }
 
-    /// Records the version that the operator's own release has written. It is no renewal, so the wait does not begin again if the
-    /// next step of the failover fails.
+    /// Records the resource version that the operator wrote when it released the Lease. That write is not a renewal, so
+    /// the wait does not restart if the next step of the failover fails.
     pub(crate) fn note_release(&self, workload: &WorkloadKey, version: String) {
         if let Some(sighting) = self.0.lock().get_mut(workload) {
             sighting.version = Some(version);
@@ -64,7 +65,7 @@ impl Leases {
         }
     }
 
-    /// The node's pod is not suspected any more.
+    /// Stops tracking a workload's Lease, when its pod is no longer suspected to be lost.
     pub(crate) fn forget(&self, workload: &WorkloadKey) {
         self.0.lock().remove(workload);
     }
@@ -77,7 +78,7 @@ mod tests {
     use super::*;
     use crate::fixtures::key;
 
-    /// Seconds after which a Lease counts as expired, if it is read in the given intervals.
+    /// Returns the second at which a Lease counts as expired, if it is read at the given intervals.
     async fn expires_after(
         renewed_at: i64,
         gaps: impl IntoIterator<Item = u64>,

@@ -1,7 +1,8 @@
-//! The newest image or commit of each feed that a node follows.
+//! Finds the newest image or git commit of each feed that a workload follows.
 //!
-//! Registries limit their rate. So nodes with the same feed and the same pull secrets share one check, each failure doubles the time
-//! until the next one, and a registry that reports its limit gets no check of any feed for a while.
+//! Registries enforce rate limits. Workloads with the same feed and pull secrets therefore share one check, and each
+//! failure doubles the delay before the next check. When a registry reports that its limit is exceeded, all of its
+//! feeds are paused.
 
 mod body;
 mod credentials;
@@ -28,18 +29,19 @@ use crate::model::feed::{Feed, FeedProblem, Protocol, Release};
 use crate::model::workload::WorkloadKey;
 use crate::probes::chains::Chains;
 
-/// Time limit of a check, with all pages of tags.
+/// Timeout for a whole check, including all pages of tags.
 const CHECK_MAX: Duration = Duration::from_mins(1);
-/// Longest time between two checks after failures, unless the interval is longer.
+/// Maximum backoff after failed checks, unless the configured interval is longer.
 const BACKOFF_MAX: Duration = Duration::from_hours(1);
-/// A node that has not asked for this long has stopped following the feed. Each node is reconciled every ten minutes.
+/// A workload that has not asked for a feed for this long no longer follows it. Every workload is reconciled at least
+/// every ten minutes.
 const FOLLOWER_TTL: Duration = Duration::from_mins(15);
-/// Time between two reads of a subnet's version key. Each costs a call of the endpoint.
+/// Interval between reads of a subnet's version key. Each read costs one call to the chain endpoint.
 const VERSION_KEY_INTERVAL: Duration = Duration::from_mins(1);
 
 pub(crate) type Answer = Result<Release, FeedProblem>;
 
-/// Asks a registry for the newest image.
+/// Queries a registry or git server for the newest release.
 pub(crate) type CheckFn = Arc<dyn Fn(Feed, RegistryAuth) -> BoxFuture<'static, Answer> + Send + Sync>;
 
 /// The [`CheckFn`] for real servers.
@@ -47,29 +49,29 @@ pub(crate) fn check(feed: Feed, auth: RegistryAuth) -> BoxFuture<'static, Answer
     if feed.protocol == Protocol::Git { Box::pin(git::check(feed, auth)) } else { oci::check(feed, auth) }
 }
 
-/// The last answer, and the time until the node should ask again.
+/// The result of a feed's last check, and the time until the workload should ask again.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Checked {
     pub(crate) answer: Option<Answer>,
     pub(crate) next_in: Option<Duration>,
 }
 
-/// The same for all feeds of a node.
+/// The check results for all feeds of a workload.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Checks {
-    /// By the name of the container.
+    /// Results by container name.
     pub(crate) answers: HashMap<String, Answer>,
     pub(crate) next_in: Option<Duration>,
-    /// Version key of the node's subnet.
+    /// Version key of the workload's subnet.
     pub(crate) version_key: Option<u64>,
 }
 
-/// A node that follows a feed.
+/// A workload that follows a feed.
 pub(crate) struct Follower<'a> {
     pub(crate) key: &'a WorkloadKey,
     pub(crate) network: &'a str,
     pub(crate) interval: Duration,
-    /// A request of the user for the newest release. Each new value starts a check.
+    /// The user's request to update to the newest release. Each new value starts a check.
     pub(crate) request: Option<&'a String>,
 }
 
@@ -78,22 +80,22 @@ type Key = (Feed, Option<PullSecrets>);
 #[derive(Default)]
 struct Entry {
     answer: Option<Answer>,
-    /// End of the last check. `None` if the next one is due at once.
+    /// When the last check finished, or `None` if a check is due immediately.
     checked_at: Option<Instant>,
     failures: u32,
     running: Option<AbortOnDropHandle<()>>,
-    /// The Network of each node, and when it asked last.
+    /// For each following workload, its Network and when it last asked for the feed.
     followers: HashMap<WorkloadKey, (String, Instant)>,
-    /// The last request of each node.
+    /// The last update request of each workload.
     requests: HashMap<WorkloadKey, String>,
 }
 
 #[derive(Default)]
 struct State {
     feeds: HashMap<Key, Entry>,
-    /// By registry: the end of the pause after it has reported its rate limit.
+    /// Registries that have reported a rate limit, each with the end of its pause and the problem to report.
     limited: HashMap<String, (Instant, FeedProblem)>,
-    /// By Network.
+    /// The subnet's version key, by Network.
     version_keys: HashMap<String, u64>,
 }
 
@@ -109,7 +111,8 @@ impl Registries {
         Self { state: Arc::default(), client, check, triggers }
     }
 
-    /// The last answer for a feed. Starts a check if one is due, which triggers all followers when it ends.
+    /// Returns the last result for a feed, and starts a check if one is due. The check triggers all followers when it
+    /// finishes.
     pub(crate) fn newest(&self, feed: &Feed, secrets: Option<PullSecrets>, follower: &Follower<'_>) -> Checked {
         let (key, now) = ((feed.clone(), secrets), Instant::now());
         let mut state = self.state.lock();
@@ -132,7 +135,8 @@ impl Registries {
         Checked { answer: entry.answer.clone(), next_in: (due > now).then(|| due - now) }
     }
 
-    /// The version key of a Network's subnet, if one of its nodes follows a feed.
+    /// Returns the version key of a Network's subnet. It is only known if one of the Network's workloads follows a
+    /// feed.
     pub(crate) fn version_key(&self, network: &str) -> Option<u64> {
         self.state.lock().version_keys.get(network).copied()
     }
@@ -168,7 +172,7 @@ impl Registries {
         }))
     }
 
-    /// Makes the checks of a Network's nodes due, unless they fail.
+    /// Schedules an immediate check of the feeds that a Network's workloads follow, except for feeds in backoff.
     fn check_now(&self, network: &str) {
         for entry in self.state.lock().feeds.values_mut().filter(|entry| entry.failures == 0) {
             for (follower, _) in entry.followers.iter().filter(|(_, (of, _))| of == network) {
@@ -178,7 +182,7 @@ impl Registries {
         }
     }
 
-    /// Drops the feeds that nobody follows, and returns the Networks of the other followers.
+    /// Drops feeds without followers, and returns the Networks of the remaining followers.
     fn followed_networks(&self) -> Vec<String> {
         let mut state = self.state.lock();
         state.limited.retain(|_, (until, _)| *until > Instant::now());
@@ -198,7 +202,8 @@ impl Registries {
         networks
     }
 
-    /// Starts a check when a subnet raises its version key: from then on, the chain refuses the weights of older code.
+    /// Polls the subnets' version keys, and starts a check when one increases, because the chain then rejects weights
+    /// from older code.
     pub(crate) async fn follow_version_keys(&self, chains: &Chains) {
         let mut rounds = interval(VERSION_KEY_INTERVAL);
         rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -208,7 +213,7 @@ impl Registries {
             self.state.lock().version_keys.retain(|network, _| networks.contains(network));
             for network in networks {
                 let Some(key) = chains.version_key(&network).await else { continue };
-                // The key may have risen between the first check and its first read.
+                // The first read counts as an increase, because the key may have risen since the first check.
                 let known = self.state.lock().version_keys.insert(network.clone(), key);
                 if known.unwrap_or(0) < key {
                     tracing::info!(network, key, "version key of the subnet is new, checking the registries");
@@ -232,7 +237,7 @@ mod tests {
     use crate::fixtures::key;
     use crate::model::feed::Selector;
 
-    /// The seconds at which repositories are checked, while two nodes ask for each of them once a second.
+    /// Returns the seconds at which repositories are checked while two workloads ask for each of them once per second.
     async fn checks(repositories: &[&str], problem: Option<&'static str>, version_key_at: u64) -> Vec<u64> {
         let (times, start) = (Arc::new(Mutex::new(Vec::new())), Instant::now());
         let record = Arc::clone(&times);

@@ -14,11 +14,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::model::workload::{Workload, WorkloadKey};
 
-/// A change of role is seen this much later at the most.
+/// Interval between polls, which determines how quickly the operator notices a role change.
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 /// A sidecar responds from memory, so a slower one counts as unreachable.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
-/// A status has a few kilobytes. A node chooses the image of its sidecar, and the operator keeps the last status of each one.
+/// Size limit for a status, which is normally a few kilobytes. A workload can choose its sidecar image, and the
+/// operator keeps the last status of every sidecar in memory.
 const STATUS_BYTES_MAX: usize = 256 << 10;
 /// Concurrent polls.
 const CONCURRENCY: usize = 32;
@@ -52,7 +53,8 @@ impl PollResult {
         }
     }
 
-    /// The verdict on a miner's axon. A sidecar or a pod of an earlier release has none, and a pod keeps its port when the spec changes.
+    /// Returns the sidecar's verdict on a miner's axon, if it is for the port in the spec. Sidecars and pods from
+    /// earlier releases report no verdict, and a running pod keeps its old port when the spec changes.
     pub(crate) fn serving(&self, workload: &Workload) -> Option<&ServingStatus> {
         let verdict = self.body()?.serving.as_ref()?;
         (workload.serves_axon() && i32::from(verdict.port) == workload.spec.axon.program_port()).then_some(verdict)
@@ -77,7 +79,7 @@ impl Sidecars {
         Self { known: Mutex::default(), poll, on_change }
     }
 
-    /// Where a node's sidecar is from now on; `None` when its pod has no address.
+    /// Sets the address at which a workload's sidecar is polled. Pass `None` when the pod has no address.
     pub(crate) fn locate(&self, key: &WorkloadKey, address: Option<SocketAddr>) {
         let mut known = self.known.lock();
         match address {
@@ -89,7 +91,7 @@ impl Sidecars {
         }
     }
 
-    /// The result of the last poll of a node's sidecar.
+    /// Returns the result of the last poll of a workload's sidecar.
     pub(crate) fn last_poll(&self, key: &WorkloadKey) -> PollResult {
         self.known.lock().get(key).map_or(PollResult::Unreachable, |sidecar| sidecar.result.clone())
     }
@@ -114,7 +116,8 @@ impl Sidecars {
         }
     }
 
-    /// Stores a response, or drops the last one after too many failures. Returns whether the node must be reconciled.
+    /// Stores a response, or drops the last one after too many failures. Returns whether the workload must be
+    /// reconciled.
     fn remember(&self, key: &WorkloadKey, address: SocketAddr, result: Option<StatusBody>) -> bool {
         let mut known = self.known.lock();
         let Some(sidecar) = known.get_mut(key).filter(|sidecar| sidecar.address == address) else { return false };
@@ -136,7 +139,7 @@ impl Sidecars {
     }
 }
 
-/// Polls over HTTP, without making the sidecar read each block.
+/// Requests a sidecar's status over HTTP. `refresh=false` prevents the poll from making the sidecar read every block.
 pub(crate) fn poll(address: SocketAddr) -> BoxFuture<'static, Option<StatusBody>> {
     let address = Address::from(address);
     Box::pin(async move {
@@ -146,7 +149,7 @@ pub(crate) fn poll(address: SocketAddr) -> BoxFuture<'static, Option<StatusBody>
     })
 }
 
-/// The part of a status that conditions and columns are made of.
+/// Extracts the parts of a status that conditions and printer columns depend on. A change to them triggers a reconcile.
 fn digest(body: &StatusBody) -> impl PartialEq + use<> {
     let group = body.group.as_ref().map(
         |GroupStatus {
@@ -167,13 +170,14 @@ fn digest(body: &StatusBody) -> impl PartialEq + use<> {
             (cluster_id.clone(), problem.clone(), *node_id, *role, *term, *leader, *restored_index, owners)
         },
     );
-    // Without the detail, which counts blocks and seconds.
+    // Omit the detail text, which contains constantly changing block and second counts.
     let signer = body
         .signer
         .as_ref()
         .map(|signer| (signer.state, signer.reason.clone(), signer.previous_pod.clone(), signer.has_proved_hotkey));
     let snapshots = body.snapshots.as_ref().map(|all| (all.last_file.is_some(), all.problem.is_some()));
-    // A program can be refused all the time. While refusals are recent, the node is reconciled periodically.
+    // Round the time to minutes, because the user's code can be refused continuously. The workload is also reconciled
+    // periodically while refusals are recent.
     let wallet = body.wallet.as_ref().map(|wallet| {
         let minute = wallet.last_refusal.as_ref().map(|refusal| refusal.time_s / 60);
         (wallet.python.is_some(), wallet.libraries.clone(), minute)
@@ -187,7 +191,8 @@ fn digest(body: &StatusBody) -> impl PartialEq + use<> {
     let serving = body.serving.as_ref().map(|serving| {
         let all = serving.requests.clone().unwrap_or_default();
         let times = [all.last_answer_s, all.last_refusal_s, all.last_failure_s, all.last_too_large_s];
-        // Requests that have no time, such as those of strangers, cause a reconcile whenever their number has doubled.
+        // Requests without a timestamp, such as those from unknown callers, trigger a reconcile whenever the total
+        // count has doubled.
         let number = all.results.values().fold(0_u64, |sum, count| sum.saturating_add(*count)).checked_ilog2();
         (serving.detail.clone(), times.map(|time_s| Some(time_s? / 60)), number)
     });

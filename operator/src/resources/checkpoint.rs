@@ -1,8 +1,8 @@
-//! The containers that copy the directory of `spec.state` between the replicas of a validator.
+//! The containers that copy the `spec.state` directory between a validator's replicas.
 //!
-//! One restores the last checkpoint before the program starts. The other one saves checkpoints. It is a native sidecar, so it stops after
-//! the program and before the sidecar, and the last checkpoint has everything. The sidecar cannot do this itself, because the files
-//! belong to the program's user.
+//! One container restores the last checkpoint before the validator starts. The other saves checkpoints. It is a native
+//! sidecar container that stops after the validator and before Mycelium's sidecar, so the final checkpoint is complete.
+//! Mycelium's sidecar cannot do this itself, because the files belong to the user that the validator runs as.
 
 use k8s_openapi::api::core::v1::{Capabilities, Container, EnvVar, PodSpec, ResourceRequirements, SecurityContext};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -16,17 +16,17 @@ pub(super) const RESTORE: &str = "mycelium-restore";
 const SAVE: &str = "mycelium-checkpoint";
 pub(super) const DIR: &str = "/var/lib/mycelium-state";
 
-/// Whether a container is one of the two, or that of [`super::files`].
+/// Returns whether this is the restore container, the save container or the [`super::files`] container.
 pub(super) fn is_own(container: &Container) -> bool {
     [RESTORE, SAVE, crds::v1alpha1::files::CONTAINER].contains(&container.name.as_str())
 }
 
-/// The init containers that follow the sidecar.
+/// Returns the restore and save init containers, which follow the sidecar, or nothing if checkpoints are disabled.
 pub(super) fn containers(workload: &Workload, spec: &PodSpec, sidecar: &Container) -> Vec<Container> {
     let Some(checkpoint) = workload.spec.checkpoint() else { return Vec::new() };
     let socket =
         EnvVar { name: SOCKET_ENV.into(), value: Some(format!("{SOCKET_DIR}/sidecar.sock")), value_from: None };
-    // A checkpoint is in memory as files, as an archive, and in requests.
+    // A checkpoint is in memory several times: as files, as an archive and in requests.
     let limit = Quantity(format!("{}Mi", 64 + 6 * checkpoint.max_mib));
     let requests = [("cpu".into(), Quantity("10m".into())), ("memory".into(), Quantity("16Mi".into()))];
     let container = |name: &str, args: &[String]| Container {
@@ -52,7 +52,7 @@ pub(super) fn containers(workload: &Workload, spec: &PodSpec, sidecar: &Containe
     ]
 }
 
-/// A container with the sidecar's image that can read and write the program's files.
+/// Returns a base container that runs the sidecar image and can read and write the files in `spec.state`.
 pub(super) fn with_state(workload: &Workload, spec: &PodSpec, sidecar: &Container) -> Container {
     Container {
         image: sidecar.image.clone(),
@@ -64,7 +64,8 @@ pub(super) fn with_state(workload: &Workload, spec: &PodSpec, sidecar: &Containe
     }
 }
 
-/// The user of the program if the template names one. Otherwise root, because the operator cannot see the user of an image.
+/// Returns a security context with the same user as the user's container, if the template specifies a non-root user.
+/// Otherwise it uses root, because the operator cannot see an image's user.
 fn security_context(workload: &Workload, spec: &PodSpec, sidecar: &Container) -> SecurityContext {
     let restricted = sidecar.security_context.clone().unwrap_or_default();
     let names = workload.spec.programs(spec);

@@ -1,12 +1,13 @@
-//! The volume of what a node must not forget: the journal of what its hotkey sent to the chain, what its signer has seen, and
-//! the log and state of a validator.
+//! A workload's PersistentVolumeClaims (PVCs).
 //!
-//! A volume for miners, too, and no emptyDir: that one ends with the pod, a pod ends with every change of its spec, and who has
-//! lost the journal may send to the chain a second time what was sent.
+//! The sidecar's volume stores the journal of what the hotkey has sent to the chain, what the signer has seen, and a
+//! validator's Raft log and state. Miners need a PVC too. An emptyDir would be lost whenever a spec change replaces the
+//! pod, and a sidecar without its journal could send the same extrinsic twice.
 //!
-//! Each hotkey of a node has a volume of its own, which its label names. A hotkey that returns to the node finds its journal.
+//! Each hotkey of a workload has its own volume, identified by a label. If the workload returns to an earlier hotkey,
+//! that hotkey's journal is still there.
 //!
-//! The volume of `spec.state` belongs to the program, and stays the same with another hotkey.
+//! The `spec.state` volume belongs to the user's code, and is kept when the hotkey changes.
 
 use std::collections::BTreeMap;
 
@@ -26,23 +27,23 @@ use crate::model::replicas::Volume;
 use crate::model::workload::{Kind, Workload, WorkloadKey};
 use crate::model::{labels, quantity};
 
-/// Name of the claim of a hotkey that is not the node's first one.
+/// Returns the PVC name for any hotkey other than the workload's first.
 pub(crate) fn later_name(key: &WorkloadKey, hotkey: &Hotkey) -> String {
     let digest = Sha256::digest(hotkey.to_string());
     format!("{}-{}", key.claim_name(), hex::encode(&digest[..5]))
 }
 
-/// The hotkey whose journal a volume has. Claims of earlier versions do not name it.
+/// Returns the hotkey whose journal a PVC stores. PVCs from earlier releases lack this label.
 pub(crate) fn hotkey(claim: &PersistentVolumeClaim) -> Option<Hotkey> {
     claim.labels().get(labels::HOTKEY)?.parse().ok()
 }
 
-/// Name of the claim that the sidecar of a pod mounts.
+/// Returns the name of the PVC that a pod's sidecar mounts.
 pub(crate) fn mounted(pod: &Pod) -> Option<&str> {
     claim_of(pod, STATE_VOLUME)
 }
 
-/// Name of the claim for `spec.state` in a pod.
+/// Returns the name of the PVC that a pod mounts for `spec.state`.
 pub(crate) fn mounted_by_program(pod: &Pod) -> Option<&str> {
     claim_of(pod, DATA_VOLUME)
 }
@@ -54,17 +55,17 @@ fn claim_of<'a>(pod: &'a Pod, volume: &str) -> Option<&'a str> {
 
 const PROGRAM_PREFIX: &str = crds::v1alpha1::files::DATA_CLAIM_PREFIX;
 
-/// Name of the claim for `spec.state`.
+/// Returns the name of the PVC for `spec.state`.
 pub(crate) fn program_name(key: &WorkloadKey) -> String {
     format!("{PROGRAM_PREFIX}{}", key.object_name())
 }
 
-/// Whether a claim of the operator is one for `spec.state`.
+/// Returns whether one of the operator's PVCs is for `spec.state`.
 pub(crate) fn is_of_program(claim: &PersistentVolumeClaim) -> bool {
     claim.name_any().starts_with(PROGRAM_PREFIX)
 }
 
-/// The claim for `spec.state`.
+/// Builds the PVC for `spec.state`, if the workload has that field.
 pub(crate) fn program_claim(workload: &Workload, volume: Option<&Volume>) -> Option<PersistentVolumeClaim> {
     let state = workload.spec.state.as_ref()?;
     let class = state.storage_class_name.clone().or_else(|| workload.spec.storage.storage_class_name.clone());
@@ -78,7 +79,7 @@ pub(crate) fn program_claim(workload: &Workload, volume: Option<&Volume>) -> Opt
     ))
 }
 
-/// The claim of a hotkey.
+/// Builds the sidecar's PVC for a hotkey.
 pub(crate) fn claim(
     workload: &Workload,
     network: &Network,
@@ -90,8 +91,8 @@ pub(crate) fn claim(
     let mut meta = owned_meta(workload, name.to_owned());
     let labels = meta.labels.get_or_insert_default();
     labels.insert(labels::HOTKEY.into(), hotkey.to_string());
-    // A Network that was deleted and created again finds its group by this label. Nobody would found a group that was only
-    // named, so such a group gets none.
+    // A Network that is deleted and recreated finds its group by this label. Only a bootstrapped group is recorded,
+    // because nobody would bootstrap a group that is known only from the label.
     let recorded = network.status.as_ref().and_then(|status| status.group.as_ref()).filter(|group| group.bootstrapped);
     let recorded = recorded.map(|group| group.cluster_id.clone());
     let group = recorded
@@ -101,8 +102,8 @@ pub(crate) fn claim(
     build(workload, meta, live, &size(workload, network), storage.storage_class_name.clone())
 }
 
-/// The API server fills in the default of `storage.size`, so this value counts as not set. It then grows with the store, which needs
-/// space for its log, its snapshots and the scheduled backups.
+/// Returns the size of the sidecar's PVC. The API server fills in the default for `storage.size`, so that value counts
+/// as unset. The size then scales with the store, which needs space for its log, snapshots and scheduled backups.
 fn size(workload: &Workload, network: &Network) -> Quantity {
     let (own, store_mib) = (&workload.spec.storage.size, store_mib(workload, network));
     if *own != StorageSpec::default().size || store_mib == SIZE_MIB_DEFAULT {
@@ -111,7 +112,8 @@ fn size(workload: &Workload, network: &Network) -> Quantity {
     Quantity(format!("{}Gi", store_mib.div_ceil(SIZE_MIB_DEFAULT)))
 }
 
-/// The claim belongs to the node only where it is to go with it: a volume that is to stay has no owner.
+/// Builds a PVC. It has an owner reference only if it is to be deleted with the workload, so a retained PVC has no
+/// owner.
 fn build(
     workload: &Workload,
     mut meta: ObjectMeta,
@@ -119,11 +121,12 @@ fn build(
     wanted: &Quantity,
     storage_class_name: Option<String>,
 ) -> PersistentVolumeClaim {
-    // A volume cannot shrink, and the same size can be written in different ways.
+    // Keep the live size if it is large enough. A volume cannot shrink, and the same size can be written in different
+    // ways.
     let requests = live.and_then(|live| live.spec.as_ref()?.resources.as_ref()?.requests.as_ref());
     let size = requests.and_then(|requests| requests.get("storage"));
     let size = size.filter(|size| quantity::value(size) >= quantity::value(wanted)).unwrap_or(wanted);
-    // Argo CD prunes an object without an owner if this label has the name of an application.
+    // Argo CD would prune a PVC without an owner if this label matched the name of an application.
     meta.labels.get_or_insert_default().remove(labels::INSTANCE);
     let metadata = match workload.spec.storage.retention {
         StorageRetention::Delete => meta,

@@ -1,4 +1,4 @@
-//! The file that a Network's sidecars read, once in every namespace that has nodes of the Network.
+//! The ConfigMap with the network file that sidecars read. Each namespace with workloads of the Network has a copy.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,8 @@ pub(crate) fn name(network: &str) -> String {
 
 pub(crate) fn config_map(network: &Network, namespace: &str, file: String) -> ConfigMap {
     let network_name = network.name_any();
-    // A deletion in the foreground would remove the file while nodes still mount it.
+    // Omit the owner while the Network is being deleted. Foreground deletion would otherwise remove the file while pods
+    // still mount it.
     let owner = network.controller_owner_ref(&()).filter(|_| network.metadata.deletion_timestamp.is_none());
     ConfigMap {
         metadata: ObjectMeta {

@@ -1,4 +1,5 @@
-//! How many validators of a Network evictions must leave running in a namespace, as during `kubectl drain`.
+//! The `PodDisruptionBudget` that sets how many of a Network's validators in a namespace must keep running during
+//! evictions, such as by `kubectl drain`.
 
 use std::collections::BTreeMap;
 

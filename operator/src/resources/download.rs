@@ -1,8 +1,9 @@
-//! The pod that pulls a node's next images to its machine. Its containers end at once, and have no token.
-//! Only those of [`super::preparation`] have volumes.
+//! The download pod, which pre-pulls a workload's next images onto its Kubernetes node. It has no service account
+//! token, and its pull containers exit immediately. Only the [`super::preparation`] containers mount volumes.
 //!
-//! Ephemeral containers, which standbys use, do not fit a running program. The kubelet restarts no container of a pod while it pulls an
-//! image for that pod. They also cannot be removed, and cannot use the pull secrets of the next pod.
+//! Standbys pull with ephemeral containers, but those do not suit a running validator or miner. The kubelet does not
+//! restart a pod's containers while it pulls an image for that pod. Ephemeral containers also cannot be removed, and
+//! cannot use the next pod's pull secrets.
 
 use std::collections::BTreeMap;
 
@@ -16,14 +17,14 @@ use super::{owned_meta, preparation};
 use crate::model::labels;
 use crate::model::workload::{Workload, WorkloadKey};
 
-/// By the name of an image, or of a commit.
+/// What to download, keyed by image name or git commit.
 pub(crate) type Pulls = BTreeMap<String, Pull>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Pull {
-    /// With its pull policy.
+    /// An image, with its pull policy.
     Image(String),
-    /// With the paths of which it must change one, if there are any.
+    /// A git commit, with the paths of which it must change at least one. An empty list accepts every commit.
     Commit(Vec<String>),
 }
 
@@ -37,12 +38,12 @@ pub(crate) fn name(key: &WorkloadKey) -> String {
     format!("download-{}", key.object_name())
 }
 
-/// `next` is the pod that needs the images.
+/// Builds the download pod. `live` is the running pod, and `next` is the pod that needs the images.
 pub(crate) fn pod(workload: &Workload, live: &Pod, next: &Pod, kube_node: &str, images: &Pulls) -> Pod {
     let pods = (live, next);
     let next = next.spec.clone().unwrap_or_default();
     let sidecar = next.init_containers.iter().flatten().find(|container| container.name == labels::SIDECAR);
-    // A quota refuses containers without requests and limits.
+    // A resource quota rejects containers without requests and limits.
     let amounts = |cpu: &str, memory: &str| {
         Some([("cpu".into(), Quantity(cpu.into())), ("memory".into(), Quantity(memory.into()))].into())
     };
@@ -50,7 +51,7 @@ pub(crate) fn pod(workload: &Workload, live: &Pod, next: &Pod, kube_node: &str, 
         name: container_name(index),
         image: Some(image.clone()),
         image_pull_policy: Some(policy.clone()),
-        // An image without this command is pulled all the same.
+        // The image is pulled even if it lacks this command.
         command: Some(vec!["true".into()]),
         resources: Some(ResourceRequirements {
             requests: amounts("0", "0"),
@@ -62,7 +63,7 @@ pub(crate) fn pod(workload: &Workload, live: &Pod, next: &Pod, kube_node: &str, 
     };
 
     let mut metadata = owned_meta(workload, name(&workload.key));
-    // Services, disruption budgets and affinities select the pods of a node by these labels.
+    // Remove the labels by which Services, disruption budgets and affinity rules select a workload's pods.
     let own = metadata.labels.get_or_insert_default();
     own.retain(|label, _| {
         ![labels::KIND, labels::WORKLOAD, labels::NETWORK, labels::INSTANCE].contains(&label.as_str())
@@ -99,7 +100,8 @@ pub(crate) fn container_name(index: usize) -> String {
     format!("image-{index}")
 }
 
-/// The images in an annotation. An admission webhook may have changed those of the containers.
+/// Returns the images listed in a pod's annotation. The containers' images are not used, because an admission webhook
+/// may have changed them.
 pub(crate) fn listed(pod: &Pod, annotation: &str) -> Vec<String> {
     pod.annotations().get(annotation).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
 }

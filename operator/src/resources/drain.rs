@@ -1,4 +1,5 @@
-//! Lets the open requests of a miner end before its containers get SIGTERM. The subnet template ends at once at that signal.
+//! Lets a miner finish its in-flight requests before its containers receive SIGTERM. Miners based on the subnet
+//! template exit immediately on that signal.
 
 use k8s_openapi::api::core::v1::{HTTPGetAction, LifecycleHandler, PodSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -6,12 +7,14 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use super::ports::SidecarPorts;
 use crate::model::workload::Workload;
 
-/// The SDK's validators wait 12 seconds by default, and those of many subnets longer.
+/// Default drain time. Validators that use the SDK wait 12 seconds for a response by default, and longer on many
+/// subnets.
 const DEFAULT_SECONDS: u32 = 30;
-/// The default of Kubernetes.
+/// Kubernetes' default termination grace period.
 const GRACE_SECONDS: i64 = 30;
 
-/// All containers wait, because the program may need the others for its answer. A hook of the template stays.
+/// Adds a `preStop` hook that waits until the axon is idle. All containers wait, because the miner may need the others
+/// in order to respond. An existing `preStop` hook in the template is kept.
 pub(super) fn add(workload: &Workload, spec: &mut PodSpec) {
     let seconds = workload.spec.axon.drain_seconds.unwrap_or(DEFAULT_SECONDS);
     if !workload.serves_axon() || seconds == 0 {
@@ -26,7 +29,7 @@ pub(super) fn add(workload: &Workload, spec: &mut PodSpec) {
         let hook = LifecycleHandler { http_get: Some(wait.clone()), ..LifecycleHandler::default() };
         container.lifecycle.get_or_insert_default().pre_stop.get_or_insert(hook);
     }
-    // The kubelet subtracts the time of the hook from the grace period.
+    // Extend the grace period, because the hook's run time counts against it.
     let grace = spec.termination_grace_period_seconds.get_or_insert(GRACE_SECONDS);
     *grace = grace.saturating_add(seconds.into());
 }

@@ -1,7 +1,9 @@
-//! The init container that copies the program's files before an update, and exchanges them for a rollback. It is no part of a revision.
+//! The init container that copies the files in `spec.state` before an update, and swaps the copy back in for a
+//! rollback. It is not part of the pod's revision.
 //!
-//! It runs `state switch` of the sidecar. An earlier sidecar lacks that command, and must not keep the pod from starting. So the command
-//! is in a variable, beside an argument with which an earlier sidecar ends at once.
+//! The container runs the sidecar's `state switch` command. Older sidecars lack that command, and must not prevent the
+//! pod from starting. The command is therefore passed in an environment variable, together with a `--version` argument
+//! that makes an older sidecar exit immediately.
 
 use crds::v1alpha1::files::{CONTAINER, SETS_DIR};
 use jiff::Timestamp;
@@ -20,7 +22,7 @@ pub(crate) const COMMAND_ENV: &str = "MYCELIUM_NEWER_COMMAND";
 const SETS_SUB_PATH: &str = ".mycelium-state/files-v1";
 const COVER_VOLUME: &str = "mycelium-files-cover";
 
-/// The code that a pod starts, as `state switch` names it.
+/// Which code a pod starts, as passed to `state switch --to`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Code {
     New,
@@ -29,7 +31,7 @@ pub(crate) enum Code {
     Returning,
 }
 
-/// The containers that mount the directory of `spec.state`.
+/// Returns the user's containers that mount the `spec.state` directory.
 pub(crate) fn writers(pod: &Pod) -> impl Iterator<Item = &Container> {
     super::pod::program_containers(pod).filter(|one| one.volume_mounts.iter().flatten().any(is_state))
 }
@@ -38,11 +40,12 @@ fn is_state(mount: &VolumeMount) -> bool {
     mount.name == DATA_VOLUME && mount.sub_path.is_none()
 }
 
-/// `switch` has the id of the copy, and `clean` the time of that request.
+/// Adds the mounts for the saved file sets, and the init container if it has work to do. `switch` contains the ID of
+/// the copy, and `clean` is the time of a clean-up request.
 pub(crate) fn add(workload: &Workload, pod: &mut Pod, switch: Option<(Code, Timestamp)>, clean: Option<Timestamp>) {
     let names: Vec<String> = writers(pod).map(|container| container.name.clone()).collect();
     let Some(spec) = pod.spec.as_mut().filter(|_| !names.is_empty()) else { return };
-    // A program that searches or empties its directory must neither find nor delete the sets.
+    // Hide the saved sets, so that code that searches or empties its state directory can neither find nor delete them.
     for container in super::pod::named(spec, &names) {
         let mounts = container.volume_mounts.get_or_insert_default();
         let states = mounts.iter().filter(|mount| is_state(mount));
@@ -65,13 +68,14 @@ pub(crate) fn add(workload: &Workload, pod: &mut Pod, switch: Option<(Code, Time
     let command = format!("state switch --dir={} --report=/dev/termination-log {}", checkpoint::DIR, flags.join(" "));
     let container = Container {
         name: CONTAINER.into(),
-        // Quotas and policies of the namespace accept these values.
+        // Reuse the sidecar's resources, which the namespace's quotas and policies accept.
         resources: sidecar.resources.clone(),
         args: Some(vec!["--version".into()]),
         env: Some(vec![EnvVar { name: COMMAND_ENV.into(), value: Some(command), value_from: None }]),
         ..checkpoint::with_state(workload, spec, sidecar)
     };
-    // A standby has its files only after the restore. And no checkpoint must be saved with a part of a set.
+    // Run after the restore container, because a promoted standby has no files until then. Run before the save
+    // container, so that no checkpoint contains an incomplete set.
     let containers = spec.init_containers.get_or_insert_default();
     let restore = containers.iter().position(|one| one.name == checkpoint::RESTORE);
     containers.insert(restore.unwrap_or(0) + 1, container);
@@ -85,7 +89,7 @@ pub(crate) fn configure(pod: &mut Pod, settings: &Settings) {
     }
 }
 
-/// What the container has done, once it has ended.
+/// Returns the init container's report, once it has finished successfully.
 pub(crate) fn result(pod: &Pod) -> Option<String> {
     const TOO_OLD: &str = "the files were neither saved nor restored, because the sidecar image is too old";
     let end = pod_health::end_of(pod, CONTAINER).filter(|end| end.exit_code == 0)?;

@@ -1,8 +1,8 @@
-//! The Lease that a sidecar holds while it submits the extrinsics of a hotkey on a subnet.
+//! The Lease that a sidecar holds while it submits extrinsics for a hotkey on a subnet.
 //!
-//! The operator creates it and owns its labels. Only sidecars write its content. A pod may get and update its own
-//! Lease, but not create one, because RBAC cannot limit `create` to a name. A Lease that no sidecar wrote yet counts
-//! for them as one that is not there.
+//! The operator creates the Lease and manages its labels, while sidecars write its spec. A pod may get and update its
+//! own Lease but not create one, because RBAC cannot restrict `create` to a name. Sidecars treat a Lease that no
+//! sidecar has written yet as if it did not exist.
 
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
@@ -15,21 +15,21 @@ use crate::model::workload::Workload;
 
 const FLAG: &str = "--lease=";
 
-/// The Lease of a pod.
+/// A pod's access to its signing Lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LeaseAccess<'a> {
     pub(crate) name: &'a str,
-    /// If not, the sidecar can only read the Lease, and submits no extrinsics.
+    /// Whether the sidecar may hold the Lease. If not, it can only read the Lease, and does not submit extrinsics.
     pub(crate) may_hold: bool,
 }
 
-/// Name of the Lease of a hotkey on a subnet of a chain. Without a subnet, it is the shared Lease of earlier releases. The chart's
-/// admission policy requires the prefix.
+/// Returns the Lease name for a chain, subnet and hotkey. Without a netuid, returns the name of the shared Lease that
+/// earlier releases use. The chart's admission policy requires the `signer-` prefix.
 pub(crate) fn name(genesis: &str, netuid: Option<NetUid>, hotkey: &Hotkey) -> String {
     format!("signer-{}", reservation::name(genesis, netuid, hotkey))
 }
 
-/// Names the Lease in the sidecar's flag and in the annotation of a pod that is yet to be created.
+/// Sets the sidecar's `--lease` flag and the Lease annotation on a pod that has not been created yet.
 pub(crate) fn assign(pod: &mut Pod, lease: LeaseAccess<'_>) {
     let flag = format!("{FLAG}{}/{}", pod.namespace().unwrap_or_default(), lease.name);
     let mut containers = pod.spec.iter_mut().flat_map(|spec| spec.init_containers.iter_mut().flatten());
@@ -47,7 +47,7 @@ pub(crate) fn assign(pod: &mut Pod, lease: LeaseAccess<'_>) {
 
 pub(crate) fn lease(workload: &Workload, name: &str, hotkey: &Hotkey) -> Lease {
     let mut metadata = owned_meta(workload, name.to_owned());
-    // For people: the name does not tell.
+    // The label is for users, because the name does not reveal the hotkey.
     metadata.labels.get_or_insert_default().insert(labels::HOTKEY.into(), hotkey.to_string());
     Lease { metadata, spec: None }
 }

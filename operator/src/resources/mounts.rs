@@ -1,10 +1,11 @@
-//! Where the program's containers find their wallet, the hook and their state.
+//! Mounts the wallet, the hook and the state directory into the user's containers.
 //!
-//! The operator cannot see the user or the home directory of an image. So the pod has a home directory that every user can write,
-//! and its `.bittensor` is also mounted in the likely home directory. The hook leads other users there.
+//! The operator cannot see an image's user or home directory. The pod therefore gets a home directory that any user can
+//! write to, and its `.bittensor` directory is also mounted in the most likely home directory. The hook redirects other
+//! users to these files.
 //!
-//! The container runtime creates the directories above a mount, and only root can write them. So each directory that must be
-//! writable is an emptyDir of its own.
+//! The container runtime creates the parent directories of a mount, and only root can write to them. Each directory
+//! that must be writable is therefore a separate emptyDir.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -22,22 +23,23 @@ use crate::model::workload::{Workload, WorkloadSpec};
 
 /// A directory that can serve as the home directory of any user.
 pub(super) const HOME_DIR: &str = "/var/run/mycelium-home";
-/// Directories in a home directory.
+/// Paths relative to a home directory.
 const BITTENSOR: &str = ".bittensor";
 pub(super) const WALLETS: &str = ".bittensor/wallets";
 
-/// The emptyDir of the home directory, and the prefix of those in it.
+/// Name of the home directory's emptyDir, and name prefix of the emptyDirs inside it.
 const HOME_VOLUME: &str = "mycelium-home";
 const COVER_VOLUME: &str = "mycelium-cover";
 pub(crate) const DATA_VOLUME: &str = crds::v1alpha1::files::DATA_VOLUME;
-/// The files of `spec.source` on that volume, and the permanent home directory among them.
+/// The directory on the `spec.state` volume that holds the `spec.source` files, including the persistent home
+/// directory.
 pub(super) const SOURCE_SUB_PATH: &str = sidecar_data::SOURCE;
 pub(super) const SOURCE_HOME: &str = crds::v1alpha1::source::HOME;
 
 /// Minor versions of Python 3 that the hook supports.
 const PYTHON_VERSIONS: std::ops::RangeInclusive<u8> = 9..=14;
 
-/// A mount, and the field that asks for it.
+/// A volume mount, with the spec field that requires it.
 #[derive(Clone)]
 struct Mount {
     path: PathBuf,
@@ -87,7 +89,7 @@ pub(super) fn add(workload: &Workload, spec: &mut PodSpec) {
             volumes.entry(added.name.clone()).or_insert_with_key(|name| volume(workload, name));
             container.volume_mounts.get_or_insert_default().push(added);
         }
-        // Without the hook, nothing leads another user than root to the files.
+        // Without the hook, a non-root user finds the files only through `HOME`.
         let has_home = container.volume_mounts.iter().flatten().any(|mount| mount.name == HOME_VOLUME);
         if has_home && !has_hook(&workload.spec) && home_variable(container).is_none() && is_not_root(container, user) {
             let home = EnvVar { name: "HOME".into(), value: Some(HOME_DIR.into()), value_from: None };
@@ -97,13 +99,14 @@ pub(super) fn add(workload: &Workload, spec: &mut PodSpec) {
     spec.volumes.get_or_insert_default().extend(volumes.into_values());
 }
 
-/// Names of the template's volumes that are claims.
+/// Returns the names of the template's PVC volumes.
 fn claims(template: &PodSpec) -> Vec<String> {
     let claims = template.volumes.iter().flatten().filter(|volume| volume.persistent_volume_claim.is_some());
     claims.map(|volume| volume.name.clone()).collect()
 }
 
-/// A claim that the template mounts at `~/.bittensor`. It replaces the emptyDir, and wallet and state are mounted in it.
+/// Returns the template's PVC mount at `~/.bittensor`, if any. It replaces the emptyDir, and the wallet and state are
+/// mounted inside it.
 fn own_bittensor(spec: &WorkloadSpec, container: &Container, claims: &[String]) -> Option<VolumeMount> {
     let path = home(spec, container).join(BITTENSOR);
     let mut mounts = container.volume_mounts.iter().flatten();
@@ -118,7 +121,8 @@ fn volume(workload: &Workload, name: &str) -> Volume {
     Volume { name: name.into(), persistent_volume_claim: Some(claim), ..Volume::default() }
 }
 
-/// `of_pod` has `runAsUser` and `runAsNonRoot` of the pod.
+/// Returns whether the template runs a container as a non-root user. `of_pod` contains the pod's `runAsUser` and
+/// `runAsNonRoot`.
 pub(super) fn is_not_root(container: &Container, of_pod: Option<(Option<i64>, Option<bool>)>) -> bool {
     let (user, non_root) = of_pod.unwrap_or_default();
     let own = container.security_context.as_ref();
@@ -132,7 +136,7 @@ pub(super) fn home_variable(container: &Container) -> Option<&EnvVar> {
     container.env.iter().flatten().rfind(|variable| variable.name == "HOME")
 }
 
-/// The home directory of a container, as far as the template tells.
+/// Returns a container's home directory, as far as it can be determined from the template.
 fn home<'a>(spec: &WorkloadSpec, container: &'a Container) -> &'a Path {
     let default = if spec.source.is_some() { SOURCE_HOME } else { "/root" };
     let value = home_variable(container).and_then(|variable| variable.value.as_deref());
@@ -140,7 +144,7 @@ fn home<'a>(spec: &WorkloadSpec, container: &'a Container) -> &'a Path {
     Path::new(value.filter(|path| path.starts_with('/') && !path.contains('$') && is_plain(path)).unwrap_or(default))
 }
 
-/// The mounts of one container. Each parent comes before its children.
+/// Returns the mounts for one container, with each parent directory before its children.
 fn mounts(spec: &WorkloadSpec, container: &Container) -> Vec<Mount> {
     let home = home(spec, container);
     let mut asked = Vec::new();
@@ -171,7 +175,7 @@ fn mounts(spec: &WorkloadSpec, container: &Container) -> Vec<Mount> {
         }
     }
     if spec.source.is_some() {
-        // A program that empties its state directory must not delete its own code.
+        // Hide the source directory, so that code that empties its state directory cannot delete itself.
         let states = all.iter().filter(|mount| mount.volume == DATA_VOLUME);
         let covers: Vec<_> =
             states.map(|state| Mount::new(state.path.join(SOURCE_SUB_PATH), COVER_VOLUME, "source")).collect();
@@ -179,7 +183,7 @@ fn mounts(spec: &WorkloadSpec, container: &Container) -> Vec<Mount> {
     }
     all.extend(hook_mounts(spec));
 
-    // Without repeated and final slashes.
+    // Remove repeated and trailing slashes.
     for mount in &mut all {
         mount.path = mount.path.components().collect();
     }
@@ -196,7 +200,8 @@ fn home_volume(path: &Path) -> String {
     format!("{HOME_VOLUME}-{}", hash(json!(path.components().collect::<PathBuf>())))
 }
 
-/// `PREFIX/lib/python3X.zip` is always in Python's search path, also in a virtual environment, and normally does not exist.
+/// Returns the mounts that make Python load the hook. They use `PREFIX/lib/python3X.zip`, which is always on Python's
+/// search path, even in a virtual environment, and normally does not exist.
 fn hook_mounts(spec: &WorkloadSpec) -> Vec<Mount> {
     let Some(wallet) = spec.wallet.as_ref().filter(|_| has_hook(spec)) else { return Vec::new() };
     let own = wallet.python_prefixes.iter().map(|prefix| (prefix.as_str(), "wallet.pythonPrefixes"));
@@ -207,7 +212,7 @@ fn hook_mounts(spec: &WorkloadSpec) -> Vec<Mount> {
     in_python.chain([Mount::new(HOOK_DIR, HOOK_VOLUME, "wallet")]).collect()
 }
 
-/// The first path of `wallet` and `state` that is invalid, or collides with another mount.
+/// Describes the first path in `wallet` or `state` that is invalid or collides with another mount.
 pub(crate) fn problem(spec: &WorkloadSpec, template: &PodSpec) -> Option<String> {
     let names = spec.programs(template);
     let containers = template.containers.iter().chain(template.init_containers.iter().flatten());
@@ -267,7 +272,8 @@ fn collision(spec: &WorkloadSpec, template: &PodSpec, container: &Container) -> 
     None
 }
 
-/// Whether two mounts have the same path, or one is inside a read-only one, where its mount point cannot be created.
+/// Returns whether two mounts have the same path, or one is inside a read-only mount, where its mount point cannot be
+/// created.
 fn collides(mount: &Mount, other: &Path, other_is_read_only: bool) -> bool {
     // In most images, `/var/run` is a link to `/run`.
     let resolve =

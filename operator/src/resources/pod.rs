@@ -1,7 +1,7 @@
-//! The pod of a node: the user's pod with the sidecar in it, and the hashes that identify its revision.
+//! Builds a workload's pod from the user's template and the sidecar, with the hashes that identify its revision.
 //!
-//! The hashes cover what users write, not what the operator makes of it. So a new version of the operator replaces no
-//! pod, unless `FORM` was raised.
+//! The hashes cover what users write, not the pod that the operator builds from it. An operator upgrade therefore does
+//! not replace pods, unless `FORM` is increased.
 
 use std::collections::BTreeMap;
 
@@ -29,35 +29,36 @@ use crate::model::workload::{Workload, WorkloadSpec};
 /// Where the user's code finds the socket.
 pub(super) const SOCKET_ENV: &str = "MYCELIUM_SOCKET";
 
-/// The sidecar's image, where neither node nor Network name another one.
+/// The sidecar image to use if neither the workload nor its Network specifies one.
 #[derive(Debug, Clone)]
 pub(crate) struct DefaultImage {
     pub(crate) name: String,
-    /// Secrets with credentials for its registry, in the namespace of each node.
+    /// Names of the image's pull secrets, which must exist in each workload's namespace.
     pub(crate) pull_secrets: Vec<String>,
 }
 
-/// What a pod depends on besides its node.
+/// The inputs for building a pod, other than the workload itself.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PodContext<'a> {
     pub(crate) network: &'a Network,
-    /// Image of Networks that name none.
+    /// Sidecar image for Networks that do not specify one.
     pub(crate) default_image: &'a DefaultImage,
     pub(crate) lease: LeaseAccess<'a>,
-    /// Name of the hotkey's shared Lease. In the revision, it stands for chain and hotkey, whichever Lease the pod uses.
+    /// Name of the hotkey's shared Lease. It represents the chain and hotkey in the revision hash, whichever Lease the
+    /// pod actually uses.
     pub(crate) shared_lease: &'a str,
-    /// Name of the claim with the hotkey's volume.
+    /// Name of the sidecar's PVC for this hotkey.
     pub(crate) claim: &'a str,
-    /// Hash of the Network's file; `None` while it is not known, as right after a start of the operator.
+    /// Hash of the network file, or `None` while it is unknown, such as just after the operator starts.
     pub(crate) config_version: Option<&'a str>,
     pub(crate) settings: settings::ObservedSettings,
 }
 
-/// Raise this number if running pods must be replaced to get what a new version of the operator adds to them.
+/// Increase this number if running pods must be replaced to receive something that a new operator version adds.
 const FORM: u32 = 1;
 
-/// Whether a pod of an earlier release is the one that the node asks for. Its hash lacks the annotations of the template, which
-/// that release changed in the running pod.
+/// Returns whether a pod created by an earlier release matches the workload's spec. That release left the template's
+/// annotations out of the hash, and updated them in the running pod instead.
 pub(crate) fn is_asked_in_earlier_form(live: &Pod, workload: &Workload, context: PodContext<'_>) -> bool {
     let annotations = template_annotations(workload);
     !annotations.is_empty()
@@ -84,7 +85,7 @@ fn asked(workload: &Workload, context: PodContext<'_>, annotations: &BTreeMap<St
         "sidecar": [json!(sidecar.containers), json!(sidecar.resources), json!(sidecar.log)],
         "lease": context.shared_lease,
     });
-    // The content of the policy reaches the sidecar while it runs.
+    // Hash only where the policy comes from, because the sidecar reloads its content at run time.
     let policy = signer.policy.as_ref().map(|_| json!("inline")).or(signer.policy_ref.as_ref().map(|file| json!(file)));
     let later = [
         ("annotations", json!(Some(annotations).filter(|annotations| !annotations.is_empty()))),
@@ -132,15 +133,15 @@ fn made(workload: &Workload, context: PodContext<'_>) -> String {
             "probeIntervalSeconds",
             json!(of_network.probe_interval_seconds.filter(|_| own.probe_interval_seconds.is_none())),
         ),
-        // A program reads its variables only when it starts.
+        // These values reach the user's code as environment variables, which it reads only at startup.
         ("wallet", json!(workload.spec.wallet.as_ref().map(|_| (endpoint, allow_private_addresses)))),
         ("chainPort", json!(chain_port(&workload.spec, context.network).filter(|_| own.chain_port.is_none()))),
     ];
     hash(with_present(made, later))
 }
 
-/// Adds the values that are set. A field that was added after the first version and is not used does not change a hash, so it
-/// replaces no pod of an earlier version of the operator.
+/// Adds the non-null entries to `value`. A field that was introduced in a later version thus changes the hash only if
+/// it is set, so an operator upgrade does not replace existing pods.
 fn with_present<const N: usize>(mut value: Value, later: [(&str, Value); N]) -> Value {
     for (name, entry) in later.into_iter().filter(|(_, entry)| !entry.is_null()) {
         value[name] = entry;
@@ -148,13 +149,14 @@ fn with_present<const N: usize>(mut value: Value, later: [(&str, Value); N]) -> 
     value
 }
 
-/// The order of keys depends on how `serde_json` was built, and the hash must not.
+/// Returns a short hash of a JSON value. The keys are sorted first, because their order depends on how `serde_json` was
+/// built.
 pub(crate) fn hash(mut value: Value) -> String {
     value.sort_all_objects();
     hex::encode(&Sha256::digest(value.to_string())[..8])
 }
 
-/// The pod that a node asks for.
+/// Builds the desired pod for a workload.
 pub(crate) fn pod(workload: &Workload, context: PodContext<'_>) -> Pod {
     let mut spec = workload.spec.template.spec.read();
     add_defaults(workload, &mut spec);
@@ -170,7 +172,7 @@ pub(crate) fn pod(workload: &Workload, context: PodContext<'_>) -> Pod {
     let of_network = context.network.spec.sidecar.image_pull_secrets.iter().map(|secret| secret.name.clone());
     add_pull_secrets(&of_network.collect::<Vec<_>>(), &mut spec);
     spec.volumes.get_or_insert_default().extend(volumes(workload, context));
-    // The first of the init containers, so that the user's init containers can use it, too.
+    // The sidecar is the first init container, so that the user's init containers can use it too.
     let sidecar = sidecar(workload, context);
     let checkpoint = checkpoint::containers(workload, &spec, &sidecar);
     spec.init_containers.get_or_insert_default().splice(0..0, [sidecar].into_iter().chain(checkpoint));
@@ -206,11 +208,11 @@ pub(crate) fn pod(workload: &Workload, context: PodContext<'_>) -> Pod {
 
 fn add_defaults(workload: &Workload, spec: &mut PodSpec) {
     spec.service_account_name = Some(service_account::of_pod(workload));
-    // Nothing but the sidecar, which has a mount of its own, talks to the API server unless the user asks for it.
+    // By default, only the sidecar can access the API server. It has its own token mount.
     spec.automount_service_account_token.get_or_insert(false);
     spec.enable_service_links.get_or_insert(false);
     if spec.host_network == Some(true) {
-        // Otherwise the sidecar cannot resolve the names of other validators, or of a chain in the cluster.
+        // Otherwise the sidecar could not resolve the names of other validators, or of an in-cluster chain endpoint.
         spec.dns_policy.get_or_insert_with(|| "ClusterFirstWithHostNet".into());
     }
     let security = spec.security_context.get_or_insert_default();
@@ -218,7 +220,9 @@ fn add_defaults(workload: &Workload, spec: &mut PodSpec) {
     security.fs_group_change_policy.get_or_insert_with(|| "OnRootMismatch".into());
 }
 
-/// Kubernetes would evict the pod five minutes after its kubelet falls silent, also if the pod still signs. The Lease decides instead.
+/// Tolerates unreachable and not-ready Kubernetes nodes if failover is enabled. Kubernetes would otherwise evict the
+/// pod five minutes after its kubelet stops responding, even if the pod is still signing. The signing Lease determines
+/// when to fail over instead.
 fn add_tolerations(workload: &Workload, spec: &mut PodSpec) {
     let taints = ["node.kubernetes.io/unreachable", "node.kubernetes.io/not-ready"];
     for taint in taints.into_iter().filter(|_| workload.spec.failover.enabled) {
@@ -230,10 +234,11 @@ fn add_tolerations(workload: &Workload, spec: &mut PodSpec) {
     }
 }
 
-/// Asks the scheduler to put the nodes of a Network on different machines and zones, if there are enough. A template with
-/// such rules of its own keeps them.
+/// Asks the scheduler to spread a Network's workloads of the same kind across Kubernetes nodes and zones, where
+/// possible. A template with its own topology spread constraints or pod anti-affinity is left unchanged.
 ///
-/// Topology spread constraints would give no score to a machine without a zone, not even for its hostname.
+/// This uses anti-affinity, because topology spread constraints would not score a Kubernetes node without a zone label
+/// at all, not even by hostname.
 fn add_spread(workload: &Workload, spec: &mut PodSpec) {
     if spec.topology_spread_constraints.is_some() {
         return;
@@ -255,7 +260,8 @@ fn add_spread(workload: &Workload, spec: &mut PodSpec) {
     });
 }
 
-/// Only a preference, so that it never keeps a pod from a failover. It is no part of the revision.
+/// Adds a node affinity for a Kubernetes node. It is only a preference, so that it never blocks a failover, and it is
+/// not part of the revision.
 pub(crate) fn prefer_kube_node(mut pod: Pod, kube_node: Option<&String>) -> Pod {
     if let Some((kube_node, spec)) = kube_node.zip(pod.spec.as_mut()) {
         let values = Some(vec![kube_node.clone()]);
@@ -278,7 +284,7 @@ fn add_pull_secrets(names: &[String], spec: &mut PodSpec) {
     }
 }
 
-/// The containers and init containers that have the images of the template.
+/// Returns the containers and init containers that run the template's images.
 pub(crate) fn program_containers(pod: &Pod) -> impl Iterator<Item = &Container> {
     let all = pod.spec.iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
     all.filter(|container| container.name != labels::SIDECAR && !checkpoint::is_own(container))
@@ -290,7 +296,8 @@ pub(crate) fn named<'a>(spec: &'a mut PodSpec, names: &'a [String]) -> impl Iter
     all.filter(|container| names.contains(&container.name))
 }
 
-/// Gives the socket to the containers that the node names, or else to the first one. Nobody but the sidecar can replace it.
+/// Mounts the sidecar's socket into the containers in `sidecar.containers`, or into the first container by default. The
+/// mount is read-only, so that only the sidecar can replace the socket.
 fn add_socket(workload: &Workload, spec: &mut PodSpec) {
     let names = workload.spec.programs(spec);
     for container in named(spec, &names) {
@@ -304,8 +311,9 @@ fn add_socket(workload: &Workload, spec: &mut PodSpec) {
     }
 }
 
-/// With exposure `HostPort` the container that listens on the axon's port, or else the first one, gets the host port. That
-/// also holds for the port of the axon gate: the kubelet maps no ports of init containers, and all containers share one network.
+/// Adds the host port for `HostPort` exposure to the container that declares the axon's port, or else to the first
+/// container. This also applies to the axon gate's port: the kubelet does not map the ports of init containers such as
+/// the sidecar, and all containers share one network namespace.
 fn add_axon_port(workload: &Workload, spec: &mut PodSpec) {
     let axon = &workload.spec.axon;
     if axon.exposure != AxonExposure::HostPort {
@@ -326,7 +334,7 @@ fn add_axon_port(workload: &Workload, spec: &mut PodSpec) {
     }
 }
 
-/// The version of the Network's file in the annotation of a pod.
+/// Returns the network file version from a pod's annotation.
 pub(crate) fn config_version_of(pod: &Pod) -> Option<&str> {
     pod.annotations().get(labels::CONFIG_VERSION).map(String::as_str)
 }

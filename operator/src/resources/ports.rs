@@ -1,4 +1,4 @@
-//! The ports of the sidecar in the pod of a node.
+//! The ports that the sidecar uses in a workload's pod.
 
 use crds::v1alpha1::Network;
 use k8s_openapi::api::core::v1::{ContainerPort, Pod};
@@ -14,15 +14,16 @@ const PEER_NAME: &str = "mycelium-peer";
 pub(crate) struct SidecarPorts {
     /// Port of the HTTP API.
     pub(crate) http: u16,
-    /// Port on which members of the group talk.
+    /// Port for traffic between members of the validator group.
     pub(crate) peer: u16,
 }
 
 impl SidecarPorts {
-    /// Ports of every validator's Service, and the default of pods without a wallet.
+    /// The ports of every validator's Service, and the default for pods without a wallet.
     pub(crate) const STANDARD: Self = Self { http: 9100, peer: 9101 };
-    /// Programs of subnets use 9100 themselves, and their users cannot change that. These ports are below the node ports of
-    /// Kubernetes and the ephemeral ports of Linux, so they are also free with `hostNetwork`.
+    /// The default for pods with a wallet. Some subnets' code uses port 9100 itself, which users cannot change. These
+    /// ports are below both the Kubernetes NodePort range and Linux's ephemeral range, so they are also free with
+    /// `hostNetwork`.
     const WITH_WALLET: Self = Self { http: 28471, peer: 28472 };
 
     pub(crate) fn of_spec(spec: &WorkloadSpec) -> Self {
@@ -56,12 +57,14 @@ impl SidecarPorts {
     }
 }
 
-/// Port of the network that the SDKs call `local`.
+/// Port of the chain that the Bittensor SDKs call `local`.
 const LOCAL_CHAIN: u16 = 9944;
-/// Its replacement in pods that use the port themselves, or that share it with a node on their machine.
+/// Alternative for pods that use that port themselves, or that use `hostNetwork` and so may share it with a subtensor
+/// node.
 const OTHER_CHAIN: u16 = 28473;
 
-/// Port on 127.0.0.1 at which the sidecar relays connections to the chain. A Network with endpoints of its own has none by default.
+/// Returns the port on 127.0.0.1 at which the sidecar relays connections to the chain. There is no relay by default if
+/// the Network specifies its own endpoints.
 pub(crate) fn chain_port(spec: &WorkloadSpec, network: &Network) -> Option<u16> {
     if spec.sidecar.chain_port.is_some() || !network.spec.chain.endpoints.is_empty() {
         return spec.sidecar.chain_port;
@@ -70,7 +73,7 @@ pub(crate) fn chain_port(spec: &WorkloadSpec, network: &Network) -> Option<u16> 
     Some(if is_taken { OTHER_CHAIN } else { LOCAL_CHAIN })
 }
 
-/// Whether the spec gives the port to a container, to the axon, or to the sidecar's API or group.
+/// Returns whether the spec assigns this port to a container, the axon, or the sidecar's HTTP or peer listener.
 pub(crate) fn is_in_use(spec: &WorkloadSpec, port: u16) -> bool {
     let template = spec.template.spec.read();
     let containers = template.containers.iter().chain(template.init_containers.iter().flatten());

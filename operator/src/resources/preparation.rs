@@ -1,6 +1,7 @@
-//! The containers of a download pod that fetch and install a commit of `spec.source` while the program runs.
+//! The containers in a download pod that fetch and install a `spec.source` commit while the current code keeps running.
 //!
-//! They are the two init containers of the next pod, with other mounts. `operator/installer/src/prepare.py` has the design.
+//! They are the next pod's two init containers with different mounts. See `operator/installer/src/prepare.py` for the
+//! design.
 
 use std::collections::BTreeMap;
 
@@ -18,12 +19,13 @@ use crate::model::{labels, pod_health};
 /// The result of `prepare` for a commit that changes none of `updates.paths`.
 pub(crate) const UNCHANGED: &str = "unchanged";
 
-/// Whether the volume of a running pod can get the commit of the next one. A pod that still installs has no program to protect.
+/// Returns whether the next pod's commit can be prepared on the running pod's volume. This is skipped for a pod that is
+/// still installing, because it has no running code to protect from downtime.
 pub(crate) fn is_possible(live: &Pod, next: &Pod) -> bool {
     source::commit(live).is_some() && source::commit(next).is_some() && pod_health::program_has_run(live)
 }
 
-/// Adds the containers to the spec of a download pod. `name` is that of the one that installs.
+/// Adds the fetch and install containers to a download pod's spec. `name` is the name of the install container.
 pub(super) fn add(
     workload: &Workload,
     spec: &mut PodSpec,
@@ -58,7 +60,8 @@ pub(super) fn add(
     source::set(&mut prepare, "SOURCE_PATHS", &json!(paths).to_string());
     source::set(&mut prepare, "SOURCE_RESULT", "/dev/termination-log");
 
-    // The running pod has the claim of its replica. A pod on record may have an installer that cannot prepare.
+    // Take the PVC from the running pod, which mounts its replica's volume. Use the current installer, because a pod
+    // from the history may have one that lacks `prepare`.
     let claim = live.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()).filter(|one| one.name == DATA_VOLUME);
     let mut volumes = BTreeMap::new();
     for volume in own.volumes.iter().flatten().chain(claim).cloned().chain([source::installer_volume(workload)]) {
@@ -70,7 +73,7 @@ pub(super) fn add(
     spec.volumes = Some(volumes.into_values().collect());
     spec.init_containers = Some(vec![fetch]);
     spec.containers.push(prepare);
-    // The kubelet tries again until the servers are back.
+    // Let the kubelet retry until the remote servers are reachable again.
     spec.restart_policy = Some("OnFailure".into());
     spec.security_context = own.security_context;
     spec.host_network = own.host_network;
@@ -79,7 +82,8 @@ pub(super) fn add(
     spec.dns_config = own.dns_config;
 }
 
-/// The program has reserved its share of the machine, and its devices. Without a request, the kernel ends this container first.
+/// Adapts an init container to run next to the live pod, which has already reserved the workload's resources and
+/// devices. The container requests no resources, so the kernel kills it first if memory runs out.
 fn beside_program(step: &Container) -> Container {
     let mut limits = step.resources.as_ref().and_then(|resources| resources.limits.clone()).unwrap_or_default();
     limits.retain(|name, _| name == "cpu" || name == "memory");

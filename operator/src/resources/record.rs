@@ -1,4 +1,5 @@
-//! The `ConfigMap`s with the history of a node. They need not be Secrets: everybody who can read a node can read its template.
+//! The ConfigMaps that store a workload's history. They need not be Secrets, because anyone who can read a workload can
+//! also read its template.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! One hotkey, one pod on each subnet. The name of a `HotkeyReservation` is a hash of genesis, netuid and hotkey, so the
-//! node that creates it first may run the hotkey on that subnet.
+//! A HotkeyReservation ensures that only one workload runs a hotkey on a subnet. Its name is a hash of the genesis
+//! hash, netuid and hotkey, so the first workload to create it holds the hotkey.
 
 use crds::v1alpha1::{HotkeyReservation, HotkeyReservationSpec, ReservationHolder};
 use sha2::{Digest as _, Sha256};
@@ -8,8 +8,8 @@ use sidecar_util::{Hotkey, NetUid};
 use crate::model::labels;
 use crate::model::workload::Workload;
 
-/// Name of the reservation of a hotkey on a subnet of a chain. Without a subnet, it is the shared reservation of earlier
-/// releases.
+/// Returns the reservation name for a chain, subnet and hotkey. Without a netuid, returns the name of the shared
+/// reservation that earlier releases use.
 pub(crate) fn name(genesis: &str, netuid: Option<NetUid>, hotkey: &Hotkey) -> String {
     let digest = match netuid {
         Some(netuid) => Sha256::digest(format!("{genesis}/{netuid}/{hotkey}")),

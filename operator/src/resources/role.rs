@@ -1,4 +1,4 @@
-//! What a node's sidecar may do in the API server: read and renew its signing Lease, and nothing else.
+//! The Role of a workload's sidecar. It only allows reading and renewing the signing Lease.
 
 use k8s_openapi::api::rbac::v1::{PolicyRule, Role};
 

@@ -1,4 +1,4 @@
-//! Gives the pod of a node the rights of its Role, whichever ServiceAccount the pod runs under.
+//! Binds a workload's Role to the ServiceAccounts that its pods run under.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,8 @@ use k8s_openapi::api::rbac::v1::{RoleBinding, RoleRef, Subject};
 use super::{owned_meta, service_account};
 use crate::model::workload::Workload;
 
-/// `others` are pods that run, or may return, although the spec has changed. A pod cannot change its account.
+/// Builds the binding. `others` are pods with an older spec that still run or may be restored. Their ServiceAccounts
+/// are included, because a pod cannot change its ServiceAccount.
 pub(crate) fn role_binding<'a>(workload: &Workload, others: impl IntoIterator<Item = &'a Pod>) -> RoleBinding {
     let others = others.into_iter().filter_map(|pod| pod.spec.as_ref()?.service_account_name.clone());
     let accounts: BTreeSet<String> = others.chain([service_account::of_pod(workload)]).collect();

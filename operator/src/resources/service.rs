@@ -1,4 +1,4 @@
-//! The Services of a node: one for its sidecar, one for its axon.
+//! The Services for a workload's sidecar and axon.
 
 use std::collections::BTreeMap;
 
@@ -13,16 +13,16 @@ use super::ports::SidecarPorts;
 use crate::model::labels;
 use crate::model::workload::{Kind, Workload, WorkloadKey};
 
-/// The Service of a validator's sidecar: a steady address for the other members of the group. It leads to the pod before the pod
-/// is ready, too, because members of a group that is being founded wait for each other.
+/// Builds the Service that gives a validator's sidecar a stable address for the other group members. It also routes to
+/// a pod that is not ready, because members wait for each other while the group is bootstrapped.
 ///
-/// Its own ports never change, so the addresses of the members do not depend on the `target` ports of the pod.
+/// The Service's own ports are fixed, so the members' addresses do not depend on the pod's `target` ports.
 pub(crate) fn sidecar_service(workload: &Workload, target: SidecarPorts) -> Option<Service> {
     (workload.key.kind == Kind::Validator)
         .then(|| of_sidecar(workload, workload.key.object_name(), labels::selector(&workload.key), target))
 }
 
-/// The same for one of several replicas. [`sidecar_service`] then follows the active one.
+/// Builds the sidecar Service for one of several replicas. [`sidecar_service`] then selects the active replica.
 pub(crate) fn replica_service(workload: &Workload, replica: u8, target: SidecarPorts) -> Service {
     of_sidecar(
         workload,
@@ -53,7 +53,8 @@ fn of_sidecar(workload: &Workload, name: String, selector: BTreeMap<String, Stri
     }
 }
 
-/// `host:port` of the peer service behind [`replica_service`], or without a replica, behind [`sidecar_service`].
+/// Returns the `host:port` for peer traffic through [`replica_service`], or through [`sidecar_service`] if `replica` is
+/// `None`.
 pub(crate) fn peer_address(key: &WorkloadKey, replica: Option<u8>) -> String {
     let service = replica.map_or_else(|| key.object_name(), |replica| replica_service_name(key, replica));
     format!("{service}.{}.svc:{}", key.namespace, SidecarPorts::STANDARD.peer)
@@ -61,17 +62,19 @@ pub(crate) fn peer_address(key: &WorkloadKey, replica: Option<u8>) -> String {
 
 const AXON_PREFIX: &str = "axon-";
 
-/// Name of the axon's Service. It begins with a word that is no kind of node, so no node's own Service can have it.
+/// Returns the name of the axon's Service. Its prefix is not a workload kind, so it cannot collide with a sidecar's
+/// Service.
 pub(crate) fn axon_service_name(key: &WorkloadKey) -> String {
     format!("{AXON_PREFIX}{}", key.object_name())
 }
 
-/// Whether a Service of the operator is one of an axon.
+/// Returns whether one of the operator's Services is an axon Service.
 pub(crate) fn is_of_axon(service: &str) -> bool {
     service.starts_with(AXON_PREFIX)
 }
 
-/// The axon's Service, where the exposure asks for one. It leads to the port of the pod that runs, also if the spec has another one.
+/// Builds the axon's Service, if the exposure type needs one. It targets the running pod's port, even if the spec has a
+/// different port.
 pub(crate) fn axon_service(workload: &Workload, pod: Option<&Pod>) -> Option<Service> {
     let axon = &workload.spec.axon;
     let target = pod.and_then(|pod| pod.annotations().get(labels::AXON_PORT)?.parse().ok()).unwrap_or(axon.pod_port());
@@ -92,7 +95,7 @@ pub(crate) fn axon_service(workload: &Workload, pod: Option<&Pod>) -> Option<Ser
             selector: Some(labels::selector(&workload.key)),
             ports: Some(vec![ServicePort { node_port: axon.node_port, ..port("axon", axon.port, target) }]),
             load_balancer_class: axon.load_balancer_class.clone(),
-            // Axons judge callers by address, so the address must survive the way in.
+            // Preserve the client's source IP address, because axons use it to judge callers.
             external_traffic_policy: keeps_client_address.then(|| "Local".into()),
             ..ServiceSpec::default()
         }),

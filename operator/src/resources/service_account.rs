@@ -1,4 +1,4 @@
-//! The ServiceAccount of a node: its one right is the Lease of its hotkey, and the sidecar alone has a token of it.
+//! A workload's ServiceAccount. It can only access the hotkey's Lease, and by default only the sidecar has its token.
 
 use k8s_openapi::api::core::v1::ServiceAccount;
 

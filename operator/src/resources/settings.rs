@@ -1,5 +1,5 @@
-//! Settings of a node that its sidecar applies while it runs: the address of the axon, accepted foreign signatures, and the signer
-//! policy.
+//! Workload settings that the sidecar applies without a restart: the axon's address, accepted foreign signatures and
+//! the signer policy.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use crate::model::workload::{POLICY_FILE, Workload, WorkloadKey};
 
 /// Name of the file with [`NodeSettings`] in the ConfigMap and in the pod.
 pub(crate) const SETTINGS_FILE: &str = "settings.json";
-/// The sidecar looks for its [`AxonCorrection`] beside that file.
+/// Name of the file with the [`AxonCorrection`], which the sidecar looks for next to the settings file.
 const CORRECTION_FILE: &str = "settings.axon.json";
 
 /// The settings that do not come from the spec. [`NodeSettings`] describes them.
@@ -31,7 +31,7 @@ pub(crate) fn name(key: &WorkloadKey) -> String {
     format!("{}-settings", key.object_name())
 }
 
-/// The ConfigMap; `None` if the node has no such settings.
+/// Builds the ConfigMap, or returns `None` if the workload has no such settings.
 pub(crate) fn config_map(workload: &Workload, observed: ObservedSettings) -> Option<ConfigMap> {
     let data = data(workload, observed);
     (!data.is_empty()).then(|| ConfigMap {
@@ -41,13 +41,13 @@ pub(crate) fn config_map(workload: &Workload, observed: ObservedSettings) -> Opt
     })
 }
 
-/// The ConfigMap of a node whose settings were removed from the spec.
+/// Builds an empty ConfigMap for a workload whose settings were removed from the spec.
 pub(crate) fn empty(workload: &Workload) -> ConfigMap {
     let data = BTreeMap::from([(SETTINGS_FILE.to_owned(), "{}".to_owned())]);
     ConfigMap { metadata: owned_meta(workload, name(&workload.key)), data: Some(data), ..ConfigMap::default() }
 }
 
-/// Hash of the content, for an annotation of the pod.
+/// Returns a hash of the settings, for a pod annotation.
 pub(crate) fn version(workload: &Workload, observed: ObservedSettings) -> Option<String> {
     let data = data(workload, observed);
     (!data.is_empty()).then(|| hex::encode(&Sha256::digest(json!(data).to_string())[..8]))
@@ -70,7 +70,7 @@ fn data(
         .collect()
 }
 
-/// The policy in the format of the sidecar's file. What the spec leaves out has the sidecar's defaults.
+/// Converts the policy to the sidecar's file format. Unset fields are omitted, so that the sidecar uses its defaults.
 fn policy_file(policy: &SignerPolicy) -> Value {
     let SignerPolicy { calls, domains, message_bytes_max, message_patterns, other_calls, rates, weights } = policy;
     let call = |call: &SignedCall| match call {

@@ -1,4 +1,4 @@
-//! The sidecar in the pod of a node: its container and its volumes.
+//! The sidecar container in a workload's pod, and its volumes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,10 +24,10 @@ use crate::model::workload::{
 };
 use crate::model::{labels, quantity};
 
-/// User and group of the sidecar; the group also owns the socket, so that containers with other users may use it.
+/// User and group ID of the sidecar. The group also owns the socket, so that containers with other users can access it.
 pub(crate) const SIDECAR_ID: i64 = crds::v1alpha1::files::SIDECAR_ID;
 
-/// Volume names with this prefix are Mycelium's.
+/// Volume names with this prefix are reserved for Mycelium.
 pub(crate) const VOLUME_PREFIX: &str = "mycelium-";
 const CONFIG_VOLUME: &str = "mycelium-config";
 const HOTKEY_VOLUME: &str = "mycelium-hotkey";
@@ -50,17 +50,18 @@ const SNAPSHOTS_DIR: &str = "/var/lib/mycelium-snapshots";
 pub(super) const SNAPSHOTS_ENV: &str = "MYCELIUM_SNAPSHOT_DIR";
 const STORE_TLS_DIR: &str = "/var/run/secrets/mycelium-store-tls";
 const AUTHORITIES_DIR: &str = "/etc/mycelium-authorities";
-/// Certificates of the public authorities in the sidecar's image.
+/// Directory of the public CA certificates in the sidecar image.
 const PUBLIC_AUTHORITIES_DIR: &str = "/etc/ssl/certs";
-/// Where every client of the API server looks for its credentials.
+/// The standard directory in which Kubernetes clients look for their credentials.
 const API_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-/// Lifetime of the token in that folder, as the kubelet gives it to pods of its own accord. It brings a new one in time.
+/// Lifetime of the service account token, the same as for automatically mounted tokens. The kubelet renews the token
+/// before it expires.
 const TOKEN_SECONDS: i64 = 3607;
-/// The same time.
+/// `TOKEN_SECONDS` as a duration.
 pub(crate) const TOKEN_LIFETIME: Duration = Duration::from_secs(TOKEN_SECONDS.unsigned_abs());
 
-/// The sidecar's image: the node's, else the Network's, else the operator's.
+/// Returns the sidecar image from the workload, else from the Network, else the operator's default.
 pub(crate) fn sidecar_image(workload: &Workload, network: &Network, default_image: &DefaultImage) -> String {
     let own = workload.spec.sidecar.image.as_ref();
     own.or(network.spec.sidecar.image.as_ref()).unwrap_or(&default_image.name).clone()
@@ -88,7 +89,7 @@ pub(crate) fn volumes(workload: &Workload, context: PodContext<'_>) -> Vec<Volum
             name: SETTINGS_VOLUME.into(),
             config_map: Some(ConfigMapVolumeSource {
                 name: settings::name(&workload.key),
-                // The first setting must not need a new pod.
+                // Always mount the ConfigMap, so that adding the first setting does not need a new pod.
                 optional: Some(true),
                 ..ConfigMapVolumeSource::default()
             }),
@@ -135,18 +136,18 @@ pub(crate) fn volumes(workload: &Workload, context: PodContext<'_>) -> Vec<Volum
     volumes
 }
 
-/// The Secret with the certificate that a validator shows to clients with a token.
+/// Returns the name of the Secret with the TLS certificate that a validator presents to store clients that use a token.
 pub(super) fn store_tls_secret<'a>(workload: &Workload, network: &'a Network) -> Option<&'a str> {
     network.spec.store.tls_secret.as_deref().filter(|_| workload.key.kind == Kind::Validator)
 }
 
-/// The claim for the snapshots of a validator, if they are not on its own volume.
+/// Returns the name of the PVC for a validator's snapshots, if they are not stored on its own volume.
 pub(super) fn snapshot_claim<'a>(workload: &Workload, network: &'a Network) -> Option<&'a str> {
     let snapshots = network.spec.store.snapshots.as_ref().filter(|_| workload.key.kind == Kind::Validator)?;
     snapshots.claim.as_deref()
 }
 
-/// Name of the volume for one of the user's files, and its folder.
+/// Returns the volume name and mount directory for one of the user's files.
 fn place_of(file: &File) -> (&'static str, &'static str) {
     if file.name == POLICY_FILE { (POLICY_VOLUME, POLICY_DIR) } else { (AUTHORITIES_VOLUME, AUTHORITIES_DIR) }
 }
@@ -163,7 +164,7 @@ fn from_config_map(file: File) -> Volume {
     }
 }
 
-/// Whether a pod mounts the settings of its node.
+/// Returns whether a pod mounts its workload's settings.
 pub(crate) fn has_settings(pod: &Pod) -> bool {
     let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     volumes.any(|volume| volume.name == SETTINGS_VOLUME)
@@ -175,7 +176,7 @@ fn from_secret(file: File) -> VolumeProjection {
     VolumeProjection { secret: Some(secret), ..VolumeProjection::default() }
 }
 
-/// What the kubelet would mount into every container if the pod asked for it: this one is for the sidecar alone.
+/// Builds the equivalent of the automatic service account token volume, so that it can be mounted in the sidecar only.
 fn api_access() -> ProjectedVolumeSource {
     let token = ServiceAccountTokenProjection {
         path: "token".into(),
@@ -203,7 +204,7 @@ fn api_access() -> ProjectedVolumeSource {
     ProjectedVolumeSource { default_mode: Some(0o440), sources: Some(sources) }
 }
 
-/// The flags that depend on fields of the spec.
+/// Returns the sidecar flags that depend on optional spec fields.
 fn optional_args(workload: &Workload, network: &Network) -> Vec<String> {
     let (spec, of_network) = (&workload.spec, &network.spec.sidecar);
     let mut args = Vec::new();
@@ -246,8 +247,8 @@ fn optional_args(workload: &Workload, network: &Network) -> Vec<String> {
     args
 }
 
-/// Socket of a container that is not the first of `sidecar.containers`. The sidecar counts the requests and keeps the
-/// idempotency keys of each socket on their own.
+/// Returns the socket path for any container in `sidecar.containers` except the first. The sidecar tracks request
+/// counts and idempotency keys separately for each socket.
 pub(crate) fn own_socket(container: &str) -> String {
     format!("{SOCKET_DIR}/containers/{container}.sock")
 }
@@ -277,7 +278,7 @@ fn gate_args(workload: &Workload) -> Vec<String> {
 
 fn env(workload: &Workload, network: &Network) -> Vec<EnvVar> {
     let set = |name: &str, value: String| EnvVar { name: name.into(), value: Some(value), ..EnvVar::default() };
-    // A variable and not a flag: an earlier version of the sidecar, which a spec can name, does not know it.
+    // Use an environment variable, because the spec can select an older sidecar that would reject an unknown flag.
     let mut env = vec![set("MYCELIUM_SETTINGS", format!("{SETTINGS_DIR}/{}", settings::SETTINGS_FILE))];
     if workload.spec.sidecar.ca_bundle.is_some() || network.spec.sidecar.ca_bundle.is_some() {
         env.push(set("SSL_CERT_FILE", format!("{AUTHORITIES_DIR}/{AUTHORITIES_FILE}")));
@@ -299,7 +300,7 @@ fn env(workload: &Workload, network: &Network) -> Vec<EnvVar> {
     env.push(field_variable("MYCELIUM_MACHINE", "spec.nodeName"));
     match &workload.spec.axon.gate {
         Some(gate) => env.extend(gate.max_body_mib.map(|size| set("MYCELIUM_AXON_BODY_MAX_MIB", size.to_string()))),
-        // Peers do not reach a program that listens only on 127.0.0.1.
+        // Check the axon at the pod's IP address, because peers cannot reach code that listens only on 127.0.0.1.
         None if workload.serves_axon() => {
             env.push(field_variable("MYCELIUM_POD_IP", "status.podIP"));
             env.push(set("MYCELIUM_AXON_PROGRAM", format!("$(MYCELIUM_POD_IP):{}", workload.spec.axon.port)));
@@ -358,13 +359,13 @@ pub(crate) fn sidecar(workload: &Workload, context: PodContext<'_>) -> Container
         name: labels::SIDECAR.into(),
         image: Some(sidecar_image(workload, context.network, context.default_image)),
         image_pull_policy: of_network.image_pull_policy.map(|policy| policy.as_str().into()),
-        // A native sidecar: it starts before the user's containers, stops after them, and restarts alone.
+        // A native sidecar starts before the user's containers, stops after them, and restarts independently.
         restart_policy: Some("Always".into()),
         args: Some(args),
         env: Some(env(workload, context.network)),
         ports: Some(ports),
         volume_mounts: Some(mounts),
-        // Its last line says why it ended; the condition Ready quotes it.
+        // The last log line explains why the sidecar exited, and the `Ready` condition quotes it.
         termination_message_policy: Some("FallbackToLogsOnError".into()),
         resources: Some(
             workload
@@ -375,14 +376,14 @@ pub(crate) fn sidecar(workload: &Workload, context: PodContext<'_>) -> Container
                 .or_else(|| of_network.resources.clone())
                 .unwrap_or_else(|| default_resources(workload, context.network)),
         ),
-        // The user's containers wait for the socket, not for the chain: a chain that is down must not keep them from starting.
+        // The user's containers wait only for the socket, because a chain outage must not prevent them from starting.
         startup_probe: Some(Probe {
             period_seconds: Some(1),
             timeout_seconds: Some(10),
             failure_threshold: Some(600),
             ..probe("/healthz")
         }),
-        // A sidecar on a busy server answers slowly, and a restart would only add load. So it gets five minutes.
+        // Allow five minutes, because a sidecar on a busy server responds slowly and a restart would only add load.
         liveness_probe: Some(Probe {
             period_seconds: Some(10),
             timeout_seconds: Some(10),
@@ -409,14 +410,16 @@ pub(crate) fn sidecar(workload: &Workload, context: PodContext<'_>) -> Container
     }
 }
 
-/// Size of the store in MiB for which a node needs memory and a volume. Miners and smaller stores get those of the default size.
+/// Returns the store size in MiB that determines a workload's memory and volume size. Miners and smaller stores use the
+/// default size.
 pub(super) fn store_mib(workload: &Workload, network: &Network) -> u32 {
     let size = network.spec.store.size_mib.filter(|_| workload.key.kind == Kind::Validator);
     size.unwrap_or_default().max(SIZE_MIB_DEFAULT)
 }
 
-/// Measured: a sidecar with 1,024 neurons stays far below both. The decryption of a hotkey file needs 512 MiB for a moment. During a
-/// restore, a validator has its store in memory twice.
+/// Returns the sidecar's default requests and limits. In measurements with 1,024 neurons, a sidecar stays far below
+/// both. Decrypting a hotkey file briefly needs 512 MiB, and during a restore a validator holds its store in memory
+/// twice.
 fn default_resources(workload: &Workload, network: &Network) -> ResourceRequirements {
     let decrypts = workload.spec.secret.as_ref().is_some_and(|secret| secret.password_key.is_some());
     let size = store_mib(workload, network);

@@ -1,7 +1,8 @@
-//! What a pod gets for `spec.source`: two init containers, a launcher in front of each command, and their code in a ConfigMap.
+//! Implements `spec.source` in a pod: two init containers, a launcher in front of each command, and a ConfigMap with
+//! their code from `operator/installer`.
 //!
-//! `operator/installer` has that code. The files are on the volume of `spec.state`, in a directory that the program does not see
-//! there. So a volume keeps its files when its node gets a `source`, and no third claim exists.
+//! The source files are stored on the `spec.state` volume, in a directory that is hidden from the user's state
+//! directory. An existing volume therefore keeps its files when `source` is added, and no third PVC is needed.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -44,7 +45,8 @@ const FILES: [(&str, &str); 15] = [
 ];
 
 pub(super) const ROOT: &str = "/code";
-/// The same files for the container with the credentials. No `PATH` or other variable of the template leads there.
+/// Where the fetch container, which has the git credentials, mounts the source files. It differs from `ROOT`, so that
+/// neither `PATH` nor another variable in the template points to these files.
 pub(super) const ROOT_OF_FETCH: &str = "/var/run/mycelium-code";
 const INSTALLER_VOLUME: &str = "mycelium-installer";
 const INSTALLER_DIR: &str = "/var/run/mycelium-installer";
@@ -52,14 +54,15 @@ const FETCHED_VOLUME: &str = "mycelium-fetched";
 const FETCHED_DIR: &str = "/var/run/mycelium-fetched";
 pub(super) const ORIGIN_ENV: &str = "SOURCE_ORIGIN";
 
-/// What the environment of a commit on trial starts from.
+/// Whether the Python environment for a commit on trial starts as a copy or empty.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
     Copy,
     Empty,
 }
 
-/// Other code gets another ConfigMap, so an upgrade of the operator changes nothing under a running pod.
+/// Returns the name of the installer's ConfigMap. It contains a hash of the code, so an operator upgrade never changes
+/// the files of a running pod.
 fn config_map_name(workload: &Workload) -> String {
     static VERSION: LazyLock<String> = LazyLock::new(|| hash(json!(FILES)));
     format!("{}-installer-{}", workload.key.object_name(), *VERSION)
@@ -75,7 +78,8 @@ pub(crate) fn config_map(workload: &Workload) -> Option<ConfigMap> {
     })
 }
 
-/// Changes a template without a [`problem`]. It has neither socket nor wallet yet, so the init containers get none.
+/// Adds the init containers and the launcher to a template that has no [`problem`]. This must run before the socket and
+/// wallet are added, so that the init containers get neither.
 pub(super) fn add(workload: &Workload, spec: &mut PodSpec) {
     let Some(source) = &workload.spec.source else { return };
     let (names, mut steps) = (workload.spec.programs(spec), None);
@@ -105,12 +109,12 @@ pub(super) fn installer_volume(workload: &Workload) -> Volume {
 fn fetch(source: &SourceSpec, program: &Container) -> Container {
     let mut container = step(labels::FETCH, command("fetch", source, ROOT_OF_FETCH), program);
     let own = container.volume_mounts.get_or_insert_default();
-    // What the program can write must not run beside the credentials.
+    // Drop mounts that the user's code can write to, so that none of its files run with access to the credentials.
     own.retain(|mount| mount.read_only == Some(true) && !Path::new(&mount.mount_path).starts_with(ROOT));
     own.extend(mounts(ROOT_OF_FETCH, true).into_iter().chain([mount(FETCHED_VOLUME, FETCHED_DIR, false)]));
     let Some(secret) = &source.secret_ref else { return container };
     for (name, key) in [("SOURCE_USERNAME", "username"), ("SOURCE_PASSWORD", "password")] {
-        // A restart needs no login.
+        // Optional, because a restart does not need the credentials.
         let secret_key_ref =
             Some(SecretKeySelector { name: secret.name.clone(), key: key.into(), optional: Some(true) });
         let value_from = Some(EnvVarSource { secret_key_ref, ..EnvVarSource::default() });
@@ -132,11 +136,13 @@ fn install(source: &SourceSpec, program: &Container) -> Container {
     container
 }
 
-/// The program's variables and files can name a proxy, an index or a certificate.
+/// Builds an init container that inherits the environment and mounts of the user's container, because they can
+/// configure a proxy, a package index or a certificate.
 fn step(name: &str, command: Vec<String>, program: &Container) -> Container {
     let Container { image, image_pull_policy, env, mut env_from, volume_mounts, resources, security_context, .. } =
         program.clone();
-    // A program that waits for its old files by a missing ConfigMap is installed in the meantime.
+    // A missing ConfigMap can hold back the user's container until its old files have arrived. Make ConfigMaps optional
+    // here, so that the installation runs in the meantime.
     for config_map in env_from.iter_mut().flatten().filter_map(|source| source.config_map_ref.as_mut()) {
         config_map.optional = Some(true);
     }
@@ -160,7 +166,7 @@ fn command(step: &str, source: &SourceSpec, root: &str) -> Vec<String> {
     let fetched = format!("{FETCHED_DIR}/repository");
     let settings =
         json!({ "repository": repository, "install": install, "packages": packages, "root": root, "fetched": fetched });
-    // The flags keep the hook, the image's packages and the variables of Python away.
+    // The flags isolate the installer from the hook, the image's packages and Python's environment variables.
     ["python3", "-IBSu", INSTALLER_DIR, step, &literal(&settings.to_string())].map(String::from).into()
 }
 
@@ -169,7 +175,7 @@ fn mounts(root: &str, is_read_only: bool) -> [VolumeMount; 2] {
     [files, mount(INSTALLER_VOLUME, INSTALLER_DIR, true)]
 }
 
-/// The kubelet expands `$(NAME)` in commands and variables.
+/// Escapes `$`, because the kubelet expands `$(NAME)` in commands and environment variables.
 fn literal(text: &str) -> String {
     text.replace('$', "$$")
 }
@@ -187,13 +193,13 @@ fn set_in_steps(pod: &mut Pod, name: &str, value: &str) {
     }
 }
 
-/// Makes the pod run a commit, which has the form `URL:REF@COMMIT`.
+/// Pins the pod to a git commit, given as `URL:REF@COMMIT`.
 pub(crate) fn pin(pod: &mut Pod, commit: &str) {
     pod.annotations_mut().insert(labels::SOURCE.into(), commit.into());
     set_in_steps(pod, "SOURCE_RELEASE", commit.rsplit(':').next().unwrap_or_default());
 }
 
-/// Makes the pod keep the commits of these pods on its volume. That is no part of its revision.
+/// Makes the pod keep the git commits of the `others` pods on its volume. This is not part of its revision.
 pub(crate) fn keep<'a>(pod: &mut Pod, others: impl Iterator<Item = &'a Pod>) {
     set_in_steps(pod, "SOURCE_KEPT", &others.filter_map(commit).collect::<Vec<_>>().join(" "));
 }
@@ -203,7 +209,7 @@ pub(crate) fn commit(pod: &Pod) -> Option<&str> {
     pod.annotations().get(labels::SOURCE)?.rsplit('@').next()
 }
 
-/// That is no part of the revision either.
+/// Sets what the pod's Python environment starts from. This is not part of its revision.
 pub(crate) fn set_origin(pod: &mut Pod, origin: Origin) {
     set_in_steps(pod, ORIGIN_ENV, if origin == Origin::Empty { "empty" } else { "copy" });
     if origin == Origin::Empty {
@@ -215,7 +221,7 @@ pub(crate) fn has_empty_environment(pod: &Pod) -> bool {
     pod.annotations().contains_key(labels::EMPTY_ENVIRONMENT)
 }
 
-/// What is wrong with `spec.source`, or with the fields that it changes.
+/// Describes the first problem with `spec.source` or the fields that it affects.
 pub(crate) fn problem(spec: &WorkloadSpec) -> Option<String> {
     let source = spec.source.as_ref()?;
     source.problem().or_else(|| field_problem(spec, source)).or_else(|| template_problem(spec))

@@ -1,10 +1,11 @@
-//! The pod of a standby, and what ties any pod to its replica.
+//! Builds standby pods, and assigns pods to their replicas.
 //!
-//! A standby pod is the active pod with idle containers in place of the program. They keep the program's resources, host ports and
-//! volumes, so the scheduler puts the standby only where the program fits. To promote a standby, the operator replaces its pod.
+//! A standby pod is the active pod with idle containers in place of the user's containers. It keeps their resources,
+//! host ports and volumes, so it is only scheduled where the validator fits. To promote a standby, the operator
+//! replaces its pod.
 //!
-//! A held startup probe could keep the real program waiting instead. But such a pod is Pending, and evictions of Pending pods ignore
-//! disruption budgets.
+//! The alternative would be to hold back the real containers with a startup probe. But such a pod is Pending, and
+//! evictions of Pending pods ignore disruption budgets.
 
 use std::collections::BTreeSet;
 
@@ -20,9 +21,9 @@ use crate::model::labels;
 use crate::model::replicas::{self, Replica};
 use crate::model::workload::{Workload, WorkloadKey};
 
-/// A variable and not a flag, which an earlier version of the sidecar would refuse.
+/// Passes the replica number. It is an environment variable, because older sidecars would reject an unknown flag.
 const REPLICA_ENV: &str = "MYCELIUM_REPLICA";
-/// Prefix of the containers that pull the images of the program.
+/// Name prefix of the ephemeral containers that pull the user's images.
 const PULL_PREFIX: &str = "mycelium-pull-";
 
 /// Name of a replica's standby pod.
@@ -30,7 +31,7 @@ pub(crate) fn name(key: &WorkloadKey, replica: u8) -> String {
     format!("standby{replica}-{}", key.name)
 }
 
-/// Gives the claims, the number and the labels of a replica to a pod that is yet to be created.
+/// Sets a replica's PVCs, number and labels on a pod that has not been created yet.
 pub(crate) fn assign(mut pod: Pod, workload: &Workload, replica: &Replica) -> Pod {
     if workload.spec.replicas > 1 || replica.number > 0 {
         pod.labels_mut().extend(labels::of_replica(&workload.key, replica.number));
@@ -47,7 +48,7 @@ pub(crate) fn assign(mut pod: Pod, workload: &Workload, replica: &Replica) -> Po
     }
     if let Some(sidecar) = sidecar_of(&mut pod) {
         let env = sidecar.env.get_or_insert_default();
-        // All replicas write snapshots, and each prunes its own directory of the shared claim.
+        // All replicas write snapshots, so each needs its own directory to prune on the shared PVC.
         let snapshots = env.iter_mut().filter(|variable| variable.name == SNAPSHOTS_ENV && replica.number > 0);
         for directory in snapshots.filter_map(|variable| variable.value.as_mut()) {
             *directory = format!("{}.{}", replicas::base_name(directory), replica.number);
@@ -58,7 +59,8 @@ pub(crate) fn assign(mut pod: Pod, workload: &Workload, replica: &Replica) -> Po
     pod
 }
 
-/// Whether a pod has the claims of a replica. A pod of another hotkey can have them too, as their base name differs.
+/// Returns whether a pod mounts a replica's PVCs. Only the suffixes are compared, so this also matches a pod with
+/// another hotkey, whose PVC has a different base name.
 pub(crate) fn is_assigned(pod: &Pod, replica: &Replica) -> bool {
     let suffix = |claim: &str| claim[replicas::base_name(claim).len()..].to_owned();
     let mounted =
@@ -66,11 +68,11 @@ pub(crate) fn is_assigned(pod: &Pod, replica: &Replica) -> bool {
     mounted.into_iter().filter_map(|(claim, own)| claim.zip(own)).all(|(claim, own)| suffix(claim) == own.suffix)
 }
 
-/// The standby pod of a replica.
+/// Builds a replica's standby pod from the active pod.
 pub(crate) fn standby(active: &Pod, workload: &Workload, replica: &Replica) -> Pod {
     let mut pod = active.clone();
     pod.metadata.name = Some(name(&workload.key, replica.number));
-    // Services select the program by the labels of the template, or by that of its node.
+    // Drop the template's labels and the workload label, because Services use them to select the active pod.
     let mut own = labels::of_workload(&workload.key, &workload.spec.network);
     own.remove(labels::WORKLOAD);
     own.insert(labels::COMPONENT.into(), "standby".into());
@@ -107,8 +109,8 @@ pub(crate) fn standby(active: &Pod, workload: &Workload, replica: &Replica) -> P
     assign(pod, workload, replica)
 }
 
-/// The patch that makes the machine of a standby pull the program's images. Ephemeral containers do that: an image may lack the command,
-/// and only their failure has no effect on the pod.
+/// Returns the patch that pre-pulls the user's images onto a standby's Kubernetes node. It uses ephemeral containers,
+/// because an image may lack the `true` command, and only ephemeral containers can fail without affecting the pod.
 pub(crate) fn pull_images(active: &Pod) -> Value {
     let containers =
         || active.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten().chain(&spec.containers));
@@ -125,7 +127,7 @@ pub(crate) fn pulls_images(standby: &Pod) -> bool {
     containers.any(|container| container.name.starts_with(PULL_PREFIX))
 }
 
-/// Whether the machine of a standby pod has the program's images.
+/// Returns whether a standby's Kubernetes node has pulled all of the user's images.
 pub(crate) fn has_images(standby: &Pod) -> bool {
     let statuses = standby.status.iter().flat_map(|status| status.ephemeral_container_statuses.iter().flatten());
     let mut pulls = statuses.filter(|status| status.name.starts_with(PULL_PREFIX)).peekable();

@@ -1,7 +1,7 @@
 //! The environment variables that point the Bittensor SDK and Fiber to the wallet, the chain and the subnet.
 //!
-//! They come from the first entries of `envFrom`. So the template's `env` and `envFrom` both win, and the endpoint, which
-//! can contain an API key, is not in the pod.
+//! They come from ConfigMaps at the start of `envFrom`. The template's `env` and `envFrom` therefore take precedence,
+//! and the endpoint, which can contain an API key, does not appear in the pod spec.
 
 use std::collections::BTreeMap;
 
@@ -20,11 +20,11 @@ use super::ports::chain_port;
 use super::wallet::{HOOK_DIR, has_hook};
 use crate::model::workload::Workload;
 
-/// The hook gives this address to the SDK, which would ask services on the internet for it.
+/// The hook passes this address to the SDK, which would otherwise look up its external IP address on the internet.
 const EXTERNAL_IP: &str = "MYCELIUM_EXTERNAL_IP";
 
-/// Variables with the endpoint: two of bittensor 10, two of bittensor 9 and 11, two of Fiber, and the hook's replacement for
-/// `finney` in a pod without a relay. A network can be a URL.
+/// Variables that are set to the chain endpoint: two for bittensor 10, two for bittensor 9 and 11, two for Fiber, and
+/// the hook's replacement for `finney` in a pod without a relay. The network variables accept a URL too.
 const ENDPOINT: [&str; 7] = [
     "BT_SUBTENSOR_NETWORK",
     "BT_SUBTENSOR_CHAIN_ENDPOINT",
@@ -35,7 +35,7 @@ const ENDPOINT: [&str; 7] = [
     "MYCELIUM_FINNEY_ENDPOINT",
 ];
 
-/// The sources of a node's variables; none without a wallet.
+/// Builds the ConfigMaps with a workload's environment variables. A workload without a wallet has none.
 pub(crate) fn config_maps(workload: &Workload, network: &Network) -> Vec<ConfigMap> {
     let Some(wallet) = &workload.spec.wallet else { return Vec::new() };
     let config_map = |suffix: &str, data| ConfigMap {
@@ -43,7 +43,8 @@ pub(crate) fn config_maps(workload: &Workload, network: &Network) -> Vec<ConfigM
         data: Some(data),
         ..ConfigMap::default()
     };
-    // These variables must fit the mounts of their pod, also after a rollback. So other values get another ConfigMap.
+    // The wallet variables must match their pod's mounts, even after a rollback, so the ConfigMap's name contains a
+    // hash of their values.
     let of_wallet = of_wallet(workload, wallet);
     vec![
         config_map("chain", of_chain(workload, network)),
@@ -51,10 +52,10 @@ pub(crate) fn config_maps(workload: &Workload, network: &Network) -> Vec<ConfigM
     ]
 }
 
-/// The address at which the program reaches the chain.
+/// Returns the URL at which the user's code reaches the chain.
 pub(super) fn endpoint(workload: &Workload, network: &Network) -> Option<String> {
     let local = chain_port(&workload.spec, network).map(|port| format!("ws://127.0.0.1:{port}"));
-    // The SDKs refuse an address with a fragment.
+    // Remove the key ID, because the SDKs reject a URL with a fragment.
     let plain = |url: &String| Endpoint::from(url.as_str()).with_key_id(None).url().to_owned();
     local.or_else(|| network.spec.chain.endpoints.first().map(plain))
 }
@@ -71,23 +72,24 @@ fn of_wallet(workload: &Workload, wallet: &WalletSpec) -> BTreeMap<String, Strin
         ("BT_WALLET_NAME", wallet.name.clone()),
         ("BT_WALLET_HOTKEY", wallet.hotkey.clone()),
         ("BT_AXON_PORT", workload.spec.axon.program_port().to_string()),
-        // Otherwise bittensor 10.4 and 10.5 ignore the flags of the program.
+        // Otherwise bittensor 10.4 and 10.5 ignore command-line flags.
         ("BT_NO_PARSE_CLI_ARGS", "false".into()),
-        // The command line of bittensor 11.
+        // For the bittensor 11 CLI.
         ("BT_WALLET", wallet.name.clone()),
-        // Fiber.
+        // For Fiber.
         ("WALLET_NAME", wallet.name.clone()),
         ("HOTKEY_NAME", wallet.hotkey.clone()),
         ("MYCELIUM_HOME_DIR", HOME_DIR.into()),
     ];
     if has_hook(&workload.spec) {
-        // The interpreters that `uv run` installs have prefixes that are not known in advance.
+        // Load the hook through uv's environment file, because interpreters that `uv run` installs have unpredictable
+        // prefixes.
         variables.push(("UV_ENV_FILE", format!("{HOOK_DIR}/uv.env")));
     }
     variables.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
-/// Gives the variables to the program's containers.
+/// Adds the environment variables to the user's containers.
 pub(super) fn add(workload: &Workload, network: &Network, spec: &mut PodSpec) {
     if workload.spec.wallet.is_none() {
         return;
@@ -105,20 +107,21 @@ pub(super) fn add(workload: &Workload, network: &Network, spec: &mut PodSpec) {
             add_hook_to_python_path(env);
         }
         if network.spec.allows_private_addresses() && !env.iter().any(|variable| variable.name == EXTERNAL_IP) {
-            // The first one, so that the template's variables can refer to it.
+            // Insert it first, so that the template's variables can refer to it.
             env.insert(0, field_variable(EXTERNAL_IP, "status.podIP"));
         }
     }
 }
 
-/// A variable with a field of the pod.
+/// Returns an environment variable that takes its value from a pod field (downward API).
 pub(super) fn field_variable(name: &str, path: &str) -> EnvVar {
     let field_ref = Some(ObjectFieldSelector { field_path: path.into(), api_version: None });
     EnvVar { name: name.into(), value: None, value_from: Some(EnvVarSource { field_ref, ..EnvVarSource::default() }) }
 }
 
-/// A `PYTHONPATH` reaches interpreters with any prefix, and `uv run` prefers it to `UV_ENV_FILE`. The operator adds no such variable,
-/// because it would replace the image's value, which the operator cannot see.
+/// Prepends the hook's directory to the template's `PYTHONPATH`, if it has one. That variable works for interpreters
+/// with any prefix, and `uv run` prefers it to `UV_ENV_FILE`. The operator never adds `PYTHONPATH` itself, because that
+/// would override the image's value, which the operator cannot see.
 fn add_hook_to_python_path(env: &mut [EnvVar]) {
     for variable in env.iter_mut().filter(|variable| variable.name == "PYTHONPATH" && variable.value_from.is_none()) {
         let path = variable.value.get_or_insert_default();

@@ -1,4 +1,4 @@
-//! The volumes in which the sidecar writes the wallet and the hook for the program.
+//! The volumes in which the sidecar writes the wallet and the hook for the user's containers.
 
 use crds::v1alpha1::WalletMode;
 use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, Pod, Volume, VolumeMount};
@@ -15,12 +15,12 @@ const WALLET_DIR: &str = "/var/run/mycelium-wallet";
 /// Directory of the hook in all containers. The sidecar writes this path into a file for `uv`.
 pub(crate) const HOOK_DIR: &str = "/var/run/mycelium-hook";
 
-/// Whether the program gets the hook. A program with the hotkey needs none.
+/// Returns whether the user's code gets the hook. Code that has the hotkey itself does not need it.
 pub(super) fn has_hook(spec: &WorkloadSpec) -> bool {
     spec.wallet_mode() == Some(WalletMode::Sidecar)
 }
 
-/// Mode of the wallet in a pod, which can differ from that of the spec.
+/// Returns a pod's wallet mode, which can differ from the mode in the spec.
 pub(crate) fn mode_of(pod: &Pod) -> Option<WalletMode> {
     let has =
         |name: &str| pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()).any(|volume| volume.name == name);
@@ -28,7 +28,7 @@ pub(crate) fn mode_of(pod: &Pod) -> Option<WalletMode> {
 }
 
 pub(super) fn volumes(spec: &WorkloadSpec) -> impl Iterator<Item = Volume> {
-    // A hotkey must not reach the disk of the Kubernetes node.
+    // Use a memory-backed volume, because a hotkey must not be written to the Kubernetes node's disk.
     let in_memory = EmptyDirVolumeSource { medium: Some("Memory".into()), size_limit: Some(Quantity("1Mi".into())) };
     let wallet = spec.wallet.as_ref().map(|_| empty_dir(WALLET_VOLUME, in_memory));
     wallet.into_iter().chain(has_hook(spec).then(|| empty_dir(HOOK_VOLUME, EmptyDirVolumeSource::default())))

@@ -23,7 +23,7 @@ pub(crate) async fn serve(
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let listener = match TcpListener::bind(listen).await {
-        // `[::]` stands for all IPv4 and IPv6 addresses, also on machines without IPv6.
+        // Fall back to IPv4, so that `[::]` also works on Kubernetes nodes without IPv6.
         Err(_) if listen.ip() == Ipv6Addr::UNSPECIFIED => {
             TcpListener::bind((Ipv4Addr::UNSPECIFIED, listen.port())).await
         }
@@ -42,7 +42,8 @@ fn routes(metrics: Metrics, watches: Arc<Watches>) -> impl Filter<Extract = (Res
     healthz.or(readyz).unify().or(metrics).unify()
 }
 
-/// A standby replica is ready when all its watches work: then it can take over.
+/// Reports ready when all watches and the leader election work. This includes a standby replica, which can then take
+/// over.
 fn readyz(watches: &Watches) -> Response {
     let Some(problems) = watches.problems() else { return "ok\n".into_response() };
     let text = format!("the operator cannot work\n{problems}");

@@ -56,9 +56,9 @@ impl Metrics {
         Self { registry: Arc::new(all), fleet, notification_failures, reconciles, failures, durations }
     }
 
-    /// Exports the values of all nodes from now on.
+    /// Starts exporting the metrics of all workloads and Networks.
     pub(crate) fn follow(&self, fleet: Fleet) {
-        // An operator that loses its Lease starts over with new metrics.
+        // This is set only once, because an operator that loses its Lease restarts with new metrics.
         let _ = self.fleet.0.set(fleet);
     }
 
@@ -71,7 +71,7 @@ impl Metrics {
         }
     }
 
-    /// All metrics in the `OpenMetrics` text form.
+    /// Encodes all metrics in the `OpenMetrics` text format.
     pub(crate) fn text(&self) -> Result<String, std::fmt::Error> {
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &self.registry)?;
@@ -79,7 +79,7 @@ impl Metrics {
     }
 }
 
-/// From a comparison in memory (1 ms) to an API server in trouble (8 s).
+/// Returns a histogram whose buckets range from an in-memory comparison (1 ms) to a struggling API server (8 s).
 fn histogram() -> Histogram {
     Histogram::new(prometheus_client::metrics::histogram::exponential_buckets(0.001, 2.0, 14))
 }

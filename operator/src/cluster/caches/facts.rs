@@ -1,4 +1,4 @@
-//! What the cache of each kind keeps of an object.
+//! Defines which parts of an object are cached for each kind.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::resources::service;
 use crate::resources::sidecar::{SETTINGS_VOLUME, STATE_VOLUME};
 use crate::resources::wallet::{HOOK_VOLUME, WALLET_VOLUME};
 
-/// An object as text, without what changes with each write.
+/// Serialises an object without `managedFields` and `resourceVersion`, which change with every write.
 fn text<K: Resource + Serialize + DeserializeOwned>(mut object: K) -> Json<K> {
     (object.meta_mut().managed_fields, object.meta_mut().resource_version) = (None, None);
     Json::new(&object)
@@ -35,7 +35,7 @@ impl Cached for Pod {
 
     const IS_APPLIED: bool = false;
 
-    /// Without most of the spec, which nothing can change in a running pod.
+    /// Keeps only the parts that a reconcile reads. This drops most of the spec, which is immutable in a running pod.
     fn facts(&self) -> Self::Facts {
         let mut pod = self.clone();
         if let Some(spec) = &mut pod.spec {
@@ -94,10 +94,10 @@ impl Cached for Node {
     }
 }
 
-/// A ConfigMap with a part of a node's history.
+/// A ConfigMap that stores part of a workload's history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct StoredRecord {
-    /// Uid of the node. A restored ConfigMap has no owner.
+    /// UID of the owning workload. A restored ConfigMap has no owner.
     pub(crate) owner: Option<String>,
     pub(crate) data: Arc<Data>,
 }
@@ -117,7 +117,7 @@ impl Cached for ConfigMap {
 }
 
 impl Cached for Service {
-    /// An axon's Service, which has the address that others see.
+    /// Only axon Services are stored, because they contain the address that peers connect to.
     type Facts = Option<Json<Self>>;
 
     fn facts(&self) -> Self::Facts {
@@ -129,7 +129,7 @@ impl Cached for Service {
     }
 }
 
-/// A reservation without its metadata, which is several times as large.
+/// A HotkeyReservation without most of its metadata, which is several times larger than its spec.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Reserved {
     pub(crate) name: String,
@@ -152,7 +152,7 @@ impl Cached for HotkeyReservation {
 }
 
 impl Cached for ServiceAccount {
-    /// When it was created.
+    /// The creation timestamp.
     type Facts = Option<Timestamp>;
 
     fn facts(&self) -> Self::Facts {

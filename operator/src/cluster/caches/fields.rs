@@ -7,14 +7,14 @@ use kube::{Resource, ResourceExt as _};
 use serde::Serialize;
 use serde_json::Value;
 
-/// Fields of a live object.
+/// The field hashes of a live object.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Live {
     /// Kind and name of the object's controller.
     pub(crate) controller: Option<Box<str>>,
     /// Hash of all fields.
     hash: u64,
-    /// Sorted. Empty when the object is known to be as it should be.
+    /// One hash per field, sorted. Cleared once the object is known to be in its desired state.
     pub(super) fields: Box<[u64]>,
 }
 
@@ -31,7 +31,8 @@ impl Live {
         Self { controller: controller(object), hash: hasher.finish(), fields }
     }
 
-    /// Whether the live object has all fields of `wanted`. What the API server added does not count.
+    /// Returns whether the live object contains all fields of `wanted` with the same values. Additional fields, such as
+    /// the API server's defaults, are ignored.
     pub(crate) fn covers<K: Serialize>(&self, wanted: &K) -> bool {
         fields(wanted).iter().all(|field| self.fields.binary_search(field).is_ok())
     }
@@ -42,7 +43,7 @@ pub(crate) fn controller(object: &impl Resource) -> Option<Box<str>> {
     Some(format!("{} {}", owner.kind, owner.name).into())
 }
 
-/// A hash for each field of an object, with its path and its value.
+/// Returns the sorted hashes of an object's fields. Each hash covers the field's path and value.
 fn fields<K: Serialize>(object: &K) -> Box<[u64]> {
     fn add(value: &Value, path: &DefaultHasher, fields: &mut Vec<u64>) {
         let mut add_leaf = |value: &str| {
@@ -71,7 +72,7 @@ fn fields<K: Serialize>(object: &K) -> Box<[u64]> {
     }
     let mut value = serde_json::to_value(object).unwrap_or_default();
     if let Some(entries) = value.as_object_mut() {
-        // Nobody applies these.
+        // The operator does not apply the status, or the metadata that the API server manages.
         entries.remove("status");
         if let Some(meta) = entries.get_mut("metadata").and_then(Value::as_object_mut) {
             let own = ["managedFields", "resourceVersion", "uid", "creationTimestamp", "generation"];

@@ -14,7 +14,8 @@ fn failing(reason: &str) -> WorkloadStatus {
     WorkloadStatus { problems: vec![Problem::new(Health::Failing, reason, "a\nb")], ..WorkloadStatus::default() }
 }
 
-/// The messages of these seconds, each with its time. `status` gets the number of a node, and the time.
+/// Simulates a range of seconds, and returns the messages with their times. `status` receives the index of a workload
+/// and the current second.
 fn play(
     pending: &mut PendingNotifications,
     workloads: i64,
@@ -111,7 +112,7 @@ fn open_failures_are_repeated_together() {
     assert_eq!(texts(messages)[2], "v00 is still failing (PodFailing): a b\nAlso: v01");
 }
 
-/// What an operator reads from the `ConfigMap` of b397633.
+/// Loads the record from a ConfigMap that release b397633 wrote.
 async fn load_released() -> Sent {
     let (server, client) = ApiServer::start();
     let record = json!({ "metadata": { "name": "lease-notifications" }, "data": { "sent.v1.json": SENT_V1 } });

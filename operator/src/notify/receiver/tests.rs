@@ -1,4 +1,4 @@
-//! Each server follows the documented format, limits and errors of its service.
+//! Tests against a mock server that follows each service's documented format, limits and errors.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::*;
 
 const HOSTILE: &str = "@everyone <!channel> <@U1> *bold* ``` [a](https://a.example) & @all";
 
-/// Status and body for a request. `limited` in the path stands for a client above the rate.
+/// Returns the status and body for a request. A path that contains `limited` simulates a rate-limited client.
 fn answer(path: &str, body: &Value) -> (u16, Value) {
     let fits = |field: &str, limit: usize| {
         body[field].as_str().is_some_and(|text| (1..=limit).contains(&text.encode_utf16().count()))
@@ -42,7 +42,7 @@ fn answer(path: &str, body: &Value) -> (u16, Value) {
     }
 }
 
-/// Returns its URL, and the last body.
+/// Starts the mock server. Returns its URL and a handle to the last request body.
 async fn server() -> (String, Arc<Mutex<Value>>) {
     let (listener, last) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::new(Mutex::default()));
     let (url, seen) = (format!("http://{}", listener.local_addr().unwrap()), Arc::clone(&last));
@@ -102,7 +102,7 @@ async fn each_service_names_its_pause() {
 #[tokio::test]
 async fn failure_has_the_answer_of_the_service_but_not_the_url() {
     let (url, _) = server().await;
-    // The system gives the port of a bound socket to no other test.
+    // Bind without listening, so that connections are refused and no other test can get this port.
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let closed = socket.local_addr().unwrap();

@@ -11,7 +11,7 @@ use crate::fixtures::api_server::ApiServer;
 
 const SECRET: &str = "/api/v1/namespaces/system/secrets/identity";
 
-/// What answers at the gateway's address.
+/// How the mock gateway responds.
 #[derive(Clone)]
 enum Answer {
     Nothing,
@@ -64,7 +64,7 @@ impl Lab {
         Identity::from_pem(&key_in(&secret).unwrap().0).unwrap()
     }
 
-    /// The id that sidecars get after a round with this answer.
+    /// Runs one round with this response, and returns the key ID that sidecars would then get.
     async fn id_after(&self, operator: &Gateways, answer: Answer) -> Option<KeyId> {
         *self.answer.lock() = answer;
         operator.round(&Api::namespaced(self.client.clone(), "system"), "identity").await;

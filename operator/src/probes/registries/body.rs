@@ -1,23 +1,24 @@
-//! Reads the responses of servers that a node names, within the operator's memory.
+//! Reads response bodies from user-specified servers, with limits that protect the operator's memory.
 
 use oci_http::Response;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::oci::root_cause;
 
-/// Usual responses are smaller than this, so servers that use up [`SHARED`] cannot stop their checks.
+/// Responses up to this size do not count against [`SHARED`]. Typical responses are smaller, so servers that exhaust
+/// the shared budget cannot block other checks.
 const FREE_BYTES: usize = 256 << 10;
 
-/// Bytes of all larger responses together. The chart gives the operator 256 MiB.
+/// Memory budget in bytes, shared by all larger responses. The chart gives the operator 256 MiB.
 static SHARED: Semaphore = Semaphore::const_new(32 << 20);
 
-/// A body, which holds its share of the memory.
+/// A response body. It holds its share of the memory budget until it is dropped.
 pub(super) struct Body {
     pub(super) bytes: Vec<u8>,
     _shares: Vec<SemaphorePermit<'static>>,
 }
 
-/// Reads a body of at most `mib_max` MiB. The error is a cause for people, in which `what` names the body.
+/// Reads a body of at most `mib_max` MiB. The error is a message for the user, in which `what` describes the body.
 pub(super) async fn read(mut response: Response, what: &str, mib_max: usize) -> Result<Body, String> {
     let mut bytes = Vec::new();
     let mut shares = Vec::new();

@@ -1,4 +1,4 @@
-//! Finds the login for a registry in the pull secrets of a pod, as the kubelet does, and that for a git server.
+//! Finds credentials for git servers, and for registries in a pod's pull secrets as the kubelet does.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -10,16 +10,16 @@ use serde_json::Value;
 
 use crate::model::feed::FeedProblem;
 
-/// Where the credentials of a pod are.
+/// The location of a pod's pull secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct PullSecrets {
     pub(crate) namespace: String,
     pub(crate) names: Vec<String>,
-    /// The user's own ServiceAccount, which can name more.
+    /// The user's own ServiceAccount, which can list additional pull secrets.
     pub(crate) account: Option<String>,
 }
 
-/// The first login for the registry. Like the kubelet, this ignores a Secret that is missing or invalid.
+/// Returns the first credentials that match the registry. Like the kubelet, this ignores missing or invalid Secrets.
 pub(super) async fn find(
     client: &Client,
     secrets: Option<&PullSecrets>,
@@ -45,7 +45,7 @@ pub(super) async fn find(
     Ok(RegistryAuth::Anonymous)
 }
 
-/// The login in `source.secretRef`, which is the only name of `secrets`.
+/// Returns the git credentials from `source.secretRef`, which is the only Secret in `secrets`.
 pub(super) async fn of_git(client: &Client, secrets: &PullSecrets) -> Result<RegistryAuth, FeedProblem> {
     let Some(name) = secrets.names.first() else { return Ok(RegistryAuth::Anonymous) };
     let denied = |cause: &str| FeedProblem {
@@ -57,7 +57,7 @@ pub(super) async fn of_git(client: &Client, secrets: &PullSecrets) -> Result<Reg
     let data = secret.ok_or_else(|| denied("does not exist"))?.data.unwrap_or_default();
     let text = |key: &str| Some(str::from_utf8(sidecar_util::without_bom(&data.get(key)?.0)).ok()?.trim().to_owned());
     let password = text("password").ok_or_else(|| denied("has no password in UTF-8"))?;
-    // A token needs some user name.
+    // A token needs a username too, so supply a default.
     Ok(RegistryAuth::Basic(text("username").filter(|name| !name.is_empty()).unwrap_or("git".into()), password))
 }
 
@@ -74,7 +74,8 @@ fn login(secret: &Secret, registry: &str) -> Option<RegistryAuth> {
     joined.split_once(':').map(|(user, password)| RegistryAuth::Basic(user.into(), password.into()))
 }
 
-/// An address can have a scheme and a path, and `*` for a part of the host.
+/// Returns whether an address in a Docker config matches the registry. The address can include a scheme and a path, and
+/// can use `*` for a part of the hostname.
 fn is_of(address: &str, registry: &str) -> bool {
     let host = address.rsplit("://").next().and_then(|rest| rest.split('/').next()).unwrap_or_default();
     let host = if ["index.docker.io", "registry-1.docker.io"].contains(&host) { "docker.io" } else { host };

@@ -1,6 +1,8 @@
-//! One check of a git repository, with the command `ls-refs` of git's protocol 2. It needs no clone, and no API of a forge.
+//! Checks a git repository with the `ls-refs` command of git protocol version 2, which needs neither a clone nor a
+//! hosting service's API.
 //!
-//! `gix-protocol` has this command, but brings its own transport and ten crates. As for registries, no message repeats a response.
+//! `gix-protocol` implements this command, but would add its own transport and ten crates. As with registries, error
+//! messages never quote a response.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -14,7 +16,7 @@ use super::oci::root_cause;
 use super::{Answer, body};
 use crate::model::feed::{Feed, FeedProblem, HEAD, Release, Selector};
 
-/// About 40,000 annotated tags.
+/// Size limit for the list of refs, enough for about 40,000 annotated tags.
 const RESPONSE_MIB_MAX: usize = 4;
 const NO_GIT: &str = "its response does not use git protocol version 2";
 const BRANCHES: &str = "refs/heads/";
@@ -22,7 +24,7 @@ const TAGS: &str = "refs/tags/";
 
 pub(super) async fn check(feed: Feed, auth: RegistryAuth) -> Answer {
     match newest(&feed, &auth).await {
-        // Like git, read a public repository although the login has expired.
+        // Like git, read a public repository even if the credentials have expired.
         Err(problem) if problem.reason == reason::REGISTRY_DENIED && auth != RegistryAuth::Anonymous => {
             newest(&feed, &RegistryAuth::Anonymous).await
         }
@@ -36,7 +38,7 @@ async fn newest(feed: &Feed, auth: &RegistryAuth) -> Answer {
             let is_full = name == HEAD || name.starts_with("refs/");
             let names =
                 if is_full { vec![name.clone()] } else { vec![format!("{BRANCHES}{name}"), format!("{TAGS}{name}")] };
-            // A prefix also matches `main-old`.
+            // Look up the exact name, because the server matches by prefix: `main` also returns `main-old`.
             let mut refs = list(feed, auth, &names).await?;
             names.iter().find_map(|name| refs.remove(name)).ok_or_else(|| FeedProblem {
                 reason: reason::IMAGE_NOT_FOUND,
@@ -55,15 +57,15 @@ async fn newest(feed: &Feed, auth: &RegistryAuth) -> Answer {
     }
 }
 
-/// The refs with these prefixes, by their full names.
+/// Lists the refs with these prefixes, keyed by their full names.
 async fn list(feed: &Feed, auth: &RegistryAuth, prefixes: &[String]) -> Result<BTreeMap<String, Release>, FeedProblem> {
     let failed = |error: oci_http::Error| unreachable(feed, &root_cause(&error));
-    // Some servers speak the protocol only with clients of this name.
+    // Some servers use the git protocol only if the user agent starts with `git/`.
     let client = Client::builder().user_agent("git/mycelium").build().map_err(failed)?;
     let first = Url::parse(&format!("{}/info/refs?service=git-upload-pack", feed.name()));
     let first = first.map_err(|_| unreachable(feed, "its URL is invalid"))?;
 
-    // A renamed repository redirects, which would turn the POST into a GET.
+    // Resolve redirects first. A renamed repository redirects, which would turn the POST into a GET.
     let found = send(feed, client.get(first.clone()), auth).await?.url().clone();
     if !found.path().ends_with("/info/refs") {
         return Err(refusal(feed, 401));
@@ -87,7 +89,8 @@ async fn send(feed: &Feed, mut request: RequestBuilder, auth: &RegistryAuth) -> 
     }
 }
 
-/// Each line starts with its whole length in four hexadecimal digits. `0001` starts the arguments, and `0000` is the end.
+/// Encodes an `ls-refs` request in pkt-line format. Each line starts with its total length as four hexadecimal digits.
+/// `0001` precedes the arguments, and `0000` ends the request.
 fn command(prefixes: &[String]) -> String {
     let mut body = "0013command=ls-refs00010008peel000bsymrefs".to_owned();
     for prefix in prefixes {
@@ -97,7 +100,8 @@ fn command(prefixes: &[String]) -> String {
     body + "0000"
 }
 
-/// `None` also for a list that is cut off, in which the newest tag may be missing.
+/// Parses an `ls-refs` response. Returns `None` if it is invalid or truncated, because a truncated list may lack the
+/// newest tag.
 fn parse(mut body: &[u8]) -> Option<BTreeMap<String, Release>> {
     let mut refs = BTreeMap::new();
     loop {
@@ -110,7 +114,7 @@ fn parse(mut body: &[u8]) -> Option<BTreeMap<String, Release>> {
         let words: Vec<&str> = line.split_ascii_whitespace().collect();
         let [hash, name, ref attributes @ ..] = words[..] else { return None };
         let attribute = |prefix: &str| attributes.iter().find_map(|word| word.strip_prefix(prefix));
-        // The hash of an annotated tag is no commit.
+        // An annotated tag has its own hash, so use the commit that it points to.
         let commit = attribute("peeled:").unwrap_or(hash);
         if !is_commit(commit) {
             return None;
@@ -139,7 +143,7 @@ fn refusal(feed: &Feed, status: u16) -> FeedProblem {
                 feed.registry
             ),
         ),
-        // Forges do not tell a private repository from a missing one.
+        // Hosting services do not distinguish a private repository from a missing one.
         401 | 403 | 404 => (
             reason::REGISTRY_DENIED,
             format!(

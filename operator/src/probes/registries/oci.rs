@@ -1,9 +1,10 @@
-//! One check of a registry. It reads tags and digests, with requests that Docker Hub does not count as pulls, and the index of a new release.
+//! Checks an OCI registry for a new image. It reads tags and digests with requests that Docker Hub does not count as
+//! pulls, and fetches the image index of a new release.
 //!
-//! No message repeats the body of a response: the user of a namespace chooses the address, and the operator may reach servers that
-//! this user may not.
+//! Error messages never quote a response body. The user of a namespace chooses the address, and the operator may be
+//! able to reach servers that this user must not access.
 //!
-//! `oci-client` has these requests, but reads each body without a limit, and hides the link to the next page.
+//! `oci-client` implements these requests, but reads bodies without a size limit and hides the link to the next page.
 
 use crds::v1alpha1::conditions::reason;
 use futures::future::BoxFuture;
@@ -24,16 +25,17 @@ use crate::model::feed::{Feed, FeedProblem, Protocol, Release, Selector, version
 
 /// Tags per request. A registry can send fewer.
 const PAGE: usize = 1000;
-/// Requests for the tags of one repository.
+/// Maximum number of tag pages that are requested for one repository.
 const PAGES_MAX: usize = 100;
-/// Some registries send all tags at once, with details of each image.
+/// Size limit for a page of tags. Some registries send all tags at once, with details of each image.
 const PAGE_MIB_MAX: usize = 16;
-/// Tokens, manifests and indexes have a few kilobytes.
+/// Size limit for tokens, manifests and indexes, which are normally a few kilobytes.
 const OTHER_MIB_MAX: usize = 1;
-/// The limit of the OCI specification for a tag, and more than a digest has.
+/// Length limits for tags and digests. The tag limit comes from the OCI specification, and real digests are shorter
+/// than their limit.
 const NAME_BYTES_MAX: usize = 128;
 const DIGEST_BYTES_MAX: usize = 256;
-/// Images of one architecture in an index.
+/// Maximum number of images for one architecture in an index.
 const VARIANTS_MAX: usize = 16;
 
 const MANIFEST_TYPES: [&str; 4] =
@@ -67,7 +69,8 @@ struct Token {
 
 #[derive(Deserialize)]
 struct TagPage<'a> {
-    /// A list of strings would take many times the memory of the page. Some registries send `null` for a page without tags.
+    /// Kept as raw JSON, because a list of strings would use many times the memory of the page. Some registries send
+    /// `null` for a page without tags.
     #[serde(borrow)]
     tags: Option<&'a RawValue>,
 }
@@ -82,10 +85,10 @@ struct PageSummary<'a> {
 }
 
 impl<'a> PageSummary<'a> {
-    /// Scans a JSON list of tags. The list can have millions of entries, so other tasks get a turn in between.
+    /// Scans a JSON list of tags. The list can have millions of entries, so this periodically yields to other tasks.
     async fn scan(raw_tags: &'a str, range: &VersionReq) -> Self {
         let mut page = Self::default();
-        // A tag has no quote and no backslash.
+        // Splitting at quotes works because a tag contains neither quotes nor backslashes.
         for tag in raw_tags.split('"').skip(1).step_by(2).filter(|tag| tag.len() <= NAME_BYTES_MAX) {
             page.count += 1;
             page.last = Some(tag);
@@ -104,7 +107,7 @@ impl<'a> PageSummary<'a> {
 
 #[derive(Deserialize)]
 struct Index {
-    /// The manifest of a single image has none.
+    /// Empty for the manifest of a single image.
     #[serde(default)]
     manifests: Vec<IndexEntry>,
 }
@@ -120,17 +123,17 @@ struct Platform {
     architecture: String,
 }
 
-/// The repository of a feed, with the login that its registry wants.
+/// A feed's repository, with the credentials that its registry expects.
 struct Repository<'a> {
     feed: &'a Feed,
     client: Client,
-    /// Ends with `/v2/`.
+    /// Base URL of the registry API, ending with `/v2/`.
     api: String,
     auth: RegistryAuth,
 }
 
 impl<'a> Repository<'a> {
-    /// Exchanges the login for a token, if the registry asks for that.
+    /// Connects to the registry, and exchanges the credentials for a bearer token if the registry asks for one.
     async fn open(feed: &'a Feed, auth: RegistryAuth) -> Result<Self, FeedProblem> {
         let failed = |error: oci_http::Error| unreachable(feed, &root_cause(&error));
         let scheme = if feed.protocol == Protocol::Http { "http" } else { "https" };
@@ -153,7 +156,7 @@ impl<'a> Repository<'a> {
         Ok(Self { auth: RegistryAuth::Bearer(token), ..repository })
     }
 
-    /// `tag` names what is missing if the registry does not find it.
+    /// Sends an authenticated request. `tag` is reported as missing if the registry responds with 404.
     async fn send(&self, request: RequestBuilder, tag: Option<&str>) -> Result<Response, FeedProblem> {
         let request = match &self.auth {
             RegistryAuth::Bearer(token) => request.bearer_auth(token),
@@ -185,7 +188,7 @@ impl<'a> Repository<'a> {
         match head.map(|head| head.headers().get("docker-content-digest").cloned()) {
             Ok(Some(digest)) => return Ok(String::from_utf8_lossy(digest.as_bytes()).into_owned()),
             Err(problem) if problem.reason == reason::REGISTRY_RATE_LIMITED => return Err(problem),
-            // A registry need not name the digest, and a proxy need not know the method.
+            // Fall back to GET, because a registry may omit the digest header, and a proxy may not support HEAD.
             _ => {}
         }
         let response = self.send(self.manifest(Method::GET, tag), Some(tag)).await?;
@@ -193,7 +196,8 @@ impl<'a> Repository<'a> {
         Ok(format!("sha256:{}", hex::encode(Sha256::digest(&manifest.bytes))))
     }
 
-    /// An index can also change with its attestations, or with the image of another architecture.
+    /// Returns the digests of one architecture's images in an index, or the index's own digest if there are no usable
+    /// entries. The index digest alone also changes with attestations and with other architectures' images.
     async fn of_platform(&self, index: &str, architecture: &str) -> Result<String, FeedProblem> {
         let response = self.send(self.manifest(Method::GET, index), None).await?;
         let Index { manifests } = self.parse(&self.read(response, "index", OTHER_MIB_MAX).await?)?;
@@ -204,7 +208,7 @@ impl<'a> Repository<'a> {
         Ok(if is_usual { digests.join(" ") } else { index.to_owned() })
     }
 
-    /// The highest version of each page, and its highest one in the range.
+    /// Returns up to two tags from each page: the highest version, and the highest version within `range`.
     async fn highest_tags(&self, range: &VersionReq) -> Result<Vec<String>, FeedProblem> {
         let feed = self.feed;
         let first = Url::parse(&format!("{}{}/tags/list?n={PAGE}", self.api, feed.repository));
@@ -219,11 +223,12 @@ impl<'a> Repository<'a> {
             let page = PageSummary::scan(raw_tags, range).await;
             highest.extend(page.highest.into_iter().chain(page.highest_in_range).map(|(_, tag)| tag.to_owned()));
 
-            // Only the query of a link is used, so the login goes to no other address. It can have an opaque token.
+            // Use only the link's query, which can contain an opaque token, so that the credentials are never sent to
+            // another address.
             let mut following = first.clone();
             match (next, page.last) {
                 (Some(query), _) => following.set_query(Some(&query)),
-                // A registry need not send the link.
+                // A registry may omit the link, so continue after the last tag of a full page.
                 (None, Some(last)) if page.count == PAGE => {
                     following.query_pairs_mut().append_pair("last", last);
                     if following == url {
@@ -240,7 +245,7 @@ impl<'a> Repository<'a> {
     }
 }
 
-/// Realm and service of `WWW-Authenticate: Bearer`.
+/// Returns the realm and service from a `WWW-Authenticate: Bearer` header.
 fn token_server(response: &Response) -> Option<(String, Option<String>)> {
     let challenges = http_auth::parse_challenges(response.headers().get("www-authenticate")?.to_str().ok()?).ok()?;
     let bearer = challenges.iter().find(|challenge| challenge.scheme.eq_ignore_ascii_case("bearer"))?;
@@ -251,7 +256,7 @@ fn token_server(response: &Response) -> Option<(String, Option<String>)> {
     Some((parameter("realm")?, parameter("service")))
 }
 
-/// The query of the address in `Link: <…>; rel="next"`.
+/// Returns the query string of the URL in a `Link: <…>; rel="next"` header.
 fn next_query(response: &oci_http::Response) -> Option<String> {
     let headers = response.headers().get_all("link").iter().filter_map(|header| header.to_str().ok());
     let mut links = headers.flat_map(|header| header.split('<')).filter_map(|link| link.split_once('>'));
@@ -269,7 +274,7 @@ pub(super) fn unreachable(feed: &Feed, cause: &str) -> FeedProblem {
     FeedProblem { reason: reason::REGISTRY_UNREACHABLE, message }
 }
 
-/// The outer errors only repeat the URL.
+/// Returns the message of the innermost error. The outer errors only repeat the URL.
 pub(crate) fn root_cause(error: &oci_http::Error) -> String {
     let cause = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source()).last();
     cause.map(ToString::to_string).unwrap_or_default()

@@ -1,5 +1,5 @@
-//! Values of all Validators, Miners and Networks. They are computed for each scrape, so the series of a resource end with the
-//! resource, and exist also while its pod is down.
+//! Metrics for all Validators, Miners and Networks. They are computed on each scrape, so a resource's series exist even
+//! while its pod is down, and disappear when the resource is deleted.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -20,7 +20,7 @@ use crate::probes::axons::Axons;
 use crate::probes::chains::{ChainState, Chains};
 use crate::probes::sidecars::Sidecars;
 
-/// Sources of the values.
+/// The data sources for the fleet's metrics.
 pub(crate) struct Fleet {
     pub(crate) stores: Stores,
     pub(crate) chains: Arc<Chains>,
@@ -55,7 +55,7 @@ struct NetworkLabels {
     network: String,
 }
 
-/// What is known of a node.
+/// The data from which a workload's metrics are computed.
 struct WorkloadFacts<'a> {
     kind: Kind,
     status: &'a WorkloadStatus,
@@ -72,18 +72,19 @@ impl WorkloadFacts<'_> {
         self.chain?.1
     }
 
-    /// The neuron of a validator.
+    /// Returns the neuron if the workload is a validator.
     fn validator(&self) -> Option<&Neuron> {
         self.neuron().filter(|_| self.kind == Kind::Validator)
     }
 
-    /// Whether another validator has the only permit of the subnet, so that the chain drops the commits of this one.
+    /// Returns whether another validator holds the subnet's only permit (Null consensus). The chain then drops this
+    /// validator's weight commits.
     fn stands_by(&self) -> bool {
         let is_null = self.chain.is_some_and(|(metagraph, _)| metagraph.epoch_consensus == EpochConsensus::Null);
         is_null && self.neuron().is_some_and(|neuron| !neuron.validator_permit)
     }
 
-    /// `None` if the node has no such condition.
+    /// Returns 1 if the condition is false and 0 otherwise, or `None` if the workload does not have the condition.
     fn is_false(&self, type_: &str) -> Option<f64> {
         let condition = self.status.conditions.iter().find(|condition| condition.type_ == type_)?;
         Some(flag(condition.status == "False"))
@@ -94,7 +95,7 @@ impl WorkloadFacts<'_> {
     }
 }
 
-/// Name, description and value of a metric. Without a value there is no series.
+/// A metric's name, help text and value function. If the function returns `None`, the series is omitted.
 type WorkloadGauge = (&'static str, &'static str, fn(&WorkloadFacts<'_>) -> Option<f64>);
 type MechanismGauge = (&'static str, &'static str, fn(&WorkloadFacts<'_>, NeuronMechanism) -> Option<f64>);
 type NetworkGauge = (&'static str, &'static str, fn(&Network, &ChainState) -> Option<f64>);
@@ -281,7 +282,7 @@ fn is_true(conditions: &[Condition], type_: &str) -> bool {
     conditions.iter().any(|condition| condition.type_ == type_ && condition.status == "True")
 }
 
-/// A metagraph with the position of each hotkey.
+/// A metagraph, with an index from each hotkey to its neuron's position.
 struct Chain {
     metagraph: Arc<Metagraph>,
     places: HashMap<Hotkey, usize>,
@@ -353,7 +354,8 @@ impl Fleet {
             }));
         }
         for problem in &status.problems {
-            // Some reasons come from a sidecar, and the encoder does not escape labels.
+            // Sanitise the reason, because some reasons come from a sidecar and the encoder does not escape label
+            // values.
             let reason = problem.reason.replace(|letter: char| !letter.is_ascii_alphanumeric(), "");
             samples.problems.push((ProblemLabels { reason, node: labels.clone() }, [Some(1.0)]));
         }
@@ -361,7 +363,7 @@ impl Fleet {
     }
 }
 
-/// Exports the values of the fleet once the operator leads. A replica that waits for the Lease exports none.
+/// Exports the fleet's metrics once this replica is the leader. A standby replica does not export them.
 #[derive(Clone, Default)]
 pub(super) struct FleetCollector(pub(super) Arc<OnceLock<Fleet>>);
 
@@ -418,7 +420,7 @@ mod tests {
     use crate::probes::sidecars::poll;
     use crate::telemetry::metrics::Metrics;
 
-    /// The series of the Validator `v1`, without name and labels.
+    /// Returns the series of the Validator `v1`, with their labels removed.
     fn series(validators: Vec<Validator>) -> Vec<String> {
         let metrics = Metrics::new();
         let stores =

@@ -1,4 +1,4 @@
-//! Checks of `git http-backend`.
+//! Tests against a real `git http-backend`.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -40,7 +40,7 @@ impl Server {
         String::from_utf8(output.stdout).unwrap().trim().into()
     }
 
-    /// The name and the message of the newest commit, or the reason of the failure.
+    /// Returns the ref name and message of the newest commit, or the reason for the failure.
     async fn newest(&self, repository: &str, name: &str, password: &str) -> String {
         let selector =
             if name.starts_with('^') { Selector::Versions(name.parse().unwrap()) } else { Selector::Tag(name.into()) };

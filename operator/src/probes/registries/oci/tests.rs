@@ -11,7 +11,8 @@ use super::*;
 
 const TAGS: [&str; 7] = ["1.10.0", "1.11.0-rc.1", "1.9.0", "2.0.0", "latest", "main", "v1.10.1"];
 
-/// A registry that misbehaves as the name of the repository says. Debian's registry neither pages nor limits its rate.
+/// A mock registry whose behaviour depends on the repository name. Debian's registry supports neither pagination nor
+/// rate limits.
 fn respond(path: &str, last: Option<&String>) -> Response<String> {
     let with = |status: u16, body: String| Response::builder().status(status).body(body).unwrap();
     let page =
@@ -82,7 +83,8 @@ async fn each_answer_of_a_registry_gives_a_release_or_a_cause() {
     assert!(answer("paged", "latest").await.starts_with("RegistryUnreachable"));
 }
 
-/// Docker Hub and GitHub want a token also for public images. Debian's registry has no server that issues tokens.
+/// Docker Hub and GitHub require a token even for public images. This uses a mock, because Debian's registry has no
+/// token server.
 #[tokio::test]
 async fn registry_with_tokens_gets_the_login_of_the_pull_secret() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -92,7 +94,7 @@ async fn registry_with_tokens_gets_the_login_of_the_pull_secret() {
     let routes = request.map(move |path: FullPath, query: HashMap<String, String>, login: Option<String>| {
         let scope = query.get("scope").map(String::as_str);
         match (path.as_str(), scope, login.as_deref()) {
-            // The second one is `user:password`.
+            // The Basic credentials are `user:password`.
             ("/token", Some("repository:unpaged:pull"), None)
             | ("/token", Some("repository:paged:pull"), Some("Basic dXNlcjpwYXNzd29yZA==")) => {
                 Response::new(json!({ "token": "opaque" }).to_string())
@@ -122,7 +124,7 @@ async fn each_response_has_a_limit() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let registry = listener.local_addr().unwrap().to_string();
     let challenge = format!(r#"Bearer realm="http://{registry}/token""#);
-    // The name of a repository is the response that is large, and its size.
+    // The repository name selects which response is large, and gives its size.
     let routes = warp::path::full().and(warp::query()).map(move |path: FullPath, query: HashMap<String, String>| {
         let (name, part, body) = match path.as_str().split('/').skip(1).collect::<Vec<_>>()[..] {
             ["token"] => (query["scope"].split(':').nth(1).unwrap(), "token", r#"{"access_token":"t"}"#),
