@@ -1,4 +1,4 @@
-//! Handles that the parts of the process share. Each handle is owned by the task that keeps it current.
+//! The handles that the sidecar's components share. Each handle is owned by the task that keeps it up to date.
 
 mod gauges;
 

@@ -1,4 +1,4 @@
-//! The flags of `run` as text, and the default values of all commands. [`crate::config`] checks the values.
+//! The raw flags of `run`, and the default values for all commands. [`crate::config`] validates the flags.
 
 use std::path::PathBuf;
 

@@ -1,7 +1,7 @@
-//! Tasks and reads on top of the chain client.
+//! Background tasks and reads that build on the chain client.
 //!
-//! [`ingest`] passes each metagraph on, [`node_status`] polls the values of this node, [`commits`] follows its committed weights,
-//! and [`reads`] serves single requests.
+//! [`ingest`] distributes each metagraph, [`node_status`] polls the status of this validator or miner, [`commits`]
+//! tracks its weight commits, and [`reads`] serves individual API requests.
 
 pub(crate) mod commits;
 pub(crate) mod ingest;

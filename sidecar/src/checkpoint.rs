@@ -1,16 +1,19 @@
-//! Checkpoints: copies of the program's directory, which reach the other replicas through the store.
+//! Checkpoints: copies of a validator's data directory, which reach its other replicas through the store.
 //!
-//! `state save` and `state restore` run in containers that mount the directory. [`scan`] reads it, with [`sqlite`] for databases, and
-//! [`directory`] replaces its content. [`archive`] turns the files into parts. Both commands use the HTTP API, behind which
-//! [`store`] encrypts the parts and publishes a [`Checkpoint`] in one transaction. So the key stays in the sidecar.
+//! `state save` and `state restore` run in containers that mount the directory. [`scan`] reads the directory, using
+//! [`sqlite`] for databases, and [`directory`] replaces its content. [`archive`] splits the files into parts. Both
+//! commands call the sidecar's HTTP API, where [`store`] encrypts the parts and publishes a [`Checkpoint`] in one
+//! transaction. The encryption key therefore never leaves the sidecar.
 //!
-//! The other copies of a volume share this code: [`sets`] for rollbacks, and [`export`] and [`tarball`] for backups. All of them ask
-//! `sidecar_data` which files are data, write through [`staging`], and replace the validator's files through [`exchange`].
+//! Other copies of a volume share this code: [`sets`] for rollbacks, and [`export`] and [`tarball`] for backups. All of
+//! them ask `sidecar_data` which files are data, write through [`staging`], and replace the validator's files through
+//! [`exchange`].
 //!
 //! # Order
-//! Each start of the program is a *run*. Its number is the time of the start, or more if an earlier run has a higher number. The
-//! directory and the checkpoint both contain their run. A later run replaces an earlier one, and never the other way round. The lease
-//! epoch cannot give this order: a program with a mounted key may have no lease, and an old program can get the lease again.
+//! Each start of the validator is a *run*. The run number is the start time, or higher if an earlier run already has a
+//! higher number. Both the directory and the checkpoint record their run. A later run replaces an earlier one, never
+//! the other way round. The lease epoch cannot provide this order, because a validator with a mounted key may not hold
+//! a lease, and an old process can acquire the lease again.
 
 pub(crate) mod apply;
 pub(crate) mod archive;

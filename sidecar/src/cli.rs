@@ -1,6 +1,6 @@
-//! The command line. Each command has a file with its arguments and its output.
+//! The command-line interface. Each command has a file with its arguments and its output.
 //!
-//! `client` and `output` have what the commands share that query a running sidecar.
+//! `client` and `output` contain the shared code for commands that query a running sidecar.
 
 mod author;
 mod can_i;

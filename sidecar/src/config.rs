@@ -1,4 +1,4 @@
-//! Checks the flags of `run`.
+//! Validates the flags of `run`.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -294,7 +294,7 @@ fn lease_location(args: &RunArgs) -> Result<Option<LeaseLocation>, ValueError> {
     }
 }
 
-/// Parses the settings of the node. A missing file contains no settings.
+/// Parses the settings of this validator or miner. A missing file contains no settings.
 ///
 /// # Errors
 /// The file cannot be read, or its content is invalid. The error names the file and the field.

@@ -1,9 +1,10 @@
-//! Checks whether a sidecar could set the weights of a hotkey, beside the program that sets them today.
+//! Checks whether a sidecar could set a hotkey's weights, while the existing validator keeps running.
 //!
 //! Nothing here can change the chain:
 //!
-//! - Only a read-only gateway in this process connects to the endpoints. All checks, and the program's library, are its clients.
-//! - Only [`DryRun`] uses the key, and its extrinsics have expired.
+//! - Only a read-only gateway inside this process connects to the endpoints. All checks, and the validator's Bittensor
+//!   library, go through that gateway.
+//! - Only [`DryRun`] uses the key, and the extrinsics that it signs have already expired.
 //! - There is no signer, and therefore no lease and no journal.
 
 mod chain;

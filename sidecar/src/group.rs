@@ -1,16 +1,16 @@
-//! Connects this validator to the Raft group: consensus, the peer service below it, liveness probes, and the store for the
-//! containers of the pod.
+//! Runs this validator's member of the Raft group: consensus, the underlying peer service, liveness probes, and the
+//! store for the pod's containers.
 //!
-//! [`rpc`] and [`tls`] connect the members. `store_clients` and `store_tls` admit other clients of the store at the same port.
+//! [`rpc`] and [`tls`] connect the members. `store_clients` and `store_tls` admit other store clients on the same port.
 //!
-//! Starts when the network file contains a group, which can be long after the start of the sidecar.
+//! The member starts once the network file contains a group, which can be long after the sidecar has started.
 //!
-//! The group has a thread of its own. A write passes through a dozen short tasks, and on several threads, waking the next thread costs
-//! more than the task. Load on the store also cannot delay the signer or the health checks, which use the shared threads.
-//! No task may block the group's thread for long.
+//! The group runs on a dedicated thread. A write passes through a dozen short tasks, and waking another thread would
+//! cost more than running such a task. Load on the store also cannot delay the signer or the health checks, which run
+//! on the shared threads. No task may block the group's thread for long.
 //!
-//! A fault of the group stops neither signer nor API: it is reported in the status, and the member starts again. The group has its own
-//! directory on the volume, and no fix of the group touches the journal of the signer.
+//! A fault in the group does not stop the signer or the API. It is reported in the status, and the member restarts. The
+//! group has its own directory on the volume, so repairing the group never touches the signer's journal.
 
 mod store_clients;
 mod store_tls;

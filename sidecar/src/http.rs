@@ -1,13 +1,12 @@
-//! The HTTP API, on TCP and on the unix socket.
+//! The HTTP API, served on TCP and on the Unix socket.
 //!
-//! [`routes`] has the warp filters of all routes, with the role that each of them requires. `read`, `nodes`, `watch` and `chain`
-//! return data of the subnet. `consensus` and `store` explain the group and its store, and `checkpoint` keeps the program's files
-//! there. `sign`, `submissions`, `requests` and
-//! `wallet` use the hotkey. `admin` is for the kubelet and Prometheus. `openapi` describes the API, and `reject` defines the errors
-//! and their status codes.
+//! [`routes`] defines the warp filter and the required role of each route. `read`, `nodes`, `watch` and `chain` return
+//! subnet data. `consensus` and `store` describe the group and its store, and `checkpoint` saves the validator's files
+//! there. `sign`, `submissions`, `requests` and `wallet` use the hotkey. `admin` serves the kubelet and Prometheus.
+//! `openapi` describes the API, and `reject` defines the errors and their status codes.
 //!
-//! Both listeners have the same API, over HTTP/1 and HTTP/2. Over TCP, requests that use the hotkey or read the chain must be signed
-//! with the hotkey.
+//! Both listeners serve the same API, over HTTP/1 and HTTP/2. On TCP, requests that use the hotkey or read the chain
+//! must be signed with the hotkey.
 #![expect(
     clippy::needless_pass_by_value,
     clippy::unnecessary_wraps,

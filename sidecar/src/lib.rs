@@ -1,18 +1,19 @@
-//! The sidecar of a validator or miner. It holds the hotkey and the connection to the chain, maintains the registry,
-//! takes part in the Raft group, and serves the HTTP API to the pod.
+//! The sidecar of a validator or miner. It holds the hotkey and the chain connection, maintains the registry, takes
+//! part in the Raft group, and serves the HTTP API to the pod.
 //!
-//! No module imports one of an earlier line:
+//! The modules are layered, and none may import a module from an earlier line of this list:
 //!
-//! - `program` and `cli` are the command line. `run` builds all parts from `config` and `args`, and owns the order of shutdown.
-//! - `doctor` checks chain, keys and library without a running sidecar.
+//! - `program` and `cli` are the command line. `run` builds all components from `config` and `args`, and controls the
+//!   shutdown order.
+//! - `doctor` checks the chain, the keys and the Bittensor library without a running sidecar.
 //! - `http` serves the API from the handles in `app`.
-//! - `standby` has the tasks of a replica without a program.
-//! - `checkpoint` copies the program's directory through the store.
-//! - `axon` serves peers. `store` has the stores outside of the group, and `chain` passes chain data on.
-//! - `group` is the connection to the other validators.
-//! - `subnet` has the registry that these parts share, and `telemetry` their logs, metrics and traces.
-//! - `wallet` serves programs that know nothing of Mycelium, and `signer` uses the hotkey.
-//! - `net`, `network_file`, `subnet_file`, `watched_file` and `signals` have listeners, files and signals.
+//! - `standby` contains the tasks of a replica that does not run the subnet's code.
+//! - `checkpoint` copies the validator's data directory through the store.
+//! - `axon` serves peers. `store` contains the stores outside the group, and `chain` distributes chain data.
+//! - `group` connects to the other validators.
+//! - `subnet` holds the registry that these components share, and `telemetry` their logs, metrics and traces.
+//! - `wallet` supports unmodified subnet code, and `signer` uses the hotkey.
+//! - `net`, `network_file`, `subnet_file`, `watched_file` and `signals` handle listeners, files and signals.
 
 mod app;
 mod axon;

@@ -1,4 +1,4 @@
-//! The program `mycelium-sidecar`.
+//! The `mycelium-sidecar` binary.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! What all listeners share: connection limits, memory for bodies, and sockets.
+//! Code that all listeners share: connection limits, memory limits for bodies, and sockets.
 
 pub(crate) mod body;
 pub(crate) mod budget;

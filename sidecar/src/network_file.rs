@@ -1,4 +1,4 @@
-//! The description of the Network: `network.json`, which the operator writes, or the flags that replace this file.
+//! Loads the Network's configuration from `network.json`, which the operator writes, or from the equivalent flags.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

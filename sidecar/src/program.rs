@@ -1,6 +1,7 @@
-//! The program: parses the command line, protects the memory of the process, and reports errors.
+//! The entry point: parses the command line, protects the process's memory, and reports errors.
 //!
-//! This is not in `main.rs`, because async code is compiled in the crate that polls it: the sidecar would be compiled twice.
+//! This is not in `main.rs` because async code is compiled in the crate that polls it, so the sidecar would be compiled
+//! twice.
 
 use std::ffi::OsString;
 use std::process::ExitCode;

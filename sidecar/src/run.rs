@@ -1,4 +1,4 @@
-//! Builds all parts of the sidecar and owns the order of shutdown.
+//! Builds all components of the sidecar, and controls the order in which they shut down.
 
 use std::path::PathBuf;
 use std::sync::Arc;

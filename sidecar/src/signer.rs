@@ -1,14 +1,14 @@
-//! One signer for a hotkey on a subnet: the only place that signs for the user's containers and for the chain.
+//! The signer for one hotkey on one subnet. In a running sidecar, it is the only component that signs extrinsics or
+//! signs for the user's containers.
 //!
-//! A signature needs four checks, in this order: the policy allows it ([`policy`]), this process is the active one
-//! ([`guard`]), no foreign signer was found ([`foreign`]), and the caller is within its rate ([`limits`]). If the lease
-//! cannot be written, only messages and weights are signed. Certificates, peer records and probes are signed outside
-//! of this module, without a lease.
-//! The messages of a program with a wallet need only the policy and the rate ([`wallet`]).
+//! A signature must pass four checks, in this order: the policy allows it ([`policy`]), this process is the active one
+//! ([`guard`]), no foreign signer has been detected ([`foreign`]), and the caller is within its rate limit
+//! ([`limits`]). While the lease cannot be written, only messages and weights are signed. Messages from subnet code
+//! with a wallet only need to pass the policy and the rate limit ([`wallet`]). Certificates, peer records and probes
+//! are signed outside this module, without a lease.
 //!
-//! The key is read once, lives in memory that is wiped, and leaves the process only as signatures. Every signature made
-//! here leaves one line in the log, with the lease's epoch and without what was signed. For messages of a wallet, that line has
-//! the level `debug`.
+//! The key is read once, is held in memory that is wiped afterwards, and never leaves the process. Each signature is
+//! logged with the lease epoch, but without the signed content. Wallet messages are logged at `debug` level.
 
 mod chain_watch;
 mod cipher;
@@ -71,7 +71,7 @@ pub(crate) use submission::{SubmissionRequest, WeightTargets};
 use crate::net::client::Caller;
 use crate::watched_file::FileContent;
 
-/// Pause before the folder is tried again that extrinsics could not be remembered in: a full disk is emptied by somebody.
+/// Delay before retrying a journal directory that could not be used, for example until somebody frees disk space.
 const FOLDER_RETRY: Duration = Duration::from_secs(5);
 
 /// Where the lease is.
@@ -106,7 +106,7 @@ pub(crate) struct SignerParts {
     pub(crate) keys: Keys,
     /// What the user's container may have signed.
     pub(crate) policy: FileContent<Policy>,
-    /// What an administrator has set for this node.
+    /// The administrator's settings for this validator or miner.
     pub(crate) settings: watch::Receiver<Arc<NodeSettings>>,
     /// Deprecated flag with the meaning of `accept_foreign_before` in the settings. The later block counts.
     pub(crate) accept_foreign_before: Option<u64>,
@@ -137,15 +137,15 @@ pub(crate) struct Signed {
 /// Why something was not signed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum Refusal {
-    /// The policy, or no sense.
+    /// The request is invalid, or the policy forbids it.
     #[error("{0}")]
     Policy(ValueError),
-    /// Too often.
+    /// The caller has exceeded its rate limit.
     #[error("{operation}: the rate limit of the signer policy is exceeded: try again in {} s", wait.as_secs() + 1)]
     Rate {
-        /// What.
+        /// The operation that was limited.
         operation: &'static str,
-        /// When there is one again.
+        /// Time until the operation is allowed again.
         wait: Duration,
     },
     /// Somebody else signs with the hotkey.
@@ -160,7 +160,7 @@ pub(crate) enum Refusal {
     /// The neuron has another hotkey now.
     #[error(transparent)]
     Swapped(HotkeySwapped),
-    /// The lease.
+    /// This process does not hold the lease.
     #[error("{0}")]
     NotHeld(NotHeld),
     /// The key is not available.
@@ -183,7 +183,7 @@ pub(crate) enum Refusal {
         /// Why.
         cause: String,
     },
-    /// The submission met something.
+    /// The submission failed.
     #[error(transparent)]
     Submission(Box<SubmitError>),
 }
@@ -234,7 +234,7 @@ pub(crate) struct Signer {
     foreign: Mutex<ForeignState>,
     other_weights: Mutex<OtherWeights>,
     folder: PathBuf,
-    /// Makes extrinsics; or why it does not.
+    /// The running submitter, or the reason why none is running.
     submitter: Mutex<Result<Running, String>>,
     /// Why the signing key may not act for the hotkey, as of the last check.
     missing_grant: Mutex<Option<String>>,
@@ -242,7 +242,7 @@ pub(crate) struct Signer {
     has_had_grant: AtomicBool,
     /// Why the journal cannot be written, as of the last check.
     journal_problem: Mutex<Option<String>>,
-    /// For the parts that outlive a call.
+    /// A reference to this signer, for components that outlive a call.
     own: Weak<Self>,
     chain: QuerierHandle,
     network: watch::Receiver<Arc<NetworkConfig>>,
@@ -251,10 +251,10 @@ pub(crate) struct Signer {
 }
 
 impl Signer {
-    /// A signer that holds nothing until [`Self::run`].
+    /// Creates a signer, which does not request the lease until [`Self::run`] is called.
     ///
     /// # Errors
-    /// The memory file is there and cannot be understood.
+    /// `signer.json` exists, but cannot be read or parsed.
     pub(crate) fn new(parts: SignerParts, place: &LeaseLocation) -> anyhow::Result<Arc<Self>> {
         let SignerParts { keys, policy, settings, accept_foreign_before, folder, chain, network, metrics, wallet } =
             parts;
@@ -293,7 +293,7 @@ impl Signer {
         Ok(signer)
     }
 
-    /// Fails if the user has named a file for the lease that this signer needs, and it could never get it.
+    /// Fails if this signer needs the lease file that the user specified, but could never create it.
     pub(crate) fn check_lease_file(&self, named: Option<&LeaseLocation>) -> anyhow::Result<()> {
         match named {
             Some(LeaseLocation::File(path)) if !self.is_mounted() => {
@@ -303,7 +303,7 @@ impl Signer {
         }
     }
 
-    /// Instead of [`Self::run`], for a standby: requests no lease, and opens no journal.
+    /// Replaces [`Self::run`] for a standby, which does not request the lease or open the journal.
     pub(crate) fn stand_by(&self) {
         self.lease.stand_by();
         *self.submitter.lock() = Err("this sidecar is a standby".to_owned());
@@ -321,7 +321,8 @@ impl Signer {
             LeaseLocation::Kubernetes { namespace, name, .. } => {
                 match KubernetesStore::in_cluster(&namespace, &name, self.keys.hotkey()) {
                     Ok(store) => Box::new(store),
-                    // Everything else goes on: what is missing may come by a restart of this pod, and is said in the status.
+                    // The rest of the sidecar keeps running and reports the problem in its status. Restarting the pod
+                    // may fix it.
                     Err(cause) => Box::new(lease::Unusable(format!("{cause:#}"))),
                 }
             }
@@ -330,7 +331,7 @@ impl Signer {
             *self.submitter.lock() = Err("the subnet's code holds the hotkey (--wallet-mode mounted)".to_owned());
             return self.lease.keep(&*store, stop).await;
         }
-        // The release contains what the submitter has left.
+        // Release the lease only after the submitter has stopped, because the release stores its open requests.
         let release = CancellationToken::new();
         let submitting = async {
             self.hand_over(self.run_submitter(&stop).await);
@@ -339,7 +340,8 @@ impl Signer {
         tokio::join!(self.lease.keep(&*store, release.clone()), self.watch_chain(stop.clone()), submitting);
     }
 
-    /// Keeps a submitter for the Network as it is described. Returns the requests that are open at the end.
+    /// Runs a submitter, and restarts it when its Network settings change. Returns the requests that are still open at
+    /// shutdown.
     async fn run_submitter(&self, stop: &CancellationToken) -> Vec<OpenRequest> {
         let (mut networks, mut heard) = (self.network.clone(), self.lease.listen());
         let mut said = None;
@@ -356,7 +358,7 @@ impl Signer {
                 let started = Running::start(self, LeaseGate(self.own.clone()), &self.folder);
                 let cause = started.as_ref().err().cloned();
                 *self.submitter.lock() = started;
-                // One line for each change.
+                // Only log changes.
                 if cause != said {
                     if let Some(cause) = &cause {
                         warn!(cause, "cannot submit extrinsics");
@@ -398,7 +400,8 @@ impl Signer {
         }
     }
 
-    /// Whether the program has the hotkey. It then submits its own extrinsics, and is no foreign signer.
+    /// Returns whether the subnet's code holds the hotkey. It then submits its own extrinsics, and does not count as a
+    /// foreign signer.
     fn is_mounted(&self) -> bool {
         self.wallet == Some(WalletMode::Mounted)
     }
@@ -417,16 +420,16 @@ impl Signer {
         self.keys.hotkey()
     }
 
-    /// Encrypts data for the other replicas of this node.
+    /// Returns the cipher that encrypts data for the other replicas of this validator.
     pub(crate) fn cipher(&self) -> &Cipher {
         &self.keys.cipher
     }
 
-    /// Checks that this sidecar is the active one of its node. A program with the hotkey works without a lease, so then it is enough
-    /// that no other holder is known.
+    /// Checks that this sidecar is the active replica. Subnet code that holds the hotkey works without a lease, so in
+    /// that case it is enough that no other holder is known.
     ///
     /// # Errors
-    /// Why not.
+    /// This process does not hold the lease.
     pub(crate) fn check_active(&self) -> Result<(), NotHeld> {
         match self.lease.held() {
             Err(NotHeld::Unreachable { .. }) if self.is_mounted() => Ok(()),
@@ -459,10 +462,10 @@ impl Signer {
         limits.clone()
     }
 
-    /// Signs a message of a domain of the policy.
+    /// Signs a message in one of the policy's domains.
     ///
     /// # Errors
-    /// Why not.
+    /// The policy, the lease or another check refuses the signature, or the key is unavailable.
     pub(crate) async fn sign_message(&self, caller: Caller, domain: &str, message: &[u8]) -> Result<Signed, Refusal> {
         let genesis = self.genesis();
         let checked = if domain == policy::REQUESTS {
@@ -479,10 +482,11 @@ impl Signer {
         signed
     }
 
-    /// Lets one of the typed request schemes sign what it makes up: never bytes that a caller chose.
+    /// Signs an HTTP request with one of the typed request schemes. The scheme builds the signed bytes, so the caller
+    /// never chooses them.
     ///
     /// # Errors
-    /// Why not.
+    /// The lease or another check refuses the signature, or the key is unavailable.
     pub(crate) async fn request<T>(
         &self,
         caller: Caller,
@@ -506,10 +510,10 @@ impl Signer {
         caller: Caller,
         make: impl Future<Output = Result<T, SignError>>,
     ) -> Result<(T, guard::Permit), Refusal> {
-        // The lease first: who is told that another process holds it knows what to do.
+        // Check the lease first, because "another process holds the lease" tells the caller what to do.
         let permit = self.lease.permit_message().await.map_err(Refusal::NotHeld)?;
         self.clear()?;
-        // Last of what can refuse, so that what is refused for another reason costs nothing.
+        // Check the rate limit last, so that requests that are refused for another reason do not use it up.
         self.take(caller, Operation::Message)?;
         Ok((make.await.map_err(Refusal::Key)?, permit))
     }
@@ -519,8 +523,8 @@ impl Signer {
         taken.map_err(|wait| Refusal::Rate { operation: operation.name(), wait })
     }
 
-    /// Nobody else was seen to sign, and the chain has been read once. The metagraph may be old or unreadable, because the
-    /// submitter reads what it needs by itself.
+    /// Checks that no foreign signer has been detected, and that the chain has been read at least once. The metagraph
+    /// may be outdated or unreadable, because the submitter reads what it needs itself.
     fn clear(&self) -> Result<(), Refusal> {
         if self.is_mounted() {
             return Ok(());
@@ -549,8 +553,8 @@ impl Signer {
         }
     }
 
-    /// Counts each request, and logs each signature and each reason for a rejection once per minute. The log never
-    /// contains what was signed.
+    /// Counts each request and logs each signature. Each reason for a refusal is logged at most once a minute. The log
+    /// never contains the signed content.
     fn account(&self, kind: Kind, caller: Caller, purpose: &str, bytes: usize, outcome: Result<u64, &Refusal>) {
         let (kind_name, uid, pid) = (kind.name(), caller.uid, caller.pid);
         match outcome {
@@ -568,10 +572,10 @@ impl Signer {
         }
     }
 
-    /// Accepts the signatures by other processes that were found before a block, or all of them.
+    /// Acknowledges the foreign signatures that were detected before a block, or all of them.
     ///
     /// # Errors
-    /// Signatures that were found later, or a memory that cannot be written.
+    /// A later foreign signature was detected, or `signer.json` cannot be written.
     pub(crate) fn acknowledge(&self, before: Option<u64>) -> Result<(), Refusal> {
         self.lease.acknowledge_predecessor();
         self.other_weights.lock().acknowledge(before);
@@ -583,7 +587,7 @@ impl Signer {
         self.set_finding(None)
     }
 
-    /// Accepts the signatures by other processes that the settings of the node accept.
+    /// Acknowledges the foreign signatures that `accept_foreign_before` covers.
     fn accept_configured(&self) {
         let Some(before) = self.settings.borrow().accept_foreign_before.max(self.accept_foreign_before) else { return };
         let is_accepted = self.foreign.lock().finding().is_some_and(|finding| finding.block < before);
@@ -631,7 +635,7 @@ impl Signer {
         }
     }
 
-    /// Reason and detail of a signer that signs.
+    /// Returns the status reason and detail for a signer that is able to sign.
     fn warning(&self) -> (&'static str, Option<String>) {
         if let Some(report) = self.lease.predecessor_report() {
             return ("PreviousPodActive", Some(report));

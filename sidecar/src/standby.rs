@@ -1,7 +1,8 @@
-//! What a standby does in place of signing: it finds out when it has caught up with the group, and reads the chain while it leads.
+//! The tasks that a standby runs instead of signing: it detects when it has caught up with the group, and reads the
+//! chain while it is the Raft leader.
 //!
-//! Only the leader needs the metagraph, because it writes roles and election weights into the log. Calls to the chain count against
-//! the same rate limit as those of the active replica.
+//! Only the leader needs the metagraph, because it writes roles and election weights to the log. A standby's chain
+//! calls count against the same rate limit as the active replica's.
 
 use std::time::Duration;
 

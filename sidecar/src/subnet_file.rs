@@ -1,4 +1,5 @@
-//! Remembers in `subnet.json` which subnet the netuid stands for, so that a restart does not accept another one.
+//! Records in `subnet.json` which subnet the netuid refers to, so that a restarted sidecar does not accept a different
+//! subnet that has taken over the netuid.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

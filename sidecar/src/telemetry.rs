@@ -1,4 +1,4 @@
-//! Logs on standard error, one line per event, traces for a collector, and [`metrics`].
+//! Sets up logs (one line per event on standard error), trace export to a collector, and [`metrics`].
 
 mod process;
 

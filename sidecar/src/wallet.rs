@@ -1,10 +1,11 @@
-//! The wallet of a program that knows nothing of Mycelium, and what the status shows of it.
+//! Provides a Bittensor wallet for unmodified subnet code, and reports the wallet's status.
 //!
-//! [`files`] writes the wallet and the hook (`sidecar/hook`). The hook sends messages and calls to `http/wallet.rs`, and
-//! `signer/policy/wallet.rs` decides about them. The command `exec` gives the same files to a process without Kubernetes.
+//! [`files`] writes the wallet and the hook (`sidecar/hook`). The hook sends messages and calls to `http/wallet.rs`,
+//! and `signer/policy/wallet.rs` decides whether they are allowed. The `exec` command provides the same files to a
+//! process outside Kubernetes.
 //!
-//! Programs catch errors and continue, for example with the weights of other validators. So each refusal is also logged, counted
-//! and kept for the status.
+//! Subnet code often catches errors and carries on, for example with other validators' weights. Each refusal is
+//! therefore also logged, counted and shown in the status.
 
 pub(crate) mod axon;
 pub(crate) mod files;

@@ -1,10 +1,10 @@
-//! Reads files and applies their changes while the sidecar runs: the network file, the settings of the node, and the signer
-//! policy.
+//! Reloads files that change while the sidecar is running: the network file, the settings of the validator or miner,
+//! and the signer policy.
 //!
-//! The directory of the file is watched, because the kubelet replaces symbolic links two levels above the file. After
-//! each event the content of the file is compared. The file is also read from time to time: some file systems send no
-//! events, and the kernel limits the number of watches. An invalid file changes the reported error only. The last valid
-//! version stays active.
+//! The watch is on the file's directory, because the kubelet replaces symlinks two levels above the file. After each
+//! event, the file's content is compared with the previous version. The file is also polled, because some file systems
+//! do not send events, and the kernel limits the number of watches. If the file is invalid, the error is reported and
+//! the last valid version stays active.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

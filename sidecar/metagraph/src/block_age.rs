@@ -1,10 +1,11 @@
-//! Finds a node that is far behind its chain, such as one that catches up after downtime.
+//! Detects a subtensor node that is far behind its chain, for example because it is catching up after downtime.
 //!
-//! Such a node announces blocks like a healthy one. But each header contains its Aura slot, which is the time of the block, so
-//! the check needs no call. It uses the best block, because the final one also gets old while finality stalls.
+//! Such a node announces blocks just like a healthy one. However, each header contains its Aura slot, which gives the
+//! time of the block, so the check does not need an RPC call. It uses the best block, because the finalised block also
+//! ages while finality is stalled.
 //!
-//! The clock of a development chain can have any value. So before an old block counts, the node is asked whether it belongs to a
-//! network of peers.
+//! The clock of a development chain can have any value. Before it treats an old block as a problem, the check therefore
+//! asks the subtensor node whether it belongs to a network of peers.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -48,7 +49,8 @@ impl BlockAge {
         });
     }
 
-    /// Whether the best block is older than [`BLOCK_AGE_MAX`] on a chain that follows the wall clock. A block without a time is not.
+    /// Returns whether the best block is older than [`BLOCK_AGE_MAX`]. Always false on a development chain, or if the
+    /// time of the block is unknown.
     pub(crate) async fn is_too_old(&self, rpc: &Rpc, slot_duration: Option<Duration>) -> Result<bool, ChainError> {
         let slot = *self.slot.lock();
         let Some((slot, slot_duration)) = slot.zip(slot_duration) else { return Ok(false) };

@@ -1,7 +1,7 @@
-//! Connection to the chain over one WebSocket, with Substrate's legacy RPC methods.
+//! Connects to the chain over a single WebSocket, using Substrate's legacy RPC methods.
 //!
-//! Every node and every public endpoint of this chain supports the legacy methods. They need no state on the server:
-//! each call names its block, so a lost connection loses no data.
+//! Every subtensor node and public endpoint supports the legacy methods. They do not keep state on the server: each
+//! call names its block, so no data is lost when a connection drops.
 
 use std::sync::Arc;
 use std::time::Duration;

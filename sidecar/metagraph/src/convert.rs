@@ -1,4 +1,4 @@
-//! Converts the columns of the chain to neurons with checked types.
+//! Converts the chain's metagraph, which has one vector per field, into neurons with validated types.
 
 use sidecar_util::{
     Alpha, Axon, EpochConsensus, Market, Metagraph, NetUid, Neuron, RAO_PER_TAO, Score, SubnetLimits, Tao, Uid,

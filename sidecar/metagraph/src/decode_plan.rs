@@ -1,12 +1,12 @@
-//! Fast decoders for the two responses of a refresh, built once per runtime from its metadata.
+//! Fast decoders for the two responses of a metagraph refresh, built once per runtime from its metadata.
 //!
-//! Decoding by name searches the type of each of 20,000 values in the metadata. This takes several times longer than
-//! the node needs for its response. A [`MetagraphPlan`] searches the types once: it walks through the type of the
-//! response, finds the wanted fields by name, checks their types, and stores their order. It skips the other fields
-//! with the help of the metadata. Runtimes that add, move or wrap fields therefore need no new version of this program.
+//! Decoding by name looks up the type of each of 20,000 values in the metadata, which takes several times longer than
+//! the subtensor node takes to respond. A [`MetagraphPlan`] looks the types up only once: it walks the response type,
+//! finds the required fields by name, checks their types and stores their order. Other fields are skipped with the help
+//! of the metadata. A runtime can therefore add, move or wrap fields without requiring a new Mycelium release.
 //!
-//! Invariant: a plan reads the same values as the decoding of [`RawMetagraph`] by name (a test checks this). For types
-//! without a plan, decoding by name does the work.
+//! Invariant: a plan reads the same values as decoding [`RawMetagraph`] by name, which a test checks. Types that have
+//! no plan fall back to decoding by name.
 
 use scale_decode::visitor::{IgnoreVisitor, decode_with_visitor};
 use scale_info::form::PortableForm;

@@ -1,4 +1,4 @@
-//! Errors of the connection to the chain.
+//! Errors of chain requests, and the reasons why chain data can be out of date.
 
 use std::time::Duration;
 

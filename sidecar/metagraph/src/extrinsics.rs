@@ -1,19 +1,22 @@
-//! Extrinsics: the changes of the chain that this process requests, once each.
+//! Submits extrinsics so that each requested change reaches the chain at most once.
 //!
-//! The danger is not a failed submission but a repeated one. A node that does not respond may have accepted the extrinsic,
-//! and a process that was killed does not know what it sent. Therefore `journal` records each extrinsic before it leaves the
-//! process, and `decide` derives the next step from the state of the chain, never from the last response. Three facts
-//! about the chain make this possible:
+//! The main risk is a duplicate submission, not a failed one. A subtensor node that does not respond may still have
+//! accepted the extrinsic, and a process that was killed does not know what it sent. `journal` therefore records each
+//! extrinsic before it is sent, and `decide` derives the next step from the chain state, never from the last response.
+//! This relies on three properties of the chain:
 //!
-//! - Of all extrinsics with one nonce, at most one is ever included. While an earlier extrinsic of a request may still be
-//!   included, a new one gets the same nonce.
-//! - An extrinsic names the blocks in which it can be included. After the last of them is final, it is dead.
-//! - The same bytes, sent again, are the same extrinsic.
+//! - At most one extrinsic with a given nonce is ever included. While an earlier extrinsic for a request may still be
+//!   included, its replacement uses the same nonce.
+//! - An extrinsic specifies the blocks in which it can be included (its era). Once the last of them is finalised, the
+//!   extrinsic is dead.
+//! - Sending the same bytes again does not create a second extrinsic.
 //!
-//! So safety belongs to one request, and needs no agreement with other users of the account: the sidecars of other subnets, or
-//! programs elsewhere. Each [`Submitter`] takes its nonces from the node, and a race for one only costs another signature.
-//! `record` lets a process without the journal continue a request. `plan` makes the call for a request
-//! when its turn comes. Calls are encoded with the metadata of the current runtime, because indices change with every
+//! Each request is therefore safe on its own, without coordination with other users of the account, such as the
+//! sidecars of other subnets or code that runs elsewhere. Each [`Submitter`] gets its nonces from the subtensor node,
+//! and losing a race for a nonce only costs another signature.
+//!
+//! `record` lets a process resume a request without the journal. `plan` builds the call when a request reaches the
+//! front of the queue. Calls are encoded with the metadata of the current runtime, because indices change with every
 //! upgrade.
 
 mod authority;

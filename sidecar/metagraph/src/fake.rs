@@ -1,4 +1,4 @@
-//! A chain in memory without a network, for tests of the code above [`ChainSource`].
+//! An in-memory chain for testing code that uses a [`ChainSource`], without a network.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

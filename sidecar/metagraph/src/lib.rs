@@ -1,10 +1,10 @@
-//! Connection to the chain: a client, the querier that keeps a metagraph current, extrinsics and wallet keys.
+//! Access to the chain: an RPC client, the querier that keeps a metagraph up to date, extrinsics and wallet keys.
 //!
-//! This is the only crate that uses subxt. Other crates see [`ChainView`], [`ChainProblem`] and the types of
+//! This is the only crate that uses subxt. Other crates see [`ChainView`], [`ChainProblem`] and the types in
 //! `sidecar_util`.
 //!
-//! There are no static types of the chain, because indices and layouts change with each runtime. Names are resolved with the
-//! metadata of the runtime that created the block.
+//! The crate does not use generated chain types, because indices and layouts change with each runtime. Instead, names
+//! are resolved with the metadata of the runtime that created the block.
 
 mod block_age;
 mod client;

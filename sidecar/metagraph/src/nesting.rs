@@ -1,7 +1,7 @@
-//! Stack for the decoding of nested calls.
+//! Provides enough stack to decode deeply nested calls.
 //!
-//! Everyone can put calls such as `Utility.batch` into each other, and decoders are recursive. The stack of an ordinary thread is too
-//! small for that. So each decoding of a type that the runtime chooses goes through [`with_stack`].
+//! Anyone can nest calls such as `Utility.batch`, and the decoders are recursive, so they could overflow an ordinary
+//! thread's stack. Any decoding of a type that the runtime defines therefore goes through [`with_stack`].
 
 /// The chain accepts no extrinsic with more levels.
 const LEVELS_MAX: usize = 256;

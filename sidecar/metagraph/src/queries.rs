@@ -1,7 +1,7 @@
-//! The queries of one refresh, and the types of the responses.
+//! The queries of a metagraph refresh, and their response types.
 //!
-//! The decoder finds fields by name in the live metadata. Runtimes that add, move or wrap fields therefore need no new
-//! version of this program. The names are those of the chain's own structs.
+//! The decoder finds fields by name in the live metadata, so a runtime can add, move or wrap fields without requiring a
+//! new Mycelium release. The field names match the chain's own structs.
 
 use scale_decode::DecodeAsType;
 use sidecar_util::EpochConsensus;

@@ -1,12 +1,12 @@
-//! Reads of other chain data, at the last final block or at any other block.
+//! Reads chain data on demand, at the last finalised block or at any other block.
 //!
-//! Reads share the connection of the querier, because public endpoints limit the number of connections. [`Reads::over`]
-//! uses a connection without a querier. Each block is decoded with its own runtime (see `runtime.rs`). If the node has
-//! deleted the block or its state, the read uses an archive endpoint, if one is configured. The connection to the archive
-//! endpoint is established on first use.
+//! Reads share the querier's connection, because public endpoints limit the number of connections. [`Reads::over`] uses
+//! a connection without a querier. Each block is decoded with its own runtime (see `runtime.rs`). If the subtensor node
+//! has pruned the block or its state, the read falls back to an archive endpoint, if one is configured. The archive
+//! connection is opened on first use.
 //!
-//! As in a refresh, reads find names in the live metadata. If the runtime does not have a name, the read returns an
-//! error. `by_name.rs` reads everything that has no function of its own.
+//! Like a metagraph refresh, a read looks up names in the live metadata, and returns an error if the runtime lacks one.
+//! `by_name.rs` reads anything that does not have a dedicated function.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

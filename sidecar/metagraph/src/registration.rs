@@ -1,5 +1,5 @@
-//! Which subnet a netuid stands for. The chain dissolves subnets and gives their netuids to new ones, so the block of the
-//! registration belongs to the identity of a subnet, as the genesis hash does to that of a chain.
+//! Identifies the subnet behind a netuid. The chain dissolves subnets and reuses their netuids, so the registration
+//! block is part of a subnet's identity, just as the genesis hash identifies a chain.
 
 use sidecar_util::{BlockHash, NetUid};
 

@@ -1,8 +1,8 @@
-//! A WebSocket connection and the calls on it.
+//! Makes JSON-RPC calls over a WebSocket connection.
 //!
-//! All requests of this crate go through this module. It applies the endpoint's [`RequestLimiter`] and a deadline to
-//! each call, and it classifies failures: connection lost, rejected, rate limit exceeded, or state deleted by the node.
-//! Large responses are hex in JSON and are decoded directly into bytes.
+//! All of this crate's requests go through this module. It applies the endpoint's [`RequestLimiter`] and a deadline to
+//! each call, and classifies failures: connection lost, call rejected, rate limit exceeded, or state pruned by the
+//! subtensor node. Large responses are hex strings in JSON, and are decoded directly into bytes.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

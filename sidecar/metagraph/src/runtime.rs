@@ -1,12 +1,12 @@
-//! The runtimes of a chain, and the runtime that each block needs.
+//! Caches the chain's runtimes, and determines which runtime each block needs.
 //!
-//! The old runtime creates the block that contains an upgrade. The storage and the events of this block therefore use
-//! the old types, but calls at this block use the new code. Clients that mix the two fail on the day of an upgrade. For
-//! this reason a runtime is an immutable value here, and every read names the one that it needs.
+//! The block that contains a runtime upgrade is created by the old runtime. Its storage and events therefore use the
+//! old types, but runtime API calls at that block run the new code. Clients that confuse the two fail on the day of an
+//! upgrade. For this reason, a runtime is an immutable value here, and every read specifies the runtime that it needs.
 //!
-//! A query of the version at each block would add one call to every refresh. The last confirmed version therefore stays
+//! Querying the version at each block would add a call to every refresh. Instead, the last confirmed version stays
 //! valid until the chain announces another version, a header contains an upgrade, or a response cannot be decoded. Only
-//! then is the node queried again.
+//! then is the subtensor node queried again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

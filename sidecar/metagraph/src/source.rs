@@ -1,5 +1,5 @@
-//! Interface between the chain client and the rest of this crate. The trait is small, so that tests can replace the
-//! node.
+//! The interface between the chain client and the rest of this crate. The trait is small, so that tests can replace the
+//! subtensor node.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,8 @@
-//! A subnet at one block: its metagraph, and the storage values that the metagraph lacks. This takes two parallel calls.
+//! Reads a subnet at one block: its metagraph, and the storage values that the metagraph lacks. This takes two parallel
+//! calls.
 //!
-//! A runtime upgrade can remove or change any of these names. Signing only needs the identity of the subnet, so that is still
-//! returned when the metagraph is [`Unreadable`].
+//! A runtime upgrade can remove or change any of the names that are read. Signing only needs the subnet's identity, so
+//! the identity is still returned when the metagraph is [`Unreadable`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The space of the data directory. A volume on the network can hang, so no request waits for the measurement.
+//! Measures the disk space of the data directory. A network volume can hang, so requests never wait for a measurement.
 
 use std::path::PathBuf;
 use std::sync::Arc;

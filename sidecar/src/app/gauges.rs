@@ -1,4 +1,4 @@
-//! Metrics that are read from the parts of the sidecar at each scrape.
+//! Gauges that are computed from the sidecar's components at each Prometheus scrape.
 
 use std::fmt;
 use std::sync::Arc;

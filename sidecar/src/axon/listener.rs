@@ -1,8 +1,8 @@
-//! Accepts connections to the axon gate. Every client on the internet can connect.
+//! Accepts connections to the axon gate, which anyone on the internet can reach.
 //!
-//! Addresses that send only garbage lose their connections. The gate closes a connection after a refused request. After several of
-//! them, `sidecar_peer::limits` allows few new connections, and this listener resets the others before it reads from them. Addresses of
-//! verified senders and private addresses are exempt, because many clients can share them.
+//! The gate closes a connection after it refuses a request. If an IP address keeps sending invalid requests,
+//! `sidecar_peer::limits` allows it only a few new connections, and this listener resets the rest without reading from
+//! them. Private addresses and the addresses of verified senders are exempt, because many clients can share them.
 
 use std::future::ready;
 use std::sync::Arc;

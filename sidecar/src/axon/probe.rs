@@ -1,12 +1,12 @@
-//! Probes the axons of other neurons, to find out which neurons are alive and reachable.
+//! Probes the axons of other neurons to find out which are alive and reachable.
 //!
-//! A probe is a signed request for the peer record with a new challenge. There are three results. A record that the
-//! neuron's hotkey signed for this challenge shows that the neuron is alive. Any other response shows that the address
-//! is reachable. Without a connection the axon is unreachable.
+//! A probe is a signed request for the peer record, with a fresh challenge. It has three possible results. A record
+//! that the neuron's hotkey signed for this challenge shows that the neuron is alive. Any other response shows that the
+//! address is reachable. If the connection fails, the axon is unreachable.
 //!
-//! Every neuron chooses its own axon address, so it can direct probes at other machines. Probes are therefore limited:
-//! they connect to public addresses only (unless the Network allows private addresses), follow no redirects, read
-//! little data, have a short timeout, contain no secrets, and are sent at most once a minute to each neuron.
+//! Each neuron chooses its own axon address, so it could direct probes at somebody else's host. Probes are therefore
+//! restricted. They only connect to public addresses (unless the Network allows private ones), do not follow redirects,
+//! read little data, have a short timeout, contain no secrets, and reach each neuron at most once a minute.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;

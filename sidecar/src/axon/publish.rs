@@ -1,8 +1,9 @@
-//! Keeps the right address of the axon on the chain.
+//! Publishes the axon address on the chain, and keeps it correct.
 //!
-//! With `axon.publish`, the operator finds the address and writes it to the settings. A program with a wallet then chooses only version
-//! and protocol. Otherwise that program chooses the address, and the sidecar corrects it. The sidecar compares the result with each
-//! metagraph, so it also publishes the address after a new registration, which deletes the axon.
+//! With `axon.publish`, the operator discovers the address and writes it to the settings file, and subnet code with a
+//! wallet only chooses the version and protocol. Otherwise the subnet's code chooses the address, and the sidecar
+//! corrects it. The sidecar compares the result with each metagraph, so it also publishes the address again after a
+//! re-registration, which deletes the axon.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -90,7 +91,8 @@ async fn follow(
     }
 }
 
-/// The axon that the chain should have. The SDK calls no `serve_axon` if the chain has its address, so that one can stand for the call.
+/// Returns the axon that should be on the chain. The SDK skips `serve_axon` if the chain already has its address, so
+/// the last axon seen on the chain can stand in for that call.
 fn wanted(fixed: Option<SocketAddr>, program: Option<&ProgramAxon>, last_shown: Option<Axon>) -> Option<Axon> {
     let call = program.map(ProgramAxon::last_call);
     let (address, software) = match (fixed, call) {

@@ -1,7 +1,8 @@
-//! Decides whether a miner's program serves validators. The operator's conditions, trials and rollouts use this verdict.
+//! Decides whether a miner is serving validators. The operator's conditions, trials and rollouts use this verdict.
 //!
-//! The sidecar connects to the program's port. With the gate, it also knows the result of each verified request, so strangers have no
-//! influence. The verdict never changes the readiness of the pod: a pod outside its Service would get no request that clears a failure.
+//! The sidecar checks that it can connect to the miner's port. With the axon gate, it also sees the result of each
+//! verified request. Unverified requests cannot influence the verdict. The verdict never affects the pod's readiness,
+//! because a pod that is removed from its Service would not receive the request that clears the failure.
 
 mod callers;
 mod record;

@@ -1,7 +1,7 @@
-//! Follows the timelocked commits of the hotkey until the chain has revealed or dropped them.
+//! Tracks the hotkey's timelocked weight commits until the chain reveals or drops them.
 //!
-//! All facts come from the chain, none from the journal. So commits of programs with a wallet count too, and a restart needs no
-//! file. While no commit is due, this makes no call.
+//! All information comes from the chain rather than the journal. Commits that the subnet's code makes with a wallet are
+//! therefore tracked too, and nothing has to be stored across restarts. The chain is only queried when a commit is due.
 
 mod tracker;
 
@@ -32,7 +32,7 @@ pub(crate) struct Commits {
 }
 
 impl Commits {
-    /// The state of this node in each mechanism.
+    /// Returns the state of this validator or miner in each mechanism.
     pub(crate) fn mechanisms(&self, metagraph: &Metagraph, own: &Neuron) -> Vec<MechanismStatus> {
         let all = metagraph.mechanisms_of(own).map(|values| {
             let tracker = self.tracker(values.mechanism);

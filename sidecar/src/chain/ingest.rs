@@ -1,4 +1,5 @@
-//! Passes each metagraph to the registry and the verifier, and to the group for elections and for the rights in the store.
+//! Passes each metagraph to the registry and the verifier, and to the group, which uses it for elections and store
+//! permissions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -79,7 +80,7 @@ fn take_in(subnet: &Subnet, metagraph: &Arc<Metagraph>, network: &NetworkConfig,
     }
 }
 
-/// What the rights in the store follow from.
+/// Returns the data from which store permissions are derived.
 pub(crate) fn access(metagraph: Option<&Metagraph>, network: &NetworkConfig) -> Observation {
     let neuron = |neuron: &Neuron| ObservedNeuron {
         hotkey: neuron.hotkey,

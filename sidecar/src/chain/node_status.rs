@@ -1,6 +1,7 @@
-//! Values for `GET /v1/status` and `/metrics` that need a request to the chain or to the submitter.
+//! Polls the status values of this validator or miner that require a request to the chain or the submitter.
 //!
-//! A task reads them after new blocks, so that both are answered from memory, also while the chain is down.
+//! A task reads them after new blocks, so that `GET /v1/status` and `/metrics` are served from memory, even while the
+//! chain is down.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,7 +34,7 @@ const SUBMISSIONS_INTERVAL: Duration = Duration::from_secs(12);
 /// Reason of a submission whose fee the account cannot pay.
 const FEE_UNPAID: &str = "Payment";
 
-/// Values of this node.
+/// The polled status of this validator or miner.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct NodeStatus {
     fee_balance: Option<Tao>,
@@ -53,7 +54,7 @@ pub(crate) struct NodeStatus {
 }
 
 impl NodeStatus {
-    /// The limits for this node, whose neuron is `own`.
+    /// Returns the chain's limits for this validator or miner, whose neuron is `own`.
     pub(crate) fn limits(&self, metagraph: &Metagraph, own: Option<&Neuron>) -> LimitsStatus {
         LimitsStatus {
             next_weights_block: own.map(|own| next_weights_block(metagraph, own.last_update)),
@@ -64,7 +65,8 @@ impl NodeStatus {
         }
     }
 
-    /// The submissions and commits of this node. `None` until the submitter has started.
+    /// Returns the submissions and weight commits of this validator or miner, or `None` until the submitter has
+    /// started.
     pub(crate) fn submissions(&self, metagraph: Option<&Metagraph>) -> Option<SubmissionsStatus> {
         Some(SubmissionsStatus {
             next_reveal_block: metagraph.and_then(|metagraph| self.commits.next_reveal_block(metagraph.block)),

@@ -1,7 +1,8 @@
-//! The port at which the programs of a pod reach the chain.
+//! The relay: the port through which a pod's containers reach the chain.
 //!
-//! A new connection goes to the endpoint that the sidecar reads, or to the next one that answers. When the sidecar reads another
-//! endpoint, the connection is closed, and the SDKs open a new one. So programs leave a gateway that is down, and return to it.
+//! A new connection is forwarded to the endpoint that the sidecar is using, or to the next endpoint that responds. When
+//! the sidecar switches endpoints, the relay closes the connection, and the SDKs reconnect. The subnet's code therefore
+//! fails over from a gateway that is down, and returns to it once it recovers.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Puts a checkpoint on the volume of a standby that takes over.
+//! Restores a checkpoint to the volume of a standby that is taking over.
 
 use std::io;
 use std::path::Path;

@@ -1,10 +1,11 @@
-//! The format of a checkpoint: a list of [`Entry`], encoded with postcard, cut into parts, and compressed part by part.
+//! The checkpoint format: a list of [`Entry`] values, encoded with postcard and split into separately compressed parts.
 //!
-//! The cuts depend on the content, and a part is named by its hash. So the next checkpoint shares all parts that have not changed.
-//! tar would need extensions for exact times, and its readers accept more than a restore as root may write.
+//! Part boundaries depend on the content, and each part is named by its hash, so the next checkpoint reuses all
+//! unchanged parts. The format is not tar, because tar needs extensions for exact timestamps, and tar readers accept
+//! more than a restore running as root should write.
 //!
-//! The list has the files of `state.path`. Anything else follows it as an extension with a version of its own. Earlier releases
-//! ignore those bytes, so a standby with an older sidecar still starts.
+//! The list contains the files in `state.path`. Everything else follows in an extension with its own version. Earlier
+//! releases ignore the extension, so a standby with an older sidecar can still start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;

@@ -1,4 +1,5 @@
-//! `set.json`: which revision wrote a saved set of files, and what the set contains. Sets of version 1 have no such file.
+//! The `set.json` file, which records the revision that wrote a saved file set, and what the set contains. Version 1
+//! sets do not have this file.
 
 use std::fs;
 use std::path::PathBuf;

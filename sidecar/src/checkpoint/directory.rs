@@ -1,13 +1,13 @@
-//! Replaces the content of the program's directory, and remembers its run.
+//! Replaces the content of the validator's data directory, and records which run wrote it.
 //!
-//! The directory is a mount point, so no single rename can replace it. The new files pass through three names in
-//! `.mycelium-state`, and the name shows how to continue after a crash, also without the store:
+//! The directory is a mount point, so it cannot be replaced with a single rename. Instead, the new files pass through
+//! three names in `.mycelium-state`. The name shows how to resume after a crash, even without the store:
 //!
 //! | name | meaning | next step |
 //! |---|---|---|
-//! | `partial` | The files are being written | Delete them |
-//! | `whole` | They are on the disk | Move the old content to `previous` |
-//! | `moving` | The old content is gone | Move the files to their place |
+//! | `partial` | The new files are being written | Delete them |
+//! | `whole` | The new files are on disk | Move the old content to `previous` |
+//! | `moving` | The old content is gone | Move the new files into place |
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};

@@ -1,8 +1,9 @@
-//! Streams the validator's files into an archive while it runs. No file has to fit into memory.
+//! Streams the validator's files into an archive while the validator is running. No file has to fit into memory.
 //!
-//! A stream cannot take anything back, but in a tar archive the last entry with a name wins. So further passes append the
-//! files that have changed, until a pass finds none. The archive then shows one moment. SQLite databases follow, under
-//! their locks. Files that never pause come last, and are reported unless [`super::busy`] finds a safe way to copy them.
+//! Streamed data cannot be taken back, but in a tar archive the last entry with a given name wins. Further passes
+//! therefore append the files that have changed, until a pass finds no changes. The archive is then a consistent
+//! point-in-time copy. SQLite databases follow, and are copied under their locks. Files that never stop changing come
+//! last, and are reported unless [`super::busy`] finds a safe way to copy them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

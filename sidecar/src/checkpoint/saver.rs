@@ -1,4 +1,4 @@
-//! Publishes the content of the directory at an interval and at the end, and reports each result to the sidecar.
+//! Publishes a checkpoint periodically and at shutdown, and reports each result to the sidecar.
 
 use std::path::Path;
 use std::time::Duration;

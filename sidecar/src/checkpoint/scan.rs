@@ -1,8 +1,9 @@
-//! Reads the program's directory as it was at one moment, while the program runs.
+//! Takes a point-in-time copy of the data directory while the validator is running.
 //!
-//! Two scans with a pause between them must find the same files. Databases are read at the end of the first scan, so the other
-//! files were the same before and after that. Nothing shows whether a program has finished a file: one that pauses for longer in the
-//! middle of a file has the same copy as after a crash.
+//! Two scans, separated by a pause, must find the same files. Databases are read at the end of the first scan, so the
+//! other files are known to be the same before and after that read. There is no way to tell whether the validator has
+//! finished writing a file. If it stops in the middle of a file for longer than the pause, the copy contains what a
+//! crash would have left.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Metadata;

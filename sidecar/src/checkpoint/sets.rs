@@ -1,20 +1,20 @@
-//! Saved sets of the validator's files, in `.mycelium-state/files-v1`.
+//! Saved sets of the validator's files, stored in `.mycelium-state/files-v1`.
 //!
 //! | name | content |
 //! |---|---|
 //! | `copy` | The files from before the last update |
-//! | `aside` | The newer files that the last rollback has replaced or copied |
-//! | `before-restore` | The files that the last restore of a set has replaced |
+//! | `aside` | The newer files that the last rollback replaced or copied |
+//! | `before-restore` | The files that were replaced when a set was last restored |
 //! | `NAME-TIME` | An earlier set with one of these names. [`retention`] decides how many are kept |
 //!
-//! A set has a directory for each area, a [`Description`], and a file `id`, so that no rollback gets the copy of an earlier
-//! update. The names show how to continue an exchange after a crash:
+//! A set contains a directory for each area, a [`Description`], and an `id` file, which prevents a rollback from
+//! restoring the copy of an earlier update. The names show how to resume an exchange after a crash:
 //!
 //! | name | meaning | next step |
 //! |---|---|---|
 //! | `partial`, `trash*`, or `NAME.new` alone | A set is being written or deleted | Delete it |
-//! | `whole` | The program is to get this set | Move its files to `NAME.new`. If that fails, move them back |
-//! | `moving` | Its files are gone | Move these in, take back what is left out, and rename `NAME.new` |
+//! | `whole` | This set is to be restored | Move the validator's files to `NAME.new`, or back if that fails |
+//! | `moving` | The validator's files are gone | Move the set in, take back what it omits, and rename `NAME.new` |
 
 mod retention;
 

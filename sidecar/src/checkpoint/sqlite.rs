@@ -1,12 +1,14 @@
-//! Copies an `SQLite` database while another process writes to it. The copy is what a power failure would leave, and `SQLite` recovers
-//! it when the program opens it.
+//! Copies an SQLite database while another process is writing to it. The copy is equivalent to what a power failure
+//! would leave, and SQLite recovers it when the validator opens it.
 //!
-//! This module takes the file locks of a reader, as <https://sqlite.org/lockingv3.html> and <https://sqlite.org/walformat.html>
-//! describe them. The library would follow links, create files in the program's directory, and parse the program's data as root.
+//! This module takes a reader's file locks itself, as described in <https://sqlite.org/lockingv3.html> and
+//! <https://sqlite.org/walformat.html>. The SQLite library would follow symlinks, create files in the validator's
+//! directory, and parse the validator's data as root.
 //!
-//! - With a rollback journal, nobody changes the database during a shared lock. A commit waits for the copy.
-//! - With a write-ahead log, the database only gets pages that the log has too. So the database and a later copy of the log are
-//!   consistent, unless the log has started again in between, which changes its header. Writers do not wait.
+//! - With a rollback journal, nobody can change the database while a shared lock is held. A commit waits for the copy.
+//! - With a write-ahead log, only pages that are also in the log are written to the database. The database and a later
+//!   copy of the log are therefore consistent, unless the log was restarted in between, which changes its header.
+//!   Writers do not wait.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{File, Metadata};

@@ -1,6 +1,7 @@
-//! Writes the files of a checkpoint, an archive or a set into a new directory.
+//! Writes the files of a checkpoint, an archive or a saved set into a new directory.
 //!
-//! The names are not trusted, and this process can be root. So nothing is written outside the directory or through a symlink.
+//! File names are untrusted and this process may run as root, so nothing is written outside the directory or through a
+//! symlink.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Metadata, Permissions};

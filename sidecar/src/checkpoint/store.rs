@@ -1,14 +1,14 @@
-//! The keys of a hotkey's checkpoint in the store of the group.
+//! Stores a hotkey's checkpoint in the group's store.
 //!
 //! | key below `checkpoints/HOTKEY/` | value |
 //! |---|---|
-//! | `parts/NAME` | One part. A new checkpoint adds its parts beside those of the newest one |
+//! | `parts/NAME` | One part. A new checkpoint adds its parts alongside those of the newest checkpoint |
 //! | `newest` | The [`Checkpoint`], written after all of its parts |
-//! | `guard` | Empty. Each change of `newest` and each removal of parts compares and raises its revision |
+//! | `guard` | Empty. Each change to `newest` and each removal of parts compares and raises this key's revision |
 //!
-//! So nothing is published or removed on the basis of an old read, whatever a pause of this process has done.
+//! The guard ensures that nothing is published or removed based on a stale read, even if this process was paused.
 //!
-//! All values are encrypted. Access rules could not hide them from backups or from members, who have the log.
+//! All values are encrypted, because access rules cannot hide them from backups or from members, who have the Raft log.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

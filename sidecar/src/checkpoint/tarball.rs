@@ -1,10 +1,11 @@
-//! The validator's files as a `.tar.gz` file, which users can open and create with their own tools.
+//! Reads and writes the validator's files as a `.tar.gz` archive, which users can open or create with their own tools.
 //!
-//! The paths are those of the volume. An archive of version 1 contains only `state.path`. Version 2 adds `/code` below
-//! `.mycelium-state/source`, which earlier releases ignore, and ends with a [`Manifest`]. Unless the archive also starts
-//! with one, that directory is ignored: a user's own `tar` in the pod finds it empty.
+//! Paths in the archive match those on the volume. A version 1 archive only contains `state.path`. Version 2 adds
+//! `/code` below `.mycelium-state/source`, which earlier releases ignore, and ends with a [`Manifest`]. That directory
+//! is ignored unless the archive also starts with a manifest, because it looks empty to a user who runs `tar` in the
+//! pod.
 //!
-//! The content of each large file is a gzip member of its own. An unchanged model therefore has the same bytes in every
+//! The content of each large file is a separate gzip member. An unchanged model therefore has the same bytes in every
 //! archive, and a tool such as restic stores it only once.
 
 use std::collections::BTreeMap;

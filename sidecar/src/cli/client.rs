@@ -1,6 +1,6 @@
-//! What the commands share that send requests to a running sidecar.
+//! Shared code for the commands that send requests to a running sidecar.
 //!
-//! The sidecar checks all arguments. Its error texts are printed unchanged.
+//! The sidecar validates all arguments, and its error messages are printed unchanged.
 
 use std::fs::File;
 use std::io::{Read, Write as _};

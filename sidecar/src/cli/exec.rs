@@ -1,7 +1,7 @@
-//! `mycelium-sidecar exec`: runs a command with the public wallet and the hook.
+//! `mycelium-sidecar exec`: runs a command with a public-key-only wallet and the signing hook.
 //!
-//! The command replaces this process, so it gets all signals, and its exit code is the one that pm2 or systemd sees. Nothing is
-//! left to remove the files afterwards. They are public, and the next start uses them again.
+//! The command replaces this process, so it receives all signals, and pm2 or systemd sees its exit code. As a result,
+//! no process remains to remove the files afterwards. They contain nothing secret, and the next start reuses them.
 
 use std::env;
 use std::ffi::OsString;

@@ -1,4 +1,4 @@
-//! `gateway`: shares the endpoints of a chain between many programs.
+//! `gateway`: lets many clients share a chain's endpoints.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

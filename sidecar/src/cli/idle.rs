@@ -1,4 +1,4 @@
-//! `idle`: waits for a signal. A pod needs a regular container, and a standby has no program.
+//! `idle`: waits for a signal. A pod needs a regular container, but a standby does not run the subnet's code.
 
 use crate::signals::stop_token;
 

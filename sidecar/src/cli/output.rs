@@ -1,4 +1,4 @@
-//! Responses as tables, in the style of kubectl.
+//! Formats API responses as tables, in the style of kubectl.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,4 @@
-//! The commands of `signer`.
+//! The `signer` subcommands.
 
 mod acknowledge;
 mod grant;

@@ -1,4 +1,4 @@
-//! `snapshot`: writes the keys of a store to a snapshot, and gives them back.
+//! `snapshot`: saves a store's keys to a snapshot, or restores them from one.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! `state`: copies the program's directory to the store and back. [`crate::checkpoint`] has the design.
+//! `state`: copies the validator's data directory to and from the store. [`crate::checkpoint`] describes the design.
 
 mod pack;
 mod restore;

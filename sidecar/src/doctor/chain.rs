@@ -1,4 +1,5 @@
-//! The checks for validators and miners: endpoint, runtime, subnet, hotkey and funds. Each one needs the one before.
+//! The checks that apply to both validators and miners: endpoint, runtime, subnet, hotkey and funds. Each check depends
+//! on the previous one.
 
 use std::sync::Arc;
 

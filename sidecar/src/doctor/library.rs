@@ -1,6 +1,6 @@
-//! Sends weights through the program's library and the hook, and gives the call that arrives to the dry run.
+//! Sets test weights through the validator's Bittensor library and the hook, and dry-runs the resulting call.
 //!
-//! The program itself is not started, because its requests would reach real miners. `hook/probe.py` takes its place.
+//! The validator itself is not started, because its requests would reach real miners. `hook/probe.py` runs instead.
 
 use std::fs::Permissions;
 use std::io::{self, Read as _, Write as _};

@@ -1,4 +1,5 @@
-//! The socket that the hook takes for a sidecar. It has no key and no chain, and only records what it gets.
+//! A stand-in for the sidecar's socket, to which the hook connects. It has no key or chain connection, and only records
+//! what it receives.
 
 use std::convert::Infallible;
 use std::sync::Arc;

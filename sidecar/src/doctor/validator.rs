@@ -1,4 +1,4 @@
-//! The checks of a validator's weights that need no Python.
+//! The checks of a validator's weights that do not need Python.
 
 use sidecar_metagraph::extrinsics::{Authority, Beacon, DryRunVerdict, Encryption};
 

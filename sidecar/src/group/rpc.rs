@@ -1,9 +1,9 @@
-//! Messages between the members of the group: a server that knows the hotkey of each caller, and a client that reconnects after a
-//! member's address has changed. The same port serves the store to clients outside the group.
+//! RPC between group members: a server that knows each caller's hotkey, and a client that reconnects when a member's
+//! address changes. The same port serves the store to clients outside the group.
 //!
-//! The consensus crate owns the content of the messages and its versions. This module puts each message into a frame ([`frame`]), over our
-//! own TLS. With gRPC, every message would have headers, a stream and tasks of its own, and a write to the store would need a third more
-//! CPU time. The kernel finds broken connections.
+//! The consensus crate defines the content and the versions of the messages. This module wraps each message in a frame
+//! ([`frame`]) and sends it over the group's TLS. With gRPC, every message would need its own headers, stream and
+//! tasks, and a store write would take a third more CPU time. The kernel detects broken connections.
 
 mod client;
 mod frame;

@@ -1,7 +1,7 @@
-//! Connections of the store's clients outside the group, after their TLS handshake on the peer port.
+//! Serves store clients outside the group, after their TLS handshake on the peer port.
 //!
-//! A certificate proves the hotkey of a connection at once. A client with a token has a few seconds to send it. Until then, the
-//! connection has limits of its own, so that unknown clients never take the place of a hotkey.
+//! A client certificate proves the hotkey immediately. A client that uses a token has a few seconds to send it. Until
+//! then, separate limits apply to its connection, so that anonymous clients never displace authenticated ones.
 
 use std::convert::Infallible;
 use std::sync::Arc;

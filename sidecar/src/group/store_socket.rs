@@ -1,4 +1,5 @@
-//! The unix socket of the store. In a validator it leads to the member or to a remote store, and the Network can change which.
+//! The store's Unix socket. In a validator, either the local group member or a remote store serves it, and the Network
+//! can switch between the two.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

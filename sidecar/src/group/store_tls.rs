@@ -1,7 +1,7 @@
-//! The TLS certificate for clients of the store that have a token.
+//! Loads the TLS certificate that is presented to store clients that authenticate with a token.
 //!
-//! Unmodified etcd clients check the name and the authority of a certificate, and know nothing about hotkeys. So the owner provides
-//! an ordinary certificate. Missing or invalid files affect only these clients.
+//! Unmodified etcd clients verify a certificate's name and issuer, and know nothing about hotkeys, so the owner
+//! provides an ordinary certificate. Missing or invalid files only affect these clients.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

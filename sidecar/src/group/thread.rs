@@ -1,7 +1,8 @@
-//! Runs the group on a thread of its own, and contains its panics.
+//! Runs the group on a dedicated thread, and isolates its panics from the rest of the sidecar.
 //!
-//! After a panic, the state in memory can be incomplete, or a task is missing. So the first panic of any task ends all tasks, like a
-//! crash of the member. Raft tolerates this, and the rest of the process continues.
+//! After a panic, the in-memory state may be incomplete, or a task may be missing. The first panic in any task
+//! therefore ends all of the group's tasks, as if the member had crashed. Raft tolerates this, and the rest of the
+//! process continues.
 
 use std::cell::Cell;
 use std::panic::{self, AssertUnwindSafe};

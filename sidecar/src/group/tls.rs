@@ -1,12 +1,12 @@
-//! Mutual TLS 1.3 between the members of the group, and with the clients of their store. The hotkey is the identity.
+//! Mutual TLS 1.3 between group members, and with the clients of their store. Each side is identified by its hotkey.
 //!
 //! TLS does not support sr25519, so this module follows libp2p's TLS specification. Every sidecar creates an ordinary
-//! TLS key and a self-signed certificate. An extension of the certificate contains the hotkey and its signature of the
-//! TLS key. Names and certificate authorities are not used. A certificate is valid for one group and one day, so a
-//! leaked TLS key expires soon. Every handshake of a member checks that the other hotkey is one, too.
+//! TLS key and a self-signed certificate. A certificate extension contains the hotkey and its signature of the TLS key.
+//! Names and certificate authorities are not used. A certificate is valid for one group and one day, so a leaked TLS
+//! key soon expires. Every handshake between members checks that the peer's hotkey belongs to the group.
 //!
-//! Clients of the store use the same port, and another protocol in the handshake (ALPN). Any hotkey can connect then. A member that
-//! others do not know yet is therefore never mistaken for a client.
+//! Store clients use the same port, but negotiate a different protocol (ALPN), with which any hotkey may connect. A
+//! member that the others do not know yet is therefore never mistaken for a client.
 
 use std::fmt;
 use std::sync::Arc;

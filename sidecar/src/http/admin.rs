@@ -1,4 +1,4 @@
-//! For the kubelet, for Prometheus, and for tools that read the description of the API.
+//! Routes for the kubelet, for Prometheus, and for tools that read the API description.
 
 use http::StatusCode;
 use serde::Serialize;

@@ -1,4 +1,5 @@
-//! What is read from the chain for each request: weights, bonds, hyperparameters, identities, balances, now or at a block.
+//! Routes that query the chain for each request: weights, bonds, hyperparameters, identities and balances, either
+//! current or at a given block.
 
 use sidecar_util::{Coldkey, Uid};
 use utoipa::{IntoParams, IntoResponses};

@@ -1,4 +1,4 @@
-//! The routes of `state save` and `state restore`, which copy the program's directory through the store.
+//! Routes for `state save` and `state restore`, which copy the validator's data directory through the store.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The ranking of the validators in their group.
+//! Reports how the validators rank in their Raft group.
 
 use sidecar_util::consensus::ConsensusBody;
 

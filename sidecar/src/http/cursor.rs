@@ -1,4 +1,4 @@
-//! The deprecated pages of `GET /v1/nodes`. All pages of a list show the same block and the same state of the registry.
+//! Deprecated pagination for `GET /v1/nodes`. All pages of a list show the same block and the same registry state.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

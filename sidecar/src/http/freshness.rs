@@ -1,4 +1,4 @@
-//! Gives readers a current metagraph, although a sidecar without readers skips most blocks.
+//! Refreshes the metagraph before a request that needs it, because an idle sidecar skips most blocks.
 
 use std::time::Duration;
 

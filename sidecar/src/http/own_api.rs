@@ -1,4 +1,5 @@
-//! Keeps a program from proving its hotkey to the API of a sidecar. The sidecars of the hotkey's other subnets would obey it.
+//! Prevents the subnet's code from obtaining a signature for an owner-only request to a sidecar's API. The hotkey's
+//! sidecars on other subnets would accept such a request.
 
 use sidecar_peer::handshake::btauth;
 use sidecar_util::{Hotkey, ValueError};
@@ -7,7 +8,7 @@ use super::principal::Role;
 use super::routes::ROUTER;
 use crate::signer::innermost;
 
-/// Refuses a message that is the text of such a request.
+/// Rejects a message that is the `btauth/1` text of an owner-only request, addressed to this hotkey or to any receiver.
 pub(super) fn check_message(message: &[u8], own: &Hotkey) -> Result<(), ValueError> {
     let text = innermost(message);
     if !text.starts_with(btauth::PROTOCOL.as_bytes()) {
@@ -22,7 +23,7 @@ pub(super) fn check_message(message: &[u8], own: &Hotkey) -> Result<(), ValueErr
     }
 }
 
-/// Refuses a request to the own hotkey, if its route is one that only the owner may use.
+/// Rejects a request that is addressed to this sidecar's own hotkey, if only the owner may use its route.
 pub(super) fn check_request(field: &str, method: &str, target: &str) -> Result<(), ValueError> {
     // The server also accepts a slash at the end.
     let path = target.split('?').next().unwrap_or_default().trim_end_matches('/');

@@ -1,7 +1,7 @@
-//! Typed parameters of a path and of a query.
+//! Parses path and query parameters into typed values.
 //!
-//! warp answers an invalid path parameter with 404, and reports no detail for an invalid query. The types here keep the errors, so
-//! that a response names each invalid parameter with its value and the fix.
+//! warp answers an invalid path parameter with 404, and gives no details for an invalid query. These types collect the
+//! errors instead, so that the response names each invalid parameter with its value and the fix.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;

@@ -1,8 +1,8 @@
-//! The identity behind a request. Each listener creates one [`Principal`] per request before the request reaches its
-//! handler. Permissions and limits depend on the principal, never on the port.
+//! Identifies the sender of a request. Each listener creates one [`Principal`] per request before the handler runs.
+//! Permissions and limits depend on the principal, never on the port.
 //!
-//! Clients without a proof get data from memory only. Rate limits are checked before signatures, so that requests of unknown clients
-//! are cheap to reject.
+//! Unauthenticated clients only get data that is in memory. Rate limits are checked before signatures, so that requests
+//! from unknown clients are cheap to reject.
 
 use std::net::IpAddr;
 

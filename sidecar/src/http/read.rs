@@ -1,4 +1,4 @@
-//! Data of the subnet in memory: status, metagraph and validators.
+//! Routes that serve subnet data from memory: status, metagraph and validators.
 
 use http::StatusCode;
 use serde::Serialize;

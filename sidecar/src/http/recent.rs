@@ -1,4 +1,5 @@
-//! Data that several responses share: the encoded metagraph of a block, and the nodes with their state in the registry.
+//! Caches data that several responses share: a block's encoded metagraph, and the validators and miners with their
+//! registry state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -128,7 +129,7 @@ impl NodeListing {
         self.metagraph.neurons.iter().zip(&self.states)
     }
 
-    /// The response body of a node.
+    /// Returns the response body for one validator or miner.
     pub(crate) fn body((neuron, node): (&Neuron, &NodeState)) -> NodeBody {
         NodeBody {
             neuron: neuron.clone(),

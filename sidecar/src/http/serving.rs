@@ -1,4 +1,4 @@
-//! Lets the kubelet wait for the open requests of a miner before it stops the program.
+//! Lets the kubelet wait for a miner's open requests to finish before it stops the container.
 
 use std::time::Duration;
 

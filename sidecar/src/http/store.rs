@@ -1,4 +1,4 @@
-//! The rights in the store of the validators, and the authors of its values.
+//! Routes that report permissions in the group's store, and the authors of its values.
 
 use sidecar_store::ReplicatedState;
 use sidecar_store::access::{Access, Use, next};

@@ -1,4 +1,4 @@
-//! Submits changes of the chain for the user's containers, and returns their results.
+//! Submits extrinsics for the user's containers, and returns their results.
 
 use http::{HeaderMap, StatusCode};
 use jiff::Timestamp;

@@ -1,4 +1,5 @@
-//! The routes of the hook, which signs and submits for a program with a public wallet. Each refusal reaches the status.
+//! Routes through which the hook signs messages and submits calls for subnet code with a public-key-only wallet. Every
+//! refusal is reported in the status.
 
 use std::sync::Arc;
 

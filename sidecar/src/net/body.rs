@@ -1,8 +1,8 @@
-//! Memory for the bodies of requests and responses.
+//! Limits the memory that request and response bodies use.
 //!
-//! A signature covers the body, so the sidecar must read a body before it knows the sender. Each body therefore counts
-//! only with the bytes that have arrived, clients must send at a minimum rate, and one address can use only a part of the
-//! memory. Large responses count until the client has taken them.
+//! A signature covers the body, so the sidecar must read a body before it knows the sender. To limit abuse, a body is
+//! only charged for the bytes that have arrived, clients must send at a minimum rate, and each IP address can only use
+//! a share of the memory. Large responses are charged until the client has read them.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Something that all clients share, such as memory or places. Each client gets a part only, so that others find room.
+//! Shares a limited resource, such as memory, between clients. Each client can only reserve part of it, so that there
+//! is room for the others.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The other end of a connection, and the clients that are counted together for a limit.
+//! Identifies the client of a connection, and groups clients that share a limit.
 
 use std::net::IpAddr;
 use std::path::Path;

@@ -1,10 +1,10 @@
-//! Accepts the connections of all listeners: the HTTP API, the axon gate and the peer service.
+//! Accepts connections for all listeners: the HTTP API, the axon gate and the peer service.
 //!
-//! At any time, a connection waits either for the sidecar or for its client. The sidecar works on complete requests. The
-//! client has to send the next request or the rest of one, or has to take a response. Only the client's time is limited,
-//! and only connections that wait for their clients have to make room: at a limit, the client with the most connections loses
-//! the one that has waited the longest. Clients that open thousands of connections, send heads or bodies byte by byte, or do not
-//! read their responses therefore close their own connections and not those of others.
+//! At any time, a connection is waiting either for the sidecar, which handles complete requests, or for its client,
+//! which has to send a request, finish one, or read a response. Timeouts and eviction only apply while a connection is
+//! waiting for its client. When a limit is reached, the client with the most connections loses the one that has waited
+//! longest. A client that opens thousands of connections, sends headers or bodies byte by byte, or does not read its
+//! responses therefore loses its own connections without affecting other clients.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};

@@ -1,4 +1,5 @@
-//! Follows the chain while this process holds the lease: finds a second signer on its subnet, and checks a delegate's permission.
+//! Watches the chain while this process holds the lease, to detect a second signer on the subnet and to check a
+//! delegate's permission.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

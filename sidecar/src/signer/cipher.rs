@@ -1,6 +1,6 @@
-//! Encrypts what the sidecars of a hotkey pass to each other through places that others can read or write: the lease and the store.
+//! Encrypts data that a hotkey's sidecars exchange through the lease and the store, which others can read or write.
 //!
-//! The key follows from a secret that all replicas of a node have. See [`super::keys`].
+//! The key is derived from a secret that all replicas of a validator share. See [`super::keys`].
 
 use std::sync::Arc;
 

@@ -1,9 +1,9 @@
-//! Time that neither a pause of the process nor a jump of the wall clock can fool.
+//! Measures lease time in a way that is safe against process pauses and wall clock jumps.
 //!
-//! A lease is only as good as the clock it is measured on. `Instant` stands still while the machine sleeps, the wall clock
-//! jumps, and a paused virtual machine sees only the wall clock jump once it is set again. So a [`Moment`] is both the
-//! time since boot, sleep included, and the wall clock; who holds a lease counts the longer of the two, who waits for one
-//! to end counts the time since boot alone. Either way a disagreement of the clocks delays a takeover, and never hastens it.
+//! `Instant` stands still while the host sleeps, the wall clock can jump, and a paused virtual machine only notices the
+//! pause when its wall clock is corrected. A [`Moment`] therefore contains both the time since boot, including sleep,
+//! and the wall clock. The lease holder counts whichever clock has advanced more, while a process that waits for the
+//! lease only counts the time since boot. If the clocks disagree, a takeover can be delayed, but never happens early.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -27,14 +27,14 @@ pub(crate) struct Moment {
 }
 
 impl Moment {
-    /// How old something of `self` is at the most. A clock that went back says that it is as old as can be: a process
-    /// that was moved to another machine has another time of boot.
+    /// Returns an upper bound on the time from `self` to `now`. If the boot clock went backwards, as it can when the
+    /// process is moved to another host, the result is the maximum duration.
     pub(crate) fn age_at_most(self, now: Self) -> Duration {
         let Some(boot) = now.boot.checked_sub(self.boot) else { return Duration::MAX };
         boot.max(now.wall.saturating_sub(self.wall))
     }
 
-    /// How long ago `self` was at the least.
+    /// Returns a lower bound on the time from `self` to `now`.
     pub(crate) fn age_at_least(self, now: Self) -> Duration {
         now.boot.saturating_sub(self.boot)
     }
@@ -52,7 +52,7 @@ pub(crate) struct MachineClock;
 
 impl Clock for MachineClock {
     fn now(&self) -> Moment {
-        // The standard library has no way to this clock.
+        // The standard library does not expose this clock.
         let boot = rustix::time::clock_gettime(SINCE_BOOT);
         let boot = Duration::try_from(boot).expect("no machine boots after now");
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

@@ -1,11 +1,13 @@
-//! Remembers that another process has signed with this account on this subnet. [`super::chain_watch`] finds it.
+//! Records that another process has signed with this account on this subnet, as detected by [`super::chain_watch`].
 //!
-//! A lease binds only the processes that request it, and a copy of the key in another cluster does not. After an extrinsic of such a
-//! process, nothing is signed until an administrator acknowledges it, because two signers that continue do more harm than one
-//! that stops. So the finding is kept in `signer.json`.
+//! A lease only binds the processes that request it, which a copy of the key in another cluster does not do. After such
+//! a process has submitted an extrinsic, the sidecar stops signing until an administrator acknowledges it, because two
+//! active signers do more harm than one that stops. The finding is stored in `signer.json`, so that it survives a
+//! restart.
 //!
-//! The file has version 1, which is written without its number, because earlier releases refuse unknown fields and could not start
-//! after a rollback. Later versions have the field `version`. Files of release 77bb755 have the same two fields that matter.
+//! The file has version 1, which is written without a version number: earlier releases reject unknown fields, and could
+//! not start after a rollback. Later versions have a `version` field. Files from release 77bb755 have the same two
+//! relevant fields.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! The warning about funds that a program can reach with a signed hash. Pure.
+//! Builds the warning about funds that the subnet's code could move by having a hash signed.
 
 use sidecar_util::{Neuron, RAO_PER_TAO, Tao};
 

@@ -1,16 +1,20 @@
-//! Which process is active for a hotkey on a subnet, and what it has sent. Pure: [`super::lease`] carries the requests.
+//! The lease state machine, which tracks the active process for a hotkey on a subnet, and what it has sent. It does no
+//! I/O: [`super::lease`] makes the requests.
 //!
 //! # Invariants
-//! 1. **Record, then send.** An extrinsic may be sent after a write has put it into the lease. A write replaces only the version
-//!    that its sender knows, so it proves that no other process has taken over, whatever a pause or a clock has done.
-//! 2. **A new holder inherits these records**, and its submitter continues their requests. So it waits for no extrinsic, and needs
-//!    no disk of the previous holder.
-//! 3. **Time decides only when another process takes over.** The holder counts from before its request, and ends a margin
-//!    earlier. Others count from after they saw the last change. Nobody compares wall clocks.
-//! 4. **Weights are the exception to the first rule.** The chain punishes missing weights, and not those that are set twice. So the
-//!    last holder sends them while the store does not answer, until the chain shows a successor ([`super::predecessor`]).
+//! 1. **Record, then send.** An extrinsic may only be sent after it has been written to the lease. A write only
+//!    replaces the version that the writer knows, so it proves that no other process has taken over, regardless of
+//!    pauses and clocks.
+//! 2. **A new holder inherits these records**, and its submitter resumes their requests. It therefore does not have to
+//!    wait for any extrinsic, and does not need the previous holder's disk.
+//! 3. **Time only decides when another process may take over.** The holder counts from before it sent its request, and
+//!    stops a safety margin early. Other processes count from after they saw the last change. Wall clocks are never
+//!    compared.
+//! 4. **Weights are the exception to the first rule.** The chain penalises missing weights, but not weights that are
+//!    set twice. While the lease store does not respond, the last holder therefore keeps setting weights until the
+//!    chain shows a successor ([`super::predecessor`]).
 //!
-//! An identity belongs to one process: a restarted one does not take itself for its predecessor.
+//! An identity belongs to a single process, so a restarted process does not mistake itself for its predecessor.
 
 use std::time::Duration;
 
@@ -20,7 +24,7 @@ use sidecar_util::chain::is_weights_call;
 use super::clock::Moment;
 use super::predecessor::Predecessor;
 
-/// Durations that everything else follows from.
+/// The timing and strictness of a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Rules {
     /// How long a lease lasts for everybody but its holder.
@@ -31,22 +35,23 @@ pub(crate) struct Rules {
     pub(crate) retry_after: Duration,
     /// Time for one request to the store.
     pub(crate) deadline: Duration,
-    /// Whether weights need the store too.
+    /// Whether weights also stop while the lease store is unreachable.
     pub(crate) is_strict: bool,
 }
 
-/// How much sooner a lease ends for its holder, because clocks run unequally.
+/// How much earlier a lease expires for its holder than for others, to allow for clock drift.
 const MARGIN: Duration = Duration::from_secs(3);
 
-/// Blocks in which an extrinsic can be included. Short, because a request gets a new nonce only after that, and long enough for a
-/// pool that is full.
+/// Number of blocks in which an extrinsic can be included. It is short, because a request only gets a new nonce once
+/// the era has ended, but long enough to wait in a full transaction pool.
 pub(crate) const ERA_BLOCKS: u64 = 16;
 
-/// Number of extrinsics in a lease: those of open requests, and the newest ones. Each has about 250 bytes, and every renewal writes all of them.
+/// Maximum number of extrinsics in a lease. Those of open requests are kept first, then the newest. Each takes about
+/// 250 bytes, and every renewal writes all of them.
 pub(crate) const ATTEMPTS_MAX: usize = 16;
 
 impl Rules {
-    /// Of a Lease of Kubernetes. The holder sends fewer than four requests a minute, and one for each extrinsic.
+    /// Rules for a Kubernetes Lease. The holder sends fewer than four requests a minute, plus one per extrinsic.
     pub(crate) const KUBERNETES: Self = Self {
         duration: Duration::from_secs(30),
         renew_after: Duration::from_secs(16),
@@ -55,7 +60,7 @@ impl Rules {
         is_strict: false,
     };
 
-    /// Of a lock on a file, which the kernel takes back when its holder ends.
+    /// Rules for a file lock, which the kernel releases when its holder exits.
     pub(crate) const FILE: Self = Self {
         duration: Duration::from_secs(15),
         renew_after: Duration::from_secs(7),
@@ -65,7 +70,8 @@ impl Rules {
     };
 }
 
-/// Duration in the record of a lease that was given back by these rules: its holder had stopped before it wrote that.
+/// The duration that marks a cleanly released lease. Its holder stopped signing before it wrote this value, so the
+/// lease can be taken over immediately.
 pub(crate) const RELEASED: Duration = Duration::from_secs(1);
 
 /// A lease as its store holds it.
@@ -75,7 +81,7 @@ pub(crate) struct LeaseRecord {
     pub(crate) holder: Option<String>,
     /// How long it lasts after its last change.
     pub(crate) duration: Duration,
-    /// Counts the holders: a larger one came later.
+    /// Increases with each new holder.
     pub(crate) epoch: u64,
     /// The last extrinsics of all holders. The first one is the next to be removed.
     pub(crate) attempts: Vec<AttemptRecord>,
@@ -83,9 +89,10 @@ pub(crate) struct LeaseRecord {
     pub(crate) handover: Option<String>,
     /// An earlier holder that may still set weights. See [`super::predecessor`].
     pub(crate) predecessor: Option<String>,
-    /// Tells this state of the record from all others; given by the store.
+    /// Identifies this version of the record. The lease store assigns it.
     pub(crate) version: String,
-    /// Whether the store itself knows that the holder lives, as the kernel does of a lock: then it does not lapse.
+    /// Whether the lease store knows that the holder is alive, as the kernel does for a file lock. Such a lease does
+    /// not expire.
     pub(crate) alive: bool,
 }
 
@@ -94,7 +101,7 @@ pub(crate) struct LeaseRecord {
 pub(crate) enum Request {
     /// Read the record.
     Read,
-    /// Write it over the version given; over nothing where there is none.
+    /// Replace the version `over`, or create the record if `over` is `None`.
     Write { record: LeaseRecord, over: Option<String> },
 }
 
@@ -116,7 +123,7 @@ pub(crate) enum Answer {
 /// A request under way.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Ticket {
-    /// When it was made up, which is before it was sent.
+    /// When the request was created, which is before it was sent.
     sent: Moment,
     pub(crate) request: Request,
 }
@@ -139,12 +146,12 @@ pub(crate) enum NotHeld {
         "`{holder}` holds the lease (epoch {epoch}), and only one process can sign: stop that process or wait until its lease ends"
     )]
     Foreign {
-        /// Which.
+        /// The holder's identity.
         holder: String,
         /// Its epoch.
         epoch: u64,
     },
-    /// The store does not answer as it should.
+    /// The last request to the lease store failed.
     #[error("cannot renew the lease: {error}; extrinsics continue after the next successful renewal")]
     Unreachable {
         /// What it said last.
@@ -186,7 +193,7 @@ enum LeaseState {
     Unknown,
     /// There is none.
     Absent,
-    /// Somebody else's, or nobody's; this version was seen first then.
+    /// Another process holds the lease, or nobody does. Contains the time at which this version was first seen.
     Theirs { record: LeaseRecord, since: Moment },
     /// Ours.
     Ours(Tenure),
@@ -194,7 +201,8 @@ enum LeaseState {
     Standby,
 }
 
-/// What the store has done since the last successful write. Reads prove little: an API server with a full disk still serves them.
+/// How the lease store has responded since the last successful write. Reads prove little, because an API server with a
+/// full disk still serves them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Contact {
     Working,
@@ -207,26 +215,26 @@ enum Contact {
 #[derive(Debug, Clone)]
 struct Tenure {
     record: LeaseRecord,
-    /// Before the request was sent that made it so, or prolonged it last.
+    /// A time just before the request that acquired or last renewed the lease was sent.
     sent: Moment,
-    /// Since when, for people.
+    /// When the lease was acquired. Only used for reporting.
     acquired: Moment,
 }
 
-/// The lease of one process. See the head of this file.
+/// The lease state of one process. The module documentation lists the invariants.
 #[derive(Debug)]
 pub(crate) struct Guard {
     rules: Rules,
     identity: String,
     belief: LeaseState,
-    /// When the last request was made up.
+    /// When the last request was created.
     asked: Option<Moment>,
     under_way: bool,
-    /// Whether the record may be another one than believed, so that it is read before it is written.
+    /// Whether the stored record may differ from `belief`, so that it must be read before it is written.
     doubtful: bool,
-    /// The largest epoch seen: one that is made anew does not start again below.
+    /// The highest lease epoch seen, so that a recreated lease does not restart from a lower one.
     epoch_max: u64,
-    /// What the store said last, if it was nothing good.
+    /// The error of the last request to the lease store, if it failed.
     error: Option<String>,
     /// The last error in taking a lease that is free or missing. Unlike `error`, it outlasts the read before each attempt.
     acquire_error: Option<String>,
@@ -268,10 +276,10 @@ impl Guard {
         self.rules
     }
 
-    /// Whether this process has the lease.
+    /// Returns a permit if this process holds the lease.
     ///
     /// # Errors
-    /// Why not. After [`NotHeld::Expired`], the next request renews the lease.
+    /// This process does not hold the lease. After [`NotHeld::Expired`], the next request renews it.
     pub(crate) fn held(&self, now: Moment) -> Result<Permit, NotHeld> {
         let unreachable = |error: &Option<String>| error.clone().map(|error| NotHeld::Unreachable { error });
         match &self.belief {
@@ -300,10 +308,11 @@ impl Guard {
         }
     }
 
-    /// Permission to send an extrinsic.
+    /// Returns a permit to send an extrinsic.
     ///
     /// # Errors
-    /// Why not. After [`NotHeld::NotRecorded`], the next request writes the extrinsic into the lease.
+    /// The lease is not held, or does not contain the extrinsic yet. After [`NotHeld::NotRecorded`], the next request
+    /// writes the extrinsic to the lease.
     fn permit_extrinsic(&mut self, now: Moment, attempt: &AttemptRecord) -> Result<Permit, NotHeld> {
         let permit = self.held(now)?;
         self.remember(attempt);
@@ -342,19 +351,21 @@ impl Guard {
         }
     }
 
-    /// Whether this process sets weights without the store.
+    /// Returns whether this process has lost contact with the lease store, but may keep setting weights.
     pub(crate) fn is_cut_off(&self) -> bool {
         let is_last_holder = matches!(self.belief, LeaseState::Ours(_)) && !self.stopping;
         is_last_holder && self.contact == Contact::Lost && self.watched.is_some() && !self.rules.is_strict
     }
 
-    /// The blocks in which a successor would show. Weights of a predecessor would look the same, and must not stop this process.
+    /// Returns the blocks to search for a successor's weights while this process is cut off. Returns `None` while a
+    /// predecessor may be active, because its weights would look the same and must not stop this process.
     pub(crate) fn unverified(&self) -> Option<Watched> {
         let has_rival = self.predecessor.as_ref().is_some_and(|predecessor| !predecessor.is_superseded());
         if self.is_cut_off() && !has_rival { self.watched } else { None }
     }
 
-    /// Takes a check of the chain that was made under the lease, and removes what a predecessor explains.
+    /// Records a chain check that was made while holding the lease, and removes the findings that a predecessor
+    /// explains.
     pub(crate) fn note_check(&mut self, watched: Watched, check: &mut SubnetCheck) {
         self.watched = Some(watched);
         if let Some(predecessor) = &mut self.predecessor {
@@ -371,7 +382,7 @@ impl Guard {
         &self.attempts
     }
 
-    /// Leaves an extrinsic that no pool has out of the next write.
+    /// Drops an extrinsic that no transaction pool has, so that the next write omits it.
     pub(crate) fn forget(&mut self, extrinsic: ExtrinsicHash) {
         self.attempts.retain(|attempt| attempt.hash != extrinsic);
     }
@@ -382,7 +393,8 @@ impl Guard {
         self.attempts.sort_by_key(|attempt| extrinsics.contains(&attempt.hash));
     }
 
-    /// The open requests of the previous holder, once. The write that has acquired the lease has removed them there.
+    /// Returns the previous holder's open requests, once. The write that acquired the lease removed them from the
+    /// record.
     pub(crate) fn take_handover(&mut self) -> Option<String> {
         self.handover.take_if(|_| matches!(self.belief, LeaseState::Ours(_)))
     }
@@ -450,7 +462,7 @@ impl Guard {
         let retry = self.rules.retry_after.saturating_sub(asked);
         let due = match &self.belief {
             LeaseState::Ours(tenure) if self.stopping || self.doubtful || self.lacks_attempt(tenure) => Duration::ZERO,
-            // Counted as its end is: a lease that may have ended is renewed at once.
+            // Use the same age as for expiry, so that a lease that may have expired is renewed immediately.
             LeaseState::Ours(tenure) => self.rules.renew_after.saturating_sub(tenure.sent.age_at_most(now)),
             _ if self.stopping => Duration::MAX,
             LeaseState::Standby => Duration::MAX,
@@ -460,11 +472,12 @@ impl Guard {
                 self.lapse(record).saturating_sub(since.age_at_least(now)).min(retry)
             }
         };
-        // After a failure nothing is asked at once, or a store in trouble would be asked without a pause.
+        // Always wait after a failure, so that a struggling lease store is not flooded with requests.
         if self.error.is_some() { due.max(retry) } else { due }
     }
 
-    /// A removal can wait for the next renewal, but a new extrinsic holds its request up.
+    /// Returns whether an extrinsic has yet to be written to the lease. Removals can wait for the next renewal, but an
+    /// unwritten extrinsic blocks its request.
     fn lacks_attempt(&self, tenure: &Tenure) -> bool {
         self.attempts.iter().any(|attempt| !tenure.record.attempts.contains(attempt))
     }
@@ -495,7 +508,7 @@ impl Guard {
         }
     }
 
-    /// What became of a request.
+    /// Records the result of a request.
     pub(crate) fn finish(&mut self, ticket: &Ticket, answer: Answer, now: Moment) {
         self.under_way = false;
         self.error = None;
@@ -516,7 +529,7 @@ impl Guard {
                 self.written(ticket, record, now);
             }
             Answer::Conflict => self.doubtful = true,
-            // A write without an answer may have been done, or may be done yet.
+            // A write that got no response may have succeeded, or may still succeed.
             Answer::Unavailable(error) | Answer::Failed(error) => {
                 self.acquire_error = Some(error.clone());
                 self.error = Some(error);
@@ -535,7 +548,7 @@ impl Guard {
             self.acquire_error = None;
         }
         let mine = record.holder.as_ref() == Some(&self.identity);
-        // A lease without any holder so far has replaced a deleted one.
+        // A lease with epoch 0 has never had a holder. It may replace a deleted lease, so keep the known state.
         if !mine && record.epoch > 0 {
             self.attempts.clone_from(&record.attempts);
             self.handover.clone_from(&record.handover);

@@ -1,7 +1,9 @@
-//! The open requests of a signer that stops, in the lease that it releases. The next holder continues them, also on another volume.
+//! Stores a stopping signer's open requests in the lease that it releases, so that the next holder can resume them,
+//! even on another volume.
 //!
-//! The lease exists with and without a group, and the next holder reads it before it signs anything. The text is encrypted: it
-//! contains weights before their reveal, and the right to write a lease must not be a right to submit.
+//! The lease is used because it exists with or without a group, and the next holder reads it before signing anything.
+//! The requests are encrypted, because they contain unrevealed weights, and because permission to write a lease must
+//! not imply permission to submit extrinsics.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;

@@ -1,13 +1,14 @@
-//! The keys of the sidecar: the hotkey, or what replaces it if the hotkey stays outside the cluster.
+//! Loads the sidecar's keys: the hotkey, or its substitutes if the hotkey stays outside the cluster.
 //!
 //! | flags | messages, requests, certificates | extrinsics |
 //! |---|---|---|
 //! | `--hotkey-file` | hotkey | hotkey |
 //! | `--remote-signer` | remote signer | remote signer |
-//! | `--delegate-key-file` | none | key of a delegate, for the hotkey |
-//! | both of the last two | remote signer | key of a delegate, for the hotkey |
+//! | `--delegate-key-file` | none | delegate key, on behalf of the hotkey |
+//! | both of the last two | remote signer | delegate key, on behalf of the hotkey |
 //!
-//! The [`Cipher`] follows from the first of these files that the sidecar has: hotkey, `--identity-file`, key of the delegate.
+//! The [`Cipher`] is derived from the first of these files that the sidecar has: the hotkey, `--identity-file`, or the
+//! delegate key.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -57,7 +58,7 @@ pub(crate) struct Keys {
     pub(crate) hotkey: Arc<dyn Sign>,
     /// Signs extrinsics.
     pub(crate) signatory: Signatory,
-    /// Encrypts data for the other replicas of this node.
+    /// Encrypts data for the other replicas of this validator.
     pub(crate) cipher: Cipher,
 }
 

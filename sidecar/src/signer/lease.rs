@@ -1,6 +1,6 @@
-//! The lease: where it is kept, and the task that carries requests to it.
+//! The interface to a lease store, and the task that sends requests to it.
 //!
-//! Everything that is decided is decided in [`Guard`]; a store only reads, and writes where nobody else wrote.
+//! [`Guard`] makes all decisions. A store only reads the lease, or writes it if nobody else has changed it.
 
 mod file;
 mod kubernetes;
@@ -51,12 +51,12 @@ pub(crate) trait LeaseStore: Send + Sync {
     /// The record; `None` where there is none.
     async fn read(&self) -> Result<Option<LeaseRecord>, StoreError>;
 
-    /// Writes over a version, or makes what is not there yet, and returns the record with its version: a new one, unless it
-    /// was the very record already.
+    /// Replaces the version `over`, or creates the record if `over` is `None`. Returns the record with its version,
+    /// which is new unless the record is unchanged.
     async fn write(&self, record: &LeaseRecord, over: Option<&str>) -> Result<LeaseRecord, StoreError>;
 }
 
-/// A store that cannot be used, and says why.
+/// A lease store that could not be set up. Every request fails with the reason.
 pub(crate) struct Unusable(pub(crate) String);
 
 #[async_trait]
@@ -70,13 +70,13 @@ impl LeaseStore for Unusable {
     }
 }
 
-/// The lease as the rest of the process asks for it.
+/// The handle through which the rest of the process uses the lease.
 pub(crate) struct Lease {
     guard: Mutex<Guard>,
     clock: Arc<dyn Clock>,
     /// Wakes the task that renews.
     due: Notify,
-    /// Counts what was heard of the store, for those who wait for it.
+    /// Counts completed requests to the lease store, so that callers can wait for the next one.
     heard: watch::Sender<u64>,
 }
 
@@ -95,26 +95,26 @@ impl Lease {
         self.guard.lock().held(self.clock.now())
     }
 
-    /// Permission to sign a message. After a pause of the process, this first asks whether another one has taken over.
+    /// Returns a permit to sign a message. If the process was paused, this first checks whether another has taken over.
     ///
     /// # Errors
-    /// Why not, at the latest after two requests to the store.
+    /// The lease is not held. This waits at most as long as two requests to the lease store may take.
     pub(crate) async fn permit_message(&self) -> Result<Permit, NotHeld> {
         self.ask(|guard, now| guard.permit_message(now)).await
     }
 
-    /// Permission to sign a call.
+    /// Returns a permit to sign a call.
     ///
     /// # Errors
-    /// Why not.
+    /// The lease is not held.
     pub(crate) fn permit_call(&self, call: &str) -> Result<Permit, NotHeld> {
         self.guard.lock().permit_call(self.clock.now(), call, None)
     }
 
-    /// Permission to send an extrinsic. Waits for the write that puts it into the lease.
+    /// Waits until an extrinsic has been written to the lease, and returns a permit to send it.
     ///
     /// # Errors
-    /// Why not, at the latest after two requests to the store.
+    /// The lease is not held, or was not written within the time that two requests to the lease store may take.
     pub(crate) async fn permit_extrinsic(&self, attempt: &AttemptRecord) -> Result<Permit, NotHeld> {
         self.ask(|guard, now| guard.permit_call(now, &attempt.call, Some(attempt))).await
     }
@@ -139,7 +139,7 @@ impl Lease {
         self.guard.lock().predecessor()?.report()
     }
 
-    /// The same for programs.
+    /// Returns the same report in structured form, for the operator.
     pub(crate) fn previous_pod(&self) -> Option<sidecar_util::http::PreviousPodStatus> {
         self.guard.lock().predecessor()?.status()
     }
@@ -151,7 +151,7 @@ impl Lease {
         }
     }
 
-    /// Asks again after each request to the store, while the lease has to be written first.
+    /// Asks the guard for a permit. While the lease has to be written first, retries after each request to the store.
     async fn ask(&self, ask: impl Fn(&mut Guard, Moment) -> Result<Permit, NotHeld>) -> Result<Permit, NotHeld> {
         let mut heard = self.heard.subscribe();
         let deadline = tokio::time::Instant::now() + 2 * self.guard.lock().rules().deadline;
@@ -209,12 +209,12 @@ impl Lease {
         Some((since.age_at_least(self.clock.now()), epoch))
     }
 
-    /// Counts what is heard of the store.
+    /// Returns a receiver that is notified whenever a request to the lease store completes.
     pub(crate) fn listen(&self) -> watch::Receiver<u64> {
         self.heard.subscribe()
     }
 
-    /// Carries requests to the store until `stop`, and gives the lease back then.
+    /// Sends the guard's requests to the lease store until `stop`, and then releases the lease.
     pub(crate) async fn keep(&self, store: &dyn LeaseStore, stop: CancellationToken) {
         let mut said = None;
         while !stop.is_cancelled() {
@@ -270,7 +270,7 @@ impl Lease {
         self.heard.send_modify(|count| *count += 1);
     }
 
-    /// One line for each change.
+    /// Logs the lease state if it has changed.
     fn tell(&self, said: &mut Option<&'static str>) {
         let outcome = self.held();
         let reason = outcome.as_ref().map_or_else(NotHeld::reason, |_| "Held");

@@ -1,4 +1,4 @@
-//! What is counted of signatures. Labels come from closed sets.
+//! Metrics of the signer. Every label has a fixed set of values.
 
 use std::sync::{Arc, OnceLock};
 

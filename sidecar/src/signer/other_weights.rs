@@ -1,8 +1,9 @@
-//! Remembers the weights that another process has set for mechanisms which this validator has not requested.
+//! Records weights that another process has set for mechanisms for which this validator has not requested any.
 //!
-//! That process is usually the subnet's program for another mechanism, which must not stop this one. But it could also be an
-//! old copy of this validator, which shows as soon as the validator requests the same mechanism. The file lets that check
-//! survive a restart. It is separate from `signer.json`, because earlier releases refuse unknown fields there.
+//! That process is usually the subnet's validator for another mechanism, and must not stop this validator. It could
+//! also be an old copy of this validator, which becomes apparent as soon as this validator requests weights for the
+//! same mechanism. A file lets that check survive a restart. It is separate from `signer.json`, in which earlier
+//! releases reject unknown fields.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,14 +1,15 @@
-//! What the user's container may have signed: pure, and closed by default.
+//! The signer policy, which defines what the user's container may have signed and denies everything else.
 //!
-//! A hotkey's signature means something on the chain, so no caller chooses the bytes that are signed. A message is wrapped
-//! or prefixed such that it can be no extrinsic: an extrinsic's signing payload contains the runtime's version as four
-//! bytes of which the last is nought, or is a hash of 32 bytes. So text without control characters that is not 32 bytes
-//! long is none, whatever it says; and everything that holds the chain's genesis hash is refused besides.
+//! A hotkey's signature can authorise an extrinsic, so callers never choose the exact bytes that are signed. Each
+//! message is wrapped or prefixed so that it cannot be an extrinsic's signing payload. Such a payload is either a
+//! 32-byte hash, or contains the runtime version as four bytes, the last of which is zero. Text that has no control
+//! characters and is not 32 bytes long is therefore never a payload. In addition, anything that contains the chain's
+//! genesis hash is refused.
 //!
-//! Calls are made of typed arguments, for the Network's own subnet only. Transfers, stakes, proxies and everything else of a
-//! coldkey have no word in the policy, so that no file can allow them.
+//! Calls are built from typed arguments, and only for the Network's own subnet. The policy format cannot express
+//! transfers, staking, proxies or any other coldkey operation, so no policy file can allow them.
 //!
-//! [`wallet`] has the wider rules for programs that know nothing of Mycelium.
+//! [`wallet`] contains the broader rules for unmodified subnet code.
 
 mod orders;
 mod wallet;
@@ -35,7 +36,8 @@ const MESSAGE_BYTES_LIMIT: usize = 16 * 1024 * 1024;
 /// Domains of one policy; more are a mistake.
 const DOMAINS_MAX: usize = 64;
 
-/// Longest name of a domain, and shortest prefix of a raw one: what is shorter distinguishes nothing.
+/// Maximum length of a domain name, and minimum length of a raw domain's prefix. A shorter prefix would not tell
+/// messages apart.
 const NAME_BYTES_MAX: usize = 32;
 const PREFIX_BYTES_MIN: usize = 4;
 
@@ -79,7 +81,7 @@ pub(crate) struct Domain {
     pub(crate) prefix: Option<String>,
 }
 
-/// Calls that a policy can allow. There is no word for any other.
+/// The kinds of call that a policy's `calls` field can allow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum CallKind {
@@ -94,7 +96,7 @@ pub(crate) enum CallKind {
 }
 
 impl CallKind {
-    /// The policy's word.
+    /// Returns the name used in policy files.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::SetWeights => "set_weights",
@@ -162,7 +164,7 @@ pub(crate) enum Operation {
 impl Operation {
     pub(crate) const ALL: [Self; 5] = [Self::Message, Self::Weights, Self::Axon, Self::Commitment, Self::Other];
 
-    /// The policy's word, and a metric's label.
+    /// Returns the name used in policy files and metric labels.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Message => "message",
@@ -174,13 +176,13 @@ impl Operation {
     }
 }
 
-/// How often something may be done: so many at once, and one more whenever so many seconds have passed.
+/// A token bucket rate limit.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Rate {
-    /// At once.
+    /// Number of operations allowed in a burst.
     pub(crate) burst: u32,
-    /// Seconds for one more.
+    /// Seconds until one more operation is allowed.
     pub(crate) every_s: f64,
 }
 
@@ -203,7 +205,8 @@ pub(crate) struct Rates {
 }
 
 impl Rates {
-    /// The rate of an operation. A program with a wallet knows no limits of Mycelium, so its defaults stop only a flood.
+    /// Returns the rate limit for an operation. Subnet code with a wallet is unaware of Mycelium's limits, so its
+    /// defaults only stop a flood.
     pub(crate) fn of(&self, operation: Operation, has_wallet: bool) -> Rate {
         let configured = match operation {
             Operation::Message => self.message,
@@ -233,9 +236,9 @@ impl Rates {
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct WeightLimits {
-    /// Least number of neurons with a weight above nought.
+    /// Minimum number of neurons with a non-zero weight.
     pub(crate) min_count: usize,
-    /// Most.
+    /// Maximum number of neurons with a non-zero weight.
     pub(crate) max_count: usize,
     /// Largest share of one neuron.
     pub(crate) max_share: f64,
@@ -263,7 +266,7 @@ pub(crate) struct Policy {
     pub(crate) message_patterns: Option<Vec<Pattern>>,
     /// Calls of a wallet in addition to `calls`.
     pub(crate) other_calls: Vec<OtherCall>,
-    /// How often.
+    /// Rate limits for each operation.
     pub(crate) rates: Rates,
     /// Bounds of weights.
     pub(crate) weights: WeightLimits,
@@ -376,10 +379,11 @@ impl Policy {
         self.check_wallet()
     }
 
-    /// The bytes to sign for a message of a domain.
+    /// Returns the bytes to sign for a message in a domain.
     ///
     /// # Errors
-    /// The policy has no such domain, or the message is none of it or could be mistaken for an extrinsic.
+    /// The policy has no such domain, the message is invalid in that domain, or it could be mistaken for an extrinsic,
+    /// an HTTP request or a limit order.
     pub(crate) fn message(
         &self,
         domain: &str,
@@ -549,7 +553,7 @@ impl Policy {
         }
         let sum: f64 = weights.iter().sum();
         let largest = weights.iter().copied().fold(0.0, f64::max) / sum;
-        // One part in a million for sums that do not come out even.
+        // Allow one part in a million for rounding errors.
         if !sum.is_finite() || largest > max_share + 1e-6 {
             let expected = format!("exceeds the maximum share of one neuron in the signer policy ({max_share})");
             return Err(ValueError::new("weights", largest, expected));
@@ -599,7 +603,7 @@ impl Domain {
         }
     }
 
-    /// The message in what [`Self::wrap`] has returned; `None` if another domain has.
+    /// Reverses [`Self::wrap`]. Returns `None` if the bytes do not belong to this domain.
     fn unwrap<'a>(&self, signed: &'a [u8]) -> Option<&'a [u8]> {
         match (self.form, &self.prefix) {
             (Form::Bytes, _) => signed.strip_prefix(b"<Bytes>")?.strip_suffix(b"</Bytes>"),
@@ -630,7 +634,8 @@ impl Domain {
     }
 }
 
-/// The last line of defence, whatever the form was: neither a hash nor anything that holds the chain's genesis hash.
+/// Rejects bytes that could be a hash, or that contain the chain's genesis hash. This is the last line of defence for
+/// every form of message.
 ///
 /// # Errors
 /// The message could be mistaken for an extrinsic.

@@ -1,8 +1,10 @@
-//! An earlier holder that has not released the lease. It may be cut off from the API server, and still set weights.
+//! Tracks a previous holder that did not release the lease. It may be cut off from the API server and still be setting
+//! weights.
 //!
-//! Such a process stops when it sees weights of its successor. If the successor stopped at unknown weights too, nobody would be
-//! left. So the successor only reports them. The lease passes this on to later holders, until one of them has set weights, and
-//! the process has been silent for two epochs: one that has a predecessor itself does not stop.
+//! Such a predecessor stops when it sees its successor's weights. If the successor also stopped at unknown weights, no
+//! signer would be left, so the successor only reports them. The lease passes the predecessor on to later holders until
+//! one of them has set weights and the predecessor has been silent for two epochs (720 blocks). The wait is needed
+//! because a predecessor that has a predecessor of its own does not stop.
 
 use jiff::Timestamp;
 use sidecar_metagraph::extrinsics::SubnetCheck;
@@ -26,7 +28,7 @@ pub(super) struct Predecessor {
 }
 
 impl Predecessor {
-    /// `None` for an earlier process of the own pod on the own machine, which has ended.
+    /// Returns `None` if `identity` is an earlier process of this pod on this Kubernetes node, which must have exited.
     pub(super) fn new(identity: &str, own: &str) -> Option<Self> {
         let has_ended = identity == own || (place(own).is_some() && place(own) == place(identity));
         (!has_ended).then(|| Self {

@@ -1,7 +1,7 @@
-//! A signer on another machine: the hotkey stays there, and the sidecar sends what it wants to have signed.
+//! Remote signing: the hotkey stays on another machine, and the sidecar sends its signing requests there.
 //!
-//! `docs/hotkey.md` describes the protocol. Both sides know each other's TLS key, as with SSH. The server does not
-//! trust its clients: it recognises what it signs, and applies the same policy as a sidecar.
+//! `docs/hotkey.md` describes the protocol. As with SSH, each side knows the other's public TLS key. The server does
+//! not trust its clients: it works out what it is being asked to sign, and applies the same policy as a sidecar.
 
 mod chain;
 mod client;

@@ -1,14 +1,16 @@
-//! One hotkey on three subnets, each with two sidecars: the real submitter, lease and guard on a simulated chain and clock.
+//! Simulates one hotkey on three subnets with two sidecars each. The submitter, lease and guard are real, while the
+//! chain and the clock are simulated.
 //!
-//! The chain has two pools. It drops, bans and rejects extrinsics, reorganises, upgrades its runtime and pauses finality, and a
-//! foreign program uses the same account. Messages are late or lost, processes pause or lose their disk, and a process can end
-//! after every step of a submission. Clients repeat a request at whichever sidecar holds the lease. `SEED=n` repeats a schedule.
+//! The chain has two transaction pools. It drops, bans and rejects extrinsics, reorganises, upgrades its runtime and
+//! pauses finality, while a foreign signer uses the same account. Messages are delayed or lost, processes pause or lose
+//! their disk, and a process can exit after any step of a submission. Clients retry a request at whichever sidecar
+//! holds the lease. `SEED=n` replays a schedule.
 //!
-//! # What has to hold
+//! # Invariants
 //! 1. No request is included twice.
-//! 2. Each request ends, and its client gets the right result.
-//! 3. After an error that excludes a submission, nothing of the request gets into a block.
-//! 4. After the faults, requests succeed again on every subnet.
+//! 2. Each request completes, and its client gets the correct result.
+//! 3. After an error that means "not submitted", no extrinsic for the request gets into a block.
+//! 4. Once the faults end, requests succeed again on every subnet.
 
 mod burst;
 mod cut_off;

@@ -1,4 +1,5 @@
-//! Extrinsics: what the user's container wants on the chain, and the guard in front of every signature of the submitter.
+//! Checks the extrinsics that the user's container requests, passes them to the submitter, and guards each of the
+//! submitter's signatures.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -98,7 +99,7 @@ impl Running {
         self.submitter.handle()
     }
 
-    /// Whether a Network's description needs another one.
+    /// Returns whether the Network's configuration has changed in a way that requires a new submitter.
     pub(super) fn is_outdated(&self, network: &NetworkConfig) -> bool {
         self.started_for != Started::of(network)
     }
@@ -245,7 +246,7 @@ impl Signer {
             if let SubmitError::KeyReused { key: shown } = &mut error {
                 key.clone_into(shown);
             }
-            // A client that repeats its request until the lease can be written is not too fast.
+            // Refund the rate limit, so that a client can retry until the lease is writable again.
             if matches!(error, SubmitError::Gate { .. }) {
                 self.limits().operations[&operation].give_back(&caller.container);
             }
@@ -341,7 +342,7 @@ impl Signer {
     }
 }
 
-/// Separates the keys of the containers. A container that restarts finds its earlier requests.
+/// Scopes an idempotency key to the calling container. A restarted container still finds its earlier requests.
 fn intent_key(caller: Caller, key: &str) -> String {
     format!("{:016x}:{key}", caller.container)
 }

@@ -1,4 +1,4 @@
-//! Signs messages and submits calls for a program with a wallet. [`super::policy`] has the rules.
+//! Signs messages and submits calls for subnet code with a wallet. [`super::policy`] contains the rules.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The store of a group that this process is no member of: for the containers of a miner or a validator, and for the command `store connect`.
+//! Forwards to the store of a group of which this process is not a member. It serves the containers of a miner or
+//! validator, and the `store connect` command.
 
 use std::io;
 use std::panic::AssertUnwindSafe;

@@ -1,6 +1,7 @@
-//! Writes snapshots of the store on the schedule of the Network. `mycelium-sidecar snapshot restore` reads them.
+//! Writes store snapshots on the Network's schedule. `mycelium-sidecar snapshot restore` reads them.
 //!
-//! Each validator writes its own files, so a lost volume does not cost all of them, and nobody has to decide who writes.
+//! Each validator writes its own files, so losing a volume does not lose all snapshots, and no writer has to be
+//! elected.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write as _;

@@ -1,4 +1,4 @@
-//! Metrics in the format `OpenMetrics`. Every label has a fixed set of values.
+//! Metrics in the `OpenMetrics` format. Every label has a fixed set of values.
 
 use std::fmt;
 use std::time::{Duration, Instant, SystemTime};

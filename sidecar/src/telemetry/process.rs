@@ -1,4 +1,4 @@
-//! The standard metrics of a process. Those from `/proc` are missing on other systems than Linux.
+//! The standard process metrics. Those that come from `/proc` are only available on Linux.
 
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};

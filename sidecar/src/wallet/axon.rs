@@ -1,7 +1,8 @@
-//! The `serve_axon` calls of a program.
+//! Handles `serve_axon` calls from the subnet's code.
 //!
-//! The address on the chain has one owner, or sidecar and program would overwrite each other. So the sidecar takes a call whose address
-//! it replaces or corrects, and `axon::publish` submits the result. Any other call goes to the chain as it is.
+//! The address on the chain must have a single owner, or the sidecar and the subnet's code would overwrite each other.
+//! The sidecar therefore intercepts any call whose address it replaces or corrects, and `axon::publish` submits the
+//! result. Other calls go to the chain unchanged.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,9 +1,10 @@
-//! Writes the wallet of a program, and the hook that signs for it.
+//! Writes the wallet for the subnet's code, and the hook that signs on its behalf.
 //!
-//! A public key file has `"secretSeed": null`. All SDKs load such a file, and fail to sign without the hook. With a dummy seed,
-//! they would continue under the dummy's address.
+//! A public key file contains `"secretSeed": null`. All SDKs can load such a file, and fail to sign without the hook.
+//! With a dummy seed, they would carry on under the dummy's address.
 //!
-//! Users can name any directory, so nothing here replaces a hotkey file, or another file that it has not written itself.
+//! Users can specify any directory, so this module never overwrites a hotkey file, or any other file that it did not
+//! write.
 
 use std::env;
 use std::ffi::OsString;

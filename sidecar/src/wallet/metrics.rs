@@ -1,4 +1,4 @@
-//! Metrics of the program's wallet. Labels come from closed sets.
+//! Metrics of the wallet. Every label has a fixed set of values.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;

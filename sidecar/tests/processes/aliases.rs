@@ -1,4 +1,4 @@
-//! Deprecated names, which programs for earlier versions still use.
+//! Tests deprecated names, which clients written for earlier versions still use.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! Tests sidecars with a node whose blocks are old.
+//! Tests sidecars with a subtensor node that is far behind the chain.
 
 use serde_json::json;
 use sidecar_util::Endpoint;

@@ -1,4 +1,4 @@
-//! Tests a gateway between a sidecar and the chain, and the sidecar's port for programs.
+//! Tests a gateway between a sidecar and the chain, and the sidecar's chain relay.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};

@@ -1,8 +1,8 @@
-//! Hostile clients attack real sidecars, while a well-behaved client keeps working.
+//! Tests that a well-behaved client keeps working while hostile clients attack real sidecars.
 //!
-//! An attack lasts for a number of steps of its clients, so a slow machine makes it longer and not weaker.
+//! An attack lasts for a fixed number of client steps, so a slow machine makes it longer rather than weaker.
 //!
-//! `MYCELIUM_DEVCHAIN` is the path of the development chain, as in the other tests with processes.
+//! `MYCELIUM_DEVCHAIN` is the path of the development chain, as in the other process tests.
 
 mod store;
 

@@ -1,4 +1,4 @@
-//! Tests sidecars whose hotkey is somewhere else, and the protection of the hotkey on its machine.
+//! Tests sidecars that do not hold their hotkey, and how the hotkey is protected on the machine that does.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};

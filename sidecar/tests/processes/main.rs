@@ -1,6 +1,6 @@
 //! Tests real sidecars with a real development chain on loopback. The tests write the network files themselves.
 //!
-//! `MYCELIUM_DEVCHAIN` is the path of the chain's program (default: the one in cargo's target directory).
+//! `MYCELIUM_DEVCHAIN` is the path of the chain's binary (default: the one in cargo's target directory).
 #![expect(clippy::unwrap_used, clippy::panic, reason = "clippy treats helpers of integration tests as production code")]
 
 mod aliases;

@@ -1,4 +1,4 @@
-//! Runs a sidecar as a process, in a directory that replaces its pod.
+//! Runs a sidecar as a process, in a directory that stands in for its pod.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

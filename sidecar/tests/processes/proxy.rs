@@ -1,4 +1,4 @@
-//! A proxy in front of a development chain that changes its responses.
+//! A proxy that modifies the responses of a development chain.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};

@@ -1,4 +1,4 @@
-//! Tests a sidecar whose netuid the chain gives to another subnet.
+//! Tests a sidecar whose netuid is reassigned to another subnet.
 
 use serde_json::json;
 use sidecar_util::config::NetworkConfig;

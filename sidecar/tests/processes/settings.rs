@@ -1,4 +1,4 @@
-//! Tests files that change while the sidecar runs: the settings of the node and the signer policy.
+//! Tests files that change while the sidecar is running: the settings of the validator or miner, and the signer policy.
 
 use std::path::Path;
 

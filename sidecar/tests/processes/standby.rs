@@ -1,4 +1,4 @@
-//! Tests standbys, and the move of a signer to another volume.
+//! Tests standbys, and a signer that is handed over to a replica with another volume.
 
 use std::os::unix::fs::symlink;
 

@@ -1,4 +1,4 @@
-//! Tests sidecars of programs with a wallet. `e2e/subnet` runs real SDKs with the hook.
+//! Tests sidecars that provide a wallet for the subnet's code. `e2e/subnet` runs real SDKs with the hook.
 
 mod calls;
 mod files;

@@ -1,7 +1,7 @@
-//! Which key signs the extrinsics of a hotkey: the hotkey itself, or a key that the hotkey has allowed to act for it.
+//! Determines which key signs a hotkey's extrinsics: the hotkey itself, or a delegate that the hotkey has authorised.
 //!
-//! The nonce belongs to the account that signs. The rate limit, the stake and the commits belong to the hotkey. The hotkey
-//! can revoke its permission at any time, so the chain is queried before every signature.
+//! The nonce belongs to the signing account, while the rate limit, the stake and the weight commits belong to the
+//! hotkey. The hotkey can revoke its permission at any time, so the chain is queried before every signature.
 
 use std::fmt;
 use std::sync::Arc;

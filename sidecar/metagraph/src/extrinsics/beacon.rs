@@ -1,7 +1,8 @@
-//! The public key of the drand beacon, for which weights are encrypted.
+//! Selects the public key of the drand beacon with which weights are encrypted.
 //!
-//! Whoever chooses this key can read a commit at once, and can make the chain drop it. So the key of drand's network
-//! "quicknet" is built in. Only a chain that the user has declared local may name another one, as the development chain does.
+//! Anyone who controls this key can read a weight commit immediately, and can make the chain drop it. The key of
+//! drand's "quicknet" network is therefore built in. Only a chain that the user has declared local may specify another
+//! key, as the development chain does.
 
 use scale_decode::DecodeAsType;
 use sidecar_util::BlockHash;

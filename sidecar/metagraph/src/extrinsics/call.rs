@@ -1,4 +1,4 @@
-//! Calls of the chain, with their arguments by name: the runtime at hand decides about order, types and indices.
+//! Builds chain calls with named arguments. The current runtime determines their order, types and indices.
 
 use serde::{Deserialize, Serialize};
 use sidecar_util::{AxonProtocol, Hotkey, NetUid, ip_to_chain};

@@ -1,4 +1,5 @@
-//! What a submitter needs of a connection to a node. Separate from `link`, so that a simulation can replace the chain.
+//! The operations that a submitter needs from a subtensor node. They are separate from their implementation in `link`,
+//! so that a simulation can replace the chain.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! Extrinsics of programs that have a key at hand: any call, by its name.
+//! A simple client that signs and sends any call by name, for callers that hold the key themselves.
 //!
-//! This client sends each extrinsic once and keeps no journal. The submitter is the right choice for requests that must
-//! survive a lost connection or a restart.
+//! This client sends each extrinsic once and does not keep a journal. Use the submitter for requests that must survive
+//! a lost connection or a restart.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,11 +1,11 @@
-//! What to do next with an intent: pure, from the journal's entry and from what the chain says now.
+//! Decides the next step for an intent, as a pure function of its journal entry and the current chain state.
 
 use super::journal::{Attempt, AttemptOutcome, ExtrinsicHash};
 
 /// What the chain says about an open intent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Seen {
-    /// Number of the best block, all blocks up to which were searched for every attempt, in vain.
+    /// Number of the best block. All blocks up to it have been searched, and none contains an attempt.
     pub(crate) best: u64,
     /// Number of the last final block.
     pub(crate) finalized: u64,
@@ -31,7 +31,7 @@ pub(crate) enum Next {
     Wait,
 }
 
-/// Decides. None of the attempts is in a block of the chain as it is now.
+/// Returns the next step for a request. The caller has checked that the current chain does not include any attempt.
 pub(crate) fn next(attempts: &[Attempt], seen: Seen) -> Next {
     let Some(live) = attempts.iter().rfind(|attempt| attempt.fate == AttemptOutcome::Sent && !is_dead(attempt, seen))
     else {

@@ -1,10 +1,10 @@
-//! Calls that another program has encoded.
+//! Decodes calls that other code has encoded, such as a validator's Bittensor library.
 //!
-//! [`CALLS`] is the closed list of calls that a sidecar signs. None of them moves funds or stake, or contains another call. A
-//! list of forbidden calls would miss those that the next runtime adds.
+//! [`CALLS`] is the allowlist of calls that a sidecar signs. None of them moves funds or stake, or wraps another call.
+//! A denylist would miss calls that a later runtime adds.
 //!
-//! A call is kept as its name and its arguments, not as bytes. So the policy judges the values that are signed, and a call that
-//! waits in the journal is encoded again after an upgrade of the runtime.
+//! A call is stored as its name and arguments rather than as bytes. This way the policy checks the values that are
+//! actually signed, and a call that is waiting in the journal can be encoded again after a runtime upgrade.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;

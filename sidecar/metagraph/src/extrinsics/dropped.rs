@@ -1,8 +1,8 @@
-//! Why the chain has dropped a timelocked commit.
+//! Explains why the chain dropped a timelocked weight commit.
 //!
-//! The chain reports no error for a reveal that fails. But its state has all inputs of the reveal: the ciphertext, the signature
-//! that opens it, and the rules of the subnet. So this module repeats the reveal. A block begins with its reveals, which therefore
-//! see the state of the parent block.
+//! The chain does not report an error when a reveal fails. However, its state contains all inputs of the reveal: the
+//! ciphertext, the drand signature that decrypts it, and the subnet's rules. This module uses them to replay the
+//! reveal. Reveals run at the start of a block, so they see the state of the parent block.
 
 use scale_decode::DecodeAsType;
 use serde_json::json;

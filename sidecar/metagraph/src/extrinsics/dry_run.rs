@@ -1,10 +1,11 @@
-//! Gets the chain's verdict on a signed call that no block can include.
+//! Checks whether the chain would accept a signed call, using an extrinsic that has already expired.
 //!
-//! With F as the final block, the era of the extrinsic covers the blocks F-4 to F-1. The node executes it on a copy of the state
-//! of F-3, where it was valid. With a current era, the endpoint could submit the bytes.
+//! If F is the last finalised block, the extrinsic's era covers blocks F-4 to F-1. The subtensor node executes the
+//! extrinsic on a copy of the state at F-3, where it was still valid. If the era were current, the endpoint could
+//! submit the extrinsic for real.
 //!
-//! `system_dryRun` is closed on public nodes, and `validate_transaction` runs only the pool's checks. So the extrinsic goes to
-//! `BlockBuilder_apply_extrinsic`.
+//! Public endpoints disable `system_dryRun`, and `validate_transaction` only runs the transaction pool's checks, so the
+//! dry run calls `BlockBuilder_apply_extrinsic`.
 
 mod encryption;
 

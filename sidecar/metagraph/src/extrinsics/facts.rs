@@ -1,4 +1,4 @@
-//! The chain's data about a hotkey in a subnet: limits, clocks, and its last updates.
+//! Reads the chain data that a hotkey's submissions depend on: subnet limits, epoch timing and its last updates.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

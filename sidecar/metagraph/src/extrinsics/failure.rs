@@ -1,8 +1,9 @@
-//! Failures of submissions, and what to do about them.
+//! Classifies failed submissions, and says how to fix them.
 //!
-//! The chain rejects a call in two places: the pool refuses the extrinsic before it is in a block (a JSON-RPC error), or the
-//! extrinsic is in a block and its call fails (an event with the name of an error). One table has the names of both, so
-//! that a rate limit is treated the same in both places. Unknown errors stop the submission, because a retry could do harm.
+//! The chain can reject a call in two places. Either the transaction pool refuses the extrinsic (a JSON-RPC error), or
+//! a block includes the extrinsic and its call fails (an event that names the error). A single table covers both, so
+//! that a rate limit, for example, is handled the same way in either place. Unknown errors end the submission, because
+//! a retry could do harm.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Weights for hotkeys. A uid can get a new hotkey at any time, so the uids are read again for each signature.
+//! Resolves weights that are addressed by hotkey. A UID can be reassigned to another hotkey at any time, so the UIDs
+//! are looked up again for each signature.
 
 use std::collections::BTreeSet;
 

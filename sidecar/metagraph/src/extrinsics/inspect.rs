@@ -1,4 +1,4 @@
-//! Derives what an extrinsic signs from its parts, for a signer that does not trust the process that made the extrinsic.
+//! Derives an extrinsic's signing payload from its parts, for a signer that does not trust the process that built it.
 
 use sidecar_util::{BlockHash, Endpoint, UnsignedExtrinsic, ValueError};
 

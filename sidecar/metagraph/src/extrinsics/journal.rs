@@ -1,8 +1,8 @@
-//! What was requested, signed and sent, on disk: the memory that keeps a request from being carried out twice.
+//! Records on disk what was requested, signed and sent, so that no request is carried out twice.
 //!
-//! Each request has a file, which is replaced as a whole: written beside the old one, synced and renamed. An extrinsic is
-//! recorded before it leaves this process. After a kill at any moment, the journal therefore contains at least everything
-//! that may be on the chain, unless its owner has continued after a failed write ([`Journal::defer`]).
+//! Each request has its own file, which is replaced atomically: a new file is written, synced and renamed. An extrinsic
+//! is recorded before it is sent. Whenever the process is killed, the journal therefore contains everything that may be
+//! on the chain, unless the caller chose to continue after a failed write ([`Journal::defer`]).
 
 mod legacy;
 
@@ -350,7 +350,7 @@ pub enum JournalError {
     },
 }
 
-/// The folder of requests. Locked against other processes while this lives.
+/// The directory that stores the requests. It is locked against other processes until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct Journal {
     folder: PathBuf,
@@ -364,7 +364,7 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    /// Opens the folder, makes it where there is none, and reads what is in it.
+    /// Opens the journal and reads its entries. Creates the directory if it does not exist.
     pub(crate) fn open(folder: &Path, signer: Hotkey) -> Result<Self, JournalError> {
         let io = |path: &Path| {
             let path = path.to_owned();
@@ -392,7 +392,7 @@ impl Journal {
                     }
                     entries.insert(entry.key.clone(), entry);
                 }
-                // Written beside and never renamed: the step it was for was not taken.
+                // A temporary file that was never renamed, so the step that it records was not taken.
                 Some("new") => std::fs::remove_file(&path).map_err(io(&path))?,
                 _ => {}
             }

@@ -1,8 +1,8 @@
-//! The node that a submission uses.
+//! The submitter's RPC connection to a subtensor node.
 //!
-//! The submitter shares the connection of the querier, if there is one. A submission then needs no new connection and no
-//! metadata, and public endpoints see one client. The runtime's version is queried for each signature, because nodes reject
-//! extrinsics that were signed for another runtime.
+//! The submitter shares the querier's connection if there is one. A submission then does not have to connect or
+//! download metadata, and public endpoints see a single client. The runtime version is queried for each signature,
+//! because subtensor nodes reject extrinsics that were signed for another runtime.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! A request that a stopped submitter leaves to the next one, which may have another journal.
+//! An unfinished request that a stopping submitter hands over to its successor, which may have a different journal.
 
 use std::time::Duration;
 

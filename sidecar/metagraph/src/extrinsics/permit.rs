@@ -1,4 +1,5 @@
-//! Forecasts the validator permits of the next epoch. A commit needs its permit only at the reveal, and the chain drops it in silence.
+//! Predicts the validator permits of the next epoch. A weight commit only needs a permit when it is revealed, and the
+//! chain silently drops the commit if the permit is missing.
 
 use serde_json::json;
 use sidecar_util::{Hotkey, NetUid, Tao};
@@ -10,7 +11,7 @@ use crate::reads::block::{Block, Encoded};
 /// Stakes grow in each epoch, so a neuron is only ahead with a lead of this many percent.
 const LEAD_PERCENT: u128 = 1;
 
-/// Whether the next epoch gives a hotkey no permit. In doubt, it may give one.
+/// Returns whether the hotkey's stake is too low for a permit in the next epoch. If in doubt, returns false.
 pub(super) async fn is_out_of_reach(block: &Block, netuid: NetUid, hotkey: &Hotkey) -> bool {
     forecast(block, netuid, hotkey).await.unwrap_or_else(|error| {
         warn!(error = error.chain(), "cannot forecast the validator permits: the commit is sent");

@@ -1,7 +1,7 @@
-//! From a request to a call, with the chain's state at hand.
+//! Turns a request into a call, based on the current chain state.
 //!
-//! What the chain would reject is rejected here first, with the same names and with the number of blocks to wait. So a
-//! validator that tries every minute sends no extrinsic that must fail.
+//! Requests that the chain would reject are rejected here first, with the chain's error names and the number of blocks
+//! to wait. A validator that retries every minute therefore does not send extrinsics that are bound to fail.
 
 use std::collections::BTreeSet;
 

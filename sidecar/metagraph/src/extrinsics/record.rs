@@ -1,6 +1,7 @@
-//! What a process without the journal must know of a sent extrinsic.
+//! A compact record of a sent extrinsic, for a process that does not have the journal.
 //!
-//! A record is small enough for a Lease. It lacks the request, which the client repeats, and the result, which the chain has.
+//! A record is small enough to be stored in a Lease. It omits the request, which the client sends again, and the
+//! result, which can be read from the chain.
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};

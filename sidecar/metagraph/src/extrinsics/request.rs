@@ -1,7 +1,7 @@
-//! What a caller wants on the chain, checked before anything is signed.
+//! The chain changes that callers can request, and their validation before anything is signed.
 //!
-//! The journal stores requests, not calls: each encryption of the same weights gives another commit, so calls cannot be
-//! compared.
+//! The journal stores requests rather than calls. Encrypting the same weights twice produces different commits, so
+//! calls cannot be compared.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

@@ -1,12 +1,13 @@
-//! Finds another process that signs with the same account on the same subnet.
+//! Detects another process that signs with the same account on the same subnet.
 //!
-//! The account's nonce proves nothing, because other subnets use it too. But the chain stores the block of a neuron's last
-//! weights, axon and commitment. So one call shows which blocks matter, and only those are read. An extrinsic in such a block is
-//! foreign if this account has signed it, no journal or lease knows it, and it can concern this subnet.
-//! Each change overwrites the block of the previous one, so the search continues in the state before the change.
+//! The account's nonce proves nothing, because other subnets use it too. However, the chain stores the blocks in which
+//! a neuron last changed its weights, axon and commitment. One call therefore shows which blocks matter, and only those
+//! are read. An extrinsic in such a block is foreign if this account signed it, neither the journal nor the lease
+//! records it, and it could affect this subnet. Each change overwrites the block number of the previous change, so the
+//! search continues in the state before it.
 //!
-//! Some subnets have a separate validator program for each mechanism. So weights for a mechanism that this signer has not
-//! requested are only reported, and do not end the search.
+//! Some subnets run a separate validator process for each mechanism. Weights for a mechanism that this signer has not
+//! been asked to serve are therefore only reported, and do not end the search.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,10 +1,11 @@
-//! A chain in memory with one account, for simulations of submitters. A foreign program uses the account too.
+//! An in-memory chain with one account, for simulating submitters. A foreign signer uses the same account.
 //!
-//! Its nodes lose, ban and reject extrinsics as Substrate's pools do. The chain reorganises, upgrades its runtime and pauses
-//! finality. All faults and delays come from a seed and from tokio's clock, which simulations pause. Participants act in
-//! different milliseconds ([`Line`]), so that a seed always gives the same schedule.
+//! Its subtensor nodes lose, ban and reject extrinsics as Substrate's transaction pools do. The chain reorganises,
+//! upgrades its runtime and pauses finality. All faults and delays are derived from a seed and from Tokio's clock,
+//! which simulations pause. No two participants act in the same millisecond ([`Line`]), so a seed always produces the
+//! same schedule.
 //!
-//! Separate from [`crate::fake`], which has neurons but no extrinsics.
+//! This is separate from [`crate::fake`], which has neurons but does not support extrinsics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -1,17 +1,18 @@
-//! The task that carries out requests for one signing account: one extrinsic after the other.
+//! The task that carries out the requests of one signing account, one extrinsic at a time.
 //!
 //! # Guarantees
-//! - The submitter signs for the next request when a block includes the one before, so that the checks before a signature see
-//!   its effect. The block need not be final.
-//! - Others may use the account. A nonce is the node's next free one, so a refused or lost extrinsic leaves no lasting gap.
-//! - A request is included at most once, whatever happens to the connection, the node or this process. Its result is the
-//!   same whenever a client requests it, until the journal removes it days later.
-//! - An error that excludes a submission is only returned if nothing is on the chain or can get there. While an
-//!   extrinsic may still be included, the submitter keeps the reason and continues to wait.
-//! - The gate is queried before every signature and again before every transmission. If it denies or does not answer,
-//!   nothing is signed or sent.
-//! - Nothing is signed for clients that have left. What was sent for them is followed to its end.
-//! - [`Submitter::shutdown`] returns the open requests. The submitter that inherits them signs for them without a client.
+//! - The submitter signs the next request only once a block includes the previous one, so that the checks before
+//!   signing see its effect. The block need not be finalised.
+//! - Other processes may use the account. The submitter takes the next free nonce from the subtensor node, so a
+//!   rejected or lost extrinsic does not leave a lasting gap.
+//! - A request is included at most once, whatever happens to the connection, the subtensor node or this process.
+//!   Clients get the same result whenever they ask, until the journal removes the request days later.
+//! - An error that means "not submitted" is only returned if nothing is on the chain or can still get there. While an
+//!   extrinsic may still be included, the submitter remembers the reason and keeps waiting.
+//! - The gate is consulted before every signature, and again before every transmission. If it refuses or does not
+//!   answer, nothing is signed or sent.
+//! - Nothing is signed for clients that have disconnected. Extrinsics that were already sent are tracked to the end.
+//! - [`Submitter::shutdown`] returns the open requests. The submitter that inherits them signs them without a client.
 //!
 //! # Cancel safety
 //! The future of [`SubmitterHandle::submit`] may be dropped at any time.

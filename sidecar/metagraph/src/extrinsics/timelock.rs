@@ -1,8 +1,9 @@
-//! Weights that nobody can read before a round of the drand beacon.
+//! Timelock encryption of weights, which nobody can decrypt until the drand beacon publishes a given round.
 //!
-//! The chain decrypts with what the beacon publishes for the round, in the format that the PyPI package `bittensor-drand`
-//! writes: its cryptography is that of the crate `timelock`, its encoding that of an older version, in which the two masked
-//! values of the header carry their length. So the encoding is done here. The tests hold ciphertexts made by that package.
+//! The chain decrypts a commit with the beacon's signature for that round, and expects the format of the PyPI package
+//! `bittensor-drand`. That package uses the cryptography of the `timelock` crate, but the encoding of an older version,
+//! in which the two masked values in the header have a length prefix. This module therefore does the encoding itself.
+//! The tests contain ciphertexts that the package produced.
 
 use ark_serialize::{CanonicalDeserialize, CanonicalSerialize};
 use rand_core::{OsRng, RngCore};
@@ -22,7 +23,8 @@ use super::beacon::BeaconKey;
 const QUICKNET_GENESIS_MS: u64 = 1_692_803_367_000;
 const QUICKNET_PERIOD_MS: u64 = 3_000;
 
-/// Blocks into the epoch of the reveal: the chain has to hold the round before it opens the commits, and no longer.
+/// Number of blocks into the reveal epoch at which the drand round is due. The chain needs the round by the time it
+/// decrypts the commits, and no earlier.
 const REVEAL_OFFSET_BLOCKS: u64 = 3;
 
 /// Why nothing was encrypted.
@@ -39,7 +41,7 @@ pub enum TimelockError {
     },
 }
 
-/// The round that is published last at a time in milliseconds since 1970.
+/// Returns the latest drand round at a Unix time in milliseconds, counting from 0.
 pub fn drand_round_at(unix_ms: u64) -> u64 {
     unix_ms.saturating_sub(QUICKNET_GENESIS_MS) / QUICKNET_PERIOD_MS
 }
@@ -93,7 +95,7 @@ pub(super) fn encrypt(key: &BeaconKey, message: &[u8], round: u64) -> Result<Vec
             .map_err(|error| failed(format!("{error:?}")))?;
     let mut bytes = Vec::new();
     let TLECiphertext { header, body, cipher_suite } = ciphertext;
-    // Vectors, not arrays: that is the difference to the encoding of the crate.
+    // Encode vectors instead of arrays. This is where the format differs from that of the `timelock` crate.
     let encoded = header
         .u
         .serialize_compressed(&mut bytes)

@@ -1,4 +1,4 @@
-//! Commitments that nobody can read before a round of the drand beacon. The chain then decrypts and publishes them.
+//! Commitments that stay encrypted until a given drand round, when the chain decrypts and publishes them.
 
 use serde::{Deserialize, Serialize};
 use sidecar_util::{NetUid, ValueError};

@@ -1,4 +1,5 @@
-//! Which final blocks are worth a read of the metagraph. Each read takes two calls from the endpoint's rate limit.
+//! Decides at which finalised blocks the metagraph is read. Each read counts as two calls against the endpoint's rate
+//! limit.
 
 use std::sync::Arc;
 use std::time::Duration;

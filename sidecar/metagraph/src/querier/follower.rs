@@ -1,17 +1,18 @@
-//! The task of a querier.
+//! The querier's task, which follows the chain and refreshes the metagraph.
 //!
-//! The task follows the final blocks of one endpoint. After new final blocks it reads the metagraph, at most once per
-//! [`ChainConfig::min_interval`], and less often if the endpoint lets it wait. A reorganisation can therefore never revert published data. The task also follows the
-//! best blocks, to distinguish a chain without new blocks from a chain without finality.
+//! The task follows the finalised blocks of one endpoint, so a reorganisation can never revert published data. It reads
+//! the metagraph after new finalised blocks, at most once per [`ChainConfig::min_interval`], and less often if the
+//! endpoint is slow to respond. It also follows the best blocks, to tell a halted chain from stalled finality.
 //!
-//! The most common failure is a socket that is open but no longer works. All waits therefore have a limit. If a node
-//! announces no new best or final block for too long, the task queries the newest blocks. It closes the connection if
-//! the node does not respond, if the node has blocks that it does not announce, if it is far behind, or if the chain has
-//! stopped and another endpoint may know more. [`Endpoints`] selects the endpoint. [`ChainView::problem`] describes the
-//! current problem, and the last good metagraph stays available.
+//! The most common failure is a socket that is open but no longer works, so every wait has a timeout. If the subtensor
+//! node does not announce a best or finalised block for too long, the task queries the newest blocks. It closes the
+//! connection if the node does not respond, has blocks that it did not announce or is far behind, or if the chain
+//! appears halted and another endpoint may know more. [`Endpoints`] selects the endpoint. [`ChainView::problem`]
+//! describes the current problem, and the last good metagraph stays available.
 //!
-//! An endpoint that is only busy is kept. It is usually a gateway, and the next endpoint the one whose rate limit it shares out.
-//! A refresh that times out there is repeated for the same block, because its calls still have their places in the queue.
+//! The task does not leave an endpoint that is merely busy. Such an endpoint is usually a gateway, and the fallback is
+//! usually the gateway's own upstream, with the same rate limit. A refresh that times out there is retried for the same
+//! block, because its calls are still in the gateway's queue.
 //!
 //! Block numbers are never compared, so a development chain can restart from genesis.
 
@@ -794,7 +795,7 @@ fn was_queued(error: &ChainError, began: Instant) -> bool {
     error.is_rate_limited() && began.elapsed() >= QUEUE_TIME
 }
 
-/// The type of a failed call.
+/// Sends the problem to each waiting caller.
 fn reject(replies: impl IntoIterator<Item = Reply>, problem: &ChainProblem) {
     for reply in replies {
         // The caller may have left.

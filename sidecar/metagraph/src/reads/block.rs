@@ -1,4 +1,4 @@
-//! One block with its runtimes, and the calls that read from it by name.
+//! A block with its runtimes, and methods that read its storage and call its runtime APIs by name.
 
 use scale_decode::DecodeAsType;
 use scale_info::Variant;

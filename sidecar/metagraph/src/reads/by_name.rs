@@ -1,7 +1,7 @@
-//! Reads of anything on the chain, by the names in the runtime's metadata.
+//! Reads any chain data by its name in the runtime metadata.
 //!
-//! Arguments and results are JSON, in the format of `json.rs`. New storage entries, calls and events therefore need no new
-//! version of this program.
+//! Arguments and results are JSON, in the format that `json.rs` describes. New storage entries, calls and events
+//! therefore do not require a new Mycelium release.
 
 use serde_json::Value as Json;
 use sidecar_util::AccountId;

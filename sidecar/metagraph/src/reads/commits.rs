@@ -1,6 +1,6 @@
-//! The timelocked commits of weights that wait on the chain, and the events of their reveals.
+//! Reads the timelocked weight commits that are waiting on the chain, and the events that report their reveal.
 //!
-//! The chain has one queue for each mechanism and epoch, with the commits of all validators.
+//! The chain has one queue for each mechanism and epoch, which contains the commits of all validators.
 
 use serde_json::{Value as Json, json};
 use sidecar_util::{Hotkey, NetUid};

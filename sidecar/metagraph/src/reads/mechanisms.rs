@@ -1,4 +1,4 @@
-//! The values of the mechanisms after the first one, which the response with the metagraph does not contain.
+//! Reads the values of a subnet's additional mechanisms. The metagraph response only covers the first mechanism.
 
 use serde_json::{Value as Json, json};
 use sidecar_util::{Alpha, MechanismColumns, Metagraph, Score};

@@ -1,6 +1,6 @@
 //! Tests against the development chain, which runs as a separate process.
 //!
-//! `MYCELIUM_DEVCHAIN` names the program. By default, the tests use the one that cargo has built next to them.
+//! `MYCELIUM_DEVCHAIN` is the path of its binary. By default, the tests use the binary that cargo built next to them.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "clippy treats test helpers as production code")]
 
 use std::io::{BufRead, BufReader};

@@ -1,7 +1,8 @@
-//! Tests of submissions against the development chain, with its faults and with a submitter that is killed after each
+//! Tests submissions against the development chain, including injected faults and a submitter that is killed after each
 //! step.
 //!
-//! `MYCELIUM_DEVCHAIN` names the program. By default, the tests use the one that cargo has built next to them.
+//! `MYCELIUM_DEVCHAIN` is the path of the chain's binary. By default, the tests use the binary that cargo built next to
+//! them.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "clippy treats test helpers as production code")]
 
 mod gateway;

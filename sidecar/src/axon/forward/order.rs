@@ -1,7 +1,7 @@
-//! Keeps the concurrent requests of a Dendrite in the order of their nonces.
+//! Forwards a Dendrite's concurrent requests in nonce order.
 //!
-//! An Axon rejects a request if it has seen a newer one of the same Dendrite. The gate verifies requests in parallel, so
-//! each one waits until the older ones are sent. It does not wait for their responses.
+//! An Axon rejects a request if it has already seen a newer one from the same Dendrite. The gate verifies requests in
+//! parallel, so each request waits until the older requests have been sent. It does not wait for their responses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Follows the body of a miner's response, because only a complete one is an answer.
+//! Tracks the body of a miner's response, because a request only counts as answered if the response is complete.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};

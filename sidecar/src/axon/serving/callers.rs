@@ -1,4 +1,5 @@
-//! Which validators a miner answers. The consensus follows the stake, so one validator can matter more than all others together. Pure.
+//! Tracks which validators a miner answers, without doing any I/O. Consensus is weighted by stake, so one validator can
+//! matter more than all others together.
 
 use std::collections::HashMap;
 

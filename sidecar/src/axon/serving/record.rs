@@ -1,4 +1,5 @@
-//! The checks of the port and the results of requests, and the verdict that follows from them. Pure. Times are seconds since 1970.
+//! Records port checks and request results, and derives the serving verdict from them, without doing any I/O. Times are
+//! Unix timestamps in seconds.
 
 use std::collections::VecDeque;
 

@@ -1,8 +1,10 @@
-//! Finds the result of each commit of one hotkey in one mechanism. Pure: the tracker names the next read, and gets its result.
+//! Determines the result of each weight commit for one hotkey and mechanism. The tracker does no I/O: it returns the
+//! next read to make, and the caller passes in the result.
 //!
-//! A commit leaves its queue in exactly one block. If that block has the event of a reveal, the chain has applied the weights.
-//! Otherwise it has dropped them in silence. The tracker keeps the last block with the commit and the first block without it,
-//! and closes the gap by bisection. So it needs no read for each block, and works if the sidecar skips blocks.
+//! A commit leaves its queue in exactly one block. If that block has a reveal event, the chain applied the weights.
+//! Otherwise it silently dropped them. The tracker stores the last block that has the commit and the first block that
+//! does not, and closes the gap by bisection. It therefore does not read every block, and works even if the sidecar
+//! skips blocks.
 
 use sidecar_metagraph::extrinsics::DropCause;
 use sidecar_metagraph::{CommitQueue, EpochClock};
@@ -193,7 +195,7 @@ impl Tracker {
         }
     }
 
-    /// Records that the node no longer has the state of this block.
+    /// Records that the subtensor node has pruned the state of this block.
     pub(super) fn discard(&mut self, block: u64) {
         self.discarded = self.discarded.max(block);
     }

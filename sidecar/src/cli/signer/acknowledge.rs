@@ -1,4 +1,4 @@
-//! `signer acknowledge`: continues to sign after a foreign signature.
+//! `signer acknowledge`: resumes signing after a second signer was detected.
 
 use clap::Args;
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! `signer grant`: signs a permission for another account with the hotkey, and waits until it is final.
+//! `signer grant`: authorises another account to act for the hotkey, and waits until the grant is finalised.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! `state pack`: writes the files that have changed since a time as a stream. It follows no link, and reports those that it leaves out.
+//! `state pack`: streams the files that have changed since a given time. It does not follow symlinks, and reports the
+//! links that it skips.
 //!
 //! With `--compare`, the archive lists the whole directory, so that the receiver also sees what was renamed or deleted.
 

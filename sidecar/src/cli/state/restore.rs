@@ -1,4 +1,4 @@
-//! `state restore`: gives the directory the newest content, and starts a new run.
+//! `state restore`: restores the newest checkpoint unless the directory is up to date, and starts a new run.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! `state switch`: gives old code the files that it knows, and loses none that newer code has written.
+//! `state switch`: saves the files before an update and restores them for a rollback, without losing any files that the
+//! newer code wrote.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,5 @@
-//! `state export` and `state import`: the validator's files as a `.tar.gz` file on a standard stream. They need no sidecar.
+//! `state export` and `state import`: stream the validator's files as a `.tar.gz` archive. Neither needs a running
+//! sidecar.
 
 use std::fs::File;
 use std::io::{self, Write as _};

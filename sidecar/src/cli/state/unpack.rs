@@ -1,4 +1,5 @@
-//! `state unpack`: writes a stream of files as it arrives. Unlike `state import`, it leaves a part of them after a failure.
+//! `state unpack`: extracts files from a stream as they arrive. Unlike `state import`, it leaves a partial result after
+//! a failure.
 
 use std::fs::File;
 use std::io::{self, Read};

@@ -1,4 +1,4 @@
-//! `store connect`: offers the store of a group to the clients on this machine.
+//! `store connect`: runs a local proxy to a group's store.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The health of a hotkey on each of its subnets, worst first. Pure.
+//! Assesses a hotkey's health on each of its subnets, worst first, without doing any I/O.
 
 use crds::v1alpha1::conditions::reason;
 use crds::v1alpha1::problems::{self, BLOCK_SECONDS, Health, Problem, chain};

@@ -1,6 +1,7 @@
-//! The peer port: serves the members of the group, and passes other clients to the store.
+//! The peer port, which serves group members and hands other clients to the store.
 //!
-//! Clients outside the group use another protocol in the TLS handshake. Their connections never take the places of members.
+//! Clients outside the group negotiate a different protocol in the TLS handshake. Their connections never displace
+//! those of members.
 
 use std::io;
 use std::path::PathBuf;

@@ -1,13 +1,14 @@
-//! A lease for use without Kubernetes: a lock on a file, which the kernel takes back when its holder ends.
+//! A lease for use without Kubernetes: a file lock, which the kernel releases when its holder exits.
 //!
-//! A holder that is paused keeps the lock, so nobody takes over behind its back; that the guard counts time all the same
-//! costs nothing. The one thing the kernel does not see is a file that is replaced: a new one is a new lock. So a holder
-//! checks before each write that the path still leads to its file. The content is what outlives a process: the epoch and the
-//! last extrinsics. Open requests are larger than earlier releases can read or replace, so they are in a second file.
+//! A paused holder keeps the lock, so nobody can take over without its knowledge. The guard still tracks time, which is
+//! harmless. The kernel does not notice if the file is replaced, and a new file has a new lock, so the holder checks
+//! before each write that the path still leads to its file. The file contains what must outlive a process: the lease
+//! epoch and the last extrinsics. Open requests are stored in a second file, because they are larger than earlier
+//! releases can read or replace.
 //!
-//! The user names one file for all subnets, and the lease of a subnet is `FILE.NETUID`. Sidecars of release f280815 lock `FILE`
-//! itself, and stop if anybody else uses their account. So each sidecar holds a shared lock on `FILE`, and neither kind signs
-//! while the other one runs.
+//! The user specifies one file for all subnets, and each subnet's lease is `FILE.NETUID`. Sidecars of release f280815
+//! lock `FILE` itself, and stop if anybody else uses their account. Each sidecar therefore also holds a shared lock on
+//! `FILE`, so that old and new sidecars never sign at the same time.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
@@ -25,7 +26,7 @@ use sidecar_util::{BlockHash, NetUid, check_version, write_durably};
 use super::{LeaseRecord, LeaseStore, StoreError};
 use crate::signer::guard::RELEASED;
 
-/// Who may read the file. Its content is no secret, but who can open it can lock it.
+/// Permissions of the file. Its content is not secret, but anyone who can open the file can lock it.
 const MODE: u32 = 0o600;
 
 /// The content is padded to this, so that one write replaces all of it.
@@ -89,7 +90,7 @@ impl FileStore {
         Ok(())
     }
 
-    /// Locks and files block, if briefly; on a network's file system perhaps not so briefly.
+    /// Runs `work` on a blocking thread. File operations block, possibly for a long time on a network file system.
     async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Path, &mut Locks, Option<BlockHash>) -> Result<T, StoreError> + Send + 'static,
@@ -164,7 +165,8 @@ fn read(path: &Path, locked: &mut Option<File>, chain: Option<BlockHash>) -> Res
     match file.try_lock() {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
-            // Read without the lock, so what is there may be half of something; that it is locked is certain.
+            // This read does not hold the lock, so the content may be incomplete. It is only certain that the file is
+            // locked.
             let content = content(path, &file).unwrap_or_default();
             let holder = Some(content.holder.clone().unwrap_or_else(|| "another process".to_owned()));
             return Ok(Some(LeaseRecord { alive: true, ..record(Content { holder, ..content }, false, chain) }));
@@ -173,7 +175,7 @@ fn read(path: &Path, locked: &mut Option<File>, chain: Option<BlockHash>) -> Res
     }
     let content = content(path, &file)?;
     *locked = Some(file);
-    // Whoever is named there had the lock and has it no more: the kernel says that it has ended.
+    // The recorded holder no longer has the lock, so it has exited.
     let handover = std::fs::read_to_string(handover_path(path)).ok();
     Ok(Some(LeaseRecord { handover, ..record(content, true, chain) }))
 }

@@ -1,6 +1,8 @@
-//! A `Lease` of Kubernetes. Each write replaces the version that was read and no other; the API server sees to that.
+//! Stores the lease in a Kubernetes `Lease`. The API server ensures that a write only replaces the version that was
+//! read.
 //!
-//! Times in the record are for people: nobody here compares them, because they are somebody else's wall clock.
+//! The timestamps in the `Lease` are only for people. They come from another host's wall clock, so they are never
+//! compared.
 
 use std::time::Duration;
 

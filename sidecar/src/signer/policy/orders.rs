@@ -1,10 +1,11 @@
-//! Recognises limit orders. Pure.
+//! Recognises limit orders, so that the policy can refuse to sign them.
 //!
-//! Anybody can submit an order that an account has signed. It trades for that account, and pays any share as a fee to any recipient.
-//! The chain accepts a signature of the encoded order, of its text, or of its hash between `<Bytes>` and `</Bytes>`. A hash looks like
-//! those that subnets sign, so the policy cannot refuse it.
+//! Anybody can submit an order that an account has signed. The order trades on behalf of that account, and can pay any
+//! share to any recipient as a fee. The chain accepts a signature of the encoded order, of its text form, or of its
+//! hash wrapped in `<Bytes>` and `</Bytes>`. The hash looks like the hashes that subnets sign, so the policy cannot
+//! refuse it.
 //!
-//! Only an exact match counts, because a subnet's own binary message must still be signed.
+//! Only an exact match counts as an order, because a subnet's own binary messages must still be signed.
 
 use sidecar_util::ValueError;
 

@@ -1,10 +1,12 @@
-//! What a program with a wallet may have signed: every message that cannot be an extrinsic, and encoded calls. Pure.
+//! The policy for subnet code with a wallet, which may have encoded calls signed, and any message that cannot be an
+//! extrinsic.
 //!
-//! Subnets sign messages in formats of their own, so a list of known formats can never be complete. The rule describes what the
-//! chain verifies instead. That is a hash of 32 bytes, or a payload of at most 256 bytes. A payload contains two versions and two
-//! hashes, so it has at least 72 bytes, and the highest byte of a version is zero. A message of either form is signed between
-//! `<Bytes>` and `</Bytes>`, which the verifiers of the SDKs accept too. The result is no payload, because a payload ends with
-//! values that the chain supplies. The rule does not need the genesis hash, so it also holds before the chain has been read.
+//! Subnets sign messages in their own formats, so a list of known formats could never be complete. Instead, the rule
+//! describes what the chain verifies: a 32-byte hash, or a payload of at most 256 bytes. A payload contains two
+//! versions and two hashes, so it has at least 72 bytes, and the highest byte of a version is zero. A message of either
+//! form is wrapped in `<Bytes>` and `</Bytes>` before it is signed, which the SDKs' verifiers also accept. The wrapped
+//! message cannot be a payload, because a payload ends with values that the chain supplies. The rule does not need the
+//! genesis hash, so it also holds before the chain has been read.
 
 use std::ops::RangeInclusive;
 

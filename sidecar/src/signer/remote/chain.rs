@@ -1,7 +1,7 @@
-//! The remote signer's own connection to the chain, which gives it the metadata to read extrinsics.
+//! The remote signer's own chain connection, which provides the metadata to decode extrinsics.
 //!
-//! Behind a rate limit, a new connection and the metadata of a new runtime take longer than a client waits. So neither belongs to
-//! a request.
+//! On a rate-limited endpoint, connecting or downloading a new runtime's metadata takes longer than a client waits.
+//! Both therefore run independently of any request.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The sidecar's side: a key that signs on another machine.
+//! The sidecar's client for a remote signer.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The file with the TLS key of a remote signer, of its client, or of a gateway.
+//! Reads and creates the TLS key file of a remote signer, one of its clients, or a gateway.
 
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt;

@@ -1,7 +1,7 @@
-//! The signer's side: `mycelium-sidecar signer serve`.
+//! The remote signer, which runs as `mycelium-sidecar signer serve`.
 //!
-//! The server does not trust its clients. It derives the payload of an extrinsic again, with the metadata of its own endpoint, and
-//! signs no other bytes.
+//! The server does not trust its clients. It derives an extrinsic's payload again, using the metadata from its own
+//! endpoint, and only signs the extrinsic if the payloads match.
 
 use std::collections::BTreeMap;
 use std::io;

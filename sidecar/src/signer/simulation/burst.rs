@@ -1,6 +1,7 @@
-//! Many clients ask at the same moment, as they do after a failover.
+//! Simulates many clients that send requests at the same moment, as they do after a failover.
 //!
-//! The lease keeps the extrinsics of the requests that the submitter has accepted. So no request may wait outside its queue.
+//! The lease only retains the extrinsics of requests that the submitter has accepted, so no request may wait outside
+//! the submitter's queue.
 
 use futures::future::join_all;
 

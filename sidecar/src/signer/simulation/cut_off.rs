@@ -1,7 +1,8 @@
-//! A machine loses the API server but reaches the chain, its validator fails over, and the machine returns.
+//! Simulates a Kubernetes node that loses the API server but can still reach the chain. Its validator fails over, and
+//! the Kubernetes node later returns.
 //!
-//! The successor has a warm-up, and may be replaced during it. Weights must continue in each stage, no pod may stop for a foreign
-//! signer, and in the end only the newest pod sets weights.
+//! The successor needs time to warm up, and may be replaced in the meantime. Weights must continue at every stage, no
+//! pod may stop because of a foreign signer, and in the end only the newest pod sets weights.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Clients that use the store within their rights, and ask for more memory or disk than a member has.
+//! Tests store clients that stay within their permissions, but demand more memory or disk space than a member has.
 
 use std::io::Read as _;
 use std::os::unix::net::UnixStream;

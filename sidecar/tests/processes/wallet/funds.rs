@@ -1,5 +1,5 @@
-//! No message, call, batch or proxy moves funds or stake. The payloads come from the chain's metadata, and the chain accepts the
-//! hotkey's own signature of such a payload.
+//! Tests that no message, call, batch or proxy can move funds or stake. The payloads are built from the chain's
+//! metadata, and the chain accepts such a payload if the hotkey signs it directly.
 
 use std::process::{Command, Stdio};
 

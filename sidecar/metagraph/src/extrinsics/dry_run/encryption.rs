@@ -1,4 +1,5 @@
-//! Finds out whether the chain could open a commit. A dry run cannot show that, because the chain accepts any bytes as a commit.
+//! Checks whether the chain could decrypt a weight commit. A dry run cannot show this, because the chain accepts any
+//! bytes as a commit.
 
 use scale_decode::DecodeAsType;
 use serde_json::{Value as Json, json};

@@ -1,7 +1,7 @@
 //! Reads the journal files of release 77bb755. They also have version 1, but contain a `call` instead of a `request`.
 //!
-//! Files are converted in memory only, so a crash cannot interrupt a migration. An entry keeps its key, and with it the name
-//! of its file: the next step of an open request replaces the old file atomically.
+//! Files are only converted in memory, so a crash cannot leave a half-finished migration. An entry keeps its key, and
+//! therefore its file name, so the next step of an open request replaces the old file atomically.
 
 use std::net::IpAddr;
 

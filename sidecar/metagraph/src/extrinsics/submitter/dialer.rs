@@ -1,4 +1,4 @@
-//! The submitter's own connections, for the time in which no reader shares one. [`Endpoints`] makes the choice.
+//! Opens the submitter's own connections while it cannot share the querier's. [`Endpoints`] selects the endpoint.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The callers' side of the submitter: their requests, and the handle that sends them to the worker.
+//! The submitter's interface for callers: their requests, and the handle that sends them to the worker.
 
 use std::collections::BTreeMap;
 

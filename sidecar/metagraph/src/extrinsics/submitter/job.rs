@@ -1,4 +1,4 @@
-//! One request in the submitter's queue: its entry of the journal, its callers, and what only this process knows about it.
+//! A request in the submitter's queue: its journal entry, its waiting callers and its in-memory state.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

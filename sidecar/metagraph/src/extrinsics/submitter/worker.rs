@@ -1,5 +1,5 @@
-//! The submitter's task: it keeps a connection and a queue, and takes each request through signature, transmission and
-//! inclusion. The parent module states the guarantees.
+//! The submitter's task. It maintains a connection and a queue, and takes each request through signing, sending and
+//! inclusion in a block. The parent module lists the guarantees.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

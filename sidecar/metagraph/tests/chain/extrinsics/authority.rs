@@ -1,4 +1,4 @@
-//! Keys that act for a hotkey, other signature algorithms, and the accounts that pay.
+//! Tests delegate keys, other signature algorithms, and which account pays the fees.
 
 use std::sync::Arc;
 

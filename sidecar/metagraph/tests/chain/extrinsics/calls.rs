@@ -1,4 +1,4 @@
-//! Each request is carried out, and the tests read its effect from the chain.
+//! Submits each kind of request, and checks its effect on the chain.
 
 use serde_json::json;
 use sidecar_metagraph::extrinsics::{

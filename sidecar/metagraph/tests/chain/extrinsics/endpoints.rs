@@ -1,4 +1,4 @@
-//! Submissions through endpoints that differ from the development chain: other refusals, and other names in the metadata.
+//! Tests submissions through endpoints whose rejections or metadata names differ from the development chain's.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A gateway on its own thread, because tests block while they control the chain.
+//! Runs a gateway on its own thread, because tests block while they control the chain.
 
 use std::net::SocketAddr;
 use std::thread::JoinHandle;

@@ -1,4 +1,4 @@
-//! A chain with its admin endpoint, and the accounts of its subnet.
+//! Test fixture: a chain with its admin endpoint, and the accounts on its subnet.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! The submitter is killed after each step, and another one continues from the journal.
+//! Kills the submitter after each step, and checks that a new submitter resumes from the journal.
 
 use std::sync::Arc;
 

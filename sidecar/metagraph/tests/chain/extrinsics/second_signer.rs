@@ -1,4 +1,5 @@
-//! The chain stores only the block of the last weights, so own weights can cover those of a second signer.
+//! Tests the detection of a second signer. The chain only stores the block of the latest weights, so the submitter's
+//! own weights can hide those of a second signer.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! All fault tests again, with a gateway in front of each chain.
+//! Runs all fault tests again, with a gateway in front of each chain.
 
 #[expect(clippy::duplicate_mod, reason = "each new fault test runs on both routes")]
 #[path = "faults.rs"]

@@ -1,4 +1,4 @@
-//! A development chain as a separate process, with its admin endpoint.
+//! Runs a development chain as a separate process, and controls it through its admin endpoint.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! The earnings of a metagraph, against the growth of the stake.
+//! Compares the earnings calculated from a metagraph with the actual growth in stake.
 
 use serde_json::{Value, json};
 use sidecar_metagraph::Querier;

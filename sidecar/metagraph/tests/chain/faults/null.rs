@@ -1,4 +1,4 @@
-//! Subnets with Null consensus: up to 2,500 neurons, and one validator that sets weights.
+//! Tests subnets with Null consensus, which have up to 2,500 neurons and a single validator that sets weights.
 
 use std::sync::Arc;
 

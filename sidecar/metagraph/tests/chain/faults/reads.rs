@@ -1,4 +1,4 @@
-//! Reads of other chain data, at the last final block and at old blocks.
+//! Tests on-demand chain reads, at the last finalised block and at old blocks.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
