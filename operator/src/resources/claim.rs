@@ -1,4 +1,4 @@
-//! A workload's PersistentVolumeClaims (PVCs).
+//! A workload's `PersistentVolumeClaim`s (PVCs).
 //!
 //! The sidecar's volume stores the journal of what the hotkey has sent to the chain, what the signer has seen, and a
 //! validator's Raft log and state. Miners need a PVC too. An emptyDir would be lost whenever a spec change replaces the

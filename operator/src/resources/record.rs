@@ -1,5 +1,5 @@
-//! The ConfigMaps that store a workload's history. They need not be Secrets, because anyone who can read a workload can
-//! also read its template.
+//! The `ConfigMap`s that store a workload's history. They need not be Secrets, because anyone who can read a workload
+//! can also read its template.
 
 use std::collections::BTreeMap;
 

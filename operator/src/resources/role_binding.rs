@@ -1,4 +1,4 @@
-//! Binds a workload's Role to the ServiceAccounts that its pods run under.
+//! Binds a workload's Role to the `ServiceAccount`s that its pods run under.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use k8s_openapi::api::rbac::v1::{RoleBinding, RoleRef, Subject};
 use super::{owned_meta, service_account};
 use crate::model::workload::Workload;
 
-/// Builds the binding. `others` are pods with an older spec that still run or may be restored. Their ServiceAccounts
+/// Builds the binding. `others` are pods with an older spec that still run or may be restored. Their `ServiceAccount`s
 /// are included, because a pod cannot change its ServiceAccount.
 pub(crate) fn role_binding<'a>(workload: &Workload, others: impl IntoIterator<Item = &'a Pod>) -> RoleBinding {
     let others = others.into_iter().filter_map(|pod| pod.spec.as_ref()?.service_account_name.clone());

@@ -1,6 +1,6 @@
 //! The environment variables that point the Bittensor SDK and Fiber to the wallet, the chain and the subnet.
 //!
-//! They come from ConfigMaps at the start of `envFrom`. The template's `env` and `envFrom` therefore take precedence,
+//! They come from `ConfigMap`s at the start of `envFrom`. The template's `env` and `envFrom` therefore take precedence,
 //! and the endpoint, which can contain an API key, does not appear in the pod spec.
 
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ const ENDPOINT: [&str; 7] = [
     "MYCELIUM_FINNEY_ENDPOINT",
 ];
 
-/// Builds the ConfigMaps with a workload's environment variables. A workload without a wallet has none.
+/// Builds the `ConfigMap`s with a workload's environment variables. A workload without a wallet has none.
 pub(crate) fn config_maps(workload: &Workload, network: &Network) -> Vec<ConfigMap> {
     let Some(wallet) = &workload.spec.wallet else { return Vec::new() };
     let config_map = |suffix: &str, data| ConfigMap {
