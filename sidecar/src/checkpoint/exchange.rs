@@ -1,7 +1,7 @@
 //! Swaps the validator's files for a copy. It only renames, so it also works on a full disk.
 //!
-//! Whatever is outside the copy's scope stays on the volume: other areas, virtual environments, caches, excluded paths and
-//! skipped data. Each step can be repeated after a crash.
+//! Whatever is outside the copy's scope stays on the volume: other areas, virtual environments, caches, excluded paths
+//! and skipped data. Each step can be repeated after a crash.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};

@@ -1,7 +1,7 @@
 //! Decides what the next checkpoint contains when not all data fits, and whether the rest matters for a failover.
 //!
-//! `state.path` comes first, then the other data, and then the copy for a rollback. Skipped data that never changes, such as
-//! a model, can be downloaded again. Skipped data that the validator keeps writing is worth waiting for.
+//! `state.path` comes first, then the other data, and then the copy for a rollback. Skipped data that never changes,
+//! such as a model, can be downloaded again. Skipped data that the validator keeps writing is worth waiting for.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

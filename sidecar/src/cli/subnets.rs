@@ -1,4 +1,5 @@
-//! `subnets`: lists the subnets on which a hotkey is registered, and checks its health there. It needs no running sidecar.
+//! `subnets`: lists the subnets on which a hotkey is registered, and checks its health there. It needs no running
+//! sidecar.
 
 mod health;
 mod scan;

@@ -1,4 +1,5 @@
-//! `GET /v1/nodes` and `/v1/nodes/{id}`: the neurons of the subnet with their state in the registry, filtered and sorted.
+//! `GET /v1/nodes` and `/v1/nodes/{id}`: the neurons of the subnet with their state in the registry, filtered and
+//! sorted.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;

@@ -1,5 +1,5 @@
-//! The description of the API (`OpenAPI` 3.1), from the types and attributes of the handlers. This module adds the errors
-//! that every route can return.
+//! The description of the API (`OpenAPI` 3.1), from the types and attributes of the handlers. This module adds the
+//! errors that every route can return.
 
 use std::fmt::Write as _;
 use std::sync::LazyLock;

@@ -1,7 +1,7 @@
 //! `GET /v1/watch`: changes of the registry, as server-sent events.
 //!
-//! The registry numbers and buffers the events, and decides which watcher needs a snapshot. An event is encoded when a watcher
-//! reads it, so a stalled watcher costs nothing.
+//! The registry numbers and buffers the events, and decides which watcher needs a snapshot. An event is encoded when a
+//! watcher reads it, so a stalled watcher costs nothing.
 
 use std::convert::Infallible;
 use std::sync::Arc;

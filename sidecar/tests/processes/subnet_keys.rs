@@ -1,4 +1,5 @@
-//! Tests several subnets whose sidecars do not have the validator's hotkey: delegates, a remote signer and child hotkeys.
+//! Tests several subnets whose sidecars do not have the validator's hotkey: delegates, a remote signer and child
+//! hotkeys.
 
 use std::process::{Command, Stdio};
 use std::thread::scope;

@@ -1,6 +1,7 @@
 //! An extrinsic without its signature.
 //!
-//! The signer can be anything that signs bytes: a key in this process, a remote signer, or a wallet library of the user.
+//! The signer can be anything that signs bytes: a key in this process, a remote signer, or a wallet library of the
+//! user.
 
 use sidecar_util::{BlockHash, CryptoType, Hotkey, UnsignedExtrinsic};
 use subxt::config::substrate::H256;

@@ -1,7 +1,7 @@
 //! `store list` and `store delete`: show and remove keys without `etcdctl`.
 //!
-//! Both commands use etcd's API, so the store applies the roles as it does for any client. That API does not report authors,
-//! so `list` asks the sidecar for them.
+//! Both commands use etcd's API, so the store applies the roles as it does for any client. That API does not report
+//! authors, so `list` asks the sidecar for them.
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
