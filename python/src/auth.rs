@@ -1,4 +1,4 @@
-//! Signed requests between peers. `sidecar_peer::handshake` has the protocols, and `mycelium.auth` uses this module.
+//! Signs and verifies requests between peers, for `mycelium.auth`. `sidecar_peer::handshake` implements the protocols.
 
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};

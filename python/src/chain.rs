@@ -1,4 +1,4 @@
-//! Client for one chain. Arguments and results of calls by name are JSON strings.
+//! Client for one chain. Calls that are made by name take and return JSON strings.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
-//! One open connection to a chain, over the first of several endpoints that works.
+//! A connection to a chain, over the first working endpoint in a list.
 //!
-//! `follower` follows new blocks, and `stall` finds an endpoint that has none.
+//! `follower` follows new blocks, and `stall` detects an endpoint that has stopped delivering them.
 
 mod follower;
 mod stall;

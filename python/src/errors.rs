@@ -1,4 +1,4 @@
-//! Conversion of failures to the exceptions of `mycelium.errors`.
+//! Converts Rust errors to the exceptions in `mycelium.errors`.
 
 use std::time::Duration;
 

@@ -1,9 +1,10 @@
 //! Keeps other threads out of the interpreter while the process exits.
 //!
-//! Before 3.14, Python ends a daemon thread with `pthread_exit` if it takes the GIL during finalization. This unwinds the
-//! stack, and the process crashes if the stack has frames of Rust. So native code takes the GIL, and runs Python code,
-//! only with a [`Pass`]. After the last `atexit` function there are no new passes, and the exit waits for the old ones.
-//! A thread without a pass sleeps until the process ends, as all daemon threads do since Python 3.14.
+//! Before 3.14, Python terminates a daemon thread with `pthread_exit` if the thread takes the GIL during finalisation.
+//! This unwinds the stack, which crashes the process if the stack contains Rust frames. Native code therefore takes the
+//! GIL, and runs Python code, only while it holds a [`Pass`]. After the last `atexit` function, no new passes are
+//! issued, and the exit waits for the outstanding passes. A thread without a pass sleeps until the process ends, as all
+//! daemon threads do since Python 3.14.
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering::SeqCst;

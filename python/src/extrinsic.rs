@@ -1,4 +1,4 @@
-//! Extrinsics that a keypair of Python signs.
+//! Extrinsics that are signed by a Python keypair.
 
 mod watch;
 

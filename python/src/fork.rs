@@ -1,10 +1,12 @@
-//! Halts the threads of the runtime while the process forks.
+//! Pauses the tokio runtime's threads while the process forks.
 //!
-//! A child has a copy of all memory, but only the thread that has forked. A lock of another thread stays locked for ever. And
-//! `parking_lot` has a global table of waiting threads, which points into their memory: a child that starts a thread uses that
-//! memory again, and crashes. tokio waits in this table, because a dependency of Substrate turns its feature `parking_lot` on.
+//! A child process inherits all memory, but only the thread that forked, so a lock that another thread held stays
+//! locked forever. In addition, `parking_lot` keeps a global table of waiting threads, which points into their memory.
+//! If the child starts a thread, it reuses that memory and crashes. tokio's threads wait in this table, because a
+//! Substrate dependency enables tokio's `parking_lot` feature.
 //!
-//! So a fork waits until each worker is between two tasks and waits in a lock of `std`, and until all other threads have ended.
+//! A fork therefore waits until every worker is between two tasks and blocked on a `std` lock, and until the runtime's
+//! other threads have exited.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};

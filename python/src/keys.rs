@@ -1,4 +1,4 @@
-//! Keys with a secret. The secret stays in this module, unless a caller requests it.
+//! Keypairs. The secret key stays in this module unless a caller requests it.
 
 use std::path::PathBuf;
 

@@ -1,11 +1,13 @@
 //! Native core of the Python package `mycelium`. It converts values and manages connections, and contains no other
 //! logic.
 //!
-//! `auth` signs and verifies requests between peers. `chain` reads a chain through `sidecar_metagraph`, over a `connection`
-//! that it keeps open. `extrinsic` has extrinsics that a keypair of Python signs, and `submission` submits weights with a
-//! journal. `keys` has keys with their secrets. `sidecar` sends requests to the sidecar of the pod, and `store` to the store.
-//! `convert` converts neurons to Python values. `errors` creates exceptions. `runtime` runs futures while other Python
-//! threads continue. `exit` lets the process end while they wait, and `fork` lets it fork.
+//! - `auth` signs and verifies requests between peers, and `keys` holds keypairs.
+//! - `chain` reads a chain through `sidecar_metagraph`, over a persistent `connection`.
+//! - `extrinsic` handles extrinsics that a Python keypair signs, and `submission` submits weights with a journal.
+//! - `sidecar` is the client for the pod's sidecar, and `store` is the client for the store.
+//! - `convert` converts neurons to Python values, and `errors` creates exceptions.
+//! - `runtime` runs futures without blocking other Python threads. `exit` and `fork` let the process exit or fork
+//!   safely meanwhile.
 
 mod auth;
 mod chain;

@@ -1,4 +1,4 @@
-//! Client for the sidecar's HTTP API on the unix socket of the pod. The package decodes the JSON texts.
+//! Client for the sidecar's HTTP API on the pod's unix socket. The Python package decodes the JSON responses.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Client for the store of the validators, and for any etcd. `connection` sends requests, `watch` follows changes,
-//! and `lease` renews leases.
+//! Client for the validators' store, or for any etcd server. `connection` sends requests, `watch` follows changes, and
+//! `lease` renews leases.
 
 mod connection;
 mod lease;

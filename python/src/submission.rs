@@ -1,4 +1,4 @@
-//! Submissions with a journal on disk, signed by a keypair of Python.
+//! Submissions that are signed by a Python keypair and recorded in a journal on disk.
 
 mod turn;
 

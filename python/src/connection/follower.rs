@@ -1,4 +1,4 @@
-//! Follows the blocks of a chain for as long as somebody reads them. A failure is logged, and the attempt repeated.
+//! Follows a chain's blocks until the receiver is dropped. Failures are logged and retried.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! Finds an endpoint that responds but has no new final blocks, and a replacement for it.
+//! Detects an endpoint that responds but has no new finalised blocks, and finds a replacement.
 //!
-//! One endpoint cannot show whether its node or the whole chain has stalled. So an old block only starts a comparison
-//! with the other endpoints, and the connection changes only if one of them is ahead.
+//! A single endpoint cannot show whether its subtensor node or the whole chain has stalled. An old block therefore only
+//! triggers a comparison with the other endpoints, and the connection switches only if one of them is ahead.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

@@ -1,6 +1,7 @@
-//! Finds out when it is useless to wait for the block of an extrinsic.
+//! Detects when an extrinsic is dead, so that callers can stop waiting for its inclusion.
 //!
-//! Pools replace and drop extrinsics without notice. So the runtime decides, at a final block, whether an extrinsic is dead.
+//! Transaction pools replace and drop extrinsics without notice. This module therefore asks the chain's runtime, at a
+//! finalised block, whether the extrinsic is dead.
 
 use std::fmt::Write as _;
 use std::time::Duration;

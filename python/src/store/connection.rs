@@ -1,4 +1,4 @@
-//! The connection to a store: login, time limit and repeated attempts.
+//! The connection to a store, with authentication, timeouts and retries.
 
 use std::error::Error;
 use std::time::Duration;

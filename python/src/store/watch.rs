@@ -1,4 +1,4 @@
-//! Changes of keys, without gaps after a lost connection.
+//! Watches keys for changes, and resumes without gaps after a lost connection.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The right to submit for an account, which the threads and processes of a machine hold one after the other.
+//! A file lock that makes the threads and processes on one host take turns to submit for an account.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io;

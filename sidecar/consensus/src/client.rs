@@ -1,5 +1,5 @@
-//! The tasks that serve store clients: `requests` sends proposals and reads to the leader, `writer` signs commands, `leases` revokes
-//! expired leases, and `maintenance` ends what callers have left.
+//! The tasks that serve store clients. `requests` sends proposals and reads to the leader, `writer` signs commands,
+//! `leases` revokes expired leases, and `maintenance` cleans up after deregistered hotkeys and reserves disk space.
 
 pub(crate) mod leases;
 pub(crate) mod maintenance;

@@ -1,7 +1,9 @@
-//! Elections. `ranking` orders the voters by election weight and `performance`, `campaign` starts elections in this order, and
-//! `watchdog` starts one if nobody else does. `explain` shows the ranking to people.
+//! Leader elections. `ranking` orders the voters by election weight and by the faults that `performance` detects.
+//! `campaign` starts elections in that order, and `watchdog` starts an election if no voter does. `explain` describes
+//! the ranking to users.
 //!
-//! Idle tasks do not wake up: openraft's timers are off, and `heartbeat` sends heartbeats only while the leader has followers.
+//! An idle member avoids wake-ups: openraft's timers are disabled, and `heartbeat` sends heartbeats only while the
+//! leader has followers.
 
 pub(crate) mod campaign;
 pub(crate) mod explain;

@@ -1,8 +1,7 @@
-//! A network inside one process, for tests. Members call each other directly, and tests can cut or slow down
-//! connections.
+//! An in-process network for tests. Members call each other directly, and tests can cut or slow down connections.
 //!
-//! Messages are encoded and decoded as in a real network. A call to a closed address fails immediately, like a call to
-//! a host without the program. A call over a cut connection gets no reply, like a call through a firewall.
+//! Messages are encoded and decoded as on a real network. A call to a closed address fails immediately, like a refused
+//! connection. A call over a cut connection gets no reply, as if a firewall had dropped it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

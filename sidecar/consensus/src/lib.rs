@@ -6,17 +6,20 @@
 //! cause the same effects.
 //!
 //! Liveness does not depend on election weights either. A voter without a weight campaigns last, and an independent
-//! watchdog turns on openraft's own elections if no voter campaigns in time.
+//! watchdog enables openraft's own elections if no voter campaigns in time.
+//!
+//! In this crate, a "node" is a Raft node: a member with one particular disk. A member whose disk is wiped returns with
+//! a new node id.
 //!
 //! [`ConsensusManager`] in `node` is the handle to a member. Each module imports only those after it in this list:
-//! - `membership` forms the group, and `client` serves the clients of the store.
+//! - `membership` forms the group, and `client` serves the store's clients.
 //! - `election` decides who campaigns first.
 //! - `rpc` carries messages, through a [`PeerTransport`].
-//! - `storage` has the log and the snapshot on disk.
-//! - `state` has the [`Replica`] in memory.
-//! - `types` has what all of them share.
+//! - `storage` writes the log and the snapshot to disk.
+//! - `state` holds the [`Replica`] in memory.
+//! - `types` defines the shared types.
 //!
-//! No other crate of the workspace uses openraft, and no public signature contains its types.
+//! No other crate in the workspace uses openraft, and no public signature contains its types.
 
 mod client;
 mod election;

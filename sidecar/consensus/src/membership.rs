@@ -1,4 +1,5 @@
-//! Who belongs to the group. `bootstrap` creates the group once, `changes` decides each later change, and `leader` carries it out.
+//! Group membership. `bootstrap` creates the group, `changes` decides each later change, and `leader` carries it out.
+//! For groups with several owners, `owners` distributes the charter and `restarts` coordinates restarts.
 
 pub(crate) mod bootstrap;
 pub(crate) mod changes;

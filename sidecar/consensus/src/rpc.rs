@@ -1,6 +1,7 @@
-//! Messages between members. `wire` has their content, `network` sends them through a `transport`, and `guard` checks incoming ones.
+//! Messages between members. `wire` defines them, `network` sends them through a `transport`, and `guard` checks
+//! incoming messages.
 //!
-//! `external` has the messages of clients that are no members.
+//! `external` defines the messages of clients outside the group.
 
 pub(crate) mod appends;
 pub(crate) mod directory;

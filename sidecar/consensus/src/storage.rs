@@ -1,6 +1,7 @@
-//! The folder of a member: identity, write-ahead log and snapshot, and the storage traits of openraft on top of them.
+//! A member's data folder (identity, write-ahead log and snapshot), and openraft's storage traits on top of it.
 //!
-//! `folder` opens all of it, after `versions` has checked the formats. `purge` and `space` keep the volume from filling up.
+//! `folder` opens the files, after `versions` has checked their formats. `purge` and `space` keep the volume from
+//! filling up.
 
 pub(crate) mod disk;
 pub(crate) mod folder;

@@ -1,4 +1,4 @@
-//! What all other modules share: configuration, errors, durations, and the types of Raft with their encoding.
+//! Types that all other modules share: configuration, errors, timing, and the Raft types with their encoding.
 
 pub(crate) mod config;
 pub(crate) mod error;

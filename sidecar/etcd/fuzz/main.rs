@@ -1,4 +1,4 @@
-//! Fuzz targets for everything that the store reads from others: requests of clients, signed changes, messages of members, and snapshots.
+//! Fuzz targets for all external input to the store: client requests, signed changes, member messages and snapshots.
 #![expect(clippy::unwrap_used, reason = "a panic ends a fuzz target that cannot continue")]
 
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
-//! Clients of a store: `forward` offers the store of a group on another machine, `keys` lists and deletes keys,
-//! `save` downloads a backup, and `restore` uploads one.
+//! Store clients. `forward` serves a remote group's store locally, `keys` lists and deletes keys, `save` downloads a
+//! backup, and `restore` uploads a backup.
 
 pub(crate) mod forward;
 pub(crate) mod keys;

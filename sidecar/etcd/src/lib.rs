@@ -1,14 +1,15 @@
 //! etcd's gRPC API for the store, so that `etcdctl` and other etcd clients work unmodified.
 //!
 //! Each module imports only those after it in this list:
-//! - `server` routes calls, and `client` has the clients that the sidecar needs.
+//! - `server` routes calls, and `client` contains the clients that the sidecar needs.
 //! - `services` implements the calls.
-//! - `store` has the [`Member`]: the store in this process, standalone or in the group of `sidecar-consensus`.
+//! - `store` defines the [`Member`]: the store in this process, either standalone or in a `sidecar-consensus` group.
 //! - `limits` bounds rates and memory.
-//! - `protocol` translates between etcd's messages and the types of `sidecar-store`, which decides everything that replicas must agree on.
+//! - `protocol` translates between etcd's messages and the types of `sidecar-store`, the crate that decides everything
+//!   that replicas must agree on.
 //!
-//! Clients outside the group use the same services over the network (`services::external`). [`forward()`] is their side of the connection.
-//! Those with a token need no forwarder, and can only read ([`Login`]).
+//! Clients outside the group use the same services over the network (`services::external`), with [`forward()`] on their
+//! side of the connection. Clients with a token do not need a forwarder, but can only read ([`Login`]).
 
 mod client;
 mod limits;

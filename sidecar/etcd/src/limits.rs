@@ -1,5 +1,5 @@
-//! Limits for the request rate of each caller, for the bytes per second of all callers outside the group, and for the memory of messages
-//! that are in flight.
+//! Limits on each caller's request rate, on the total bandwidth of callers outside the group, and on the memory of
+//! in-flight messages.
 
 pub(crate) mod bandwidth;
 pub(crate) mod connection_memory;

@@ -1,4 +1,4 @@
-//! etcd's protocol, for both servers and clients: messages, errors, paths of calls, and the HTTP/2 listener.
+//! etcd's protocol, shared by servers and clients: messages, errors, call paths and the HTTP/2 listener.
 
 pub(crate) mod calls;
 pub(crate) mod change;

@@ -1,4 +1,4 @@
-//! The gRPC services of etcd, one file for each, and what they share: authentication, scans and large responses.
+//! etcd's gRPC services, and the code that they share for authentication, scans and large responses.
 
 pub(crate) mod admission;
 pub(crate) mod api;

@@ -1,4 +1,4 @@
-//! The services over a connection in memory. `e2e/judges` tests them with real clients.
+//! Tests the services over an in-memory connection. `e2e/judges` tests them with real clients.
 
 mod concurrency;
 mod group;

@@ -1,16 +1,17 @@
-//! Who may read and change which keys. Everything is denied that no rule allows, and a denial wins over all bindings.
+//! Access control: who may read and change which keys. Access is denied unless a rule allows it, and a denial overrides
+//! all bindings.
 //!
-//! [`AccessTable`] has the role of each caller and all rules. In a group, the leader derives the table from the chain with [`next`]
-//! and writes it into the log. So all replicas judge a command by the same block. [`AccessTable::judge`] makes every decision, and
-//! [`AccessTable::explain`] describes the decision.
+//! [`AccessTable`] contains each caller's role and all rules. In a group, the leader derives the table from the chain
+//! with [`next`] and writes it to the log, so all replicas judge a command by the same block. [`AccessTable::judge`]
+//! makes every decision, and [`AccessTable::explain`] describes it.
 //!
-//! Roles are ordered: a binding to a role also holds for the roles above it, and a denial also for those below it. A caller that
-//! falls to a lower role therefore never gains a right.
+//! Roles are ordered. A binding to a role also applies to higher roles, and a denial also applies to lower roles. A
+//! caller that drops to a lower role therefore never gains a permission.
 //!
-//! Anybody can buy the stake for the role `validator`. So only the Network's own validators have rights over the keys of others. Each
-//! of them has a binding of its own, which members of earlier releases also understand.
+//! Anyone can buy enough stake for the `validator` role, so only the Network's own validators have permissions on other
+//! callers' keys. Each of these validators has its own binding, which members on earlier releases also understand.
 //!
-//! A request needs the right to all keys that it names. A range that contains a denied key is therefore denied as a whole.
+//! A request needs permission for every key that it names, so a range that contains a denied key is denied as a whole.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -193,7 +194,8 @@ fn without_invalid_prefixes(Binding { to, read, write }: &Binding) -> Binding {
     Binding { to: to.clone(), read: valid(read), write: valid(write) }
 }
 
-/// A validator of the Network with too little stake has no rights. Other neurons are miners then, because miners can have a permit.
+/// Returns a neuron's role. Without the minimum stake, one of the Network's own validators is an observer and has no
+/// permissions. Any other neuron is then a miner, because miners can have a validator permit too.
 fn role(neuron: &ObservedNeuron, is_member: bool, minimum_stake: Tao) -> StoreRole {
     let has_stake = neuron.stake >= minimum_stake;
     match (is_member, neuron.validator_permit) {

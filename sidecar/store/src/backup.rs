@@ -1,9 +1,11 @@
-//! Files with all keys of a store. `etcdctl snapshot save` writes them, and `mycelium-sidecar snapshot restore` reads them.
+//! Backup files, which contain all keys of a store. `etcdctl snapshot save` writes them, and
+//! `mycelium-sidecar snapshot restore` reads them.
 //!
-//! A file has the blocks of [`Keyspace::snapshot`], each with its length in four bytes. Zeros fill the file up to a multiple of 512 bytes,
-//! and the SHA-256 of everything before follows. `etcdctl` accepts only this size.
+//! A file contains the blocks of [`Keyspace::snapshot`], each prefixed with its length in four bytes. It is padded with
+//! zeros to a multiple of 512 bytes, followed by the SHA-256 of all preceding bytes. `etcdctl` rejects files of any
+//! other size.
 //!
-//! The format in the first block is that of the whole file.
+//! The format number in the first block applies to the whole file.
 
 use std::io::{self, Read};
 

@@ -1,7 +1,8 @@
 //! Limits the memory that one log entry needs while it is applied or replayed.
 //!
-//! Members refuse expensive commands before the log. But the state can change until the entry is applied, and the logs of earlier
-//! releases contain such commands. So every replica checks the [cost](crate::keyspace::Keyspace::cost) again.
+//! Members refuse expensive commands before proposing them. However, the state can change before the entry is applied,
+//! and logs from earlier releases contain such commands. Every replica therefore checks the
+//! [cost](crate::keyspace::Keyspace::cost) again.
 
 use crate::keyspace::{Command, KeyspaceError};
 use crate::{KeysReply, ReplicatedState};

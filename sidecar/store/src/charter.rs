@@ -1,7 +1,8 @@
-//! The charter: the list of members and the rules of a group with several owners, signed by a validator of its founder.
+//! The charter: the members and rules of a group with several owners, signed by one of the founder's validators.
 //!
-//! Any member can lead, so the file of the leader cannot decide. Each charter has the next serial number, and one of the founder's
-//! validators in the previous charter signs it. A group with one owner has no charter.
+//! Any member can lead, so the leader's network file cannot be authoritative. Each new charter has the next serial
+//! number, and must be signed by a validator that the previous charter lists as the founder's. A group with one owner
+//! has no charter.
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};

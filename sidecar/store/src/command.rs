@@ -1,10 +1,10 @@
-//! The commands in the log, and the replies that a proposer gets.
+//! The commands in the log, and the replies to their proposers.
 //!
-//! Commands are encoded by position, and newer versions replay the logs of older ones. New commands therefore go to the
-//! end, and no command is ever removed or moved.
+//! Commands are encoded by position, and newer releases replay the logs of older releases. Add new commands at the end,
+//! and never remove or move a command.
 //!
-//! The members of a group get a new release one after the other. The commands after [`Command::Upgrade`] may therefore be proposed
-//! only when the state has their [version](crate::VERSION).
+//! The members of a group are upgraded one at a time. The commands after [`Command::Upgrade`] may therefore be proposed
+//! only once the state has reached their [version](crate::VERSION).
 
 use std::{fmt, slice};
 

@@ -1,13 +1,13 @@
-//! Computes election weights: the order in which voters campaign, from their tiers and stakes.
+//! Computes election weights, which order the voters' campaigns by tier and stake.
 //!
-//! The class of a validator is its tier plus the highest power of two that its stake reaches. Classes are numbered as
-//! bands, and elections and hand-overs use the bands. Bands must therefore be stable: a validator changes its class
-//! only after its stake was at least 10 % beyond the border in [`EPOCHS_TO_MOVE`] consecutive tables. There is one
-//! table per epoch. A new validator gets its class immediately, and so does a validator whose tier is no longer
-//! configured.
+//! A validator's class consists of its tier and the highest power of two that its stake reaches. The classes are
+//! numbered, and these numbers are the bands that elections and hand-overs use. Bands must therefore be stable: a
+//! validator changes class only after its stake has been at least 10 % past the class boundary in [`EPOCHS_TO_MOVE`]
+//! consecutive tables. There is one table per epoch. A new validator is classified immediately, and so is a validator
+//! whose tier is no longer configured.
 //!
-//! Bands number the classes that exist, not fixed ranges of stake. Eight fixed powers of two cannot cover stakes from
-//! 10 to 10,000,000 TAO. A large stake that changes can shift band numbers, but never the order of the other
+//! Bands number the classes that exist, rather than fixed stake ranges, because eight fixed powers of two cannot cover
+//! stakes from 10 to 10,000,000 TAO. A change in a large stake can shift band numbers, but never reorders the other
 //! validators.
 
 use std::cmp::Reverse;

@@ -1,15 +1,16 @@
-//! Signed commands. Every replica verifies them, so no member can write in the name of another one.
+//! Envelopes: signed batches of commands. Every replica verifies them, so no member can write in another member's name.
 //!
-//! A hotkey signs once for each start of its sidecar: it certifies a key that exists only in the memory of this process. The key signs
-//! the envelopes. So writes need neither the time of a remote signer nor its permission for each message.
+//! A hotkey signs only once per sidecar start, to certify a key that exists only in that process's memory. This key
+//! signs the envelopes, so writes do not have to wait for a remote signer, or ask it to approve each message.
 //!
-//! Envelopes have consecutive numbers. An envelope takes effect once, however often the log contains it. After a restart, the new key
-//! replaces the old one, and envelopes of the old key that are still on their way take no effect.
+//! Envelopes are numbered consecutively, and each takes effect only once, however often the log contains it. After a
+//! restart, the new key replaces the old key, and envelopes from the old key that are still in flight have no effect.
 //!
-//! Each replica of a hotkey has its own key. The replica number is in the high bits of generations and envelope numbers, so the
-//! signatures cover it, and proofs have one form for all replicas.
+//! Each replica of a hotkey has its own key. The replica number is stored in the high bits of generations and envelope
+//! numbers, so the signatures cover it, and proofs have the same form for all replicas.
 //!
-//! The signature is over digests of keys and values, so that a part of an envelope can be proven later (see [`crate::proof`]).
+//! The signature covers digests of the keys and values, so that part of an envelope can be proven later (see
+//! [`crate::proof`]).
 
 use std::mem;
 use std::sync::Arc;

@@ -1,14 +1,16 @@
-//! The keys of the store with their history, in etcd's semantics: revisions, ranges, transactions, leases, compaction.
+//! The store's keys and their history, with etcd's semantics for revisions, ranges, transactions, leases and
+//! compaction.
 //!
-//! [`Keyspace::apply`] executes one [`Command`]. Its result depends only on the command and on the current state, so all
-//! replicas agree. A rejected command changes nothing. Reads take `&self` and never change anything.
+//! [`Keyspace::apply`] executes one [`Command`]. The result depends only on the command and the current state, so all
+//! replicas agree. A rejected command changes nothing, and reads take `&self`.
 //!
-//! There is one history and no second copy of it. `keys` has the versions of each key, and `changes` has the order in which
-//! they were made. Reads of old revisions, watches, hashes and snapshots all use these two. A transaction changes a key at
-//! most once, so key and revision identify a version.
+//! The history is stored only once: `keys` contains the versions of each key, and `changes` records the order in which
+//! they were written. Historical reads, watches, hashes and snapshots all use these two fields. A transaction changes a
+//! key at most once, so a key and a revision identify a version.
 //!
-//! A compaction has two parts. [`Command::Compact`] forbids older revisions on all replicas. [`Keyspace::sweep`] frees their
-//! memory on this replica. Until then, watchers that are still reading can finish.
+//! Compaction has two steps. [`Command::Compact`] makes older revisions unreadable on all replicas, and
+//! [`Keyspace::sweep`] later frees their memory on this replica. In between, watchers that are still reading can
+//! finish.
 
 mod cleanup;
 mod cost;

@@ -1,12 +1,12 @@
 //! The state that the validators of a group replicate, and the commands that change it.
 //!
-//! This crate is pure. [`ReplicatedState::apply`] depends only on the command and the current state.
-//! There is no IO, no clock, no randomness and no unordered map (`clippy.toml` of this crate bans them). Replicas that
-//! applied the same log therefore have the same [`ReplicatedState::hash`]. `sidecar-consensus` orders the commands and
-//! writes log and snapshots to disk. This crate does not depend on Raft.
+//! This crate is pure: [`ReplicatedState::apply`] depends only on the command and the current state. The crate's
+//! `clippy.toml` bans IO, clocks, randomness and unordered maps. Replicas that have applied the same log therefore have
+//! the same [`ReplicatedState::hash`]. The crate does not depend on Raft. `sidecar-consensus` orders the commands, and
+//! writes the log and snapshots to disk.
 //!
-//! The state has three parts: what the group knows about its members, the [`keyspace`] of the users, and who may use which keys
-//! ([`access`]).
+//! The state has three parts: what the group knows about its members, the users' [`keyspace`], and the permissions on
+//! keys ([`access`]). In this crate, a "node" is a Raft node: a member with one particular disk.
 
 pub mod access;
 mod apply;

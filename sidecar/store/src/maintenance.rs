@@ -1,9 +1,11 @@
-//! Removes what callers have left behind.
+//! Removes the data that departed callers have left behind.
 //!
-//! The keys of a UID end with the block in which the UID changes hands. The keys, leases and certificates of a deregistered hotkey end
-//! after a number of blocks, so nothing ends while the chain cannot be read.
+//! A UID's keys are deleted at the block in which the UID changes hands. A deregistered hotkey's keys, leases and
+//! certificates are deleted after a retention period. That period is counted in blocks, so nothing expires while the
+//! chain is unreachable.
 //!
-//! Keys in places that only validators share stay. Otherwise, a Network would lose its data after it has replaced a hotkey.
+//! Keys under prefixes that only validators share are kept. Otherwise a Network would lose its data after replacing a
+//! hotkey.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -123,7 +125,7 @@ impl ReplicatedState {
         });
     }
 
-    /// Erases the keys of each UID that has lost the holder which it had in `previous`.
+    /// Erases the keys of each UID whose holder has changed since `previous`.
     pub(crate) fn clear_passed_uids(&mut self, previous: Option<&AccessTable>) {
         let (Some(previous), Some(table), Some(_)) = (previous, &self.access, &self.v2) else { return };
         let passed = previous.callers.iter().filter_map(|(name, before)| {
@@ -133,7 +135,8 @@ impl ReplicatedState {
         self.keyspace.erase(&ranges);
     }
 
-    /// Erases the keys of each UID among which a deregistered hotkey has written one. A backup can be older than the holder.
+    /// Erases all keys of a UID if a deregistered hotkey wrote any of them. A restored backup can predate the UID's
+    /// current holder.
     pub(crate) fn clear_restored_uids(&mut self) {
         let (Some(table), Some(_)) = (&self.access, &self.v2) else { return };
         let is_departed = |writer: &str| !table.is_named(writer);
@@ -156,8 +159,8 @@ impl AccessTable {
         self.bindings.iter().flat_map(|binding| &binding.write).filter_map(move |prefix| of_uid(prefix, uid))
     }
 
-    /// The places in which the keys of a deregistered hotkey end: its own prefixes, and those of all miners. Without those that it
-    /// can still write.
+    /// Returns the ranges in which a deregistered hotkey's keys are deleted: its own prefixes and those that all miners
+    /// share, except for any that it may still write.
     fn left_by(&self, name: &str) -> Vec<KeyRange> {
         let prefixes = self.bindings.iter().flat_map(|binding| {
             let is_for_miners = binding.to == Grantee::Role(StoreRole::Miner);

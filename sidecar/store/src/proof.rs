@@ -1,10 +1,11 @@
-//! Proofs of who has written a value. [`check`] needs no store, and `docs/store-access.md` describes the bytes.
+//! Proofs of who wrote a value. [`check`] works without a store, and `docs/store-access.md` describes the format.
 //!
-//! An envelope signs one digest for the keys and values of all its puts. This is the root of a tree, so the proof of one value does not
-//! contain the other ones. The current version of a key refers to its first step, and the versions of one envelope share the further
-//! steps. A step is freed with the last version that needs it.
+//! An envelope signs one digest that covers the keys and values of all its puts. This digest is the root of a Merkle
+//! tree, so the proof of one value does not contain the other values. The current version of a key points to the first
+//! step of its proof, and versions from the same envelope share the remaining steps. A step is freed together with the
+//! last version that needs it.
 //!
-//! Only current values have proofs, and their memory counts as that of the store.
+//! Only current values have proofs, and proofs count towards the store's memory.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,10 +1,10 @@
-//! Restores a backup into a store that is in use.
+//! Restores a backup into a running store.
 //!
-//! The blocks wait beside the keys, and clients continue meanwhile. The last block replaces all keys at once, if the backup is complete.
-//! Until then, a failure changes nothing.
+//! The backup's blocks are staged beside the keyspace, while clients continue to work. The last block replaces all keys
+//! atomically, provided that the backup is complete. A failure before that changes nothing.
 //!
-//! The store continues after all revisions that its clients can know. It keeps the history of the backup only if it has had none itself,
-//! because a revision must never have two meanings.
+//! The store then continues at a revision higher than any that its clients can have seen. It keeps the backup's history
+//! only if it had no history of its own, because a revision must never have two meanings.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,8 +1,9 @@
-//! Encodes the state as bytes: `MYCS`, the format in two bytes, and blocks with their length in four bytes.
+//! Encodes the state as bytes: `MYCS`, the format in two bytes, and blocks that are each prefixed with a four-byte
+//! length.
 //!
-//! The format is the [version](crate::VERSION) of the state, so members of an earlier release can read it during an upgrade.
-//! The first block has the SHA-256 and the data of the group. The next blocks are those of [`Keyspace::snapshot`]. The blocks of a
-//! restore that has not ended follow.
+//! The format is the state's [version](crate::VERSION), so members on an earlier release can read a snapshot during an
+//! upgrade. The first block contains a SHA-256 checksum and the group's data. The blocks of [`Keyspace::snapshot`]
+//! follow, and then those of any unfinished restore.
 //!
 //! [`Keyspace::snapshot`]: crate::keyspace::Keyspace::snapshot
 

@@ -1,7 +1,8 @@
-//! Divides the size of the store. Only current keys and leases can fill it, and half of it is reserved for trusted callers.
+//! Enforces the store's size limit. Only current keys and leases count towards it, and half of it is reserved for
+//! trusted callers.
 //!
-//! The history has a limit of its own, which `apply` keeps. A task of the leader would fall behind under load, and then the store
-//! would have to refuse requests or exceed its memory.
+//! The history has a separate limit, which `apply` enforces. A background task on the leader would fall behind under
+//! load, and the store would then have to refuse requests or exceed its memory.
 
 use sidecar_util::access::SIZE_MIB_DEFAULT;
 
@@ -19,8 +20,8 @@ impl ReplicatedState {
         self.keyspace.data_bytes() >= self.size_bytes()
     }
 
-    /// The revision to compact, if the history is too large. It may fill the store up to half of its size, and can always have an eighth.
-    /// In version 1, members propose this compaction.
+    /// Returns the revision to compact, if the history is too large. Data and history together may take half of the
+    /// store's size, but the history may always take an eighth. In version 1, members propose this compaction.
     pub fn due_compaction(&self) -> Option<i64> {
         let size = self.size_bytes();
         self.keyspace.old_history((size / 2).saturating_sub(self.keyspace.data_bytes()).max(size / 8))
@@ -34,8 +35,8 @@ impl ReplicatedState {
         }
     }
 
-    /// Whether a caller is a miner or a validator of another owner, and these have used their half of the store. All leases count for
-    /// this half.
+    /// Returns whether `caller` is untrusted (a miner, or another owner's validator), and untrusted callers have used
+    /// up their half of the store. All leases count towards that half.
     fn is_share_full(&self, caller: &str) -> bool {
         let (used, share) = (self.keyspace.data_bytes(), self.size_bytes() / 2);
         // The owner of a standalone store has chosen all users.

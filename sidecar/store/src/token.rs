@@ -1,7 +1,8 @@
-//! Tokens, with which programs without a hotkey read the store in the name of one.
+//! Tokens, which let a client without a hotkey read the store on a hotkey's behalf.
 //!
-//! A token is a text that the hotkey has signed. No member stores it, so it is valid at each member, also after a restart. It
-//! cannot change keys, because each change needs a signature of its own (see [`crate::envelope`]).
+//! A token is a string signed by the hotkey. Members do not store tokens, so a token is valid at every member and
+//! survives restarts. A token cannot change keys, because every change needs its own signature (see
+//! [`crate::envelope`]).
 
 use sidecar_util::Hotkey;
 

@@ -1,9 +1,11 @@
-//! Ends the leases of the store when they expire.
+//! Revokes store leases when they expire.
 //!
-//! Only the leader does this. A new leader starts all leases again, because their deadlines are not replicated.
+//! Only the leader revokes leases. Their deadlines are not replicated, so a new leader resets every lease to its full
+//! time to live.
 //!
-//! Nobody can renew a lease without a majority, so this time must not count. openraft's leader keeps its term during such an outage.
-//! It therefore ends a lease only after a majority has replied, and starts all leases again when a lost majority returns.
+//! Clients cannot renew leases while the group has no quorum, so an outage must not count against a lease. openraft's
+//! leader keeps its term during such an outage. The leader therefore revokes a lease only after a majority has replied,
+//! and resets all leases when a lost quorum returns.
 
 use std::sync::Arc;
 
@@ -36,7 +38,7 @@ impl LeaseTask {
         }
     }
 
-    /// Starts the leases, and starts them again after each outage. Never returns.
+    /// Resets all leases at the start and after each outage, and revokes those that expire. Never returns.
     async fn lead(&self) {
         loop {
             // Afterwards, this member has all leases that earlier leaders have granted.
@@ -61,7 +63,7 @@ impl LeaseTask {
             if timeout(self.timing.silent_after(), self.until_majority_replies()).await.is_err() {
                 return;
             }
-            // This is never cancelled by an outage: a lease must not start again while its end is in the log.
+            // An outage never cancels this step, because a lease must not be reset while its revocation is in the log.
             let start = Instant::now();
             self.revoke(self.replica.take_expired_leases()).await;
             if start.elapsed() > self.timing.lease {

@@ -1,5 +1,5 @@
-//! Maintains the store without requests of clients. The leader replicates the size, and ends what deregistered hotkeys have left.
-//! Each member keeps space on its volume for the snapshots.
+//! Background maintenance of the store. The leader replicates the store's size limit, and removes the data of
+//! deregistered hotkeys. Every member reserves space on its volume for snapshots.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -67,8 +67,8 @@ impl MaintenanceTask {
     }
 }
 
-/// Raises the free space below which the volume counts as full, while the data grows. It follows the data instead of the size of the
-/// store, so that a larger size stops no writes before the volumes have grown.
+/// Raises the volume's free space reserve as the data grows. The reserve depends on the data rather than on the store's
+/// size limit, so that raising the limit does not block writes before the volumes have been expanded.
 pub(crate) async fn reserve_space(replica: Arc<Replica>, disk: Arc<Disk>, reserve_bytes_min: u64) -> Infallible {
     let mut reserved = reserve_bytes_min;
     loop {

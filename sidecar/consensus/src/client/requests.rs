@@ -1,7 +1,8 @@
-//! Sends the proposals and reads of this member to the leader, in batches.
+//! Sends this member's proposals and reads to the leader, in batches.
 //!
-//! Reads of the latest state need a confirmation that their leader still leads, and the index up to which the log must be applied
-//! (`ReadIndex`). One confirmation serves all reads that arrived before it began. Nothing depends on clocks or on Raft's leases.
+//! A linearisable read needs the leader to confirm that it still leads, and to name the log index that must be applied
+//! before the read (`ReadIndex`). One confirmation serves all reads that arrived before it was requested. This does not
+//! depend on clocks or on Raft leader leases.
 
 use std::sync::Arc;
 
@@ -52,7 +53,8 @@ pub(crate) async fn pause(raft: &Raft, last: Option<LeaderId>, timing: Timing) {
     let _ = timeout(timing.retry(), another).await;
 }
 
-/// Sends the proposals of this member to other leaders. Those that arrive while all calls are busy leave together.
+/// Forwards this member's proposals when another member leads. Proposals that arrive while all calls are busy are sent
+/// as one batch.
 pub(crate) struct ProposalTask {
     pub(crate) raft: Raft,
     pub(crate) link: Arc<Link>,

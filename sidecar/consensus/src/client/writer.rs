@@ -1,11 +1,13 @@
-//! Signs the commands of a hotkey, and sends them in envelopes.
+//! Signs a hotkey's commands, and sends them to the group in batches called envelopes.
 //!
-//! One envelope is on its way at a time, and contains everything that has arrived while the previous one was. So the signature costs
-//! little under load, and the commands of a caller take effect in their order.
+//! Only one envelope is in flight at a time, and the next envelope contains the commands that arrived meanwhile.
+//! Signing therefore costs little under load, and a caller's commands take effect in order.
 //!
-//! After a timeout, an empty envelope with the same number closes the gap.
+//! After a timeout, it is unknown whether the envelope took effect. The writer then sends an empty envelope with the
+//! same sequence number, so that the sequence has no gap either way.
 //!
-//! A member refuses an envelope as a whole. The commands that it has named then get an envelope each, and the others still share theirs.
+//! A member can only refuse an envelope as a whole. The writer then sends each command that the member named in a
+//! separate envelope, and the remaining commands together.
 
 use std::fmt;
 use std::sync::Arc;
@@ -190,8 +192,9 @@ impl WriterTask {
         }
     }
 
-    /// Waits briefly for the next commands of the callers that just got their replies (group commit). Otherwise, busy callers form two
-    /// halves that take turns, with twice as many signatures and flushes. `took` is the time of the last envelope.
+    /// Waits briefly for the next commands from callers that have just received their replies (group commit).
+    /// Otherwise, busy callers would split into two alternating batches, with twice as many signatures and flushes.
+    /// `took` is the duration of the last envelope.
     async fn gather(&mut self, waiting: &mut Vec<Waiting>, replies: usize, took: Duration) {
         // Timers have a resolution of a millisecond, so a fast group would wait too long.
         if replies < BUSY_COMMANDS || took < GATHER_MAX {
@@ -213,7 +216,7 @@ impl WriterTask {
                 None => session.insert(self.certify().await?),
             };
             if current.is_in_doubt {
-                // Either the last envelope has its number, or this empty one takes it. So there is no gap.
+                // Either the last envelope took effect, or this empty envelope uses its number. Neither leaves a gap.
                 self.submit(current, Vec::new()).await?;
             }
             if !current.is_in_doubt {

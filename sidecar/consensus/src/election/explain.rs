@@ -1,7 +1,7 @@
-//! Explains to people who votes, who campaigns first and who leads.
+//! Explains to users which members vote, which voter campaigns first, and which one leads.
 //!
-//! Only the leader observes all members, so every other member requests its observations. The decisions themselves are in
-//! [`crate::membership::changes`] and [`crate::election::ranking`], and this module must agree with them.
+//! Only the leader observes all members, so the other members request its observations. The decisions themselves are
+//! made in [`crate::membership::changes`] and [`crate::election::ranking`], and this module must agree with them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Transfers the leadership to another voter, so that the group does not wait for the end of a lease.
+//! Transfers leadership to another voter, so that the group does not have to wait for the leader's lease to expire.
 
 use std::time::Duration;
 

@@ -1,10 +1,12 @@
-//! How well the members perform. A member with a fault campaigns last in its tier.
+//! Detects members that perform badly. A member with a fault, such as a slow disk, campaigns last in its tier.
 //!
-//! The leader judges. Each reply to a heartbeat has the flush counters of its member, and each heartbeat has the faults of all
-//! members. So the followers know the order when the leader fails, and the next leader continues with the same verdicts.
+//! The leader decides which members have faults. Each heartbeat reply contains the member's flush counters, and each
+//! heartbeat contains the faults of all members. The followers therefore know the campaign order when the leader fails,
+//! and the next leader starts from the same verdicts.
 //!
-//! Nothing of this is in the log, because it decides neither safety nor membership, and members of earlier releases could not apply it.
-//! A member that lies about its disk only chooses between its usual rank and a lower one.
+//! Faults are not written to the log, because they affect neither safety nor membership, and members on earlier
+//! releases could not apply such entries. A member that lies about its disk can only choose between its usual rank and
+//! a lower one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,13 +14,14 @@ use std::time::Duration;
 use crate::types::performance::Flushes;
 use crate::types::type_config::NodeId;
 
-/// Time over which flushes are averaged. A period without a flush says nothing, but one that never ends counts.
+/// Period over which flush times are averaged. A period without flushes is ignored, but a flush that hangs counts.
 pub(crate) const PERIOD: Duration = Duration::from_secs(10);
-/// A faster disk is never slow. Clients hardly notice the difference.
+/// A disk whose flushes are faster than this never counts as slow, because clients hardly notice the difference.
 const FLUSH_FLOOR: Duration = Duration::from_millis(50);
 /// A slow disk needs this many times as long as the median of the other voters.
 const SLOW_FACTOR: u32 = 4;
-/// Consecutive periods after which a disk counts as slow: two minutes. A backup or a download on the same disk often takes one.
+/// Consecutive slow periods after which a disk counts as slow: two minutes. A backup or a download on the same disk
+/// often takes a minute.
 const PERIODS_TO_FALL: u32 = 12;
 /// Consecutive periods after which it is fast again: ten minutes, so that the leadership does not move back and forth.
 const PERIODS_TO_RISE: u32 = 60;
@@ -33,7 +36,7 @@ pub(crate) struct DiskJudge {
 }
 
 impl DiskJudge {
-    /// Ends a period. `slow` has the members whose disks count as slow before it, and the result those after it.
+    /// Ends a period, and returns the members whose disks count as slow. `slow` is the previous result.
     pub(crate) fn judge(
         &mut self,
         flushes: BTreeMap<NodeId, Flushes>,
@@ -48,7 +51,7 @@ impl DiskJudge {
             let others = means.iter().filter(|(other, _)| *other != id && voters.contains(other));
             let mut others: Vec<Duration> = others.map(|(_, mean)| *mean).collect();
             others.sort();
-            // Of two, the slower one. A member is then slow only if a majority is faster.
+            // With two middle values, use the slower one. A member is then slow only if a majority is faster.
             let Some(median) = others.get(others.len() / 2) else { continue };
             let is_slow = *mean > FLUSH_FLOOR && *mean > median.saturating_mul(SLOW_FACTOR);
             let contradictions = self.contradictions.entry(*id).or_default();

@@ -1,8 +1,8 @@
 //! The order in which voters campaign.
 //!
-//! All voters compute their ranks from the same replicated table, and from the faults that the leader has sent. A voter with older
-//! data only campaigns one slot too early or too late. A voter without a weight comes last but is never excluded, because it may be
-//! the only one with the newest log.
+//! All voters compute their ranks from the same replicated election weights, and from the faults that the leader has
+//! sent. A voter with stale data merely campaigns one slot too early or too late. A voter without an election weight
+//! comes last but is never excluded, because it may be the only voter with an up-to-date log.
 
 use std::cmp::Reverse;
 
@@ -12,7 +12,7 @@ use sidecar_util::{Hotkey, Tao};
 use crate::types::performance::{FaultTable, Faults};
 use crate::types::type_config::{Membership, NodeId};
 
-/// Sort key of the right to vote. The smallest key is the best.
+/// Sort key that decides which members vote. The smallest key ranks highest.
 pub(crate) type Place = (Reverse<u32>, Reverse<Tao>, Hotkey);
 
 /// Sorts by band, then stake, then hotkey.

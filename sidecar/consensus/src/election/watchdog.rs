@@ -1,8 +1,8 @@
-//! The watchdog of elections. It makes sure that election weights never prevent an election.
+//! A fallback which ensures that election weights never prevent an election.
 //!
-//! If there is no leader for so long that even the last rank should have won, this task turns on openraft's own
-//! elections for one lease, and repeats this until there is a leader. The task is independent of [`crate::election::campaign`]:
-//! it uses no election weights, no pings and no disk, only openraft.
+//! If the group has been without a leader for so long that even the last rank should have won, this task enables
+//! openraft's own elections for one lease. It repeats this until there is a leader. The task is independent of
+//! [`crate::election::campaign`]: it relies only on openraft, and not on election weights, pings or the disk.
 
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;

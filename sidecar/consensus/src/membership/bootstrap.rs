@@ -1,15 +1,14 @@
-//! Creates the group: one member does this, once.
+//! Creates the Raft group. Only one member does this, and only once.
 //!
-//! Two groups with the same id are worse than no group. A member therefore bootstraps the group only if all of this is
-//! true:
-//! - the configuration names this member as the bootstrap member,
+//! Two groups with the same id are worse than no group. A member therefore bootstraps the group only if:
+//! - the configuration names it as the bootstrap member,
 //! - the operator has never seen the group,
-//! - the disk of this member is empty,
+//! - its disk is empty, and
 //! - no reachable member has joined the group. Unreachable members are retried for a while.
 //!
-//! Each bootstrap creates a random incarnation, which all members store on disk. If the bootstrap member loses its disk
-//! before the operator has seen the group, it may create a second group, but the members of the two groups reject each
-//! other.
+//! Each bootstrap generates a random number, the incarnation, which all members store on disk. If the bootstrap member
+//! loses its disk before the operator has seen the group, it may create a second group. The incarnations then differ,
+//! so the members of the two groups reject each other.
 //!
 //! All other members wait until the leader adds them.
 

@@ -1,20 +1,21 @@
-//! Decides the next change of the membership. [`crate::membership::leader`] carries it out.
+//! Decides the next membership change, which [`crate::membership::leader`] carries out.
 //!
-//! - Membership changes before pods disappear: a deleted validator runs until the leader has removed it.
-//! - The number of voters is odd. Two voters cannot commit if one of them is offline, so two are worse than one. A
-//!   group of two members has one voter and one learner until a third member joins.
-//! - A silent voter keeps its vote for ten minutes. Then a learner that has the log replaces it, if all other voters are
-//!   online. It is replaced earlier if its hotkey replies with a new node id (its disk was wiped), or if it is no longer in
-//!   the member list.
-//! - In a group with several owners, a member votes only if the founder allows that, and while it has the minimum stake. If one
-//!   voter remains, it is the founder's: nobody could remove another one that fails.
-//! - There is one change at a time, through joint consensus. A majority of the voters must be online both before and
-//!   after the change. A new voter must be online and have the log.
-//! - The leader never removes itself. It first hands over to the highest-ranked voter that has the log.
-//! - A learner replaces the lowest-ranked voter if its band is higher. This happens at most once per epoch, and only
-//!   while all voters are online. Bands change slowly (see [`sidecar_store::election_weights`]).
-//! - The leader hands over to the highest-ranked voter if that voter has a better grade and has had the log for a while. This
-//!   happens at most once per epoch. Faults count only for the leadership, and never for a vote.
+//! - The membership changes before pods disappear: a deleted validator runs until the leader has removed it.
+//! - The number of voters is odd. Two voters cannot commit if either is offline, so two are worse than one. A group of
+//!   two members has one voter and one learner until a third member joins.
+//! - A silent voter keeps its vote for ten minutes. A caught-up learner then replaces it, if all other voters are
+//!   online. The voter is replaced earlier if its hotkey replies with a new node id (its disk was wiped), or if it is
+//!   no longer in the member list.
+//! - In a group with several owners, a member votes only with the founder's permission, and only while it has the
+//!   minimum stake. If a single voter remains, it is the founder's, because another owner's voter could not be removed
+//!   if it failed.
+//! - Changes are made one at a time, through joint consensus. A majority of the voters must be online both before and
+//!   after the change. A new voter must be online and caught up.
+//! - The leader never removes itself. It first hands over to the highest-ranked voter that is caught up.
+//! - A learner replaces the lowest-ranked voter if the learner's band is higher. This happens at most once per epoch,
+//!   and only while all voters are online. Bands change slowly (see [`sidecar_store::election_weights`]).
+//! - The leader hands over to the highest-ranked voter if that voter has a better grade (tier, faults and band) and has
+//!   been caught up for a while. This happens at most once per epoch. Faults affect only who leads, never who votes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -113,7 +114,7 @@ pub(crate) enum MembershipChange {
     },
     /// Makes another voter the leader.
     HandOver(NodeId),
-    /// Takes a node that will not return out of the line for restarts.
+    /// Removes a Raft node that will not return from the restart queue.
     EndRestart(NodeId),
 }
 
@@ -213,7 +214,7 @@ impl View {
         self.set_voters(voters, false)
     }
 
-    /// With a lost voter, the next failure can stop the group.
+    /// Replaces a lost voter, because the next failure could otherwise stop the group.
     fn replace_lost_voter(&self) -> Option<MembershipChange> {
         let lost = *self.voters.iter().find(|id| self.peer(**id).lost)?;
         let others_online = self.voters.iter().all(|id| [self.me, lost].contains(id) || self.peer(*id).alive);

@@ -1,6 +1,6 @@
-//! The tasks of the leader: it replicates roles and election weights, judges performance, and changes the membership.
+//! The leader's duties: replicating roles and election weights, judging performance, and changing the membership.
 //!
-//! This task runs on every member and does nothing until the member leads. It has no state that the next leader needs.
+//! This task runs on every member, but is idle until the member leads. It holds no state that the next leader needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;

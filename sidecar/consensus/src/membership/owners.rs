@@ -1,12 +1,13 @@
-//! Connects the owners of a group: the founder signs the charter, and the others find the group.
+//! Connects the owners of a group: the founder signs the charter, and the other owners use it to find the group.
 //!
-//! One validator of the founder keeps the charter equal to its file: the one that signed last. Another one takes over when that one is
-//! silent or not listed. So the rules do not change with the leader, and not back and forth while the pods get a new file.
+//! The founder's validator that signed the last charter keeps the charter in sync with its own network file. Another of
+//! the founder's validators takes over only if that signer is silent or no longer listed. The rules therefore do not
+//! change with the leader, and do not flap while a new file reaches the pods.
 //!
-//! A member of another owner that has no leader fetches the charter, and verifies its signature. Otherwise it would refuse a leader
-//! that got its vote while this member was away.
+//! While a member of another owner has no leader, it fetches the charter and verifies the signature. Otherwise it would
+//! reject a leader that became a voter while this member was offline.
 //!
-//! Both sides report why a member cannot join. In a group with one owner, this task sleeps.
+//! Both sides report why a member cannot join. In a group with one owner, this task is idle.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -34,11 +35,11 @@ const CHECKS_UNTIL_PROBLEM: u32 = 5;
 /// Why members cannot join.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Obstacles {
-    /// Of this member, in the group of another owner.
+    /// Why this member cannot join another owner's group.
     pub(crate) own: Option<String>,
-    /// The store of the founder would not fit into the memory of this member, so it takes no more data.
+    /// Set if the founder's store would not fit into this member's memory. The member then accepts no more data.
     pub(crate) too_small: Option<String>,
-    /// Of the members of other owners, in the group of this one.
+    /// Why members of other owners cannot join this owner's group.
     pub(crate) external: Vec<String>,
 }
 
@@ -159,7 +160,8 @@ impl OwnersTask {
         join_all(missing.map(explain)).await
     }
 
-    /// The signer shares the memory of the store, and the founder must not be able to exhaust it with a setting.
+    /// Returns the problem if the founder's store is too large for this member. The store shares its memory with the
+    /// signer, and a founder's setting must not be able to exhaust that memory.
     fn too_small(&self, network: &NetworkConfig) -> Option<String> {
         let size = self.link.directory.charter()?.rules.as_ref().ok()?.store.size_bytes();
         let text = || format!("the founder's store has {} MiB: set `store.sizeMiB` to at least that", size >> 20);

@@ -1,7 +1,8 @@
-//! Lets the owners of a group restart their voters one after the other, although no operator sees the pods of the others.
+//! Restarts the voters of a group with several owners one at a time, although no operator can see another owner's pods.
 //!
-//! A member that is about to be restarted joins a line in the replicated state. The first one has the turn, if the other voters are a
-//! majority without it. It leaves the line when it is back and has the log. The leader removes a member that does not return.
+//! A member that is about to be restarted joins a queue in the replicated state. The first member in the queue may
+//! restart if the other voters form a majority without it. It leaves the queue when it is back and caught up. If it
+//! does not return, the leader removes it from the queue.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -55,7 +56,8 @@ impl RestartTask {
         }
     }
 
-    /// Waits in line while a restart is wanted, and keeps the turn for a while. Usually the process ends meanwhile.
+    /// Waits in the queue while a restart is wanted, then holds the turn for a while. The process usually exits during
+    /// that time.
     async fn take_turn(&self) {
         while !self.may_restart().await {
             if !*self.is_wanted.borrow() {

@@ -1,6 +1,8 @@
-//! Handles the requests of store clients. Every member accepts them, and passes writes, read confirmations and lease renewals to the leader.
+//! Handles requests from store clients. Every member accepts requests, and forwards writes, read confirmations and
+//! lease renewals to the leader.
 //!
-//! A command takes effect at most once: it is proposed again only if the first proposal is certainly lost. Every other doubt is a timeout.
+//! A command takes effect at most once: it is proposed again only if the first proposal is known to be lost. Any other
+//! uncertain outcome is reported as a timeout.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -165,7 +167,7 @@ impl Inner {
 
     /// Raises and ends the alarm of this member. Never returns.
     pub(super) async fn report_space(self: Arc<Self>, disk: Arc<Disk>) {
-        // Before, this member may not know its own alarm.
+        // Until a read is confirmed, this member may not know whether its own alarm is raised.
         while self.confirm_read().await.is_err() {
             sleep(FULL_PAUSE).await;
         }

@@ -1,4 +1,4 @@
-//! Tests that need private parts of a member. `tests/cluster` tests whole groups.
+//! Tests that need access to a member's internals. `tests/cluster` tests whole groups.
 
 use std::collections::BTreeMap;
 

@@ -1,11 +1,12 @@
-//! Decides when the leader sends its next append to a member.
+//! Decides when the leader sends its next append request to a member.
 //!
-//! After each commit, openraft sends an append without entries to announce it. By default, the next entries would wait for
-//! the reply to that announcement, which costs a busy client a second round trip for every write.
+//! After each commit, openraft announces the commit with an empty append. By default, the next entries would wait for
+//! the reply to that announcement, which costs a busy client a second round trip for every write. This module sends
+//! them without waiting.
 //!
-//! An announcement only refers to entries that the member has confirmed, so it does no harm if later entries overtake it.
-//! Requests with entries still travel one at a time. The transport therefore needs no order, and everything that arrives
-//! during a round trip leaves in one request.
+//! An announcement refers only to entries that the member has confirmed, so later entries may safely overtake it.
+//! Requests with entries are still sent one at a time. The transport therefore does not have to preserve order, and all
+//! entries that arrive during a round trip are sent in one request.
 
 use futures::stream::{self, FuturesOrdered};
 use futures::{Stream, StreamExt as _};

@@ -1,10 +1,11 @@
-//! Who the members are, where they are, and how far they are trusted.
+//! Looks up the group's members, their addresses and their trust levels.
 //!
-//! With one owner, the network file says that. With several owners, the charter does, and the file adds what its owner knows better:
-//! the addresses in its own cluster, and the first validators of the founder.
+//! In a group with one owner, this information comes from the network file. With several owners it comes from the
+//! charter, and the file adds what its owner knows better: the addresses within the owner's cluster, and the founder's
+//! initial validators.
 //!
-//! Both take precedence over the membership in the log. If all addresses change at once, there is no quorum that could write the new
-//! addresses to the log.
+//! Both sources take precedence over the membership in the log, because if all addresses change at once, no quorum
+//! exists that could write the new addresses to the log.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Messages of clients that are no members of the group. They can only change keys, with commands that they have signed.
+//! Messages from clients outside the group. These clients can only change keys, with commands that they have signed.
 
 use serde::{Deserialize, Serialize};
 use sidecar_store::keyspace::with_steps_max;

@@ -1,7 +1,8 @@
-//! Limits what members of other owners can do to the group.
+//! Limits the harm that members of other owners can do to the group.
 //!
-//! openraft believes every reply, and applies every proposal. A voter is trusted not to lie. A learner is not, so it can neither depose
-//! the leader with a reply, nor confuse the record of what it has received.
+//! openraft believes every reply and applies every proposal. Voters are trusted not to lie, but learners are not. This
+//! module prevents a learner's reply from deposing the leader, or from corrupting the leader's record of the entries
+//! that the learner has received.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,7 @@
-//! The trait that carries messages to other members. This crate does no networking.
+//! The trait that carries messages to other members. This crate does no networking itself.
 //!
-//! Members accept connections of listed hotkeys, and of hotkeys that are still in the group ([`crate::ConsensusManager::accepts`]).
+//! Members accept connections from listed hotkeys, and from hotkeys that are still in the group (see
+//! [`crate::ConsensusManager::accepts`]).
 
 use std::time::Duration;
 

@@ -1,11 +1,11 @@
-//! Messages between members, and their encoding: a version byte, then the fields by position.
+//! Messages between members, and their encoding: a version byte, followed by the fields in order.
 //!
-//! Each request contains the id and the incarnation of the group, the node of the sender and the node of the receiver.
-//! An address can point to another member after a change, and a member with a wiped disk must not reply for its
-//! previous node.
+//! Each request contains the group's id and incarnation, and the Raft node ids of the sender and the receiver. This is
+//! needed because an address can be reassigned to another member, and because a member with a wiped disk must not reply
+//! on behalf of its previous node id.
 //!
-//! The incarnation is a random number that the bootstrap of the group creates. If the same group is bootstrapped twice,
-//! the two groups have different incarnations and reject each other's messages.
+//! The incarnation is a random number that is generated when the group is bootstrapped. If the same group is
+//! bootstrapped twice, the two groups have different incarnations and reject each other's messages.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! The newest charter that a member knows, outside the lock of the state, because each message needs it.
+//! The newest charter that a member knows. It is kept outside the state's lock, because every message needs it.
 
 use std::sync::Arc;
 

@@ -1,11 +1,11 @@
-//! Commands that this member has proposed for its clients, until their replies are known.
+//! Tracks the commands that this member has proposed for its clients, until their outcome is known.
 //!
-//! A member finds the reply when it applies the command itself. So it does not matter which member leads, and a leader that fails
-//! after the others have the command causes no error.
+//! A member obtains the reply by applying the command itself. It therefore does not matter which member leads, and the
+//! client sees no error if the leader fails after replicating the command.
 //!
-//! Each proposal names one leader, and no other leader writes it to the log. The log has the entries of a leader before those of all
-//! later leaders. When this member applies an entry of a later leader, the missing proposals of earlier ones are therefore lost: they
-//! never take effect, and can be proposed again.
+//! Each proposal is addressed to one leader, and no other leader appends it to the log. A leader's entries precede
+//! those of all later leaders. So once this member applies an entry from a later leader, the pending proposals to
+//! earlier leaders are lost: they never take effect, and can safely be proposed again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,9 +1,11 @@
-//! The replicated state on this member, with everything that follows its changes: watchers, and the deadlines of leases.
+//! This member's copy of the replicated state, with the watchers and lease deadlines that track its changes.
 //!
-//! The store is in memory once. Snapshots and large reads take their keys from the history, part by part, while the store changes
-//! ([`Replica::hold`]). One lock protects the keyspace and the watchers, so no event is missing or repeated.
+//! The store is held in memory only once. Snapshots and large reads do not copy it, but read their keys from the
+//! history in parts while the store keeps changing ([`Replica::hold`]). A single lock protects the keyspace and the
+//! watchers, so no event is missed or repeated.
 //!
-//! The replica keeps the last reply of each external client, which sends its envelope to the next member after a failure.
+//! The replica also caches the last reply to each external client, because after a failure the client resends its
+//! envelope to another member.
 
 use std::collections::BTreeMap;
 use std::iter;

@@ -1,4 +1,5 @@
-//! The rules that a leader applies: those of the charter, or those of its own file if the group has one owner.
+//! The rules that a leader applies. They come from the charter or, if the group has one owner, from the leader's
+//! network file.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;

@@ -1,8 +1,8 @@
-//! The table of all watched ranges. It finds the streams that a change concerns, and leaves all others asleep.
+//! The table of watched key ranges. A change wakes only the streams that it affects.
 //!
-//! The table contains no events. A watcher only remembers the first revision that its stream has not read, and the stream reads
-//! the events from the keyspace. So there is one way in which events reach a client, whether they are new or old, and a slow
-//! client needs no memory.
+//! The table stores no events. A watcher records only the first revision that its stream has not read, and the stream
+//! reads the events from the keyspace. New and historical events therefore reach a client by the same path, and a slow
+//! client needs no buffer.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -64,9 +64,10 @@ impl Watcher {
     }
 }
 
-/// Keeps the history since a revision, until this value is dropped or its time is over.
+/// Retains the history from a revision onwards, until this value is dropped or expires.
 ///
-/// A hold with a time belongs to a client, and also ends when its history is too large. One without a time belongs to the member.
+/// A hold with a deadline belongs to a client, and also ends if the retained history grows too large. A hold without a
+/// deadline belongs to the member.
 #[derive(Debug)]
 pub struct Hold {
     revision: i64,

@@ -1,6 +1,6 @@
-//! The folder of a member: a small file with its identity, and the log.
+//! A member's data folder: a small identity file, and the log.
 //!
-//! A member with a new disk gets a new node id.
+//! A member with a new disk gets a new Raft node id.
 
 use std::fs::{File, TryLockError};
 use std::io;

@@ -1,10 +1,12 @@
-//! Opens the folder of the group on the disk of a member: log, vote and state, and nothing else.
+//! Opens the group's folder on a member's disk, which contains only the log, the vote and the state.
 //!
-//! If the user or the operator has given up a group, its members go on in a new one. One of them restores its own state, and
-//! all others set their folder aside and join with an empty one. [`disk_plan`] decides.
+//! If the user or the operator has abandoned a group, its members continue in a new group. One member restores its own
+//! state, while the others set their folders aside and join with empty ones. [`disk_plan`] decides which of these a
+//! member does.
 //!
-//! A restored group gets the state after all log entries on this disk. A majority may have confirmed each of them, and the
-//! members that know are gone. The new folder is complete before it replaces the old one, so a crash loses nothing.
+//! A restored group starts from the state after all log entries on this disk, committed or not. Any of these entries
+//! may have been confirmed by a majority, and the members that would know are gone. The new folder is complete before
+//! it replaces the old folder, so a crash loses nothing.
 
 use std::collections::BTreeMap;
 use std::io;

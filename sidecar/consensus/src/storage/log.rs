@@ -1,25 +1,26 @@
-//! The log of a member. [`crate::storage::segment`] has the format of its files.
+//! A member's write-ahead log. [`crate::storage::segment`] describes the file format.
 //!
-//! An entry counts after `fdatasync` on a majority. Only messages that confirm something wait for the disk.
+//! An entry is committed once a majority has flushed it with `fdatasync`. Only messages that confirm something wait for
+//! the disk.
 //!
-//! New entries are in memory at once, so openraft never waits for the disk before it sends a heartbeat. One thread writes entries
-//! and votes, and calls `fdatasync` once for everything that arrived during the previous call. openraft requires that a vote is on disk
-//! after all earlier entries, and before all later ones.
+//! New entries are available in memory immediately, so openraft never waits for the disk before it sends a heartbeat.
+//! One thread writes both entries and votes, and calls `fdatasync` once for everything that arrived during the previous
+//! call. openraft requires a vote to reach the disk after all earlier entries, and before all later ones.
 //!
-//! After a failed write the state of the disk is unknown, and a second `fdatasync` can report success although data is
-//! lost. The first error therefore ends the log: all later writes fail, openraft stops, and the member starts again with the
-//! data that is on disk.
+//! After a failed write, the state of the disk is unknown, and a second `fdatasync` can report success although data
+//! was lost. The first error is therefore fatal: all later writes fail, openraft stops, and the member restarts from
+//! the data on disk.
 //!
 //! # After a crash
-//! The last records may be incomplete. Nobody has received a confirmation for them, so [`Log::open`] removes them. It must not
-//! remove records that were on disk. The file `synced` has their end. It is written after each `fdatasync`, before anybody
-//! receives a confirmation. If a record before this end cannot be read, the disk has damaged it, and the member must not take
-//! part with this log.
+//! The last records may be incomplete. They were never confirmed, so [`Log::open`] removes them. It must not remove
+//! records that had been flushed, so the file `synced` stores where those records end. That file is written after each
+//! `fdatasync`, before any confirmation is sent. If a record before that position is unreadable, the disk has corrupted
+//! it, and the member must not take part in the group with this log.
 //!
 //! # Why not an existing crate
-//! `raft-log` removes all records behind a damaged length without an error, and waits a millisecond before each flush.
-//! `hiqlite-wal` needs an old version of openraft. `raft-engine` is made for thousands of groups, and brings protobuf and its
-//! own metrics. `okaywal` and `commitlog` are not maintained.
+//! `raft-log` silently removes all records after a corrupt length, and waits a millisecond before each flush.
+//! `hiqlite-wal` needs an old version of openraft. `raft-engine` is designed for thousands of groups, and pulls in
+//! protobuf and its own metrics. `okaywal` and `commitlog` are unmaintained.
 
 mod recovery;
 mod simulated;

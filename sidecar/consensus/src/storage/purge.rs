@@ -1,6 +1,6 @@
-//! Replaces the log by a snapshot when its entries are large.
+//! Replaces the log with a snapshot when the total size of its entries grows too large.
 //!
-//! openraft does this after a number of entries. Its limit alone would allow a log of several GiB.
+//! openraft takes a snapshot only after a certain number of entries, which alone would allow a log of several GiB.
 
 use std::sync::Arc;
 

@@ -1,12 +1,13 @@
-//! One file of the log: a head, then records, then zeros. All numbers are big-endian.
+//! One file of the log: a header, followed by records, followed by zeros. All numbers are big-endian.
 //!
-//! The head has 24 bytes: `MYCL`, the format in two bytes, two zeros, the number of the file in eight bytes, a random tag in
-//! four bytes, and a CRC-32 of these bytes. A record has the tag, the length of its body, a CRC-32 of its offset and its body,
-//! each in four bytes, and the body. Zeros fill it up to a multiple of eight bytes. A body starts with its [`Kind`].
+//! The header is 24 bytes long: `MYCL`, the format (2 bytes), two zeros, the file number (8 bytes), a random tag (4
+//! bytes), and a CRC-32 of the preceding bytes.
 //!
-//! The tag prevents a value that a client has stored from looking like a record.
+//! A record consists of the tag, the body length and a CRC-32 of the record's offset and body (4 bytes each), followed
+//! by the body. It is padded with zeros to a multiple of eight bytes. The body starts with its [`Kind`]. The tag
+//! prevents a value that a client has stored from being mistaken for a record.
 //!
-//! The file has its full size from the start. Otherwise, each flush would also have to write the size, which takes longer.
+//! The file is created at its full size. Otherwise each flush would also have to write the new size, which is slower.
 
 use std::fs::{File, OpenOptions};
 use std::io;

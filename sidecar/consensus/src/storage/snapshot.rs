@@ -1,8 +1,10 @@
-//! The snapshot on the disk of a member: `MYCR`, the format in one byte, the length and the CRC-32 of the [`SnapshotMeta`] in four bytes each,
-//! the [`SnapshotMeta`], and the encoded state, which has its own checksums.
+//! A member's snapshot file.
 //!
-//! A snapshot can be as large as the store, so no part of it is in memory for long: it is written in parts, sent in parts from the
-//! file, and received into a new file. A new file replaces the old one by a rename. After a crash, either of them exists.
+//! The file contains `MYCR`, the format (1 byte), the length and the CRC-32 of the [`SnapshotMeta`] (4 bytes each), the
+//! [`SnapshotMeta`] itself, and the encoded state, which has its own checksums.
+//!
+//! A snapshot can be as large as the store, so it is streamed: written in parts, sent in parts from the file, and
+//! received into a new file. The new file is renamed over the old one, so a crash leaves one or the other.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};

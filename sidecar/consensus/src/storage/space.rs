@@ -1,8 +1,8 @@
-//! Measures the free space of the volume. If it is almost full, the member raises an alarm through the log, and the whole group
-//! refuses new data, as etcd does.
+//! Measures the volume's free space. If the volume is almost full, the member raises an alarm through the log, and the
+//! whole group refuses new data, as etcd does.
 //!
-//! The rest of the space is for deletes, for snapshots, and for the journal of the signer. If other programs fill the volume, the member
-//! waits for space and does not stop.
+//! The remaining space is reserved for deletes, snapshots and the signer's journal. If other processes fill the volume,
+//! the member waits for space instead of stopping.
 
 use std::io;
 use std::path::Path;

@@ -1,14 +1,15 @@
-//! Refuses a folder that a newer version has written. This happens before anything is opened, because opening repairs and deletes files.
+//! Refuses a folder that a newer release has written. The check runs before anything is opened, because opening the
+//! folder repairs and deletes files.
 //!
-//! | file | its format |
+//! | file | where its format number is stored |
 //! |---|---|
 //! | `member` | two bytes after `MYCM` |
 //! | `log/*.log`, with the entries and the vote | two bytes after `MYCL` |
-//! | `snapshot` | one byte after `MYCR`. The state and the keys in it have their own |
-//! | `log/synced`, `lock`, unfinished files, and the layout of the folder | that of `member` |
+//! | `snapshot` | one byte after `MYCR`. The state and the keys in it have their own format numbers |
+//! | `log/synced`, `lock`, unfinished files, and the layout of the folder | in `member` |
 //!
-//! A future format must keep the magic and the number at the start. Everything after them may change, so no size or checksum is
-//! checked here.
+//! A future format must keep the magic bytes and the format number at the start. Everything after them may change, so
+//! this module does not check sizes or checksums.
 
 use std::fs::File;
 use std::io::{self, Read as _};

@@ -1,4 +1,4 @@
-//! The configuration of a member, and the checks of its group's configuration.
+//! A member's configuration, and validation of the group's configuration.
 
 use std::path::PathBuf;
 

@@ -1,9 +1,10 @@
-//! The encoding of Raft's types in messages and files.
+//! The encoding of Raft types in messages and files.
 //!
-//! openraft may change its types with each release. Messages and files therefore contain the types of this module: fields by
-//! position, encoded by postcard. New variants go to the end, and no field is ever removed or moved. The tests pin the bytes.
+//! openraft may change its types with any release, so messages and files contain this module's types instead. postcard
+//! encodes their fields by position. Add new variants at the end, and never remove or move a field. The tests pin the
+//! bytes.
 //!
-//! Use `#[serde(with = "crate::types::format")]` for a field with a type of openraft.
+//! Use `#[serde(with = "crate::types::format")]` on any field that has an openraft type.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -1,4 +1,4 @@
-//! What members tell each other about their performance. [`crate::election::performance`] judges it.
+//! The performance data that members exchange. [`crate::election::performance`] evaluates it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

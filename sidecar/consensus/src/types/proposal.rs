@@ -1,4 +1,4 @@
-//! A command as the log and the messages contain it.
+//! The encoded form of a command, as it appears in the log and in messages.
 
 use std::{fmt, io};
 

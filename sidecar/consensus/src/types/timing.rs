@@ -1,8 +1,8 @@
-//! All durations of the group, in one table that is the same on all members.
+//! The group's timeouts and intervals, which must be the same on all members.
 //!
-//! Each node of openraft computes leases from its own election timeout. With different values, a deposed leader could
-//! still trust its lease while its successor commits. The leader therefore does not add members with another timing
-//! profile.
+//! Each Raft node computes leader leases from its own election timeout. If the timeouts differed, a deposed leader
+//! could still trust its lease while its successor commits. The leader therefore does not add members with a different
+//! timing profile.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Roles of the store, which the leader derives from the chain and every member applies.
+//! Tests of store roles, which the leader derives from the chain and every member applies.
 
 use sidecar_consensus::RequestError;
 use sidecar_consensus::fake::{FakeKey, put};

@@ -1,4 +1,4 @@
-//! Requests of the store's clients, which every member accepts.
+//! Tests of store client requests, which every member accepts.
 
 use std::time::Duration;
 

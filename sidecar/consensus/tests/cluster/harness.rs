@@ -1,6 +1,6 @@
 //! A group whose members tests can start, isolate, crash and wipe.
 //!
-//! All tests have a paused clock, so their sleeps and time limits do not depend on the machine.
+//! All tests run on a paused clock, so their sleeps and timeouts do not depend on the speed of the host.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a failed helper ends the test")]
 

@@ -1,7 +1,6 @@
-//! Whole groups in one process, with real disks and a network that tests can cut.
+//! Tests of whole groups in one process, with real disks and a network that tests can cut.
 //!
-//! These tests use real time, and the machine may be busy. They wait with a deadline for the expected leader and state,
-//! and never assert how many milliseconds an operation took.
+//! The tests run on tokio's paused clock, and wait with a deadline for the expected leader and state.
 
 mod access;
 mod clients;

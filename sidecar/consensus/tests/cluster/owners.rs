@@ -1,4 +1,4 @@
-//! Groups with replicas of one hotkey, and with several owners. Each member has a network file of its own.
+//! Tests of groups with several owners, or with several replicas of one hotkey. Each member has its own network file.
 
 #![expect(clippy::unwrap_used, reason = "a failed helper ends the test")]
 

@@ -1,7 +1,8 @@
-//! Random schedules of faults, while each member writes signed commands and reads the latest state.
+//! Injects random faults while each member writes signed commands and reads the latest state.
 //!
-//! A seed decides the size of the group, the stakes, the faults and their times. The clock is paused, but disks are real, so the order of
-//! messages can differ between two runs. The seeds start at `TEST_SEED`. `SEEDS=200` sets their number, and `SEED=7` repeats one.
+//! A seed determines the group size, the stakes, the faults and their timing. The clock is paused, but the disks are
+//! real, so the order of messages can differ between runs. Seeds start at `TEST_SEED`. `SEEDS=200` sets the number of
+//! seeds, and `SEED=7` repeats a single seed.
 
 #![expect(clippy::unwrap_used, reason = "a failed helper ends the test")]
 

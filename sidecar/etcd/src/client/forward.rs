@@ -1,8 +1,8 @@
-//! The store of a group for clients on this machine, by a process outside the group.
+//! The forwarder: a process outside the group that serves the group's store to local clients.
 //!
-//! Requests go to one member of the group. If it fails or has no leader, they go to the next one. A change is signed here, and takes
-//! effect once, also if several members receive it. All other requests pass through unread, apart from those of watches, locks and
-//! elections.
+//! Requests go to one member of the group, and fail over to the next member if it fails or has no leader. The forwarder
+//! signs each change, which takes effect only once even if several members receive it. Other requests pass through
+//! undecoded, except for watches, locks and elections.
 
 mod rate;
 mod watch;

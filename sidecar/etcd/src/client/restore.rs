@@ -1,4 +1,4 @@
-//! The client of the call `Restore`, which the clients of etcd do not have.
+//! Client for the `Restore` call, which etcd clients do not provide.
 
 use std::io::Read;
 

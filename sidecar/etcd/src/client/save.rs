@@ -1,4 +1,4 @@
-//! The client of the call `Snapshot`, for images without `etcdctl`.
+//! Client for the `Snapshot` call, for images without `etcdctl`.
 
 use std::io::Write;
 

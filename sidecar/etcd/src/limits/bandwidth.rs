@@ -1,7 +1,8 @@
-//! The bytes per second that all clients outside the group share. Members have no such limit, and never wait here.
+//! Limits the bandwidth that all clients outside the group share. Members are exempt, and never wait here.
 //!
-//! A request is paid for afterwards, as a debt of its caller. All callers with a debt get equal parts of the rate. So a caller that
-//! uses less than its part never waits, however much the others send, and a single caller can use the whole rate.
+//! A request is charged afterwards, as a debt of its caller, and the bandwidth is divided equally among the callers in
+//! debt. A caller that stays below its share therefore never waits, however much the others send, and a single caller
+//! can use the whole bandwidth.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

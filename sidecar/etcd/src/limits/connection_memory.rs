@@ -1,9 +1,10 @@
-//! Memory for a set of connections: those from outside the group, or those of a pod. If it is full, a connection is closed to make room.
+//! A memory budget for a set of connections: either those from outside the group, or those from the pod. When the
+//! budget is exhausted, a connection is closed to make room.
 //!
-//! - Messages need memory while they are on their way. A client can send a request in parts, or not take a response. The connection
-//!   is closed whose message has the largest product of size and age.
-//! - Connections, calls and watches need memory while they are open, which can be for days. The hotkey with the most of it loses its
-//!   largest connection.
+//! - Messages use memory while they are in flight, which a client can prolong by sending a request in parts or by not
+//!   reading a response. The connection whose message has the largest product of size and age is closed.
+//! - Connections, calls and watches use memory while they are open, which can be for days. The hotkey that uses the
+//!   most of this memory loses its largest connection.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

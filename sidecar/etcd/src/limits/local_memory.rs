@@ -1,7 +1,8 @@
-//! Memory for the large messages of the clients in this pod. Calls with such messages wait for each other, because decoding, executing
-//! and encoding them needs several times their size.
+//! A memory budget for large messages of the clients in this pod. Calls with large messages queue for the budget,
+//! because decoding, executing and encoding a message takes several times its size.
 //!
-//! `pod_memory` limits the sum of all messages. Clients outside the group can be hostile, so they have only `connection_memory`.
+//! `pod_memory` limits the total of all messages. Clients outside the group can be hostile, so they use only
+//! `connection_memory`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -91,8 +92,8 @@ impl MemoryBudget {
         Ok(())
     }
 
-    /// Waits for the memory of a response. The memory of the request is free then, because a call that waits while it has some could
-    /// wait for another one that does the same.
+    /// Waits for memory for a response. The request's memory is released first, because two calls that each held memory
+    /// while waiting could deadlock.
     pub(crate) async fn response(&self, reservation: &Reservation, bytes: u64) -> Result<(), Status> {
         if let units @ 1.. = units(bytes) {
             reservation.0.lock().take();

@@ -1,11 +1,11 @@
-//! Memory for all clients of a local listener: the containers of a pod, or the clients of a standalone store.
+//! A memory budget for all clients of a local listener: the containers of a pod, or the clients of a standalone store.
 //!
-//! Their connections count in a [`Memory`] of their own, so clients outside the group cannot displace them. These clients are busy
-//! rather than hostile, so closing a connection is the last resort:
+//! Their connections count against a separate [`Memory`], so clients outside the group cannot displace them. Local
+//! clients are busy rather than hostile, so a connection is closed only if these measures are not enough:
 //!
-//! - A response is built only when the earlier ones are almost sent.
-//! - A call or a request above its limit is refused. It cannot wait: its unread data would fill the HTTP/2 window of the connection, which
-//!   the accepted requests need.
+//! - A response is built only once the earlier responses have almost been sent.
+//! - A call or request that exceeds its limit is refused. It cannot be queued, because its unread data would fill the
+//!   connection's HTTP/2 window, which the accepted requests need.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! Limits the requests of each caller.
+//! Limits each caller's request rate.
 //!
-//! `sidecar_peer::limits::Buckets` has the same algorithm, but one rate for all keys and no debt beyond the burst. Here each caller has
-//! its own rate, which the chain can change, and a large request is paid for afterwards.
+//! `sidecar_peer::limits::Buckets` uses the same algorithm, but with one rate for all keys and no debt beyond the
+//! burst. Here each caller has its own rate, which can change with the chain, and a large request is charged
+//! afterwards.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,10 +11,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// After a pause, a caller can send the requests of this time at once.
+/// Burst allowance: after a pause, a caller can send this much time's worth of requests at once.
 const BURST: Duration = Duration::from_secs(1);
 
-/// Number of callers after which those are forgotten that have no requests to pay for.
+/// Number of tracked callers at which the callers without debt are dropped.
 const CALLERS_MAX: usize = 1024;
 
 /// For each caller, the time at which all its requests so far were due at the allowed rate.

@@ -1,4 +1,5 @@
-//! The calls that change keys or leases, as commands. A member executes them, and [`crate::forward()`] signs them for a group.
+//! Converts the calls that change keys or leases into commands. A member executes the commands, and
+//! [`crate::forward()`] signs them for a group.
 
 use std::mem::take;
 

@@ -1,4 +1,5 @@
-//! Encodes any part of a watch event, without a copy of the whole event. The fields of a message can come in any order.
+//! Encodes any byte range of a watch event without copying the whole event. This relies on protobuf allowing fields in
+//! any order.
 
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint};

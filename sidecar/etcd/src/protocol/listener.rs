@@ -1,7 +1,7 @@
-//! Serves gRPC to clients on this machine.
+//! Serves gRPC to local clients.
 //!
-//! The server of tonic is not used, because it adds a date, a timer and several allocations to each call. Clients cancel their calls
-//! themselves when the deadline has passed.
+//! tonic's server is not used, because it adds a date header, a timer and several allocations to each call. No timer is
+//! needed, because clients cancel their own calls at the deadline.
 
 use std::convert::Infallible;
 use std::io;

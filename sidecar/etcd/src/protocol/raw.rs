@@ -1,4 +1,4 @@
-//! Messages of gRPC as plain bytes.
+//! A gRPC codec that treats messages as plain bytes.
 
 use bytes::{Buf, BufMut, Bytes};
 use tonic::Status;

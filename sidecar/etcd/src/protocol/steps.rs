@@ -1,4 +1,5 @@
-//! Decodes transactions with limited memory. An empty operation has two bytes in a message, and more than a hundred in memory.
+//! Decodes transactions with bounded memory. An empty operation takes two bytes in a message, but more than a hundred
+//! in memory.
 
 use bytes::Bytes;
 use prost::Message as _;

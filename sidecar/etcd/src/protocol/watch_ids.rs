@@ -1,4 +1,4 @@
-//! The ids that a stream gives to its watches.
+//! Assigns ids to the watches of a stream.
 
 /// Counts up from 0, as etcd does. Clients may cancel a watch twice, which would end a newer watch with the same id.
 #[derive(Debug, Default)]

@@ -1,7 +1,7 @@
-//! Connections whose clients have a [`Token`] and no certificate. They can read and watch.
+//! Connections that authenticate with a [`Token`] instead of a certificate. They can read and watch.
 //!
-//! Clients of etcd send the hotkey as the user, and the token as the password. The first valid token decides whose connection it is.
-//! From then on, the connection has the services and limits of this hotkey (`services::external`).
+//! etcd clients send the hotkey as the user name, and the token as the password. The first valid token binds the
+//! connection to its hotkey. From then on, the connection has that hotkey's services and limits (`services::external`).
 
 use std::convert::Infallible;
 use std::fmt::Display;

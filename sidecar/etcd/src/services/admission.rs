@@ -1,13 +1,14 @@
-//! Keeps commands out of the log that every replica would refuse.
+//! Keeps commands that every replica would refuse out of the log.
 //!
-//! This member may not have the latest state. So it refuses a command only after it has confirmed a read.
+//! This member's state may be stale, so it refuses a command only after confirming with the leader that it is up to
+//! date.
 //!
-//! An envelope from outside the group is signed as a whole. If it is refused, its number stays free. If only some commands would fail,
-//! the reply names them, and the sidecar of the client signs the others again. It sends a command that is refused alone once more without
-//! a signature, and gets the reason.
+//! An envelope from outside the group is signed as a whole. If it is refused, its sequence number remains unused. If
+//! only some of its commands would fail, the reply names them, and the client's sidecar signs the others again. If a
+//! command is refused on its own, the sidecar resends it unsigned to learn the reason.
 //!
-//! Sidecars of earlier releases do not split envelopes, and would lose the other commands. So their envelope goes to the log if any
-//! command can change something, and its caller pays for it several times.
+//! Sidecars from earlier releases do not split envelopes, and would lose the other commands. Their envelopes therefore
+//! enter the log if any command can take effect, and the caller is charged several times the envelope's size.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The value that implements all services.
+//! The type that implements all services.
 
 use std::sync::Arc;
 

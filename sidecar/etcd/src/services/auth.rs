@@ -1,8 +1,8 @@
-//! The callers and their rights, and the service `Auth`.
+//! Authenticates and authorises callers, and implements the `Auth` service.
 //!
-//! On the socket of a pod, every client is the hotkey of the pod. A standalone store can have users: each call then needs the token
-//! that `Authenticate` returns for a name and a password. Clients of etcd do this by themselves. [`sidecar_store::access`] makes
-//! all decisions.
+//! On a pod's socket, every client acts as the pod's hotkey. A standalone store can have users. Each call then needs
+//! the token that `Authenticate` returns for a name and password, which etcd clients handle automatically.
+//! [`sidecar_store::access`] makes all access decisions.
 
 use sidecar_etcd_api::etcdserverpb::auth_server::Auth;
 use sidecar_etcd_api::etcdserverpb::{

@@ -1,4 +1,4 @@
-//! The services `Cluster` and `Maintenance`: what clients want to know about the member.
+//! The `Cluster` and `Maintenance` services, which report on the member and handle backups and restores.
 
 use futures::stream::{self, Iter};
 use sidecar_etcd_api::etcdserverpb::alarm_request::AlarmAction;

@@ -1,9 +1,9 @@
-//! The services `Lock` and `Election`.
+//! The `Lock` and `Election` services.
 //!
-//! They have no state of their own, and send ordinary requests to the services beside them, with the caller's metadata. So rights,
-//! limits and signatures are those of any other request, and the same code runs in a member and in the forwarder.
+//! Both are stateless, and send ordinary requests with the caller's metadata to the other services in this process. The
+//! usual permissions, limits and signatures therefore apply, and the same code runs in a member and in the forwarder.
 //!
-//! The keys are those of etcd, so these services and Go's package `concurrency` can share a lock.
+//! The key layout is the same as in etcd, so these services can share a lock with Go's `concurrency` package.
 
 mod election;
 mod local_client;

@@ -1,8 +1,10 @@
-//! Clients outside the group: miners, and validators of other owners. Each connection belongs to a hotkey, which its certificate
-//! or its token proves. They use the API of etcd, and send their changes with a call of its own, because only they can sign these.
+//! Serves clients outside the group: miners, and validators of other owners.
 //!
-//! Everybody can connect, so each caller has limits for requests, watches, and the size of responses. All of them share a fixed amount
-//! of memory (`limits::connection_memory`) and of bytes per second (`limits::bandwidth`).
+//! Each connection belongs to a hotkey, as proven by a certificate or a token. These clients use etcd's API, but submit
+//! changes through a separate call, because only the client can sign them.
+//!
+//! Anyone can connect, so each caller has limits on requests, watches and response size. All callers share a fixed
+//! amount of memory (`limits::connection_memory`) and bandwidth (`limits::bandwidth`).
 
 use std::sync::Arc;
 use std::time::Duration;

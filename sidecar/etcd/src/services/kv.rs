@@ -1,4 +1,4 @@
-//! The service `KV`.
+//! The `KV` service.
 
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};

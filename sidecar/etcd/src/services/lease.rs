@@ -1,4 +1,4 @@
-//! The service `Lease`.
+//! The `Lease` service.
 
 use futures::StreamExt as _;
 use futures::stream::BoxStream;

@@ -1,5 +1,5 @@
-//! Large reads. Their keys are taken from the history when the client has received the previous ones, so the whole response is never in
-//! memory.
+//! Streams large reads in parts. Each part is read from the history only after the client has received the previous
+//! part, so the whole response is never in memory.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The call `Restore`: passes the blocks of a backup to the store, one at a time.
+//! The `Restore` call, which passes the blocks of a backup to the store one at a time.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -1,7 +1,7 @@
-//! Requests that visit many keys.
+//! Throttles scans: requests that visit many keys.
 //!
-//! The thread of such a request also sends the heartbeats of Raft, or holds a lock that this thread needs. So scans wait for each
-//! other, all other tasks run between two scans, and one request has a maximum number of keys.
+//! The thread that runs a scan either sends the Raft heartbeats too, or holds a lock that the heartbeat thread needs.
+//! Scans therefore run one at a time, other tasks run between two scans, and the number of keys per request is limited.
 
 use sidecar_store::access::Use;
 use tonic::Status;

@@ -1,12 +1,14 @@
-//! The service `Watch`: one task for each stream, which can have many watchers.
+//! The `Watch` service. Each stream has one task, and can have many watchers.
 //!
-//! The revision in the head of a response is a promise: a client resumes after it. A response therefore never contains a revision
-//! with events that were not sent before.
+//! A client resumes after the revision in a response's header. The header therefore never names a revision until all
+//! events up to that revision have been sent.
 //!
-//! A watcher with `progress_notify` also gets the current revision after each compaction, so it never resumes at a revision that is gone.
+//! A watcher with `progress_notify` also receives the current revision after each compaction, so it never resumes at a
+//! compacted revision.
 //!
-//! A stream first measures a response, and then takes it from the history in small parts. So a client that does not read needs almost
-//! no memory, however large its events are. If the history is gone in the middle of a response, the whole stream fails.
+//! A stream first measures a response, and then reads it from the history in small parts. A client that stops reading
+//! therefore uses almost no memory, however large its events are. If the history is freed in the middle of a response,
+//! the whole stream fails.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The member of the store that runs in this process: alone and in memory, or in a group.
+//! The store member in this process: either standalone and in memory, or part of a group.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Decisions as a table, and the property that no lower role, no missing binding and no additional denial ever gives a right.
+//! Table tests of access decisions, and the property that a lower role, a missing binding or an extra denial never
+//! grants a permission.
 
 use std::sync::LazyLock;
 

@@ -1,4 +1,4 @@
-//! Changes that the store makes by itself: it removes what callers have left, and continues after a restore.
+//! Changes that the store makes on its own: removing the data of departed callers, and continuing after a restore.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +32,8 @@ impl Keyspace {
         }
     }
 
-    /// Deletes the keys in these ranges whose current value a caller has written. Frees its number if it has no others.
+    /// Deletes the keys in `ranges` whose current value `caller` wrote. Frees the caller's writer number if it has no
+    /// other keys.
     pub(crate) fn delete_keys_of(&mut self, caller: &str, ranges: &[KeyRange]) {
         let writer = self.writers.find(caller);
         if writer != 0 {
@@ -41,7 +42,8 @@ impl Keyspace {
         }
     }
 
-    /// Deletes the keys in these ranges. If the history has any of them, compacts all of it, so that nobody can read them again.
+    /// Deletes the keys in `ranges`. If any of them appears in the history, compacts the whole history, so that the old
+    /// values cannot be read.
     pub(crate) fn erase(&mut self, ranges: &[KeyRange]) {
         let mut histories = ranges.iter().flat_map(|range| self.keys.range::<[u8], _>(range.bounds()));
         if histories.any(|(_, history)| !history.ended_before(self.compacted)) {

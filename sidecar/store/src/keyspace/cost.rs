@@ -1,7 +1,8 @@
-//! The memory that a transaction needs beyond its own size: for the keys that it returns, and for the values that it copies.
+//! Estimates a transaction's cost: the memory that it needs beyond its own size, for returned keys and copied values.
 //!
-//! A small transaction can return one large value thousands of times, also a value that it sets itself. The cost is an upper bound
-//! that is known before anything is executed. It depends only on the replicated state, so all replicas agree on it.
+//! A small transaction can return one large value thousands of times, even a value that it sets itself. The cost is an
+//! upper bound, computed before anything is executed. It depends only on the replicated state, so all replicas agree on
+//! it.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Limits for the decoding of commands. An operation has a few bytes in a message, and more than a hundred in memory.
+//! Limits on decoding commands. An operation takes a few bytes in a message, but more than a hundred in memory.
 
 use std::cell::Cell;
 

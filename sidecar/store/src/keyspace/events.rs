@@ -1,4 +1,4 @@
-//! The history in the order of its changes, for watches.
+//! Reads the history as an ordered sequence of events, for watches.
 
 use super::history::Version;
 use super::{Change, Key, KeyRange, KeyValue, Keyspace, KeyspaceError, key_bytes};

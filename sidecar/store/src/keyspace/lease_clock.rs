@@ -1,11 +1,11 @@
-//! The deadlines of leases.
+//! Lease deadlines.
 //!
-//! Only the leader uses them, and they are not replicated: a renewal would cost a log entry. When a lease expires, the
-//! leader writes [`super::Command::RevokeLease`] into the log, so all replicas delete the same keys at the same revision.
-//! A new leader starts every lease again with its full time to live. A lease may therefore live longer than its time to
-//! live, and never shorter.
+//! Only the leader uses the deadlines. They are not replicated, because each renewal would then cost a log entry. When
+//! a lease expires, the leader writes [`super::Command::RevokeLease`] to the log, so all replicas delete the same keys
+//! at the same revision. A new leader resets every lease to its full time to live. A lease may therefore outlive its
+//! time to live, but never expires early.
 //!
-//! The caller passes the time, as the duration since any fixed moment.
+//! The caller passes in the current time, as a duration since any fixed instant.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

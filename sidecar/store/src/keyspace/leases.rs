@@ -1,4 +1,4 @@
-//! Leases with their keys. [`super::LeaseClock`] has their deadlines, which are not replicated.
+//! Leases and their attached keys. Their deadlines are not replicated, and are kept in [`super::LeaseClock`].
 
 use std::collections::{BTreeMap, BTreeSet};
 

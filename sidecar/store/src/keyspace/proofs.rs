@@ -1,4 +1,5 @@
-//! The proofs of all current values in a snapshot. Values of one envelope share their steps, before and after.
+//! Encodes the proofs of all current values in a snapshot. Values from the same envelope share proof steps, both before
+//! encoding and after decoding.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

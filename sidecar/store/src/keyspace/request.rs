@@ -1,7 +1,7 @@
-//! Commands, reads and their results. They have the fields and the defaults of etcd's API.
+//! Commands, reads and their results, with the same fields and defaults as etcd's API.
 //!
-//! The log contains commands, encoded by position. Newer versions replay the logs of older ones, so a field or a variant is never
-//! removed or moved. The tests pin the bytes.
+//! The log contains commands, encoded by position. Newer releases replay the logs of older releases, so never remove or
+//! move a field or a variant. The tests pin the bytes.
 
 use std::sync::Arc;
 

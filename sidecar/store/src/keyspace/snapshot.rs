@@ -1,11 +1,15 @@
-//! Snapshots of the keyspace as a stream of blocks, and hashes to compare replicas.
+//! Snapshots of the keyspace as a stream of blocks, and hashes for comparing replicas.
 //!
-//! The first byte of a block is its kind: 0 for the head (`MYCK`, the format in two bytes, [`Head`]), 1 for records, 3 for the
-//! proofs of the current values ([`super::proofs`]), and 2 for the end with the SHA-256 of all blocks before it. Storage and network add the
-//! lengths. The tests pin the bytes.
+//! The first byte of a block gives its kind:
+//! - 0: the header (`MYCK`, the format in two bytes, and [`Head`]).
+//! - 1: records.
+//! - 3: the proofs of the current values ([`super::proofs`]).
+//! - 2: the end, with the SHA-256 of all earlier blocks.
 //!
-//! Records are ordered: first the keys at the last compaction, by name, then all later changes in their order. This is
-//! everything that a client can read, so replicas with the same log have the same snapshot.
+//! The storage and network layers add the block lengths. The tests pin the bytes.
+//!
+//! The records list the keys as of the last compaction, by name, followed by all later changes in order. This is
+//! exactly what a client can read, so replicas with the same log produce the same snapshot.
 
 use std::iter;
 use std::mem::take;

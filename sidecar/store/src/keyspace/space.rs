@@ -1,4 +1,5 @@
-//! Measures the current data and the history apart. Both sizes follow from the log, so all replicas decide alike.
+//! Measures the current data and the history separately. Both sizes depend only on the log, so all replicas make the
+//! same decisions.
 
 use super::history::Version;
 use super::{Change, KEY_OVERHEAD_BYTES, Keyspace, Usage, VERSION_OVERHEAD_BYTES, key_bytes, wide};

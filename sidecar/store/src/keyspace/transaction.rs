@@ -1,7 +1,7 @@
-//! Executes transactions: all operations of one branch at one revision, or none.
+//! Executes transactions atomically: either all operations of one branch take effect at one revision, or none do.
 //!
-//! Everything that can fail is checked first, so nothing has to be undone. As in etcd, the comparisons of nested
-//! transactions see the state before the whole transaction.
+//! Everything that can fail is checked first, so nothing has to be undone. As in etcd, comparisons in nested
+//! transactions see the state from before the outermost transaction.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! The callers that have written keys, and what each of them stores. A key counts for the caller that has set its current value.
+//! Tracks the callers that have written keys, and how much each stores. A key counts against the caller that set its
+//! current value.
 
 use std::collections::BTreeMap;
 use std::ops::AddAssign;

@@ -1,4 +1,4 @@
-//! The memory that one log entry can cause: in its replies, and in the keyspace.
+//! Tests of the memory that one log entry can consume, in its replies and in the keyspace.
 
 #![expect(clippy::unwrap_used, reason = "a failed helper fails the test")]
 

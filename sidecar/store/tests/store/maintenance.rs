@@ -1,4 +1,4 @@
-//! A store that nobody cleans up by hand: its history, its shares, departed hotkeys, and restores while it is in use.
+//! Tests of a store without manual cleanup: history limits, space shares, departed hotkeys, and restores while in use.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "clippy treats helpers of integration tests as production code")]
 
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! Writes or compares `docs/proofs.json`: proofs of authors, for people who implement the check of `docs/store-access.md`.
+//! Generates or checks `docs/proofs.json`, which contains sample authorship proofs for people who implement the
+//! verification in `docs/store-access.md`.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a failed helper fails the test")]
 

@@ -1,4 +1,5 @@
-//! Log entries and a snapshot of version 2, as this release writes them. Never change the files in `samples`: add a version.
+//! Pins the log entries and the snapshot of version 2, as this release writes them. Never change the files in
+//! `samples`. Add a version instead.
 
 use ed25519_dalek::{Signer as _, SigningKey};
 use sidecar_store::access::{Observation, next};

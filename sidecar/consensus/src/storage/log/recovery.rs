@@ -1,4 +1,4 @@
-//! Reads the log at the start, and removes the records that a crash has left incomplete.
+//! Reads the log at startup, and removes records that a crash has left incomplete.
 
 use std::collections::VecDeque;
 use std::io;

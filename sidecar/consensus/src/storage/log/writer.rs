@@ -1,4 +1,4 @@
-//! The thread that writes the log, with one `fdatasync` for everything that arrived during the previous one.
+//! The thread that writes the log. Each `fdatasync` covers everything that arrived during the previous call.
 
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};

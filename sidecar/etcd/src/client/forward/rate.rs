@@ -1,6 +1,7 @@
-//! Waits for the caller's rate. etcd's clients do not repeat a request after "too many requests", not even the release of a lock.
+//! Retries requests that exceed the caller's rate limit. etcd clients do not retry after "too many requests", not even
+//! to release a lock.
 //!
-//! Only the member knows the rate and what each request costs, so a refused request is simply sent again.
+//! Only the member knows the limit and the cost of each request, so the forwarder simply resends a refused request.
 
 use std::time::Duration;
 

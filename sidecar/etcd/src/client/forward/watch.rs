@@ -1,7 +1,8 @@
-//! Watches that continue at another member of the group, without a gap and without a repeated event.
+//! Resumes watches at another member of the group, without missing or repeating an event.
 //!
-//! A member that is cut off from its group keeps its connections, and has no more events. So each stream asks its member for an error
-//! if there is no leader, whatever the client has asked for. The ids of watches are chosen here, because each member starts at 0.
+//! A member that is partitioned from its group keeps its connections open, but receives no more events. Each stream
+//! therefore asks its member to return an error when there is no leader, whether or not the client asked for that. The
+//! forwarder assigns the watch ids, because each member would count from 0.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -1,6 +1,6 @@
-//! The service `Election`. The leader is the first of a queue, and the value of its key is what it proclaims.
+//! The `Election` service. The leader is the first candidate in a queue, and its key stores the proclaimed value.
 //!
-//! The errors have the codes and texts of etcd.
+//! Errors have the same codes and messages as in etcd.
 
 use futures::{Stream, stream};
 use sidecar_etcd_api::etcdserverpb::{RangeRequest, WatchCreateRequest};

@@ -1,4 +1,4 @@
-//! Sends requests to the services of this process, as the caller of a lock or an election.
+//! Sends requests to the services in this process, on behalf of the caller of a lock or an election.
 
 use std::convert::Infallible;
 use std::time::Duration;

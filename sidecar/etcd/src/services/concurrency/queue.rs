@@ -1,6 +1,7 @@
-//! The queue behind a lock or an election: one key `{name}/{lease}` for each client, in the order of creation.
+//! The queue behind a lock or an election: one `{name}/{lease}` key for each client, in order of creation.
 //!
-//! A client waits only for the key before its own, so a release wakes one of them. A client that gives up leaves the queue.
+//! Each client waits only for the key before its own, so a release wakes a single client. A client that gives up leaves
+//! the queue.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What reaches the log from a client outside the group.
+//! Tests which commands from a client outside the group reach the log.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! A miner's clients while members lose their leader, and above the miner's rate.
+//! Tests a miner's forwarder when members lose their leader, and when the miner exceeds its rate limit.
 
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};

@@ -1,4 +1,4 @@
-//! The memory that the clients in a pod can use.
+//! Tests the memory limits for the clients in a pod.
 
 use bytes::Bytes;
 use futures::future::join_all;
