@@ -1,7 +1,8 @@
-//! Applies the log to [`Replica`], and keeps snapshots on disk.
+//! Applies the log to [`Replica`], and stores snapshots on disk.
 //!
-//! The state is kept in memory and rebuilt at each start: [`StateMachine::open`] reads the latest snapshot, and openraft applies the log
-//! up to the committed index. Only the log must be durable, so there are never two durable copies that could differ.
+//! The state is kept in memory and rebuilt at each start: [`StateMachine::open`] reads the latest snapshot, and
+//! openraft applies the log up to the committed index. Only the log must be durable, so there are never two durable
+//! copies that could differ.
 
 use std::io;
 use std::path::Path;
