@@ -1,4 +1,4 @@
-//! Measures what developers wait for and what nodes download: crates to compile, and sizes of the images.
+//! Measures what developers wait for and what Kubernetes nodes download: the crates to compile, and the image sizes.
 
 use std::{
     collections::BTreeSet,

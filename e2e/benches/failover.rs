@@ -1,5 +1,7 @@
-//! The cost of a failover, of a bad release, of `spec.source`, of a migration, of a backup, of a miner's faults and of an idle node, on a local cluster with three nodes.
-//! The first two scenarios are those of the test suite, with all their checks.
+//! Measures the cost of a failover, a bad release, `spec.source`, a migration, a backup, a miner's faults and an idle
+//! validator or miner, on a local cluster with three Kubernetes nodes.
+//!
+//! The first two scenarios come from the test suite, and include all their checks.
 
 use std::cell::Cell;
 use std::process::{Command, ExitCode};

@@ -1,6 +1,7 @@
-//! What each kind of release costs, under Mycelium and under Watchtower's policy.
+//! Compares what each kind of release costs under Mycelium and under Watchtower's update policy.
 //!
-//! The figures come from the operator's simulation. They depend only on its seeds, so it runs in the profile of the tests.
+//! The figures come from the operator's simulation. They depend only on its seeds, so it is built with the test
+//! profile.
 
 use std::collections::BTreeMap;
 use std::process::{Command, ExitCode};

@@ -1,8 +1,7 @@
 //! Benchmark results, their promised limits ("bars"), and the report that all benchmarks write to.
 //!
-//! [`run`] gives every benchmark the same command line. `--report PATH` merges the results into a file and keeps the
-//! results of other benchmarks. The flag can be repeated. `--only` runs some of the measurements. A missed bar makes the
-//! program fail.
+//! [`run`] gives every benchmark the same command line. `--report PATH`, which can be repeated, merges the results into
+//! a file and keeps those of other benchmarks. `--only` selects measurements. A benchmark fails if it misses a bar.
 
 pub mod chain;
 

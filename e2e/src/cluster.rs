@@ -1,7 +1,7 @@
-//! Starts, repairs and removes a Kubernetes cluster whose parts are plain processes on this machine.
+//! Starts, repairs and removes a Kubernetes cluster whose components are plain processes on this host.
 //!
-//! Each run compares the desired processes with the running ones. Apart from the files on disk, it has no memory of
-//! earlier runs. A first start, a second start and a repair therefore use the same code.
+//! Each run compares the desired processes with the running ones, and remembers nothing of earlier runs except the
+//! files on disk. A first start, a second start and a repair therefore use the same code.
 
 pub mod addresses;
 pub mod choice;

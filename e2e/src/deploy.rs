@@ -1,8 +1,8 @@
-//! Installs Mycelium on a cluster, with both charts and the quickstart, and waits until all validators and miners are
-//! Ready, and the chain has revealed the weights of the unmodified programs.
+//! Installs both charts and the quickstart on a cluster. Then waits until all validators and miners are Ready, and the
+//! chain has revealed the weights that the unmodified subnet code committed.
 //!
 //! Each part is applied only if it differs from the cluster, so a second run changes nothing. A chart differs if Helm
-//! would install another manifest, or if the server's dry run finds an object that was changed or deleted by hand.
+//! would install a different manifest, or if a server-side dry run finds an object that was changed or deleted by hand.
 
 use std::{
     fmt::Write as _,

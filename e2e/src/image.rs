@@ -1,4 +1,5 @@
-//! Creates the images of the workspace from the compiled programs, without Docker, and imports them into the nodes.
+//! Builds the workspace's images from the compiled binaries, without Docker, and imports them into the Kubernetes
+//! nodes.
 
 pub(crate) mod archive;
 mod base;

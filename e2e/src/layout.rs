@@ -1,5 +1,5 @@
-//! Paths of all generated files. They are in one directory, which separates the files that `down` keeps from those that
-//! it removes.
+//! Paths of all generated files. They are in one directory, in which the files that `down` keeps are separate from
+//! those that it removes.
 
 use std::{
     env, fs,

@@ -1,13 +1,18 @@
-//! Local Kubernetes clusters without Docker, the deployment of Mycelium on them, and helpers for the end-to-end tests.
+//! Runs local Kubernetes clusters without Docker, deploys Mycelium on them, and provides helpers for end-to-end tests.
 //!
-//! The program `mycelium-cluster` uses the modules in this order: [`cluster::choice`] chooses between local processes and kind.
-//! [`packages`] and [`cluster::programs`] install what the cluster needs. [`cluster`] starts, repairs and removes the cluster.
-//! [`image`] creates the images of the workspace. [`deploy`] installs the charts and waits until everything is Ready.
-//! [`cluster::provisioner`] creates volumes while the cluster runs. [`cluster::store`] replaces etcd if the user wants it. The tests use [`kubectl`] and [`wait`].
+//! `mycelium-cluster` uses the modules in this order:
+//! 1. [`cluster::choice`] chooses between local processes and kind.
+//! 2. [`packages`] and [`cluster::programs`] install what the cluster needs.
+//! 3. [`cluster`] starts, repairs and removes the cluster.
+//! 4. [`image`] builds the workspace's images.
+//! 5. [`deploy`] installs the charts, and waits until everything is Ready.
 //!
-//! All files of a cluster are in one directory, and all its processes are in one network namespace. Its bridges, routes
-//! and packet filter rules cannot collide with those of the machine, no packet leaves the machine, and everything
-//! disappears with the namespace.
+//! [`cluster::provisioner`] creates volumes while the cluster runs, and [`cluster::store`] optionally replaces etcd.
+//! The tests use [`kubectl`] and [`wait`].
+//!
+//! All of a cluster's files are in one directory, and all its processes are in one network namespace. Its bridges,
+//! routes and packet filter rules therefore cannot collide with the host's, and disappear with the namespace. No packet
+//! leaves the host.
 
 pub mod args;
 pub mod bench;

@@ -1,8 +1,9 @@
-//! Publishes the images and the charts of this checkout to an OCI registry.
+//! Publishes this checkout's images and charts to an OCI registry.
 //!
-//! A tag never changes its content: all tags are compared before the first upload, and a tag that exists with other content ends the
-//! run. Blobs have no name in a registry, so nothing is visible until the manifests follow, the charts last: a user who can
-//! install a chart can also pull its images. A run that was interrupted continues where it stopped.
+//! Tags are immutable: all tags are compared before the first upload, and the run fails if a tag already exists with
+//! different content. Blobs are uploaded first, and remain invisible until a manifest refers to them. The charts'
+//! manifests come last, so a user who can install a chart can also pull its images. An interrupted run resumes where it
+//! stopped.
 
 mod artifact;
 mod registry;

@@ -1,4 +1,4 @@
-//! The downtime of `adopt`: from the last sign of life of a pm2 app to the first one in its pod.
+//! Measures the downtime of `adopt`: from a pm2 app's last sign of life to the first sign of life in its pod.
 
 use anyhow::{Context as _, Result};
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! Time and memory of `backup all`, beside `kubectl exec` with `tar cz`.
+//! Measures the time and memory of `backup all`, compared with `kubectl exec` and `tar cz`.
 
 use std::fs::{self, File};
 use std::process::{Command, Stdio};

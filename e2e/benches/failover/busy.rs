@@ -1,4 +1,4 @@
-//! Whether Mycelium keeps running on a server whose cores are all in use.
+//! Checks that Mycelium keeps running on a server whose cores are all busy.
 
 use std::process::Command;
 use std::time::Duration;

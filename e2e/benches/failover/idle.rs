@@ -1,4 +1,4 @@
-//! What Mycelium itself takes from the rate limit of an endpoint.
+//! Measures how much of an endpoint's rate limit Mycelium itself uses.
 
 use std::thread::sleep;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The time that `spec.source` adds to the start of a pod, for a repository that needs the SDK.
+//! Measures how much `spec.source` delays a pod's startup, for a repository that needs the Bittensor SDK.
 
 use anyhow::{Context as _, Result, ensure};
 use e2e::wait::wait_until;

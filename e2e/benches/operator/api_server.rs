@@ -1,4 +1,4 @@
-//! A real API server with etcd on loopback, and without anything else: no kubelet, scheduler or controllers.
+//! Runs a real API server and etcd on loopback, without a kubelet, scheduler or controllers.
 
 use std::collections::BTreeMap;
 use std::fs::File;

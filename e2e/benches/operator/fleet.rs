@@ -1,4 +1,5 @@
-//! The operator and its nodes: how fast it makes their objects, what it needs, and what it asks of the API server.
+//! Measures the operator with many validators and miners: how fast it creates their objects, its resource usage, and
+//! its load on the API server.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};

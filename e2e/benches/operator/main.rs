@@ -1,7 +1,8 @@
-//! Measures the operator with thousands of validators and miners on a real API server. There are no kubelets, so the pods stay
-//! pending. `make bench` sets `MYCELIUM_DEVCHAIN`, `MYCELIUM_OPERATOR`, `MYCELIUM_PLUGIN` and `MYCELIUM_SIDECAR`.
+//! Measures the operator with thousands of validators and miners on a real API server. There are no kubelets, so the
+//! pods stay pending. `make bench` sets `MYCELIUM_DEVCHAIN`, `MYCELIUM_OPERATOR`, `MYCELIUM_PLUGIN` and
+//! `MYCELIUM_SIDECAR`.
 //!
-//! `NODES_MAX=2000` leaves out the measurement with 10,000 nodes, which takes several minutes.
+//! `NODES_MAX=2000` skips the measurement with 10,000 validators and miners, which takes several minutes.
 
 mod api_server;
 mod fleet;

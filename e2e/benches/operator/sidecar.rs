@@ -1,4 +1,4 @@
-//! A sidecar as in a pod: with a service account, and a Lease that the operator has made.
+//! Runs a sidecar as it would run in a pod: with a ServiceAccount, and a Lease that the operator has created.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};

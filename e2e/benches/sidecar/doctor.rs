@@ -1,4 +1,4 @@
-//! Time of `mycelium-sidecar doctor` on an endpoint like the public ones. `doctor.py` measures it.
+//! Duration of `mycelium-sidecar doctor` against an endpoint that behaves like a public one. `doctor.py` measures it.
 
 use e2e::bench::{Good, Measured};
 

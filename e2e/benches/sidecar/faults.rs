@@ -1,4 +1,5 @@
-//! Weights under the faults of an endpoint, through the gateway and directly. `faults.py` runs the measurement.
+//! Measures weight setting while an endpoint has faults, both through the gateway and directly. `faults.py` runs the
+//! measurement.
 
 use e2e::bench::{Good, Measured};
 

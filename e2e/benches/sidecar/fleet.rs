@@ -1,4 +1,5 @@
-//! One hotkey on 30 subnets, with a sidecar for each. `fleet.py` and `validators.py` run the measurements with a gateway.
+//! Measures one hotkey on 30 subnets, with a sidecar for each subnet. `fleet.py` and `validators.py` run the
+//! measurements with a gateway.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

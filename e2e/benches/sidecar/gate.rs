@@ -1,7 +1,8 @@
-//! The time that the axon gate adds to a request, and its throughput while 1,000 connections of unknown clients send garbage.
+//! Measures the latency that the axon gate adds, and its throughput while unknown clients send garbage on 1,000
+//! connections.
 //!
-//! In production, clients and attackers are other machines. The sidecar therefore has one core of its own, and clients and
-//! attackers use the others.
+//! In production, clients and attackers run on other machines. The sidecar therefore has a dedicated core, and clients
+//! and attackers use the other cores.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};

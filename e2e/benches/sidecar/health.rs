@@ -1,4 +1,4 @@
-//! Time of `mycelium-sidecar subnets --hotkey`, and of the same reads with the SDK. `health.py` measures both.
+//! Duration of `mycelium-sidecar subnets --hotkey`, compared with the same reads in the SDK. `health.py` measures both.
 
 use e2e::bench::{Baseline, Good, Measured};
 

@@ -1,9 +1,9 @@
-//! Benchmarks of the sidecar and of the Python package. The time to read a metagraph is compared with the Bittensor SDK
-//! on the same chain.
+//! Benchmarks of the sidecar and the Python package. The time to read a metagraph is compared with the Bittensor SDK on
+//! the same chain.
 //!
-//! The SDK is the pinned package of the conformance run. `benches/sidecar/sdk.py` measures it in a separate process on
-//! a warm connection, as this program does for Mycelium. `make bench` sets `MYCELIUM_DEVCHAIN` and `MYCELIUM_SIDECAR`,
-//! the paths of the programs.
+//! The SDK version is the one pinned for the conformance run. `benches/sidecar/sdk.py` measures it in a separate
+//! process on a warm connection, as this benchmark does for Mycelium. `make bench` sets `MYCELIUM_DEVCHAIN` and
+//! `MYCELIUM_SIDECAR` to the paths of the binaries.
 #![expect(clippy::unwrap_used, reason = "a benchmark stops at the first error")]
 
 mod client;

@@ -1,6 +1,6 @@
-//! The Python package, compared with the Bittensor SDK and with the libraries that Fiber uses.
+//! Compares the Python package with the Bittensor SDK, and with the libraries that Fiber uses.
 //!
-//! `python.py` starts the chains and measures both sides in the same run. `hook.py` does that for the hook, with and without it.
+//! `python.py` starts the chains and measures both sides in the same run. `hook.py` measures with and without the hook.
 
 use std::path::Path;
 use std::process::Command;

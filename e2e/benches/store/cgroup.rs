@@ -1,4 +1,4 @@
-//! The memory limit and the CPU weight of a container, for plain processes.
+//! Applies a container's memory limit and CPU weight to plain processes.
 
 use std::fs;
 use std::path::{Path, PathBuf};

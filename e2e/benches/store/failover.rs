@@ -1,4 +1,4 @@
-//! Changes of the leader: how long writes wait, and who leads next. The election weights come from a development chain.
+//! Measures leader changes: how long writes wait, and who leads next. Election weights come from a development chain.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

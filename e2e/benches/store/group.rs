@@ -1,4 +1,5 @@
-//! Three members of a store as processes: sidecars, or etcd. All serve their clients on unix sockets, and all sync their disks.
+//! Runs a store with three members as processes, which are either sidecars or etcd. Both kinds serve clients on unix
+//! sockets and sync their disks.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

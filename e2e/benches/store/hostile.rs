@@ -1,7 +1,8 @@
-//! 256 miners use the store within their rights, as expensively as they can, while a validator works.
+//! Measures a validator's use of the store while 256 miners send the most expensive requests that they are allowed to.
 //!
-//! Each miner is a process of `store connect`. Real miners use the processors of other machines, so these share one cgroup with the lowest
-//! weight. A priority would not do: 256 processes with the lowest one together outweigh a validator. The thread that sends their requests has that priority.
+//! Each miner is a `store connect` process. Real miners would use the CPUs of other machines, so these processes share
+//! one cgroup with the lowest CPU weight. A nice value would not be enough, because 256 processes at the lowest
+//! priority together still outweigh a validator. The thread that sends their requests does run at the lowest priority.
 
 use std::cell::Cell;
 use std::os::unix::net::UnixStream;

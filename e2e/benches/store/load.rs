@@ -1,4 +1,4 @@
-//! Rates and latencies under load, and what remains of it: memory, and the time to start with many keys.
+//! Measures throughput and latency under load, and then memory usage and startup time with many keys.
 
 use std::process::Command;
 

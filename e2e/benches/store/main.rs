@@ -1,7 +1,7 @@
-//! Measures the store of three sidecars on this machine, beside three members of etcd. etcd's own load generator sends the
-//! requests. `make bench` sets `MYCELIUM_DEVCHAIN` and `MYCELIUM_SIDECAR`, the paths of the programs.
+//! Compares a store of three sidecars with three etcd members on the same host, using etcd's own load generator.
+//! `make bench` sets `MYCELIUM_DEVCHAIN` and `MYCELIUM_SIDECAR` to the paths of the binaries.
 //!
-//! Each ratio is our rate or latency over that of etcd. `KILLS=100` changes the number of killed leaders.
+//! Each ratio is Mycelium's throughput or latency divided by etcd's. `KILLS=100` sets how many leaders are killed.
 
 mod cgroup;
 mod failover;

@@ -1,4 +1,4 @@
-//! A group of two owners at a round trip of 100 ms. `e2e/judges/wan.py` runs it.
+//! Measures a group with two owners and a round-trip time of 100 ms. `e2e/judges/wan.py` runs it.
 
 use std::process::Command;
 

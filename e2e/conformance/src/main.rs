@@ -1,9 +1,10 @@
-//! subxt as a client of the development chain, with its standard configuration and without generated code.
+//! Uses subxt as a client of the development chain, with its standard configuration and without generated code.
 //!
-//! This is a program and not a test, because `run.py` runs it like the other clients: it starts a chain and reads the
-//! JSON lines that the client prints. The first line has the names of all operations, and each operation adds a line.
+//! This is a binary rather than a test, because `run.py` treats it like the other clients: the script starts a chain,
+//! and reads the JSON lines that the client prints. The first line lists all operations, and each operation adds a
+//! line.
 //!
-//! The crate does not depend on the chain's crate, so it uses only the socket.
+//! This crate does not depend on the chain's crate, so it can only use the socket.
 
 use std::collections::BTreeMap;
 use std::io::Write;

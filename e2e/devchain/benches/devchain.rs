@@ -1,7 +1,8 @@
-//! Benchmarks of the development chain: the real program in its own process, with requests over its sockets.
+//! Benchmarks of the development chain. The real binary runs in its own process, and receives requests over its
+//! sockets.
 //!
-//! There is no comparable chain that runs without a container, so each benchmark has a fixed limit instead of a
-//! baseline. All benchmarks have the same command line (`e2e::bench`).
+//! No comparable chain runs without a container, so each benchmark has a fixed limit instead of a baseline. All
+//! benchmarks have the same command line (`e2e::bench`).
 #![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a failed benchmark stops")]
 
 use std::path::Path;

@@ -1,7 +1,7 @@
-//! The chain's own drand beacon, which opens timelocked weights without a network.
+//! The chain's own drand beacon, which decrypts timelocked weights without network access.
 //!
-//! It has the signature scheme and the clock of quicknet, the beacon of the public chain, but another key. That key is
-//! in this file, so commits on this chain are not secret.
+//! It has the same signature scheme and clock as quicknet, the beacon that mainnet uses, but a different key. That key
+//! is in this file, so weight commits on this chain are not secret.
 
 use ark_ec::PrimeGroup;
 use ark_serialize::CanonicalDeserialize;

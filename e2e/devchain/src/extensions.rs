@@ -1,6 +1,6 @@
-//! Transaction extensions of the public chain that FRAME does not have, or that behave differently there.
+//! Mainnet's transaction extensions that FRAME lacks, or that behave differently in FRAME.
 //!
-//! A client's signature is only valid if the identifiers, the order and the encoding of the extensions match.
+//! A client's signature is valid only if the identifiers, order and encoding of the extensions match.
 
 use std::fmt;
 use std::marker::PhantomData;

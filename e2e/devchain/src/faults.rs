@@ -1,8 +1,8 @@
-//! Injected faults: failures of public endpoints and chains, on demand.
+//! Fault injection: reproduces the failures of public endpoints and chains on demand.
 //!
-//! This module applies the faults of sockets, responses and the pool to each request. Faults of the chain (reorg,
-//! upgrade, stall, pruned state, late beacon) are only stored here, and the block author reads them for each block.
-//! Faults come from `--fault` or the admin endpoint only. Nothing is random: the same requests get the same faults.
+//! This module applies socket, response and pool faults to each request. Chain faults (reorg, upgrade, stall, pruned
+//! state, late beacon) are only stored here, and the block author reads them for each block. Faults are enabled only by
+//! `--fault` or the admin endpoint. Nothing is random: the same requests get the same faults.
 
 mod limit;
 mod socket;

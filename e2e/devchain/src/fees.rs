@@ -1,7 +1,7 @@
-//! Fees of extrinsics. The calls of hotkeys are free, unless the genesis file has `hotkey_fees`. Then the coldkey pays.
+//! Extrinsic fees. Hotkey calls are free, unless the genesis file sets `hotkey_fees`, in which case the coldkey pays.
 //!
-//! As on the public chain, a hotkey cannot spend its coldkey's TAO on a tip, so tips on these calls are ignored. If a
-//! hotkey has no owner, it pays itself.
+//! As on mainnet, a hotkey cannot spend its coldkey's TAO on a tip, so tips on these calls are ignored. A hotkey
+//! without an owner pays its own fees.
 
 use frame_support::dispatch::Pays;
 use frame_support::traits::NoDrop;

@@ -1,4 +1,4 @@
-//! The program `mycelium-devchain`.
+//! The `mycelium-devchain` binary.
 
 use std::process::ExitCode;
 

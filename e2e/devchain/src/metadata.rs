@@ -1,9 +1,8 @@
-//! Metadata with the type paths and type ids of the public chain.
+//! Runtime metadata with mainnet's type paths and type ids.
 //!
-//! Client libraries find the types of events and calls by paths such as `node_subtensor_runtime::RuntimeEvent`. The
-//! derive macros write the module paths of this crate, so this module renames them. Types also get the ids that they
-//! have on the public chain. Items that the chain's spec does not have are removed, and simulated upgrades shift
-//! indices.
+//! Client libraries look up event and call types by paths such as `node_subtensor_runtime::RuntimeEvent`. The derive
+//! macros emit this crate's module paths, so this module renames them, and gives the types their mainnet ids. It also
+//! removes items that the chain's spec version lacks, and shifts indices for simulated upgrades.
 
 mod order;
 mod versions;

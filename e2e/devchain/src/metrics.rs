@@ -1,4 +1,4 @@
-//! Metrics for Prometheus. Metrics that Substrate nodes also have use the names of those nodes.
+//! Prometheus metrics. A metric that Substrate nodes also export has the same name as there.
 
 use std::time::Duration;
 

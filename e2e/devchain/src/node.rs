@@ -1,6 +1,6 @@
-//! The node: the chain, the transaction pool, and the author that makes blocks.
+//! The chain node: the blocks, the transaction pool and the block author.
 //!
-//! The author runs on one thread and is the only writer. Readers take a snapshot of the state of a block and call the
+//! The author runs on one thread, and is the only writer. Readers take a snapshot of a block's state and call the
 //! runtime on their own thread, so a slow query never delays a block.
 
 mod author;

@@ -1,4 +1,4 @@
-//! The pallets of the public chain. Other pallets come from FRAME.
+//! Implementations of mainnet's own pallets. The other pallets come from FRAME.
 #![cfg_attr(
     not(test),
     expect(clippy::wildcard_imports, reason = "a pallet has about a hundred storage items, which all its modules use")

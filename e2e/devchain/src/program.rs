@@ -1,6 +1,7 @@
-//! The program: its commands and its runtime.
+//! The entry point of `mycelium-devchain`: its commands and its async runtime.
 //!
-//! This is not in `main.rs`, because async code is compiled in the crate that polls it: much of the chain would be compiled twice.
+//! This code is not in `main.rs`, because async code is compiled in the crate that polls it, so much of the chain would
+//! be compiled twice.
 
 use std::process::ExitCode;
 

@@ -1,7 +1,8 @@
-//! Substrate's JSON-RPC over WebSocket and HTTP on one port.
+//! Substrate's JSON-RPC API, over WebSocket and HTTP on one port.
 //!
-//! Method names, aliases, parameters, error codes and error texts are those of a Substrate node, because clients depend
-//! on them. Methods that only some nodes have are included (`account_nextIndex`, `state_getStorageAt`).
+//! Method names, aliases, parameters, error codes and error messages match those of a Substrate node, because clients
+//! depend on them. Methods that only some Substrate nodes offer are included too (`account_nextIndex`,
+//! `state_getStorageAt`).
 
 mod author;
 mod chain;

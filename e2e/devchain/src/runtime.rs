@@ -1,4 +1,4 @@
-//! The runtime: pallets with the public chain's indices, and its runtime APIs.
+//! The runtime: the pallets, at the same indices as on mainnet, and the runtime APIs.
 #![expect(missing_docs, reason = "FRAME's macros generate items without documentation")]
 
 use std::borrow::Cow;

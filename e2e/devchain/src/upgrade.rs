@@ -1,11 +1,11 @@
-//! Versions of the runtime, and upgrades between them.
+//! Runtime versions, and upgrades between them.
 //!
-//! The program contains one runtime, and the state contains its spec version. Clients see what the public chain has in
-//! this version: [`differences`] lists the items that other versions have. An upgrade of an older chain leads to the
-//! newest supported spec. Later upgrades are simulated, because there is no newer runtime to switch to: metadata shifts
-//! the indices of subtensor's events and errors, and the events of each block use the shifted indices.
+//! The binary contains a single runtime, and the state stores its spec version. Clients see what mainnet offers at that
+//! version, and [`differences`] lists the items that belong to other versions. Upgrading an older chain brings it to
+//! the newest supported spec. Further upgrades are simulated, because there is no newer runtime to switch to: the
+//! metadata shifts the indices of subtensor's events and errors, and each block's events use the shifted indices.
 //!
-//! As on the public chain, the block that upgrades the runtime still uses the old version. The state after it has the
+//! As on mainnet, the block that upgrades the runtime still runs the old version. The state after that block has the
 //! new version and metadata.
 
 mod differences;

@@ -1,11 +1,14 @@
-//! Fuzz targets that run as tests on the stable compiler. A target runs first with a committed corpus, and then with
-//! a fixed number of mutated and random inputs from proptest. `TEST_SEED` (default: 0) selects these inputs, so a run
-//! can be repeated. With `FUZZ_SECONDS`, a target continues with the next seeds for this time. A failing input is shrunk,
-//! and printed in hex with its seed. Add its bytes to the corpus to test it in every run.
+//! Fuzz targets that run as tests on stable Rust.
+//!
+//! A target first runs its committed corpus, and then a fixed number of mutated and random inputs from proptest.
+//! `TEST_SEED` (default: 0) selects these inputs, so a run can be repeated. With `FUZZ_SECONDS`, a target continues
+//! with further seeds for that long. A failing input is shrunk, and printed in hex with its seed. Add it to the corpus
+//! to test it in every run.
+//!
+//! Mutations of real requests get past the decoders, whereas random input does not. Each corpus has a test for this.
 //!
 //! Rejected alternatives: cargo-fuzz needs a nightly compiler and a separate build of all dependencies, including a
-//! FRAME runtime. bolero runs on the stable compiler, but needs old versions of crates that FRAME's macros use.
-//! Mutations of real requests get past the decoders, which random input does not. Each corpus has a test for this.
+//! FRAME runtime. bolero runs on stable Rust, but needs old versions of crates that FRAME's macros use.
 #![expect(clippy::unwrap_used, clippy::panic, clippy::print_stdout, reason = "a failed target stops")]
 
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Uses the crate `etcd-client` with a channel of its own, which can be a unix socket.
+//! Uses the `etcd-client` crate with a custom channel, which can be a unix socket.
 
 use etcd_client::{Channel, Client, LockOptions};
 use tonic::transport::Endpoint;

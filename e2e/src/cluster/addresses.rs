@@ -1,8 +1,8 @@
-//! IP addresses of a cluster. All of them come from one /15 network, so that users choose one value and only one range
+//! A cluster's IP addresses. They all come from one /15 network, so that users choose a single value and only one range
 //! can collide.
 //!
-//! The lower /16 contains pods, nodes and the gateway. The upper /16 contains Services and, at its end, the link
-//! between the cluster's network namespace and the machine.
+//! The lower /16 contains pods, Kubernetes nodes and the pods' default gateway. The upper /16 contains Services and, at
+//! its end, the link between the cluster's network namespace and the host.
 
 use std::{fmt, net::Ipv4Addr, str::FromStr};
 

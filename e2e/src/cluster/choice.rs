@@ -1,4 +1,4 @@
-//! Chooses the kind of cluster that `up` starts: processes on this machine, or kind in Docker.
+//! Chooses which type of cluster `up` starts: processes on this host, or kind in Docker.
 
 use std::{fmt, str::FromStr};
 

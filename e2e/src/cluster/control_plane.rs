@@ -1,4 +1,5 @@
-//! Processes that run once per cluster: etcd or the store that replaces it, API server, controllers, scheduler, Service proxy, DNS and volumes.
+//! The processes that run once per cluster: etcd (or the store that replaces it), the API server, controllers,
+//! scheduler, Service proxy, DNS and volume provisioner.
 
 use std::{
     fs,

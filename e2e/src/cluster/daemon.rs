@@ -1,8 +1,8 @@
-//! Background processes of the cluster. They keep running after this program exits, and later runs find and stop them.
+//! The cluster's background processes. They outlive `mycelium-cluster`, and later runs find and stop them.
 //!
-//! A process is identified by its id, start time and boot, because the kernel reuses process ids. A hash of its
-//! arguments, configuration files and certificates is stored, so that the process restarts only if one of them changes.
-//! Every process has a marker in its environment, so that processes of a killed run are found even if they were not
+//! A process is identified by its PID, start time and boot, because the kernel reuses PIDs. A hash of its arguments,
+//! configuration files and certificates is stored, so that the process is restarted only if one of these changes. Every
+//! process has a marker in its environment, so that the processes of a killed run can be found even if they were never
 //! recorded.
 
 use std::{

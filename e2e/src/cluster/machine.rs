@@ -1,7 +1,8 @@
-//! Failures of one machine of the local cluster.
+//! Simulates failures of one Kubernetes node in the local cluster.
 //!
-//! All machines share one network namespace, so no cable can be pulled. A machine loses its network when its kubelet stops and the
-//! packets of its pods are dropped. Only the cluster's own processes, cgroups and packet filter change.
+//! All Kubernetes nodes share one network namespace, so there is no link to disconnect. Instead, a network failure
+//! stops the node's kubelet and drops its pods' packets. Only the cluster's own processes, cgroups and packet filter
+//! are changed.
 
 use std::{collections::BTreeSet, fs, path::PathBuf};
 

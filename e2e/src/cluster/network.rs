@@ -1,7 +1,7 @@
-//! Network namespace of a cluster, with a bridge for pods and nodes and a link to the machine.
+//! A cluster's network namespace, with a bridge for pods and Kubernetes nodes, and a link to the host.
 //!
-//! The namespace has no default route, and the machine does not translate its addresses. The cluster can therefore
-//! never send a packet to another machine. The machine's own packet filter, routes and ports do not change.
+//! The namespace has no default route, and the host does not translate its addresses, so the cluster can never send a
+//! packet to another machine. The host's own packet filter, routes and ports do not change.
 
 use std::{
     fs,

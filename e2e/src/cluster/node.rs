@@ -1,4 +1,4 @@
-//! A node of the cluster: containerd and kubelet with their own directories, sockets, cgroup, address and certificate.
+//! A Kubernetes node: containerd and a kubelet, with their own directories, sockets, cgroup, address and certificate.
 
 use std::{
     fs,

@@ -1,11 +1,10 @@
-//! Keys and certificates of a cluster. Kubernetes, etcd and aggregated API servers have separate certificate
+//! A cluster's keys and certificates. Kubernetes, etcd and aggregated API servers have separate certificate
 //! authorities.
 //!
-//! Each authority grants a different right: access to the API server, access to etcd (for the API server only), and
-//! authentication of users on behalf of aggregated API servers. A certificate of one authority does not grant the other
-//! rights.
+//! Each authority grants one permission, and none of the others: access to the API server, access to etcd (for the API
+//! server only), or authentication of users on behalf of aggregated API servers.
 //!
-//! A certificate is created once. It is replaced if its names or its authority change.
+//! A certificate is created once, and replaced only if its names or its authority change.
 
 use std::{
     fs,

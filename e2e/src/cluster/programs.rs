@@ -1,7 +1,7 @@
 //! Installs Kubernetes, Helm and Go from conda-forge, and compiles etcd and CoreDNS.
 //!
-//! The directory of a set of programs is named after a hash of everything that determines them. An existing directory
-//! is therefore always correct, and an upgrade creates a new one.
+//! Each set of binaries is stored in a directory that is named after a hash of all its inputs. An existing directory is
+//! therefore always up to date, and an upgrade creates a new directory.
 
 use std::{
     collections::BTreeSet,

@@ -1,11 +1,11 @@
-//! Provisions volumes for the local cluster. Each claim gets a directory, offered as a `local` volume on the node that
-//! the scheduler chose.
+//! Provisions volumes for the local cluster. Each PVC gets a directory, which is offered as a `local` volume on the
+//! Kubernetes node that the scheduler chose.
 //!
-//! The volumes are `local` and not `hostPath`, because kubelet gives a `local` volume to the pod's `fsGroup`, so that
-//! programs without root can write to it. The size of a claim is recorded but not enforced, as on every cluster whose
+//! The volumes are `local` rather than `hostPath`, because the kubelet applies the pod's `fsGroup` to a `local` volume,
+//! which lets non-root containers write to it. A PVC's size is recorded but not enforced, as on any cluster whose
 //! volumes are directories.
 //!
-//! A finalizer keeps the volume object until its directory is deleted.
+//! A finalizer keeps the `PersistentVolume` until its directory has been deleted.
 
 use std::{fs, io::ErrorKind, os::unix::fs::PermissionsExt as _, path::PathBuf, sync::Arc, time::Duration};
 

@@ -1,5 +1,5 @@
-//! The settings of a cluster on disk, and the kernel settings before its first start. Later runs need them to repair
-//! and to remove the cluster.
+//! Stores a cluster's settings on disk, along with the kernel settings from before its first start. Later runs need
+//! both to repair or remove the cluster.
 
 use std::{collections::BTreeMap, fs};
 

@@ -1,4 +1,4 @@
-//! Three sidecars that share a store, as plain processes: without pods, and without the operator.
+//! Runs three sidecars that share a store as plain processes, without pods or the operator.
 
 use std::path::{Path, PathBuf};
 

@@ -1,8 +1,8 @@
-//! Removes a cluster. All processes are killed at once, because the data is disposable. A healthy cluster and the
-//! remains of a crashed one take the same path, so this path is always tested.
+//! Removes a cluster. Its processes are killed without a grace period, because the data is disposable. A healthy
+//! cluster and the remains of a crashed cluster use the same code path, so that path is always tested.
 //!
-//! Order: kubelets first, because they restart containers; then all other processes; then mounts, namespace and
-//! cgroups, because processes use them.
+//! Kubelets are killed first, because they would restart containers, followed by all other processes. Mounts, the
+//! network namespace and cgroups are removed last, because the processes use them.
 
 use std::{
     fs,

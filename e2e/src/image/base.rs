@@ -1,8 +1,8 @@
-//! Creates the base layers of the images from Debian packages.
+//! Builds the images' base layers from Debian packages.
 //!
-//! The packages have the Debian version of this machine, because the programs are linked against its C library and may
-//! not run with an older one. apt downloads the packages with the settings of this machine. The packages are unpacked,
-//! not installed: their scripts do not run, and packages that only the installation needs are left out.
+//! The packages come from the host's Debian release, because the binaries are linked against the host's C library and
+//! may not run with an older version. apt downloads the packages with the host's settings. They are unpacked rather
+//! than installed: their scripts do not run, and packages that are only needed for installation are left out.
 
 use std::{fs, path::Path, process::Command};
 

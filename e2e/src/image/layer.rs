@@ -1,7 +1,8 @@
-//! Layers of images: sets of files as tar archives that are identical on every machine.
+//! Image layers: reproducible tar archives, which are identical on every host.
 //!
-//! Names are sorted, times are zero, owners are numbers, and `/bin`, `/sbin` and `/lib` are links into `/usr`. Equal
-//! files therefore give equal digests. An image changes only if its content changes, and a layer is stored only once.
+//! Names are sorted, timestamps are zero, owners are numeric, and `/bin`, `/sbin` and `/lib` are links into `/usr`. The
+//! same files therefore produce the same digest, so an image changes only if its content does, and each layer is stored
+//! only once.
 
 use std::{
     collections::BTreeMap,

@@ -1,6 +1,6 @@
-//! Images that stand for those of a subnet's owner. They contain the programs of `e2e/subnet`, and nothing of Mycelium.
+//! Stand-ins for a subnet owner's images. They contain the validator and miner from `e2e/subnet`, and no Mycelium code.
 //!
-//! Their SDK encrypts commits for the development chain, so they are no part of a release.
+//! Their SDK encrypts weight commits for the development chain, so these images are not part of a release.
 
 use std::{fs, path::Path, process::Command};
 

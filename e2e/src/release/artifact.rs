@@ -1,4 +1,4 @@
-//! What a registry keeps under one tag: a manifest and the blobs that it names. Its bytes depend on the content alone.
+//! An OCI artifact: the manifest under one tag, and the blobs that it refers to. Its bytes depend only on its content.
 
 use std::{collections::BTreeMap, io::Write as _, path::Path};
 

@@ -1,6 +1,7 @@
-//! The registry as a release needs it. The OCI client library speaks the protocol.
+//! The registry operations that a release needs, on top of the OCI client library.
 //!
-//! The tag of an image leads to an index with one image for each processor, so that a second builder adds its own under the same tag.
+//! An image's tag points to an index with one image per CPU architecture, so that a second builder can add its
+//! architecture under the same tag.
 
 use anyhow::{Context as _, Result, anyhow};
 use docker_credential::DockerCredential;

@@ -1,4 +1,4 @@
-//! A fleet returns from `backup all` after its cluster was deleted.
+//! Restores a fleet from `backup all` after its cluster has been deleted.
 
 mod second_night;
 

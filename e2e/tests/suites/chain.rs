@@ -1,4 +1,4 @@
-//! Changes on the chain appear in the cluster, and a stopped chain breaks nothing.
+//! Changes on the chain are reflected in the cluster, and a stopped chain does not break anything.
 
 use std::time::Duration;
 

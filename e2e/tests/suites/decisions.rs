@@ -1,5 +1,5 @@
-//! Decisions of `make up` and `make install` on other machines: without their requirements, and with fake `docker` and
-//! `kind` programs in PATH.
+//! Tests what `make up` and `make install` decide on other kinds of host: with missing prerequisites, and with fake
+//! `docker` and `kind` commands in `PATH`.
 
 #![expect(clippy::unwrap_used, reason = "a failed helper fails the test")]
 

@@ -1,4 +1,4 @@
-//! Tests of the installation. Each starts an empty cluster, and removes it again.
+//! Installation tests. Each test starts an empty cluster, and removes it afterwards.
 
 mod dockerfile;
 mod helm;

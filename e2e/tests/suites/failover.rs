@@ -1,4 +1,5 @@
-//! Weights continue when a machine fails. The tests need a local cluster with three nodes, and run one after the other.
+//! Validators keep setting weights when a Kubernetes node fails. These tests need a local cluster with three Kubernetes
+//! nodes, and run one at a time.
 
 pub(crate) mod day;
 mod diagnosis;

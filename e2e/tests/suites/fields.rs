@@ -1,4 +1,4 @@
-//! The functions of the sidecar as fields of resources.
+//! Tests the resource fields that configure sidecar features.
 
 use anyhow::{Result, ensure};
 use e2e::wait::wait_until;

@@ -1,4 +1,5 @@
-//! No default and no example names an image that somebody else could publish. The sidecar's image gets the hotkey.
+//! Checks that no default or example names an image that somebody else could publish. This matters because the sidecar
+//! image has access to the hotkey.
 
 use std::{fs, path::Path, process::Command};
 

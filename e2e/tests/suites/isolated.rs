@@ -1,4 +1,4 @@
-//! Tests that have all the objects they change to themselves, and only read the quickstart. They run at the same time.
+//! Tests that change only their own objects, and only read the quickstart. They run in parallel.
 
 mod bad_input;
 mod edits;

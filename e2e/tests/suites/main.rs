@@ -1,7 +1,8 @@
-//! End-to-end tests of Mycelium. Most use `kubectl`, as a user does, on the cluster that `make up` started.
+//! End-to-end tests of Mycelium. Most use `kubectl`, as a user would, on the cluster that `make up` started.
 //!
-//! Tests that change the quickstart take turns, and each restores it. Tests with a chain of their own run beside them, and those that
-//! stop the operator or the API server run alone. `.ci/runner/cluster.py` has the order, and the part of each test.
+//! Tests that change the quickstart run one at a time, and each restores it. Tests with their own chain run in parallel
+//! with them, and tests that stop the operator or the API server run alone. `.ci/runner/cluster.py` defines the order,
+//! and assigns each test to a part.
 
 mod alerts;
 mod backup;

@@ -1,4 +1,4 @@
-//! Miners of the SDK under faults and changes, with a validator that sends signed requests. Each test has a chain of its own.
+//! Tests SDK miners under faults and changes, with a validator that sends signed requests. Each test has its own chain.
 
 pub(crate) mod dead_server;
 mod fleet;

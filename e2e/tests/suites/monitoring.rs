@@ -1,4 +1,4 @@
-//! A Prometheus scrapes the cluster with the configuration and the alerts of the chart.
+//! Prometheus scrapes the cluster, using the chart's configuration and alerts.
 
 use std::fs;
 use std::path::{Path, PathBuf};

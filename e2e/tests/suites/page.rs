@@ -1,8 +1,10 @@
-//! Runs the `console` blocks of a page, and compares their output.
+//! Runs the `console` blocks of a documentation page, and compares the output with the page.
 //!
-//! - A line that starts with `$ ` is a command. It continues until all quotes, pipes, braces and here-documents are closed.
-//! - The lines after a command are its output. Numbers, times, hashes and spaces may differ. A command without output only has to succeed.
-//! - `...` on a line of its own stands for any lines, and at the end of a line for the rest of the line.
+//! - A line that starts with `$ ` is a command. It continues until all quotes, pipes, braces and here-documents are
+//!   closed.
+//! - The lines after a command are its expected output. Numbers, times, hashes and spaces may differ. A command without
+//!   output only has to succeed.
+//! - `...` on its own line matches any lines. At the end of a line, it matches the rest of that line.
 
 use std::io::{BufRead as _, BufReader, Lines, Write as _};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};

@@ -1,4 +1,4 @@
-//! User code in the pod.
+//! Tests a user's Python code in the pod.
 
 use anyhow::{Context as _, Result, ensure};
 use e2e::wait::wait_until;

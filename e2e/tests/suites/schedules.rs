@@ -1,7 +1,9 @@
-//! Random events on a real cluster: operators end, the API server stops, and users edit and delete things. In the end, everything
-//! is as before, weights continue on both subnets, and only the nodes that somebody changed have new pods.
+//! Applies random events to a real cluster: the operator is killed, the API server stops, and users edit and delete
+//! objects. Afterwards, everything must be as before, weights must continue on both subnets, and only the validators
+//! and miners that somebody changed may have new pods.
 //!
-//! `make seeds SEEDS=n` plays n schedules from `TEST_SEED` on, and `SEED=n` repeats one. `make simulate` plays many more on an API server in memory.
+//! `make seeds SEEDS=n` runs n schedules starting at `TEST_SEED`, and `SEED=n` repeats one schedule. `make simulate`
+//! runs many more against an in-memory API server.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread::sleep;

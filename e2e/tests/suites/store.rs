@@ -1,4 +1,4 @@
-//! The store of the validators keeps every write that it has acknowledged.
+//! The validators' store never loses an acknowledged write.
 
 use std::fs::DirEntry;
 use std::os::unix::fs::PermissionsExt as _;

@@ -1,6 +1,7 @@
-//! Validators follow a private registry, which gets a good release, one that crashes, and one that runs and sets no weights.
+//! Validators follow a private registry, which receives a good release, a release that crashes, and a release that runs
+//! but does not set weights.
 //!
-//! Each release has a chain and a Network of its own, so they run at the same time.
+//! Each release has its own chain and Network, so the tests run in parallel.
 
 mod circumstances;
 mod follower;

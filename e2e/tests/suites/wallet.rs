@@ -1,4 +1,4 @@
-//! Programs that know nothing of Mycelium run in pods. Each test has a chain and a Network of its own.
+//! Runs subnet code that is unaware of Mycelium in pods. Each test has its own chain and Network.
 
 mod git;
 mod pods;

@@ -1,4 +1,4 @@
-//! Rate limits: the budget of a client, and the forms in which real endpoints refuse requests.
+//! Rate limits: each client's budget, and the ways in which real endpoints refuse requests.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! [`Fault`] as flags and the admin endpoint write it.
+//! The syntax of a [`Fault`] in flags and in the admin endpoint.
 
 use std::str::FromStr;
 

@@ -1,7 +1,7 @@
-//! The text of a genesis file: finds the line of each value and checks each value against its field.
+//! Validates the text of a genesis file: checks each value against its field, and finds its line number.
 //!
-//! Deserialisation stops at the first error, but users want to see all errors of a large file at once. Therefore a
-//! table of all fields guides a walk through the text first, which checks each value with the type of its field.
+//! Deserialisation stops at the first error, but users want to see all errors in a large file at once. This module
+//! therefore walks the text first, and checks each value against the type in a table of all fields.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,9 +1,9 @@
-//! The same type ids in every metadata version.
+//! Gives each type the same id in every metadata version.
 //!
-//! Some clients take the id of a type from version 14 and use it in the registry of version 15. Others rely on
-//! `AccountId32` being type 0. Both work on the public chain. From version 15 on, the library that creates the metadata
-//! numbers the types of extrinsics first. Therefore this module renumbers all versions in the order of version 14: first
-//! the types of each pallet, depth first, then all others. Types that nothing refers to are removed.
+//! Some clients take a type id from version 14 and look it up in the registry of version 15. Others rely on
+//! `AccountId32` being type 0. Both work on mainnet. From version 15 on, however, the library that creates the metadata
+//! numbers the extrinsic types first. This module therefore renumbers all versions in the order of version 14: each
+//! pallet's types depth first, and then all others. Unreferenced types are removed.
 
 use scale_info::form::PortableForm;
 use scale_info::{PortableType, Type, TypeDef};

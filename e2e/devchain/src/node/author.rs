@@ -1,4 +1,4 @@
-//! The author: one thread that makes blocks and executes commands between them.
+//! The block author: one thread that produces blocks, and executes commands between them.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;

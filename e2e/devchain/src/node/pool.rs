@@ -1,10 +1,10 @@
-//! The transaction pool of one node: submitted extrinsics that are not in a block yet.
+//! The transaction pool of one chain node: submitted extrinsics that are not in a block yet.
 //!
-//! As in Substrate, an extrinsic provides tags and may require a tag of another extrinsic (the previous nonce). It is
-//! ready if a ready extrinsic provides that tag, and waits in the future queue otherwise. The public chain gives all
-//! ordinary calls the same priority, so nothing replaces a ready extrinsic, and blocks take them in order.
+//! As in Substrate, an extrinsic provides tags, and may require another extrinsic's tag (the previous nonce). It is
+//! ready if a ready extrinsic provides that tag, and otherwise waits in the future queue. Mainnet gives all ordinary
+//! calls the same priority, so a ready extrinsic is never replaced, and blocks include them in order.
 //!
-//! Substrate's own pool does not fit, because its license is the GPL.
+//! Substrate's own pool is not used, because it is licensed under the GPL.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 

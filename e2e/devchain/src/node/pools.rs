@@ -1,8 +1,9 @@
-//! The pools of the block author and of a peer, and the gossip between them.
+//! The transaction pools of the block author and a peer, and the gossip between them.
 //!
-//! A client of the public chain sends an extrinsic to one node, and another node makes the block. So an accepted
-//! extrinsic can lose its nonce to one that its node has never seen. The peer reproduces this: it has the same blocks,
-//! but a pool of its own. The delay of gossip counts blocks, so that a race has the same winner in every run.
+//! On mainnet, a client sends an extrinsic to one subtensor node, and a different node produces the block. An accepted
+//! extrinsic can therefore lose its nonce to an extrinsic that the first node has never seen. The peer reproduces this:
+//! it has the same blocks, but its own pool. The gossip delay is counted in blocks, so that a race has the same winner
+//! in every run.
 
 use std::ops::{Index, IndexMut};
 

@@ -1,7 +1,7 @@
-//! Final blocks and their state on disk.
+//! Stores finalised blocks and their state on disk.
 //!
-//! One atomic batch writes a final block and the changes of its state. The batch is synced before the block is
-//! announced as final, so a kill at any moment loses no final block.
+//! A finalised block and its state changes are written in one atomic batch. The batch is synced before the block is
+//! announced as finalised, so killing the process never loses a finalised block.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! `AdminUtils`: setters of hyperparameters, for root and for subnet owners.
+//! `AdminUtils`: hyperparameter setters for root and for subnet owners.
 //!
-//! Owners can change a value after a waiting time, and not shortly before an epoch. Root can change values at any time.
-//! On the public chain, root cannot change values shortly before an epoch either, but with a short tempo that would
-//! leave no time for changes.
+//! Owners must wait between changes to a value, and cannot change it shortly before an epoch. Root can change values at
+//! any time. On mainnet, root is also blocked shortly before an epoch, but with a short tempo that rule would leave no
+//! time for changes.
 
 pub use pallet::*;
 

@@ -1,7 +1,7 @@
 //! `Commitments`: data that neurons publish on their subnets. Each neuron has a limit per epoch.
 //!
-//! A neuron has one free commitment per subnet, and 256 channels per mechanism for which the owner of the subnet can set
-//! a price.
+//! A neuron has one free commitment per subnet, and 256 channels per mechanism, for which the subnet owner can set a
+//! price.
 
 mod data;
 

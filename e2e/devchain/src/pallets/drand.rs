@@ -1,7 +1,7 @@
-//! `Drand`: rounds of the [`beacon`] that opens timelocked weights.
+//! `Drand`: the rounds of the [`beacon`] that decrypts timelocked weights.
 //!
-//! The public chain stores every round. A signature costs more than an empty block, so this chain only counts the
-//! rounds, and signs and stores one when a commit needs it.
+//! Mainnet stores every round. Signing a round costs more than producing an empty block, so this chain only counts
+//! rounds, and signs and stores a round when a weight commit needs it.
 
 pub use pallet::*;
 

@@ -1,4 +1,4 @@
-//! Permissions of proxies, with the names and indices of the public chain.
+//! Proxy permissions, with mainnet's names and indices.
 
 use codec::{Decode, DecodeWithMemTracking, Encode, MaxEncodedLen};
 use frame_support::traits::InstanceFilter;

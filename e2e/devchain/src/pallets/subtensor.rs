@@ -1,8 +1,8 @@
 //! `SubtensorModule`: subnets, neurons, stake, weights and epochs.
 //!
-//! Names, indices, storage keys and encodings are those of the public chain, because clients depend on them.
-//! Root baskets, leases, locks and the EVM are missing. Payments are simpler where clients cannot notice: staked or
-//! paid TAO leaves the issuance of `Balances`, and unstaked TAO returns to it.
+//! Names, indices, storage keys and encodings match mainnet, because clients depend on them. Root baskets, leases,
+//! locks and the EVM are not implemented. Payments are simplified where clients cannot notice: staked or paid TAO
+//! leaves the total issuance in `Balances`, and unstaked TAO returns to it.
 
 mod children;
 mod coinbase;

@@ -1,10 +1,10 @@
 //! `chainHead_v1_*`: follows the head of the chain, and reads the blocks that a subscription has pinned.
 //!
-//! Each time the chain changes, a subscription compares the chain with the blocks that it has reported. It does not
-//! forward the events of the node, so a slow client, a reorg and a revert to a snapshot need no special cases.
+//! Whenever the chain changes, a subscription compares it with the blocks that it has already reported, rather than
+//! forwarding the chain node's events. Slow clients, reorgs and reverts to a snapshot therefore need no special cases.
 //!
-//! A client can use a limited number of subscriptions, pinned blocks and operations per connection. A pinned block keeps
-//! its state in memory, also if the chain has discarded the state.
+//! Subscriptions, pinned blocks and operations are limited per connection. A pinned block keeps its state in memory,
+//! even after the chain has discarded that state.
 
 mod follow;
 mod operation;

@@ -1,4 +1,4 @@
-//! [`Session`]: what a connection has open, besides ordinary subscriptions. It ends with the connection.
+//! [`Session`]: a connection's open resources, apart from ordinary subscriptions. It ends with the connection.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
-//! What distinguishes the supported specs of the public chain: names that only one of them has.
+//! The differences between the supported mainnet spec versions: names that exist in only one of them.
 //!
-//! The runtime of this program contains the items of all specs. Clients see only those of the chain's spec.
+//! The runtime contains the items of all spec versions, but clients see only those of the chain's current version.
 
 use super::NEWEST_SPEC_VERSION;
 

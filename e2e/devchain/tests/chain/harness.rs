@@ -1,4 +1,4 @@
-//! Starts the real program and connects to it.
+//! Starts the real `mycelium-devchain` binary, and connects to it.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! Tests of the real program over its sockets: JSON-RPC, signed extrinsics and signals.
+//! Tests the real binary over its sockets: JSON-RPC, signed extrinsics and signals.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a failed test stops")]
 
 mod bad_input;

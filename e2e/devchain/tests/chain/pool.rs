@@ -1,4 +1,4 @@
-//! The rules of the transaction pool, on one node and on two.
+//! Tests the transaction pool's rules, with one chain node and with two.
 
 use std::time::UNIX_EPOCH;
 

@@ -1,5 +1,6 @@
-//! The chain gives the results that were recorded with the real runtime: that of <https://github.com/opentensor/subtensor> at
-//! spec 425, built without EVM and contracts. The recording has the expected results, and this module builds its cases.
+//! Compares the chain with results that were recorded from the real runtime: <https://github.com/opentensor/subtensor>
+//! at spec 425, built without the EVM and contracts. The recording contains the expected results, and this module
+//! builds the matching cases.
 
 use std::net::Ipv4Addr;
 

@@ -1,4 +1,4 @@
-//! What the spec of the chain changes for clients, and the upgrade between specs.
+//! Tests how the chain's spec version affects clients, and upgrades between spec versions.
 
 use std::time::{Duration, Instant};
 

@@ -1,8 +1,8 @@
-//! Compares epochs of the runtime with an oracle, and with the values that the public chain's tests publish.
+//! Compares the runtime's epochs with an oracle, and with the expected values that subtensor's own tests publish.
 //!
-//! The oracle applies the formulas of Yuma consensus to full matrices of exact fractions, while the runtime uses sparse
-//! rows of `f64`. Both results are equal after rounding to 65535ths: `floor(65535 x + 10^-6)`. The small addition
-//! compensates for rounding errors of the sum.
+//! The oracle applies the Yuma consensus formulas to dense matrices of exact fractions, whereas the runtime uses sparse
+//! rows of `f64`. The results are equal after rounding to 65535ths, as `floor(65535 x + 10^-6)`. The small added term
+//! compensates for rounding errors in the sum.
 #![expect(clippy::unwrap_used, clippy::cast_precision_loss, reason = "a failed test stops, and rates are small")]
 
 use e2e_devchain::genesis::Genesis;

@@ -1,5 +1,5 @@
-//! The manual's nightly script runs twice while things change, and its backup is restored on a server that lacks an image
-//! and has another name.
+//! Runs the manual's nightly backup script twice, with changes in between. The backup is then restored on a server that
+//! has a different name and lacks an image.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};

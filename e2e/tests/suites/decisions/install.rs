@@ -1,4 +1,5 @@
-//! `make install` with a fake builder and a fake cluster. The real Helm renders the chart. `empty_cluster/dockerfile.rs` has no fakes.
+//! Tests `make install` with a fake image builder and a fake cluster. The real Helm renders the chart.
+//! `empty_cluster/dockerfile.rs` tests it without fakes.
 
 use std::fs;
 

@@ -1,4 +1,5 @@
-//! `make up CLUSTER=kind` on a machine without Rust or Python, with fake Docker and kind. The test part `kind` uses the real ones.
+//! Tests `make up CLUSTER=kind` on a host without Rust or Python, with fakes for Docker and kind. The `kind` test part
+//! uses the real tools.
 
 use std::fs;
 

@@ -1,7 +1,7 @@
-//! buildah builds the Dockerfile, and `make install` brings its images to an empty cluster.
+//! Builds the Dockerfile with buildah, and installs the images on an empty cluster with `make install`.
 //!
-//! The base images are stand-ins (`dockerfile/stand-ins.sh`), and the build starts from the compiled code of `make build`.
-//! So the tests do not cover the images of Docker Hub, an empty cache, or another processor.
+//! The base images are stand-ins (`dockerfile/stand-ins.sh`), and the build reuses the output of `make build`. These
+//! tests therefore do not cover Docker Hub's images, an empty build cache, or other CPU architectures.
 
 mod first_pages;
 

@@ -1,6 +1,7 @@
-//! Helm 3 and Helm 4 install and upgrade the charts. Helm 4 applies objects on the server, and fails if another program owns a field.
+//! Installs and upgrades the charts with Helm 3 and Helm 4. Helm 4 uses server-side apply, and fails if another field
+//! manager owns a field.
 //!
-//! The test starts a cluster and removes it again.
+//! The test starts a cluster, and removes it afterwards.
 
 use std::{fs, process::Command, time::Duration};
 

@@ -1,6 +1,6 @@
-//! `install.sh` and `kubectl mycelium install`, with the files of `make dist` on a web server.
+//! Tests `install.sh` and `kubectl mycelium install`, with the output of `make dist` on a web server.
 //!
-//! k3s cannot run here. `k3s.sh` stands for its installer, and makes the local cluster look like the k3s of this machine.
+//! k3s cannot run here. `k3s.sh` stands in for its installer, and makes the local cluster look like k3s on this host.
 
 mod in_use;
 

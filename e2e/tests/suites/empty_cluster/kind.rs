@@ -1,4 +1,4 @@
-//! The real kind, with whichever Docker engine answers. `KIND_IMAGE` selects another image for its node.
+//! Tests the real kind, with whichever Docker engine is available. `KIND_IMAGE` overrides kind's node image.
 
 use std::path::PathBuf;
 use std::process::Command;

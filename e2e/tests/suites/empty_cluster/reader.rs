@@ -1,6 +1,6 @@
-//! What the manual asks its reader for: an empty cluster, the registry `registry.example`, a chain node `my-node.example`, a
-//! registered hotkey in a wallet, and the image of a subnet. All of them run in the network namespace of the cluster, so no packet
-//! leaves the machine.
+//! Provides the manual's prerequisites: an empty cluster, the registry `registry.example`, the subtensor node
+//! `my-node.example`, a wallet with a registered hotkey, and a subnet's image. Everything runs in the cluster's network
+//! namespace, so no packet leaves the host.
 
 use std::{
     fs,

@@ -1,5 +1,5 @@
-//! A release as its users see it: `mycelium-cluster release` publishes to a registry, and the commands of the manual
-//! install it on an empty cluster. The test starts a cluster and removes it again.
+//! Tests a release as users see it: `mycelium-cluster release` publishes it to a registry, and the manual's commands
+//! install it on an empty cluster. The test starts the cluster, and removes it afterwards.
 
 use std::{fs, path::Path};
 

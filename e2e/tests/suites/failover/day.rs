@@ -1,5 +1,5 @@
-//! A day with a subnet's own code: `adopt` from Compose, a bad release, and a frozen machine. After each of them, the chain reveals
-//! new weights, and the program has its scores.
+//! Simulates a day with a subnet's own code: `adopt` from Compose, a bad release, and a frozen Kubernetes node. After
+//! each event, the chain must reveal new weights, and the validator must still have its scores.
 
 use std::collections::BTreeMap;
 

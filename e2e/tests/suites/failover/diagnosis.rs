@@ -1,4 +1,5 @@
-//! `doctor` and `why` for an unmodified program, with commit-reveal and a rate limit. No machine fails here.
+//! Tests `doctor` and `why` on unmodified subnet code, with commit-reveal and a rate limit. No Kubernetes node fails
+//! here.
 
 use std::process::Command;
 

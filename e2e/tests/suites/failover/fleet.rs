@@ -1,6 +1,7 @@
-//! The main user's fleet: one hotkey on several subnets, with unmodified programs of the SDK and local volumes.
+//! The fleet of Mycelium's main user: one hotkey on several subnets, with unmodified SDK code and local volumes.
 //!
-//! The chain and the miner run outside the machines, so any machine can fail. A pod that is cut off still reaches them.
+//! The chain and the miner run outside the Kubernetes nodes, so any of those nodes can fail. A pod that is cut off from
+//! the cluster can still reach both.
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! The machines of the cluster during one scenario. All of them work again afterwards.
+//! Controls the Kubernetes nodes during one scenario, and restores all of them afterwards.
 
 use std::cell::RefCell;
 use std::path::PathBuf;

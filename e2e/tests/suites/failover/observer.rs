@@ -1,7 +1,7 @@
-//! What must hold during every scenario: no claim is deleted, and no subnet has two active signers.
+//! Checks the invariants of every scenario: no PVC is deleted, and no subnet has two active signers.
 //!
-//! The API server knows nothing about a machine that is cut off. So the observer asks sidecars from outside the cluster, and reads
-//! the logs of the programs from the disks of the machines.
+//! The API server knows nothing about a Kubernetes node that is cut off. The observer therefore queries the sidecars
+//! from outside the cluster, and reads container logs directly from the nodes' disks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,4 +1,4 @@
-//! `kubectl mycelium move`. No machine fails here.
+//! Tests `kubectl mycelium move`. No Kubernetes node fails here.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;

@@ -1,5 +1,5 @@
-//! The main user's fleet follows a registry with TLS, on the rules of the public chain. One subnet gets a good release, one gets a release
-//! that crashes, and one a release that sets no weights.
+//! The main user's fleet follows a TLS registry, under mainnet's rules. One subnet receives a good release, one a
+//! release that crashes, and one a release that does not set weights.
 
 use std::process::Command;
 use std::time::Duration;

@@ -1,6 +1,8 @@
-//! Random events on the main user's fleet. Weights continue on each subnet, and the observer finds no second signer.
+//! Applies random events to the main user's fleet. Weights must continue on every subnet, and the observer must never
+//! find a second signer.
 //!
-//! With three nodes, machines fail too, and one validator has standbys. `make seeds` chooses the schedules.
+//! On a cluster with three Kubernetes nodes, those nodes fail too, and one validator has standbys. `make seeds` chooses
+//! the schedules.
 
 use std::time::Duration;
 

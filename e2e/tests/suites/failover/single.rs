@@ -1,4 +1,4 @@
-//! Scenarios of validators without standbys. All validators of a scenario start on the machine that fails.
+//! Scenarios for validators without standbys. All validators in a scenario start on the Kubernetes node that fails.
 
 use std::time::Duration;
 

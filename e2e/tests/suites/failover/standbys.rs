@@ -1,4 +1,5 @@
-//! Scenarios of a validator `a` with standbys. `b` has the same hotkey on another subnet, and the default spec.
+//! Scenarios for validator `a`, which has standbys. Validator `b` uses the same hotkey on another subnet, with the
+//! default spec.
 
 use std::collections::BTreeSet;
 use std::time::Instant;

@@ -1,4 +1,4 @@
-//! The operator and the gateway survive the failure of their machine.
+//! The operator and the gateway survive the failure of their Kubernetes node.
 
 use anyhow::{Context as _, Result, ensure};
 use e2e::cluster::machine::Failure;

@@ -1,4 +1,4 @@
-//! Sidecars know the gateway's key, and use no other server.
+//! Sidecars verify the gateway's key, and reject any other server in its place.
 
 use std::time::{Duration, Instant};
 

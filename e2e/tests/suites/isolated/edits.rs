@@ -1,4 +1,4 @@
-//! Edits that the API server accepts only without the old pod, or not at all.
+//! Tests edits whose new pod the API server accepts only after the old pod is gone, or not at all.
 
 use anyhow::{Result, ensure};
 use e2e::wait::wait_until;

@@ -1,4 +1,5 @@
-//! Of two sidecars with the same hotkey on a subnet, only the holder of the Lease signs. Messages are also signed if nobody holds it.
+//! If two sidecars have the same hotkey on a subnet, only the Lease holder signs. Messages are also signed while nobody
+//! holds the Lease.
 
 use anyhow::{Context as _, Result, ensure};
 use e2e::cluster::daemon;

@@ -1,4 +1,4 @@
-//! No registry ends the operator, which runs with the chart's memory limit.
+//! Large responses from an image registry cannot crash the operator, which runs with the chart's memory limit.
 
 use anyhow::{Context as _, Result, ensure};
 use e2e::wait::wait_until;

@@ -1,4 +1,4 @@
-//! Groups of other Networks form, change and end.
+//! Tests how groups form, change and dissolve, in Networks other than the quickstart's.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! A hotkey has one node on each subnet.
+//! Only one Validator or Miner can use a hotkey on each subnet.
 
 use anyhow::{Result, ensure};
 use e2e::wait::wait_until;

@@ -1,4 +1,4 @@
-//! A miner whose server ends while its process lives on.
+//! Tests a miner whose server stops while its process keeps running.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Nodes that run, and lose income: `why` and the messages name the cause.
+//! Tests miners that are running but losing earnings. `why` and the notifications must name the cause.
 
 use std::fs::{self, File};
 use std::time::Duration;

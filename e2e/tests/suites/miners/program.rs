@@ -1,4 +1,4 @@
-//! The programs of these tests, and what a user sees of them.
+//! The validator and miner specs for these tests, and helpers that observe them as a user would.
 
 use anyhow::{Result, ensure};
 use e2e::wait::wait_until;
@@ -21,7 +21,7 @@ pub(super) fn validator(image: &str) -> Value {
     json!({ "wallet": {}, "template": { "spec": { "containers": [container] } } })
 }
 
-/// The output of the plugin. Its exit code says whether the nodes work.
+/// Returns the plugin's output. Its exit code is ignored, because it only says whether the validators and miners work.
 pub(super) fn plugin(subnet: &Subnet, args: &[&str]) -> Result<String> {
     let output = mycelium(&subnet.world, subnet.name(), args)?.output()?;
     Ok(String::from_utf8([output.stdout, output.stderr].concat())?)

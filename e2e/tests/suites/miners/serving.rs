@@ -1,4 +1,4 @@
-//! The planned stop of a miner, and its address.
+//! Tests a miner's graceful shutdown and its published axon address.
 
 use anyhow::{Context as _, Result, ensure};
 use e2e::wait::wait_until;

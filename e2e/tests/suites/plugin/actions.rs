@@ -1,4 +1,4 @@
-//! The commands that change a node or copy its data. Each test has a subnet of its own.
+//! Tests the commands that change a validator or miner, or copy its data. Each test has its own subnet.
 
 mod long;
 mod report;

@@ -1,4 +1,4 @@
-//! `kubectl mycelium adopt`, with pm2 and Docker on this machine.
+//! Tests `kubectl mycelium adopt`, with pm2 and Docker on this host.
 
 mod compose;
 mod pm2;

@@ -1,4 +1,4 @@
-//! `kubectl mycelium import`: the cluster accepts its output, and the imported programs work.
+//! Tests `kubectl mycelium import`: the cluster accepts its output, and the imported validators and miners work.
 
 mod long;
 

@@ -1,4 +1,4 @@
-//! `status`, and the conventions of kubectl.
+//! Tests `status`, and that the plugin follows kubectl's conventions.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};

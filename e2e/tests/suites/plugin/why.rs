@@ -1,4 +1,4 @@
-//! `why` names each common fault of a program that knows nothing of Mycelium.
+//! `why` diagnoses each common fault of subnet code that is unaware of Mycelium.
 
 mod long;
 

@@ -1,4 +1,5 @@
-//! Good releases in bad circumstances. Each of them works under Watchtower, so it must run in the end, without a person.
+//! Tests good releases in bad circumstances. Each release would work under Watchtower, so it must eventually run
+//! without manual intervention.
 
 use anyhow::{Context as _, Result, ensure};
 use e2e::image::EXAMPLE;

@@ -1,4 +1,4 @@
-//! A validator that follows a repository, and the programs of its releases.
+//! A validator that follows a repository, and the code of its releases.
 
 use std::thread;
 

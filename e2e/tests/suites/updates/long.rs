@@ -1,7 +1,8 @@
-//! The cost of a bad release with `trialEpochs: 1`, on a chain with commit-reveal whose epochs are longer than the start of a pod.
+//! Measures the cost of a bad release with `trialEpochs: 1`, on a commit-reveal chain whose epochs are longer than a
+//! pod's startup.
 //!
-//! The chain has no rate limit. After a refusal, a sidecar paces its calls in seconds, and an extrinsic of this chain lives for only a few.
-//! `failover::releases` has the limit and the block time of the public chain.
+//! The chain has no rate limit. After being rate limited, a sidecar spaces its calls seconds apart, but an extrinsic on
+//! this chain lives for only a few seconds. `failover::releases` uses mainnet's rate limit and block time.
 
 use anyhow::{Context as _, Result, bail};
 use e2e::wait::wait_until;

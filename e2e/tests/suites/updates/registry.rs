@@ -1,4 +1,4 @@
-//! Debian's registry, with a login and optionally with TLS, in the network of the local cluster.
+//! Runs Debian's image registry in the local cluster's network, with authentication and optional TLS.
 
 use std::fs;
 use std::net::TcpStream;

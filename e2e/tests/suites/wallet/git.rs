@@ -1,4 +1,5 @@
-//! The manifest of `docs/git.md` follows a private repository, with `git http-backend` and a package index in the cluster.
+//! The manifest in `docs/git.md` follows a private repository. `git http-backend` and a package index run in the
+//! cluster.
 
 use anyhow::{Context as _, Result, ensure};
 use e2e::wait::wait_until;

@@ -1,4 +1,4 @@
-//! What the pods of subnets need besides a wallet: ports, the network of the machine, and privileges.
+//! Tests what subnet pods need besides a wallet: ports, the host network and privileges.
 
 use anyhow::{Context as _, Result, ensure};
 use e2e::wait::wait_until;

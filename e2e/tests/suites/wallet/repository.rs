@@ -1,4 +1,4 @@
-//! An owner's private repository and a package index in the cluster, and the manifest of `docs/git.md` for them.
+//! A subnet owner's private repository and a package index in the cluster, with the matching `docs/git.md` manifest.
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};

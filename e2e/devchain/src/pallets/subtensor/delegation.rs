@@ -1,4 +1,4 @@
-//! Takes of delegates, the root network, automatic staking of miners' earnings, and identities.
+//! Delegate takes, the root network, automatic staking of miners' earnings, and identities.
 
 use frame_support::ensure;
 use sp_runtime::DispatchResult;

@@ -1,4 +1,4 @@
-//! Rate limits of owners, per subnet and hyperparameter, or per account and kind of transaction.
+//! Rate limits for owners, either per subnet and hyperparameter, or per account and transaction type.
 
 use codec::{Decode, DecodeWithMemTracking, Encode, MaxEncodedLen};
 use frame_support::ensure;

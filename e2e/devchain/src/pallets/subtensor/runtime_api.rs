@@ -1,4 +1,4 @@
-//! Runtime APIs of `SubtensorModule`, with the public chain's names and argument orders.
+//! The runtime APIs of `SubtensorModule`, with mainnet's names and argument order.
 
 use std::collections::BTreeMap;
 

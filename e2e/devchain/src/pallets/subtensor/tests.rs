@@ -1,4 +1,4 @@
-//! Tests of the pallet without a node: order of errors, epochs, stake and replaced neurons.
+//! Tests the pallet without a chain node: the order of errors, epochs, stake and replaced neurons.
 
 mod children;
 mod moving;

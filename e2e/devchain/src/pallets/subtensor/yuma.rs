@@ -1,9 +1,9 @@
-//! Yuma consensus of one mechanism: computes consensus, incentive, dividends and bonds from weights and stake.
+//! Yuma consensus for one mechanism: computes consensus, incentive, dividends and bonds from weights and stake.
 //!
-//! The module is pure: no storage, no clock. The public chain uses fixed-point numbers with 32 fractional bits. This
-//! module uses `f64`, whose rounding errors are smaller than the precision of the stored 16-bit values. The operations
-//! `+ - * /` give the same results on every machine. Comparisons, such as stake with the majority, use integers, so
-//! ties are exact. `tests/chain/yuma.rs` compares all results with exact fractions.
+//! This module is pure, and uses neither storage nor a clock. Mainnet uses fixed-point numbers with 32 fractional bits.
+//! This module uses `f64`, whose rounding errors are below the precision of the stored 16-bit values, and whose
+//! operations `+ - * /` give the same results on every machine. Comparisons, such as whether stake reaches a majority,
+//! use integers, so ties are exact. `tests/chain/yuma.rs` compares all results with exact fractions.
 
 /// One stored row of a sparse matrix: columns in ascending order, with values.
 pub(super) type StoredRow = Vec<(usize, u16)>;

@@ -1,7 +1,8 @@
-//! A user of pm2 follows the manual: installation, the move with its scores, the daily look, an update, a backup, a mistake, the way back, a miner and a chain node.
+//! Follows the manual as a pm2 user would: install, migrate a validator with its scores, check on it, update it, back
+//! it up, make a mistake, revert the migration, and add a miner and a subtensor node.
 //!
-//! The same hotkey has a second subnet, which stays under pm2. `pm2-server.sh` creates that server. The local cluster stands for k3s,
-//! and a gateway for the image of the chain node.
+//! `pm2-server.sh` creates the user's server, on which the same hotkey also runs on a second subnet that stays under
+//! pm2. The local cluster stands in for k3s, and a gateway stands in for the subtensor node's image.
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! A server that has other programs, a disk that can fill, and a host name that can change.
+//! Tests a server that is already in use: it runs other software, its disk can fill up, and its host name can change.
 
 use std::fs;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Commands that need a pod which has passed its trial, or a sidecar that has waited for its Lease.
+//! Slow tests of commands that need a pod to have passed its trial, or a sidecar to have waited for its Lease.
 
 use anyhow::{Context as _, Result, ensure};
 use e2e::image::EXAMPLE;

@@ -1,4 +1,4 @@
-//! A validator with Redis under Compose. The local cluster stands for k3s on the same machine.
+//! Migrates a validator with Redis from Compose. The local cluster stands in for k3s on the same host.
 
 use std::env;
 

@@ -1,4 +1,4 @@
-//! A validator under pm2, beside its updater and an app of another subnet.
+//! Migrates a validator from pm2, where it runs beside its updater and another subnet's app.
 
 use super::*;
 use crate::wallet::repository::push;

@@ -1,4 +1,5 @@
-//! Migrations whose pod runs, but lacks its scores or stays silent. The subnet uses commit-reveal, and its winner takes all.
+//! Tests migrations whose pod runs, but has lost its scores or stays silent. The subnet uses commit-reveal, and is
+//! winner-takes-all.
 
 use super::*;
 use crate::plugin::actions::succeeds;

@@ -1,5 +1,5 @@
-//! A pm2 app that exits after each round, keeps its scores on another disk, and serves one of two mechanisms. The activity
-//! cutoff is one epoch.
+//! Migrates a pm2 app that exits after each round, keeps its scores on another disk, and serves one of two mechanisms.
+//! The activity cutoff is one epoch.
 
 use super::*;
 

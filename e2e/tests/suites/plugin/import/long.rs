@@ -1,4 +1,4 @@
-//! Imports that are too long for CI.
+//! Import tests that take too long for CI.
 
 use super::*;
 use crate::miners::program::until_working;

@@ -1,4 +1,4 @@
-//! The faults that take minutes to appear.
+//! Tests `why` on faults that take minutes to appear.
 
 use anyhow::{Result, ensure};
 use e2e::wait::wait_until;
