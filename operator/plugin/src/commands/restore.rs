@@ -124,10 +124,12 @@ fn state(target: &Target, origin: Origin<'_>, args: &Args) -> Result<()> {
     let timeout = &args.transfer.timeout;
     let is_first = state_gate::is_closed(&target.kubectl, &target.workload)?;
     let mut target = target.clone();
-    // Skip this for a suspended workload, which would never get a pod.
-    if let (Origin::Archive(file), true, false) = (origin, is_first, target.workload.is_suspended()) {
+    if is_first && let Origin::Archive(file) = origin {
         first_start::refuse_keys(open(file)?, &args.not_a_key)?;
-        target = first_start::until_scheduled(&target, timeout)?;
+        // A suspended workload would never get a pod.
+        if !target.workload.is_suspended() {
+            target = first_start::until_scheduled(&target, timeout)?;
+        }
     }
     if is_first || !target.workload.is_suspended() {
         target.check_managed()?;

@@ -11,7 +11,9 @@ use crate::{PHRASE, Project, has_secret};
 const ARGS: &[&str] = &["compose.yaml", "--netuid=7", "--wait-for-state"];
 
 /// A fake kubectl for a cluster whose pod appears after the first query. It records each change in `calls`.
+/// The validator is suspended from the start if the file `data/suspended` exists.
 const KUBECTL: &str = r#"#!/bin/sh
+[ ! -e data/suspended ] || cp suspended.json now.json
 case "$*" in
   *"get configmap"*) ;;
   *"pod mycelium-files"*) cat pod.json ;;
@@ -132,9 +134,11 @@ fn program_may_start_only_after_the_copy() {
 
 #[test]
 fn keys_beside_the_scores_are_not_uploaded() {
-    for (file, flag) in [("wallet/coldkey", "--not-a-key=./wallet"), ("words.txt", "--replace")] {
+    for (file, flag) in
+        [("wallet/coldkey", "--not-a-key=./wallet"), ("words.txt", "--replace"), ("suspended", "--replace")]
+    {
         let (calls, error) = restore(&format!("data/{file}"), PHRASE, &[flag]);
-        assert!(calls.is_empty() && error.unwrap().contains(file));
+        assert!(calls.is_empty() && error.unwrap().contains(&format!("{file}` in the archive")), "{file}: {calls}");
     }
     assert_eq!(restore("data/words.txt", PHRASE, &["--not-a-key=./words.txt"]).1, None);
 }
