@@ -6,6 +6,7 @@
 #![expect(unreachable_pub, reason = "the schema derive of kube emits private twins of our public structs")]
 #![expect(clippy::duplicated_attributes, reason = "printer columns repeat their type")]
 
+pub mod affinity;
 mod json;
 pub mod quantity;
 pub mod redact;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, NodeSelector, NodeSelectorRequirement, Pod, PodSpec};
+use k8s_openapi::api::core::v1::{Node, NodeSelector, Pod, PodSpec};
 use kube::ResourceExt as _;
 
 /// Taints with which an administrator or a cloud provider marks a Kubernetes node as powered off.
@@ -107,23 +107,7 @@ impl KubeNode {
 
     /// Returns whether this Kubernetes node satisfies the required node affinity of a volume or a pod.
     pub(crate) fn matches(&self, selector: &NodeSelector) -> bool {
-        selector.node_selector_terms.iter().any(|term| {
-            let mut labels = term.match_expressions.iter().flatten();
-            // The name is the only field that Kubernetes allows here.
-            let mut fields = term.match_fields.iter().flatten();
-            labels.all(|rule| allows(rule, self.labels.get(&rule.key)))
-                && fields.all(|rule| allows(rule, Some(&self.name)))
-        })
-    }
-}
-
-fn allows(rule: &NodeSelectorRequirement, value: Option<&String>) -> bool {
-    let is_listed = value.is_some_and(|value| rule.values.iter().flatten().any(|listed| listed == value));
-    match rule.operator.as_str() {
-        "In" => is_listed,
-        "NotIn" => !is_listed,
-        "DoesNotExist" => value.is_none(),
-        _ => value.is_some(),
+        crds::affinity::matches(&self.name, &self.labels, selector)
     }
 }
 

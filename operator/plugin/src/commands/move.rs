@@ -4,9 +4,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use crds::v1alpha1::ReplicaStatus;
 use crds::v1alpha1::annotations::{ACTIVE_REPLICA, PREFERRED_MACHINE, RESTART};
 use crds::v1alpha1::conditions::{STANDBYS_READY, STATE_COPIED, UP_TO_DATE};
-use k8s_openapi::api::core::v1::{
-    Node, NodeSelector, NodeSelectorRequirement, PersistentVolume, PersistentVolumeClaim, Pod,
-};
+use k8s_openapi::api::core::v1::{Node, NodeSelector, PersistentVolume, PersistentVolumeClaim, Pod};
 use serde_json::json;
 
 use crate::cluster::kubectl::{Kubectl, List};
@@ -157,18 +155,7 @@ fn reach(kubectl: &Kubectl, claim: &str) -> Result<Option<NodeSelector>> {
 }
 
 pub(super) fn matches(kube_node: &Node, selector: &NodeSelector) -> bool {
-    let holds = |rule: &NodeSelectorRequirement| {
-        let label = kube_node.metadata.labels.as_ref().and_then(|labels| labels.get(&rule.key));
-        let value = if rule.key == "metadata.name" { kube_node.metadata.name.as_ref() } else { label };
-        let is_listed = rule.values.iter().flatten().any(|listed| Some(listed) == value);
-        match rule.operator.as_str() {
-            "In" => is_listed,
-            "NotIn" => !is_listed,
-            other => value.is_some() != (other == "DoesNotExist"),
-        }
-    };
-    let mut terms = selector.node_selector_terms.iter();
-    terms.any(|term| [&term.match_expressions, &term.match_fields].into_iter().flatten().flatten().all(holds))
+    crds::affinity::matches(name(kube_node), &kube_node.metadata.labels.clone().unwrap_or_default(), selector)
 }
 
 #[cfg(test)]
