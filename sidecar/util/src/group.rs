@@ -81,7 +81,7 @@ pub struct Observation {
 
 /// State of a group. The module documentation has the transitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the table of the module describes the variants")]
+#[expect(missing_docs, reason = "the module documentation describes the variants")]
 pub enum State {
     Absent,
     Named,

@@ -34,7 +34,7 @@ pub(crate) struct Kubectl {
     /// Timeout for a single Kubernetes API request, such as `5s`. 0 disables the timeout.
     #[arg(long, global = true, value_name = "DURATION")]
     request_timeout: Option<String>,
-    /// Time at which kubectl is stopped. Its own timeout does not end an `exec` on a machine that is frozen.
+    /// When kubectl is killed. Its own timeout does not end an `exec` on a frozen Kubernetes node.
     #[arg(skip)]
     deadline: Option<Instant>,
 }
