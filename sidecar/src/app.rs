@@ -48,7 +48,7 @@ pub(crate) struct App {
     pub(crate) disk: OnceLock<Arc<Disk>>,
     /// Kept current by [`crate::chain::node_status::run`].
     pub(crate) node: watch::Sender<NodeStatus>,
-    /// Whether a `state save` has reported, and has yet to report its last checkpoint.
+    /// Whether `state save` has sent a report, but has not reported its last checkpoint yet. Shutdown waits for that.
     pub(crate) is_saving: watch::Sender<bool>,
 }
 

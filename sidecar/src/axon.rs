@@ -52,7 +52,7 @@ use requests::Requests;
 use serving::Serving;
 use sidecar_util::random;
 
-/// The memory for bodies has room for this many of the largest size. One address can use a quarter of it.
+/// Number of maximum-size bodies that fit in the memory budget. One address can use a quarter of the budget.
 const BODIES_AT_ONCE: usize = 8;
 
 /// Configuration of the axon gate.

@@ -69,7 +69,8 @@ const RETRY: Duration = Duration::from_secs(10);
 /// Size of the store, until the group has replicated another one.
 const STORE_BYTES: u64 = (sidecar_util::access::SIZE_MIB_DEFAULT as u64) << 20;
 
-/// Minimum free space of the volume below which the store refuses new values: for a log, two snapshots, and the journal of the signer.
+/// Free space on the volume below which the store refuses new values. It leaves room for a log, two snapshots and the
+/// signer's journal.
 pub(crate) const RESERVE_BYTES: u64 = 3 * STORE_BYTES;
 
 /// This sidecar in the group of validators.
@@ -306,7 +307,7 @@ async fn follow_restart(mut settings: watch::Receiver<Arc<NodeSettings>>, restar
     }
 }
 
-/// The reason why a task has ended that should run.
+/// Returns why a task that should keep running has ended.
 fn cause(ended: Result<anyhow::Result<()>, tokio::task::JoinError>) -> anyhow::Error {
     match ended {
         Ok(Ok(())) => anyhow::anyhow!("there was no error"),

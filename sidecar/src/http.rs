@@ -90,7 +90,7 @@ const HEADERS_MAX: usize = 64;
 /// Maximum size of all names and values of headers.
 const HEADER_BYTES_MAX: usize = 8 * 1024;
 
-/// Bytes of each body that need no room in the memory for bodies: the status of a large group, and most other responses.
+/// Bytes of each body that are exempt from the memory budget: enough for a large group's status and most responses.
 const FREE_BYTES: usize = 8 * 1024;
 
 /// Route label of requests that match no route.
@@ -268,12 +268,12 @@ impl Exchange {
             }
         };
         self.principal.get_or_init(|| principal);
-        // Only now, so that a rejected request costs no calls of the endpoint's rate limit.
+        // Refresh the metagraph last, so that a rejected request does not use up the endpoint's rate limit.
         freshness::catch_up(&app.subnet, &self.uri).await;
         Ok(Call { api: self.api.clone(), app: app.clone(), principal, headers, body })
     }
 
-    /// Counts a large response as memory of its client until the client has taken it.
+    /// Charges a large response to the client's memory budget until the client has received it.
     async fn counted(&self, response: Response) -> Result<Response, Problem> {
         let is_large = response.body().size_hint().exact().is_some_and(|length| length > FREE_BYTES as u64);
         let Some(principal) = self.principal.get().filter(|_| is_large) else { return Ok(response) };

@@ -13,7 +13,7 @@ use crate::cli::{self, Cli, Command};
 /// Runs the command that the arguments name.
 pub fn main() -> ExitCode {
     let cli = Cli::of(arguments()).unwrap_or_else(|error| error.exit());
-    // `exec` has no key, and its command would inherit the limit.
+    // `exec` holds no key, and the command that it runs would inherit the core dump limit.
     if !matches!(cli.command, Command::Exec(_)) {
         forbid_core_dumps();
     }
@@ -24,7 +24,8 @@ pub fn main() -> ExitCode {
     })
 }
 
-/// The operator gives `--version` to an image that may be too old for a command, and the command in a variable.
+/// Returns the arguments, with a trailing `--version` replaced by `MYCELIUM_NEWER_COMMAND` if that is set. The operator
+/// passes a command this way if the image may be too old for it: such an image just prints its version.
 fn arguments() -> Vec<OsString> {
     let mut arguments: Vec<OsString> = std::env::args_os().collect();
     if let Ok(command) = std::env::var("MYCELIUM_NEWER_COMMAND")

@@ -59,8 +59,8 @@ struct Sidecar {
     serving: Vec<JoinHandle<()>>,
     /// The Raft group, or a miner's connection to the group.
     group: JoinHandle<anyhow::Result<()>>,
-    /// The registry, the node's status and the signer. They stop together with the group, which may need seconds
-    /// while the next signer waits for the lease.
+    /// The registry, the status of this validator or miner, and the signer. They stop concurrently with the group,
+    /// because the group may take seconds and the next signer is waiting for the lease.
     core: Vec<JoinHandle<()>>,
     querier: Querier,
     /// Minimum time between two metagraphs.

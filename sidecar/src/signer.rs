@@ -104,7 +104,7 @@ impl LeaseLocation {
 pub(crate) struct SignerParts {
     /// The keys.
     pub(crate) keys: Keys,
-    /// What the user's container may have signed.
+    /// What the user's container is allowed to sign.
     pub(crate) policy: FileContent<Policy>,
     /// The administrator's settings for this validator or miner.
     pub(crate) settings: watch::Receiver<Arc<NodeSettings>>,
@@ -540,7 +540,8 @@ impl Signer {
         Err(Refusal::ChainNotChecked(format!("nothing is signed before the chain has been read: {problem}")))
     }
 
-    /// The chain has no problem that would make an extrinsic wrong. Messages do not depend on the state of the chain.
+    /// Checks that the chain has no problem that would make an extrinsic wrong. Messages do not depend on the chain's
+    /// state.
     fn check_chain(&self) -> Result<(), Refusal> {
         let view = self.chain.view();
         match &view.problem {

@@ -22,8 +22,8 @@ pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_mins(30);
 /// The same for a leader. A new miner gets its rights in the store this much later.
 const LEADER_REFRESH_INTERVAL: Duration = Duration::from_mins(1);
 
-/// Blocks after which a standby on a fast chain reads it earlier. A leader takes a metagraph that is 720 blocks behind the log for
-/// that of a restarted chain.
+/// Maximum number of blocks between two metagraphs, which shortens the interval on a fast chain. A leader assumes that
+/// the chain has restarted if its metagraph is 720 blocks behind the log.
 const BLOCKS_BEHIND_MAX: u64 = 300;
 
 /// Time between two checks of the role. The group announces no change of it.

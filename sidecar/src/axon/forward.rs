@@ -31,8 +31,8 @@ const ANSWER_DEADLINE: Duration = Duration::from_mins(5);
 /// Prefix of the headers that only the axon gate sets.
 const OWN_PREFIX: &str = "x-mycelium-";
 
-/// Beginnings of other headers in which a program may search for the client: those of proxies and of request schemes.
-/// The gate removes them, apart from the headers of the scheme that it has verified.
+/// Prefixes of other headers that a program may use to identify the client: proxy headers and request scheme headers.
+/// The gate removes them, except for the headers of the scheme that it has verified.
 const IDENTITY_PREFIXES: [&str; 11] = [
     "x-forwarded-",
     "forwarded",
@@ -65,7 +65,7 @@ pub(crate) struct Upstream {
     /// Opens a connection for each request, because a request on an open connection would overtake one on a new one.
     ordered_client: Client,
     base: Url,
-    /// Gets the result of each request. Only a miner has it.
+    /// Records the outcome of each request. `None` unless this is a miner.
     serving: Option<Arc<Serving>>,
 }
 
@@ -134,7 +134,8 @@ impl Upstream {
             None => (&self.client, reqwest::Body::from(body)),
             Some(ticket) => {
                 ticket.wait().await;
-                // The client would keep a copy of plain bytes until the response.
+                // Wrap the body in a stream. The HTTP client would keep a copy of plain bytes, and with it the ticket,
+                // until the response arrives.
                 let body = Full::new(Bytes::from_owner(OrderedBody { body, _ticket: ticket }));
                 (&self.ordered_client, reqwest::Body::wrap(body))
             }

@@ -31,7 +31,7 @@ use crate::net::client::Origin;
 use crate::net::connections::RequestBody;
 use crate::subnet::Subnet;
 
-/// Bytes of each request body that need no room in the memory for bodies. All connections together can use 64 MiB of them.
+/// Bytes of each request body that are exempt from the memory budget. They add up to 64 MiB across all connections.
 const FREE_BYTES: usize = 32 * 1024;
 
 /// Body of a response, in memory or streamed.
@@ -99,7 +99,7 @@ impl Gate {
                 debug!(%ip, scheme = scheme.name(), reason = refusal.reason(), "request rejected");
                 self.subnet.metrics.axon_request(scheme.name(), refusal.reason());
                 let is_for_program = ![PUBLIC_ENCRYPTION_KEY_PATH, record::PATH].contains(&parts.uri.path());
-                // `verified` counts a large request, because it knows whether the sender is proved.
+                // Oversized requests are counted in `verified`, which knows whether the sender is authenticated.
                 if let Some(serving) = self.upstream.as_ref().and_then(Upstream::serving)
                     && is_for_program
                     && !matches!(refusal, AuthError::TooLarge { .. })
@@ -208,7 +208,7 @@ impl Gate {
         let prove = async |hash| {
             self.requests.prove(&self.subnet, &claim, admitted, request(parts, hash)).await.map_err(refuse)
         };
-        // These schemes do not sign the body, so only verified senders can send one.
+        // These schemes do not sign the body, so verify the sender before reading it.
         let early =
             if matches!(scheme, Scheme::Encrypted | Scheme::Dendrite) { Some(prove(None).await?) } else { None };
         let body = self.read_body(&claim, parts, body, (max_bytes, ip)).await;
@@ -247,7 +247,7 @@ impl Gate {
     ) -> Result<Bytes, Denied> {
         let failed = |status, detail| Denied::Failed(claim.scheme, status, detail);
         let limits = BodyLimits { bytes_max: usize::try_from(max_bytes).unwrap_or(usize::MAX), free_bytes: FREE_BYTES };
-        // The hotkey does not count, because anyone can claim it.
+        // Do not charge the memory to the hotkey, because anyone can claim to be that hotkey.
         let origins = vec![Origin::All, Origin::Anonymous, Origin::Address(network(ip))];
         let read = body::read(&self.bodies, (&parts.headers, body.into_data_stream()), limits, origins).await;
         read.map_err(|problem| match problem {

@@ -24,14 +24,14 @@ use crate::subnet::Subnet;
 use crate::wallet::Wallet;
 use crate::wallet::axon::{AxonSoftware, LastCall, ProgramAxon};
 
-/// Time until the same address is published again. Another process that publishes another address must not cause an extrinsic
-/// with each block. The chain accepts an axon every 50 blocks, which is the same time.
+/// Delay before the same address is published again. Without it, another process that publishes a different address
+/// would cause an extrinsic in every block. It matches the chain's limit of one axon update every 50 blocks.
 const REPEAT: Duration = Duration::from_mins(10);
 
 /// Time until a failed attempt is repeated. A sidecar needs a few blocks after its start until it can sign.
 const RETRY: Duration = Duration::from_secs(30);
 
-/// Version and protocol until the program or the chain has others.
+/// Default version and protocol, used until the program or the chain provides them.
 const NO_SOFTWARE: AxonSoftware = AxonSoftware { version: 0, protocol: AxonProtocol::Tcp };
 
 type Axon = (SocketAddr, AxonSoftware);
@@ -62,7 +62,7 @@ async fn follow(
         let view = chain.borrow_and_update().clone();
         let fixed = settings.borrow_and_update().axon;
         let own = view.roles().and_then(|metagraph| metagraph.by_hotkey(&subnet.hotkey));
-        // A new registration has no rate limit, and its immunity is running.
+        // Publish immediately after a new registration: no rate limit applies yet, and the immunity period is running.
         if own.map(|own| own.registered_at) != registered_at {
             (registered_at, last) = (own.map(|own| own.registered_at), None);
         }
@@ -107,7 +107,8 @@ fn wanted(fixed: Option<SocketAddr>, program: Option<&ProgramAxon>, last_shown: 
     Some((program?.correct(address), software))
 }
 
-/// Returns whether the chain has the address. `of_program` has the subnet if the program has chosen the address.
+/// Publishes the axon, and returns whether the chain has the address. `of_program` is the netuid if the program chose
+/// the address.
 async fn publish(
     signer: &Signer,
     (address, AxonSoftware { version, protocol }): Axon,

@@ -25,13 +25,15 @@ use self::record::Record;
 
 /// Time between two connections to an open port. Some servers log each of them.
 const OPEN_INTERVAL: Duration = Duration::from_secs(15);
-/// The same for a closed port, where the program notices nothing. The next miner of a rollout waits for this check.
+/// Time between two checks of a closed port, which the program does not notice. During a rollout, the next miner waits
+/// for this check.
 const CLOSED_INTERVAL: Duration = Duration::from_secs(2);
-/// Time between two looks at the connections of a pod that stops.
+/// Time between two checks for open connections while the pod is stopping.
 const IDLE_INTERVAL: Duration = Duration::from_millis(200);
 /// The program is in the same pod.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(3);
-/// A validator that leaves sooner has not waited for the response, or for its next part. The SDK's default timeout is 12 seconds.
+/// A validator that disconnects sooner than this is not considered to have timed out waiting for the response or its
+/// next part. The SDK's default timeout is 12 seconds.
 const ABANDONED_AFTER: Duration = Duration::from_secs(5);
 
 /// Host and port at which the program listens.
@@ -88,7 +90,8 @@ impl Serving {
         OpenRequest { serving: self.clone(), validator, last_progress: Instant::now(), is_counted: false }
     }
 
-    /// Counts a request above the limit of the gate. Most schemes sign the body, so their sender is not known.
+    /// Counts a request that exceeds the gate's body size limit. The sender is usually unknown, because most schemes
+    /// need the body to verify the signature.
     pub(crate) fn note_too_large(&self, validator: Option<Uid>) {
         let mut record = self.record.lock();
         record.requests.last_too_large_s = Some(now_s());
@@ -129,7 +132,7 @@ impl Serving {
     }
 }
 
-/// A request that the program has. The HTTP server drops it when the validator closes its connection.
+/// A request that the program is handling. The HTTP server drops it when the validator closes its connection.
 pub(crate) struct OpenRequest {
     serving: Arc<Serving>,
     validator: Uid,

@@ -149,7 +149,8 @@ async fn advance(
     for count in 0.. {
         match tracker.next(latest) {
             None => break,
-            // The operator acts on a loss at once, so its cause does not wait for the next metagraph.
+            // Read the cause without waiting for the next metagraph, because the operator acts on a lost commit
+            // immediately.
             Some(Read::Causes { block, epoch }) => {
                 let causes = reads.drop_causes(committer, epoch, block).await;
                 tracker.explain(block, causes.as_deref().ok());

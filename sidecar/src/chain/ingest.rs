@@ -27,7 +27,8 @@ pub(crate) async fn run(subnet: Arc<Subnet>, mut groups: watch::Receiver<GroupMe
         let group = groups.borrow_and_update().clone();
         if let Some(group) = group.running() {
             group.observe_access(access(view.roles().map(AsRef::as_ref), &network));
-            // The rights to these keys follow each block.
+            // Keep the metagraph current while the store has keys, because permissions on them can change with every
+            // block.
             if group.status().keys > 0 {
                 subnet.chain.mark_used();
             }
@@ -98,8 +99,8 @@ pub(crate) fn access(metagraph: Option<&Metagraph>, network: &NetworkConfig) -> 
     }
 }
 
-/// Adds half of the store's size to the built-in quota of each hotkey with replicas, because it stores two checkpoints during a change.
-/// A quota that the user has set stays.
+/// Adds half of the store's size to the built-in quota of each hotkey with replicas, because such a hotkey stores two
+/// checkpoints while one replaces the other. Quotas that the user has set are not changed.
 fn with_room_for_checkpoints(network: &NetworkConfig) -> StoreAccess {
     let mut access = network.store.clone();
     let quota_of_validators = |rules: &[LimitRule]| {

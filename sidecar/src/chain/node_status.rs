@@ -137,7 +137,7 @@ async fn follow_funds(subnet: &Subnet, signer: &Signer, reads: &dyn ChainReads, 
         if let Some(metagraph) = view.metagraph.as_ref().filter(|_| view.is_synced())
             && let Some(own) = metagraph.by_hotkey(&subnet.hotkey)
         {
-            // A warning ends soon after its fix.
+            // Check more often while there is a warning, so that it clears soon after the user fixes the cause.
             let interval = if node.borrow().funds_warning.is_some() { READ_BLOCKS } else { FUNDS_BLOCKS };
             let mut balance = node.borrow().hotkey_balance;
             if read_at.is_none_or(|block| metagraph.block.abs_diff(block) >= interval)

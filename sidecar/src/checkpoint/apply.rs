@@ -55,7 +55,7 @@ fn stage(files: &Files, scope: &Scope, volume: &Tree, layout: Layout, staging: &
     let marker = Attributes { mode: 0o644, ..checkout.attributes() };
     staging.add(&layout.locate(Path::new(NEEDS_CODE)), marker, Item::File(io::empty()))?;
 
-    // With the commits that this volume already has, the installer may not need the git server.
+    // The commits that this volume already has may let the installer work without the git server.
     let path = Area::Checkout.path().join(".git");
     if let Some(repository) = Entry::in_tree(volume, &path)? {
         let mut copy = |entry: &Entry| staging.copy(entry, layout).map(|()| true).map_err(|cause| entry.error(cause));

@@ -70,7 +70,8 @@ impl Entry {
         as_path(&self.path)
     }
 
-    /// Whether it is at or below a path in the same area, or a journal of the database there.
+    /// Returns whether this entry is `path`, is below it, or is a journal of the database at `path`. Both must be in
+    /// the same area.
     pub(super) fn belongs_to(&self, path: &Path) -> bool {
         (self.path().starts_with(path) || database_file(self.path()) == path) && Area::of(self.path()) == Area::of(path)
     }

@@ -82,7 +82,8 @@ impl Directory {
         root.sync_all()
     }
 
-    /// The run for restored files. With an earlier one, `state restore` would prefer the last checkpoint to them.
+    /// Returns the run number for restored files. With a lower number, `state restore` would prefer the last checkpoint
+    /// to those files.
     pub(crate) fn next_run(&self) -> anyhow::Result<u64> {
         Ok(now_ms().max(self.run()?.unwrap_or_default().saturating_add(1)))
     }
@@ -109,7 +110,8 @@ impl Directory {
         Tree::volume(self.own(PREVIOUS))
     }
 
-    /// Replaces the files in the scope that `fill` returns. The program must not run. `revision` has written its present files.
+    /// Replaces the files in the scope that `fill` returns. The program must not be running. `revision` is the revision
+    /// that wrote the current files.
     pub(crate) fn replace(
         &self,
         revision: Option<&str>,
@@ -123,7 +125,7 @@ impl Directory {
             let commit = || {
                 description.write(&partial)?;
                 staging.finish()?;
-                // After a crash, any checkpoint is as good as these files.
+                // Reset the run, so that after a crash any checkpoint may replace these files.
                 self.set_run(0)?;
                 discard(&self.own(PREVIOUS))?;
                 description.write(&self.previous())?;

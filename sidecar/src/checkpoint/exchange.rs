@@ -38,7 +38,8 @@ impl Exchange {
         Ok(sync(&self.volume.root)?)
     }
 
-    /// The second step: moves the copy in, and returns what only left because its directory did.
+    /// The second step: moves the copy in, and moves back the files that were only moved out along with their
+    /// directory.
     pub(super) fn move_in(&self, incoming: &Tree) -> anyhow::Result<()> {
         for area in &self.scope.areas {
             let is_real = |tree: &Tree| tree.directory(area.path()).is_some();
@@ -60,7 +61,7 @@ impl Exchange {
                 continue;
             }
             let target = provide(&self.volume, directory, incoming)?.join(found.file_name());
-            // Mount points could not leave.
+            // The target can still be a directory, because mount points cannot be moved out.
             if !is_directory(&target) {
                 rename(&found.path(), &target)?;
             } else if is_directory(&found.path()) && !is_foreign(&target) {
@@ -70,7 +71,8 @@ impl Exchange {
         Ok(())
     }
 
-    /// What fails stays with the outgoing files, which loses no data.
+    /// Moves back the entries that the copy does not replace. An entry that cannot be moved stays with the outgoing
+    /// files, so no data is lost.
     fn take_back(&self, left: &Selection, directory: &Entry) {
         for entry in left.children(directory).into_iter().flatten().flatten() {
             let target = self.volume.locate(&entry.path);

@@ -27,11 +27,11 @@ use super::staging::{Attributes, Item};
 use super::tarball::Writer;
 use super::{mebibytes, packages, sqlite};
 
-/// A pass through many files can take longer than [`PATIENCE`].
+/// Minimum number of repeated passes while files keep changing. One pass over many files can outlast [`PATIENCE`].
 const PASSES_MIN: u32 = 4;
 /// How often one file may be in the archive.
 const COPIES_MAX: u32 = 4;
-/// A larger database is buffered on the disk, and a larger file is only copied again if it may be damaged.
+/// Size above which a database is buffered on disk, and any other file is only copied again if its copy may be damaged.
 const SMALL_BYTES: u32 = 16 << 20;
 /// Buffering a database must leave this much free, because the kubelet evicts pods when its disk runs low.
 const FREE_BYTES_MIN: u64 = 4 << 30;

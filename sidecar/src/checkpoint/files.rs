@@ -41,12 +41,13 @@ pub(super) fn exists(path: &Path) -> bool {
     fs::symlink_metadata(path).is_ok()
 }
 
-/// A link to a directory is none.
+/// Returns whether `path` is a directory, without following a symlink.
 pub(super) fn is_directory(path: &Path) -> bool {
     fs::symlink_metadata(path).is_ok_and(|found| found.is_dir())
 }
 
-/// Whether a directory is another user's, and closed to this one. The container runtime creates such directories for mounts.
+/// Returns whether a directory belongs to another user and is not writable by this one. The container runtime creates
+/// such directories for mounts.
 pub(super) fn is_foreign(path: &Path) -> bool {
     let is_own = |found: &Metadata| found.uid() == rustix::process::geteuid().as_raw();
     fs::symlink_metadata(path).is_ok_and(|found| found.is_dir() && !is_own(&found))

@@ -122,7 +122,7 @@ impl Planner {
             let has_changed = match self.changes.get(&one.path) {
                 Some((modified, has_changed)) => *has_changed || *modified != one.modified,
                 None if !is_recent => false,
-                // Nothing shows how often an earlier pod has written it.
+                // Assume that the data keeps changing, because there is no record of how often an earlier pod wrote it.
                 None if self.round == 1
                     || self.published.entries.iter().any(|entry| entry.belongs_to(Path::new(&one.path))) =>
                 {
@@ -140,7 +140,7 @@ impl Planner {
         written
     }
 
-    /// Outdated scores are better than none.
+    /// Reuses the last published version of skipped files where it fits, because outdated scores are better than none.
     fn keep_earlier_versions(&self, files: &mut Files, written: &[Skipped]) {
         for one in written.iter().filter(|one| !Area::is_root(Path::new(&one.path))) {
             let earlier = || self.published.entries.iter().filter(|entry| entry.belongs_to(Path::new(&one.path)));

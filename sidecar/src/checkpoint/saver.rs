@@ -110,13 +110,15 @@ pub(crate) async fn run(
 }
 
 impl Saver {
-    /// Returns `None` if `give_up` ends first. That never interrupts the scan, because two scans would end each other's locks.
+    /// Saves one checkpoint, or returns `None` if `give_up` completes first. `give_up` never interrupts the scan,
+    /// because two concurrent scans would release each other's locks.
     async fn save(
         &mut self,
         give_up: impl Future<Output = ()>,
         is_last: bool,
     ) -> Option<Result<CheckpointStatus, Failure>> {
-        // A program may empty its directory, and `state restore` keeps files without a run forever.
+        // Restore the run marker if the program has emptied its directory. `state restore` never replaces unmarked
+        // files.
         if matches!(self.directory.run(), Ok(None))
             && let Err(error) = self.directory.set_run(self.run)
         {
@@ -148,7 +150,7 @@ impl Saver {
         let (archive, bytes) = (Archive::new(&snapshot), snapshot.files.bytes());
         self.had_files |=
             !snapshot.files.is_empty() || snapshot.copy.as_ref().is_some_and(|(_, copy)| !copy.is_empty());
-        // A program that has started without its checkpoint must not replace it by nothing.
+        // A program that started without its checkpoint must not overwrite that checkpoint with an empty one.
         if self.had_files {
             let checkpoint =
                 Checkpoint { version: VERSION, run: self.run, time_ms, bytes, parts: archive.parts.clone() };

@@ -26,7 +26,7 @@ pub(super) const QUIET: Duration = Duration::from_millis(200);
 /// Time to find such a pause.
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The same once `state.path` has had its pause. Other data that is still changing is then skipped.
+/// The shorter wait that applies once `state.path` has stopped changing. Other data that still changes is then skipped.
 const SHORT_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Maximum number of files and directories.
@@ -153,7 +153,8 @@ impl Scan {
         Ok(scan)
     }
 
-    /// One byte more than fits, so that a file that was cut off always exceeds the limit. Then only the sizes are of use.
+    /// Returns how many bytes may still be read, plus one, so that a truncated file always exceeds the limit. Beyond
+    /// the limit, only the file sizes are useful.
     fn room(&self) -> u64 {
         (self.bytes_max + 1).saturating_sub(self.bytes)
     }
@@ -213,7 +214,7 @@ impl Scan {
             }
             return Ok(());
         }
-        // In its exclusive mode, a writer never unlocks. Its files are then like all others.
+        // A writer in exclusive locking mode never releases its lock, so read the database like ordinary files.
         for name in [""].into_iter().chain(SQLITE_SUFFIXES).map(|ending| sqlite::with_ending(database.name(), ending)) {
             if let Some(file) = open(directory, &name)? {
                 self.add_file(&path.with_file_name(name), read(&file, self.room())?);

@@ -76,7 +76,7 @@ impl Sets {
         self.contains(Path::new(SETS).join(set).join(ID), id)
     }
 
-    /// Keeps a set for people, but gives it to no program any more.
+    /// Keeps a set for manual recovery, but removes its id so that it is never restored automatically.
     pub(crate) fn retire(&self, set: &str) -> io::Result<()> {
         if is_directory(&self.own(set)) { remove(&self.own(set).join(ID)) } else { Ok(()) }
     }
@@ -150,7 +150,8 @@ impl Sets {
         Ok(sync(&spare.root)?)
     }
 
-    /// Decides that the program gets the set `from`, and that its files become the set `to`. [`Self::finish`] does that.
+    /// Commits to an exchange in which the program receives the set `from`, and its current files become the set `to`.
+    /// [`Self::finish`] moves the files.
     pub(crate) fn begin_exchange(&self, from: &str, to: &str, id: &str, revision: Option<&str>) -> anyhow::Result<()> {
         Exclusions::new(&Description::read(&self.tree(from))?.scope.exclude)?;
         let (spare, leaving) = (format!("{from}/{SPARE}"), self.own(&format!("{to}.new")));
@@ -171,7 +172,8 @@ impl Sets {
         ["whole", "moving"].iter().any(|name| is_directory(&self.own(name)))
     }
 
-    /// Completes an exchange, and removes what was not complete. If the program's files cannot leave, they stay, and the result is the cause.
+    /// Completes a pending exchange, and removes incomplete sets. If the program's files cannot be moved out, leaves
+    /// them in place and returns the cause.
     pub(crate) fn finish(&self) -> anyhow::Result<Option<anyhow::Error>> {
         if !is_directory(&self.root.join(SETS)) {
             return Ok(None);
@@ -220,7 +222,8 @@ impl Sets {
         Ok(Selection::new(&set, Description::read(&set)?.scope)?)
     }
 
-    /// Gives the program a copy of a set, because a trial may still need the set itself. Its files become [`BEFORE_RESTORE`].
+    /// Restores a set by copying it, because a trial may still need the original. The program's current files become
+    /// [`BEFORE_RESTORE`].
     pub(crate) fn restore(&self, set: &Selection, revision: Option<&str>) -> anyhow::Result<()> {
         self.create()?;
         self.stage("", &Description::new(None, set.scope().clone()), |staging| copy_all(set, staging))?;

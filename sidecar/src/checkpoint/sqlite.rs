@@ -34,7 +34,8 @@ const RESERVED_BYTE: u64 = 0x4000_0001;
 const SHARED_FIRST: usize = 0x4000_0002;
 const SHARED_BYTES: usize = 510;
 
-/// Byte of the index whose lock keeps pages from moving into the database. Without it, a busy log could start again during each copy.
+/// Byte of the WAL index whose lock stops SQLite from moving pages into the database. Without the lock, a busy WAL
+/// could restart during every copy.
 const READ_LOCK_0: usize = 123;
 
 const WAL_HEADER_BYTES: u64 = 32;
@@ -107,15 +108,16 @@ fn try_copy<T>(
     };
     let (metadata, bytes) = (database.metadata()?, load(&database, deadline)?);
     let (wal, journal) = (companion(WAL)?, companion(JOURNAL)?);
-    // A log can also come and go.
+    // A WAL can be created and removed during the copy, so check the database's modification time too.
     let has_changed = header.is_none() && database.metadata()?.modified()? != metadata.modified()?;
     if has_changed || wal_header()? != header {
         return Ok(None);
     }
-    // Only the journal of a writer that has crashed matters. One that lives has not changed the database yet.
+    // The journal only matters if its writer has crashed. A live writer has not changed the database yet.
     let reserved = Flock { start: RESERVED_BYTE, length: 1, ..Flock::from(FlockType::ReadLock) };
     let has_writer = fcntl_getlk(&database, &reserved)?.is_some();
-    // A writer may also have rolled back since the journal was read. It then only has pages that the database has too.
+    // A writer may also have rolled back since the journal was read. That is harmless, because the journal then only
+    // contains pages that the database has too.
     let journal = if has_writer { None } else { journal };
     Ok(Some([(name.to_owned(), metadata, bytes)].into_iter().chain(wal).chain(journal).collect()))
 }

@@ -230,12 +230,13 @@ impl CheckpointStore<'_> {
         Ok(())
     }
 
-    /// Executes operations if the guard still has this revision. Returns its new revision.
+    /// Executes operations if the guard key is still at revision `guard`. Returns the guard key's new revision.
     async fn change(&self, guard: i64, mut success: Vec<Operation>) -> Result<i64, CheckpointError> {
         let key = self.key("guard");
         let (target, result) = (CompareTarget::ModRevision(guard), CompareResult::Equal);
         let compare = vec![Compare { range: KeyRange::new(&*key, []), target, result }];
-        // A full store accepts only deletions, so nothing can be published there.
+        // A full store accepts only deletions, so leave the guard unchanged. That is safe, as nothing can be published
+        // either.
         let is_raised = !self.member.replica().read_state(|state| state.is_full() || !state.alarms().is_empty());
         success.extend(is_raised.then(|| Operation::Put(Put { key: key.into(), ..Put::default() })));
         let revision = self.execute(Command::Execute(Transaction { compare, success, failure: Vec::new() })).await?;

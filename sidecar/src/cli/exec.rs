@@ -156,7 +156,8 @@ fn own_directory(hotkey: Hotkey) -> anyhow::Result<PathBuf> {
     Ok(directory)
 }
 
-/// Each sidecar and each version of the hook has a directory, because running programs read its files late.
+/// Returns the name of the hook's directory. It differs for each sidecar and hook version, because running programs
+/// load the hook's files lazily.
 fn hook_name(socket: &Path) -> String {
     let hash = Sha256::new_with_prefix(socket.as_os_str().as_encoded_bytes());
     let hash = files::HOOK.iter().fold(hash, |hash, (_, content)| hash.chain_update(content));

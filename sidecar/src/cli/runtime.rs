@@ -23,7 +23,7 @@ pub(super) fn client() -> anyhow::Result<Runtime> {
 /// Each connection needs a file descriptor, and the two listeners accept up to 1024 connections each. The default limit
 /// of many machines is 1024.
 fn raise_file_limit() {
-    /// macOS has no maximum, but rejects a limit above this one.
+    /// macOS reports no hard limit, but rejects a limit above this value.
     const OPEN_MAX: u64 = 10_240;
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum.or(limit.current.max(Some(OPEN_MAX))), maximum: limit.maximum };

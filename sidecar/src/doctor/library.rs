@@ -52,7 +52,7 @@ pub(super) async fn check(subject: &Subject<'_>, unanswered_reads: &AtomicU64) -
     let libraries: Vec<_> = libraries.iter().map(|library| format!("{} {}", library.name, library.version)).collect();
     let libraries = if libraries.is_empty() { "Python".to_owned() } else { libraries.join(", ") };
     let Some(request) = call else {
-        // The SDKs turn such a read into errors of all kinds.
+        // Check for an unanswered chain read first, because the SDKs report it as all kinds of errors.
         if unanswered_reads.load(Ordering::Relaxed) > unanswered_before {
             return Err(NotPassed::blocked(format!(
                 "the endpoint did not answer a request from {libraries}: try again, or use another endpoint"
@@ -65,7 +65,8 @@ pub(super) async fn check(subject: &Subject<'_>, unanswered_reads: &AtomicU64) -
     let bytes = BASE64_STANDARD.decode(request.call).map_err(NotPassed::failed)?;
     let call = dry_run.decode(&bytes).map_err(NotPassed::failed)?;
     doctor.policy.wallet_call(&call, &[doctor.network.netuid]).map_err(NotPassed::failed)?;
-    // Limits stop each encrypted call. For other calls, they would only judge the weights of this test.
+    // Weight limits reject every encrypted call, so check them under commit-reveal. For other calls, they would only
+    // judge this test's own weights.
     if subject.test.commit_reveal() {
         doctor.policy.wallet_weights(&call).map_err(NotPassed::failed)?;
     }

@@ -8,7 +8,8 @@ use super::report::{Checked, NotPassed};
 /// Maximum delay of the chain's beacon: five minutes.
 const ROUNDS_LATE_MAX: u64 = 100;
 
-/// Number of commits that outweigh Mycelium's round if none of them agrees. A single program can be wrong itself.
+/// Minimum number of commits that must all disagree with Mycelium's drand round before that round is considered wrong.
+/// A single program can be wrong itself.
 const DISAGREEING_COMMITS_MIN: usize = 3;
 
 /// The chain checks the permit of a commit only at its reveal, so the dry run does not cover it.

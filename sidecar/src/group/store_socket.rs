@@ -10,7 +10,7 @@ use tracing::warn;
 
 use crate::net::socket::bind_socket;
 
-/// The place of the socket. Its clones take turns.
+/// The path of the store's socket. Only one clone can bind it at a time.
 #[derive(Clone)]
 pub(crate) struct StoreSocket(Arc<Mutex<PathBuf>>);
 

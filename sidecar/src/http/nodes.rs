@@ -20,7 +20,7 @@ use super::{Call, Problem, held, json};
 /// Maximum number of nodes in a response. The largest subnets have 2,500.
 const LIMIT_MAX: usize = 4096;
 
-/// Hotkeys of one request: as many as a path may be long.
+/// Maximum number of hotkeys in one request: as many as fit within the URI length limit.
 const HOTKEYS_MAX: usize = 128;
 
 /// Uids of one request.
@@ -163,7 +163,7 @@ impl NodeFilter {
             && self.coldkey.is_none_or(|coldkey| coldkey == neuron.coldkey)
             && self.hotkey.as_ref().is_none_or(|hotkeys| hotkeys.contains(&neuron.hotkey))
             && self.uid.as_ref().is_none_or(|uids| uids.contains(&neuron.uid))
-            // A subnet's clock of updates starts at registration; who never set weights has 0 or that block there.
+            // For a neuron that has never set weights, `last_update` is 0 or its registration block.
             && self.updated_within.is_none_or(|blocks| block.saturating_sub(neuron.last_update) <= blocks)
     }
 }
@@ -233,12 +233,12 @@ impl Selection {
             Sort::Vtrust => one.vtrust.cmp(&other.vtrust),
         };
         let order = if self.descending { order.reverse() } else { order };
-        // Equals keep the order of slots either way.
+        // Ties are sorted by ascending UID, whatever the sort direction.
         order.then(one.uid.cmp(&other.uid))
     }
 }
 
-/// A share as text. `nan` and `inf` are floats to Rust, and no shares.
+/// Parses a share. Rejects `nan` and `inf`, which Rust accepts as floats.
 fn parse_share(text: &str) -> Option<Score> {
     let share: f64 = text.parse().ok()?;
     let plain = text.bytes().all(|byte| byte.is_ascii_digit() || matches!(byte, b'.' | b'e' | b'E' | b'-' | b'+'));

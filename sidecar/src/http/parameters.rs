@@ -46,7 +46,8 @@ pub(crate) fn query() -> BoxedFilter<(Query,)> {
     text.and(warp::query()).and_then(check).boxed()
 }
 
-/// warp replaces invalid bytes in silence, which would select another key of the store.
+/// Rejects too many parameters, and invalid percent-encoding. warp would silently replace invalid bytes, which would
+/// select a different key in the store.
 fn check_encoding(query: &str) -> Result<(), ValueError> {
     for (count, pair) in query.split('&').filter(|pair| !pair.is_empty()).enumerate() {
         if count == PAIRS_MAX {

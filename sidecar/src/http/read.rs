@@ -49,7 +49,7 @@ pub(crate) fn status(call: Call) -> Result<Status, Problem> {
         hotkey_successor: view.successor,
     };
     let own = held.and_then(|metagraph| metagraph.by_hotkey(&app.subnet.hotkey));
-    // Only one borrow: a writer that waits between two of them would block the second one, and so itself.
+    // Borrow only once. A writer that arrives between two overlapping borrows would block the second and deadlock.
     let node = app.node.borrow();
     let body = StatusBody {
         version: env!("CARGO_PKG_VERSION").to_owned(),

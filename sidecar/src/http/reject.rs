@@ -19,20 +19,20 @@ use crate::signer::{NotHeld, Refusal};
 /// Content type of every problem.
 pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
 
-/// What stands before the name of every kind of problem.
+/// Prefix of every problem type.
 pub(crate) const URN: &str = "urn:mycelium:";
 
-/// Seconds after which somebody who was refused because of the number of others may come back.
+/// Seconds after which a client may retry a request that was refused because of load.
 const RETRY_AFTER_S: u64 = 5;
 
 /// What can be wrong with a request or with this sidecar.
 #[derive(Debug, Clone)]
 pub(crate) enum Problem {
-    /// The address in the path is none.
+    /// The hotkey in the path is not a valid address.
     InvalidHotkey(ValueError),
-    /// Values of the request that cannot be used: all of them.
+    /// All invalid values of the request.
     InvalidParameters(Vec<ValueError>),
-    /// The chain was not read yet, or not lately enough.
+    /// The chain has not been read yet, or not recently enough.
     Chain { reason: &'static str, detail: String },
     /// Not ready to serve.
     NotReady(ChainProblem),
@@ -56,7 +56,7 @@ pub(crate) enum Problem {
     NoGroup,
     /// A checkpoint cannot be read or published.
     Checkpoint(CheckpointError),
-    /// Something is served here, by another method.
+    /// The path exists, but does not support this method.
     MethodNotAllowed { allow: String },
     /// The sender has not proved the sidecar's hotkey.
     Forbidden,
@@ -78,7 +78,7 @@ pub(crate) enum Problem {
     NoMemory,
     /// The client has too many watchers.
     TooManyWatchers,
-    /// The signer's own.
+    /// A problem that is specific to the signer.
     Signer(Box<SignerProblem>),
     /// A bug.
     Internal(String),
@@ -315,7 +315,7 @@ pub(crate) fn every_kind() -> Vec<Kind> {
     .collect()
 }
 
-/// What can be wrong with a request to the signer, beside what can be wrong with any.
+/// Problems that only requests to the signer can have.
 #[derive(Debug, Clone)]
 pub(crate) enum SignerProblem {
     /// The signer is not there yet.
@@ -324,10 +324,10 @@ pub(crate) enum SignerProblem {
     Refused { refusal: Refusal, key: Option<String> },
 }
 
-/// Seconds after which somebody may ask again who was refused because the lease is not held.
+/// Seconds after which a client may retry a request that was refused because the lease is not held.
 const LEASE_RETRY_S: u64 = 5;
 
-/// Seconds of a block of the public chain, for clients that count in seconds.
+/// Block time of mainnet, for clients that count in seconds.
 const BLOCK_S: u64 = 12;
 
 const NOT_HELD: Kind = (StatusCode::SERVICE_UNAVAILABLE, "signer-unavailable", "Signer unavailable");
@@ -391,7 +391,7 @@ impl SignerProblem {
         }
     }
 
-    /// The members beside those that every problem has: what a program can act on.
+    /// Returns the extra JSON members of this problem, which a program can act on.
     fn members(&self) -> Map<String, Value> {
         let mut members = Map::new();
         let mut tell = |name: &str, value: Value| members.insert(name.to_owned(), value);

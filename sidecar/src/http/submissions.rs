@@ -237,7 +237,8 @@ pub(crate) fn respond(body: &SubmissionBody) -> Response {
     response
 }
 
-/// What the request waits for. It comes as text, so that a word that is none is refused under its name.
+/// Parses the stage that the request waits for. It arrives as text, so that the error for an invalid value can name the
+/// field.
 pub(super) fn wait_of(word: Option<&str>) -> Outcome<Wait> {
     let wait_for = word.map(str::parse).transpose()?.unwrap_or_default();
     Ok(match wait_for {
@@ -247,7 +248,7 @@ pub(super) fn wait_of(word: Option<&str>) -> Outcome<Wait> {
     })
 }
 
-/// The key of the header or of the body, which have to agree; where there is none, one that nobody else has.
+/// Returns the idempotency key from the header or the body, or a random key if neither has one. Fails if they differ.
 pub(super) fn key_or_new(headers: &HeaderMap, of_body: Option<String>) -> Outcome<String> {
     let of_header = key(headers)?;
     if let (Some(header), Some(body)) = (&of_header, &of_body)

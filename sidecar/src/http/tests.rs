@@ -121,7 +121,7 @@ impl Bench {
         bench
     }
 
-    /// Goes on to the next block and waits until all have heard of it.
+    /// Advances to the next block, and waits until all components have seen it.
     async fn advance(&self) {
         let next = self.app.subnet.chain.view().block.unwrap() + 1;
         self.chain.advance();
@@ -499,7 +499,7 @@ async fn nodes_are_filtered_and_sorted_as_asked() {
     assert_eq!(uids("sort=stake&uid=1,2,3").await, [3, 2, 1]);
     assert_eq!(uids("sort=vtrust&desc=true&uid=1,2,3").await, [3, 2, 1]);
     assert_eq!(uids("sort=incentive&desc=true&uid=1,2,3,4").await, [1, 3, 2, 4]);
-    // Who was heard is alive, wherever it was heard from; whether its axon can be reached only a probe says.
+    // A message by any route shows that a neuron is alive, but only a probe shows that its axon is reachable.
     bench.app.subnet.registry.heard_from(&[5; 32].into(), None).unwrap();
     assert_eq!(uids("state=active").await, [4]);
     assert_eq!(uids("reachable=true").await, Vec::<u16>::new());
@@ -639,7 +639,7 @@ async fn heads_that_are_too_large_are_told_what_is_taken() {
     assert_eq!(problem("/v1/status", &many).await, too_large);
 }
 
-/// A chain that answers with what it was asked.
+/// A fake chain that echoes each query in its response.
 struct Echo;
 
 #[async_trait]
@@ -691,7 +691,7 @@ async fn what_is_read_from_the_chain_is_asked_and_answered_as_described() {
     assert_eq!(bench.problem("/v1/identities").await.1, "urn:mycelium:chain-unavailable");
     let (_, _, body) = bench.get_as(POD, &format!("/v1/balances/{}", ss58(OWN))).await;
     golden("balance.json", &body);
-    // A chain that does not answer is said to be so.
+    // An unresponsive chain is reported as such.
     let bench = Bench::synced().await;
     assert_eq!(bench.problem("/v1/weights").await.1, "urn:mycelium:chain-unavailable");
 }
@@ -812,7 +812,7 @@ fn is_known_label(name: &str, value: &str) -> bool {
         "result" => words("other verified not_registered below_minimum_stake no_validator_permit EndpointDown"),
         "cached" => words("true false"),
         "reason" => words("full address_full Connecting EndpointDown"),
-        // Places in the configuration, of which this one has one.
+        // Endpoints are labelled by their position in the configuration, and this test has only one.
         "endpoint" => value == "0",
         "version" => value == env!("CARGO_PKG_VERSION"),
         "kind" => words("validator miner"),

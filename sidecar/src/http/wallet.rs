@@ -77,7 +77,7 @@ pub(crate) async fn submit(call: Call) -> Outcome<SubmissionBody> {
     let wait = wait_of(request.wait.as_deref())?;
     let key = key_or_new(&call.headers, request.idempotency_key)?;
     let bytes = bytes_of("call", Some(&request.call), None)?;
-    // A program without a wallet can make the calls that have no route of their own, or only a limited one.
+    // Calls that have no route of their own, or only a limited one, do not require a wallet.
     let needs_wallet = !request.name.as_deref().is_some_and(|name| WITHOUT_WALLET.contains(&name));
     let wallet = if needs_wallet || call.app.wallet.get().is_some() { Some(hooked(&call.app)?) } else { None };
     let (signer, caller) = (held(&call.app)?, call.principal.caller());
@@ -134,7 +134,7 @@ fn hooked(app: &App) -> Outcome<&Arc<Wallet>> {
 }
 
 fn record(wallet: &Wallet, kind: Refused, refusal: &Refusal) {
-    // The chain gives these results to a program with a key too, and the metrics of submissions count them.
+    // A program that holds its own key would get these results too, and the submission metrics already count them.
     let is_of_chain = matches!(refusal, Refusal::Submission(error)
         if error.chain_error().is_some() || matches!(**error, SubmitError::Pending { .. }));
     if !is_of_chain {

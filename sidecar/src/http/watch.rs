@@ -23,8 +23,8 @@ use crate::net::client::Origin;
 /// Maximum number of watchers. A [`Budget`] gives a part to each client.
 const WATCHERS_MAX: usize = 128;
 
-/// A comment is sent when nothing happened for so long: proxies end streams that are silent for a minute, and whoever is gone
-/// without a word is noticed.
+/// Idle time after which an SSE comment is sent. It keeps the stream open through proxies, which close it after a
+/// minute of silence, and detects clients that have disappeared.
 const HEARTBEAT: Duration = Duration::from_secs(15);
 
 /// All watchers.
@@ -40,7 +40,7 @@ impl Default for Watchers {
 }
 
 impl Watchers {
-    /// Ends every watcher's stream, for the process ends.
+    /// Ends all streams at shutdown.
     pub(crate) fn close(&self) {
         self.closed.cancel();
     }
@@ -74,7 +74,8 @@ impl Watcher {
     }
 }
 
-/// An event as it is sent. Amounts and addresses alone are no event to clients: they come with the metagraph.
+/// Encodes an event for the stream. Returns `None` if only amounts or addresses changed, because clients get those from
+/// the metagraph.
 fn frame(event: WatchEvent) -> Option<Bytes> {
     let sequence = event.seq();
     Some(match event {
@@ -106,7 +107,7 @@ fn body(entry: &Entry) -> EntryBody {
     }
 }
 
-/// One event as server-sent events are written. JSON has no line breaks of its own.
+/// Formats one server-sent event. The JSON contains no line breaks, so it fits in a single `data` line.
 fn lines<T: Serialize>(event: &str, sequence: u64, data: &T) -> Bytes {
     let data = serde_json::to_string(data).expect("strings and numbers always serialize");
     format!("event: {event}\nid: {sequence}\ndata: {data}\n\n").into()

@@ -23,7 +23,8 @@ pub(crate) const MEMORY_BYTES_MAX: usize = 64 * 1024 * 1024;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct BodyLimits {
     pub(crate) bytes_max: usize,
-    /// Bytes that do not count, so that small bodies always find room. The number of connections limits their memory.
+    /// Bytes that are exempt from the memory budget, so that small bodies are always accepted. The connection limit
+    /// bounds their total.
     pub(crate) free_bytes: usize,
 }
 
@@ -78,7 +79,7 @@ pub(crate) async fn read<D: Buf, E>(
     }
 }
 
-/// Lets bytes count for `origins` until the last copy is dropped. Returns `None` if the memory is in use.
+/// Charges bytes to `origins` until the last copy is dropped. Returns `None` if the memory budget is exhausted.
 pub(crate) fn counted(memory: &Arc<Budget>, bytes: Bytes, origins: Vec<Origin>) -> Option<Bytes> {
     let reserved = memory.reserve(origins, bytes.len())?;
     Some(Bytes::from_owner(Counted(bytes, reserved)))

@@ -74,7 +74,8 @@ pub(crate) struct Limits {
     pub(crate) patience: Duration,
 }
 
-/// Reason why a connection is refused: none of the others waits for its client.
+/// The limit that caused a connection to be refused. This only happens if no connection that is waiting for its client
+/// can be closed instead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Refusal {
     Full,
@@ -160,7 +161,8 @@ pub(crate) type Server = LazyLock<Builder<TokioExecutor>>;
 /// HTTP/1 and HTTP/2 for the pod.
 pub(crate) static SOCKET: Server = LazyLock::new(|| server(256));
 
-/// HTTP/1 and HTTP/2 for all other clients. Each request can use some memory that does not count, so a connection has few.
+/// HTTP/1 and HTTP/2 for all other clients. A connection allows few concurrent requests, because each one can use some
+/// memory outside the budget.
 pub(crate) static NETWORK: Server = LazyLock::new(|| server(8));
 
 /// HTTP/2 for clients of the store, each of which has one connection. A watch needs a request of its own. Pings find out whether the
@@ -305,7 +307,8 @@ impl Connections {
 }
 
 impl Open {
-    /// Closes the connection that has waited the longest, among those of the client with the most. Returns `false` if none waits.
+    /// Closes one connection that is waiting for its client, preferring the client with the most connections, and then
+    /// the longest wait. Returns `false` if no connection is waiting.
     fn close_longest_waiting(&mut self, of: impl Fn(&Slot) -> bool) -> bool {
         let waiting = self.slots.iter().filter(|(_, slot)| of(slot)).filter_map(|(id, slot)| {
             let turns = *slot.turns.lock();
@@ -332,7 +335,7 @@ impl Open {
     }
 }
 
-/// The place of a connection, until this value is dropped.
+/// A connection's slot in the listener's limits. Dropping it frees the slot.
 #[derive(Debug)]
 pub(crate) struct Place {
     connections: Arc<Connections>,
@@ -393,7 +396,7 @@ impl Turn {
         }
     }
 
-    /// The client has to take some bytes, or to send the next ones.
+    /// Starts the client's turn, in which it must receive `bytes` or send more data.
     fn client(&self, bytes: usize) {
         let (slot, patience) = (&self.place.slot, self.place.connections.limits.patience);
         let was_ours = self.is_ours.swap(false, Ordering::Relaxed);

@@ -16,8 +16,8 @@ use super::{ForeignSignature, Running, Signer};
 /// Blocks between two checks while the metagraph shows no change of the neuron. Each check needs two calls.
 const CALM_BLOCKS: u64 = 8;
 
-/// Blocks after the start of an epoch in which an era can still be that of an earlier signer: the metagraph is a few blocks behind
-/// the best block.
+/// Blocks after the start of a lease epoch in which an era may still belong to an earlier signer, because the metagraph
+/// is a few blocks behind the best block.
 const GRACE_BLOCKS: u64 = 8;
 
 /// Time limit of a check, which waits for submissions and for the endpoint's rate limit.

@@ -66,7 +66,7 @@ impl ForeignState {
         self.finding
     }
 
-    /// Replaces the finding. It counts also if the file cannot be written.
+    /// Replaces the finding. The change takes effect even if the file cannot be written.
     pub(crate) fn set(&mut self, finding: Option<ForeignSignature>) -> std::io::Result<()> {
         self.finding = finding;
         // Earlier releases count the account's extrinsics, and require their fields.

@@ -296,11 +296,11 @@ impl Guard {
         }
     }
 
-    /// Permission to sign a message. Two signatures of a message do no harm, but a validator that cannot sign scores all miners
-    /// as failed. So a store that does not answer is no reason to refuse.
+    /// Returns a permit to sign a message, even if the lease store is unreachable. Signing a message twice is harmless,
+    /// whereas a validator that cannot sign scores all miners as failed.
     ///
     /// # Errors
-    /// Another process is known to be active, or the store has not been asked yet.
+    /// Another process is known to be active, or the lease store has not been queried yet.
     pub(crate) fn permit_message(&self, now: Moment) -> Result<Permit, NotHeld> {
         match self.held(now) {
             Err(NotHeld::Unreachable { .. }) => Ok(Permit { epoch: self.epoch_max }),
@@ -414,7 +414,7 @@ impl Guard {
         self.stopping = true;
     }
 
-    /// Whether there is nothing to give back any more.
+    /// Returns whether shutdown is complete: no request is in flight, and there is no lease left to release.
     pub(crate) fn is_stopped(&self) -> bool {
         self.stopping && !self.under_way && !matches!(self.belief, LeaseState::Ours(_))
     }
@@ -437,7 +437,7 @@ impl Guard {
         }
     }
 
-    /// How long a record of somebody else has to stay unchanged before it is taken over.
+    /// Returns how long another process's record must stay unchanged before this process takes the lease over.
     fn lapse(&self, record: &LeaseRecord) -> Duration {
         match record.holder {
             None if record.duration <= RELEASED => Duration::ZERO,
@@ -445,7 +445,7 @@ impl Guard {
         }
     }
 
-    /// The next request, when it is due. Until [`Self::finish`] there is no other.
+    /// Returns the next request if it is due. No further request starts until [`Self::finish`] is called.
     pub(crate) fn begin(&mut self, now: Moment) -> Option<Ticket> {
         if self.under_way || !self.wait(now).is_zero() {
             return None;

@@ -25,13 +25,13 @@ use super::guard::{Answer, Guard, LeaseRecord, NotHeld, Permit, Request, Rules, 
 /// Longest wait between two checks for due work. It limits the cost of a missed wake-up.
 const TICK_MAX: Duration = Duration::from_secs(10);
 
-/// Time to give the lease back at the end. It lapses by itself where that fails.
+/// Time limit for releasing the lease at shutdown. If the release fails, the lease expires by itself.
 const RELEASE_DEADLINE: Duration = Duration::from_secs(3);
 
 /// Why a store did not do what it was asked.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum StoreError {
-    /// The record is not the one that was to be written over.
+    /// The stored record is not the version that the write expected.
     #[error("another process changed the lease")]
     Conflict,
     /// The store is down or unreachable.

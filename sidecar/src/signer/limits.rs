@@ -8,7 +8,8 @@ use sidecar_peer::limits::{self, Buckets};
 
 use super::{Moment, Operation, Rates};
 
-/// Clients that have rates of their own: containers, or the subnets of a remote signer's clients. All others share one.
+/// Maximum number of clients with their own rate limits. A client is a container, or one subnet of a remote signer's
+/// client. Any further clients share one limit.
 const CLIENTS_MAX: usize = 1024;
 
 /// Rates of each client, and of repeated lines in the log.

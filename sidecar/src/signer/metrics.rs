@@ -50,7 +50,7 @@ pub(crate) struct Gauges {
 /// Reads the gauges.
 type Source = Arc<dyn Fn() -> Gauges + Send + Sync>;
 
-/// Counters of the signer, and where its gauges are read; a clone counts the same.
+/// The signer's counters and the source of its gauges. Clones share them.
 #[derive(Clone, Default)]
 pub(crate) struct SignerMetrics {
     signatures: Family<Labels, Counter>,
@@ -58,7 +58,7 @@ pub(crate) struct SignerMetrics {
 }
 
 impl SignerMetrics {
-    /// Counters at nought in a registry.
+    /// Creates the counters at zero, and registers them.
     pub(crate) fn register(registry: &mut Registry) -> Self {
         let metrics = Self::default();
         registry.register("signatures", "Signature requests, by kind and result", metrics.signatures.clone());

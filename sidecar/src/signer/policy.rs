@@ -222,7 +222,7 @@ impl Rates {
             Operation::Message if has_wallet => Rate { burst: 10_000, every_s: 0.0001 },
             // SDKs repeat a rejected call at once. The chain's own limits are lower.
             _ if has_wallet => Rate { burst: 64, every_s: 1.0 },
-            // A validator that asks every miner of a subnet at once, and goes on asking.
+            // Enough for a validator that repeatedly queries all miners of a subnet at once.
             Operation::Message => Rate { burst: 1024, every_s: 0.01 },
             // The chain takes weights once in 100 blocks or so. What fails may be tried again.
             Operation::Weights | Operation::Commitment => Rate { burst: 4, every_s: 60.0 },
@@ -455,10 +455,10 @@ impl Policy {
         kind.ok_or_else(|| ValueError::new("call", name, "cannot be signed by a sidecar"))
     }
 
-    /// Recognises a message that a sidecar wants to have signed by a remote signer, and returns its purpose.
+    /// Checks a message that a sidecar has sent to the remote signer, and returns its purpose.
     ///
     /// # Errors
-    /// The message is none that a sidecar signs under this policy.
+    /// A sidecar would not sign this message under this policy.
     pub(crate) fn signed_message(&self, signed: &[u8], own: &Hotkey) -> Result<String, ValueError> {
         no_extrinsic(signed, None)?;
         no_order(signed)?;
@@ -536,7 +536,8 @@ impl Policy {
             .map_err(|error| ValueError { expected: error.expected + "; only registered hotkeys count", ..error })
     }
 
-    /// Whether a limit depends on which hotkeys are registered. Those without a UID are left out at the signature.
+    /// Returns whether a weight limit depends on which hotkeys are registered. Hotkeys without a UID are dropped when
+    /// the weights are signed.
     pub(crate) fn needs_registrations(&self) -> bool {
         self.weights.min_count > 1 || self.weights.max_share < 1.0
     }
@@ -730,7 +731,7 @@ fn is_text(bytes: &[u8]) -> bool {
     std::str::from_utf8(bytes).is_ok_and(|text| !text.chars().any(char::is_control))
 }
 
-/// The beginning of a message for an error; the rest is cut there.
+/// Returns the start of a message, truncated for use in an error.
 fn beginning(message: &[u8]) -> String {
     String::from_utf8_lossy(&message[..message.len().min(4 * ValueError::SHOWN)]).into_owned()
 }

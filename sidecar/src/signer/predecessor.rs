@@ -21,7 +21,7 @@ pub(super) struct Predecessor {
     weights: Option<u64>,
     /// Time at which they were found.
     seen: Timestamp,
-    /// Whether the chain has weights that make it stop.
+    /// Whether the chain has newer weights from this process, which make the predecessor stop.
     is_superseded: bool,
     /// Whether [`REPORT_BLOCKS`] have passed since the takeover and since its last weights.
     is_silent: bool,
@@ -40,7 +40,7 @@ impl Predecessor {
         })
     }
 
-    /// Its identity, if the next holder must expect weights of it.
+    /// Returns the predecessor's identity if the next holder must still expect it to set weights.
     pub(super) fn for_next_holder(&self) -> Option<String> {
         (!self.is_superseded || !self.is_silent).then(|| self.identity.clone())
     }
@@ -51,7 +51,8 @@ impl Predecessor {
 
     /// Takes the foreign weights out of a check. This process has held the lease since the block `since`.
     pub(super) fn explain(&mut self, check: &mut SubnetCheck, since: u64) {
-        // The predecessor may have set these before this process's first request, which they must not stop.
+        // The predecessor may have set these weights before this process's first request, and they must not block that
+        // request.
         check.other_weights.clear();
         if let Some(foreign) = check.foreign.take_if(|foreign| foreign.has_weights)
             && self.weights.replace(foreign.block) != Some(foreign.block)

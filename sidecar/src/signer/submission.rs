@@ -254,7 +254,8 @@ impl Signer {
         })
     }
 
-    /// Whether a request with this key only needs the result of an earlier one. That costs no rate and needs no lease.
+    /// Returns whether a request with this key only needs the result of an earlier request. Such a retry is not rate
+    /// limited and does not need the lease.
     async fn is_known(&self, key: &str) -> bool {
         let Ok(handle) = self.with_submitter(Running::handle) else { return false };
         let known = handle.submission(key).await.ok().flatten();
@@ -318,7 +319,7 @@ impl Signer {
         Ok(all.into_iter().map(without_caller).collect())
     }
 
-    /// The submission with this key. The caller's own one comes first.
+    /// Returns the submission with this key, preferring the caller's own over those of other containers.
     ///
     /// # Errors
     /// There is no submitter.

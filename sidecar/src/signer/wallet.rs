@@ -104,7 +104,7 @@ impl Signer {
         if is_in_block { self.submission(caller, key).await?.ok_or(refusal) } else { Err(refusal) }
     }
 
-    /// Repeats an attempt while its refusal ends by itself, for at most [`SIGNER_WAIT`].
+    /// Retries an attempt while its refusal is temporary, for at most [`SIGNER_WAIT`].
     async fn retry_until_signing<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, Refusal>
     where
         F: Future<Output = Result<T, Refusal>>,

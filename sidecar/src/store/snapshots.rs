@@ -121,7 +121,7 @@ where
     if let Some((last, _)) = files(folder).pop()
         && is_same(&last, size, &end).unwrap_or_default()
     {
-        // A store that does not change must not push out its older states.
+        // Reuse the last file if the store is unchanged, so that identical snapshots do not displace older ones.
         return File::open(last).and_then(|last| last.set_modified(SystemTime::now())).with_context(context);
     }
     let free = free_space(folder).with_context(context)?;

@@ -20,16 +20,16 @@ pub(crate) struct AxonSoftware {
     pub(crate) protocol: AxonProtocol,
 }
 
-/// What has become of the program's last call.
+/// What happened to the program's last `serve_axon` call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LastCall {
     /// There was none, or it went to the chain.
     Passed,
     /// It went to the chain with a certificate or placeholders, which the sidecar cannot repeat.
     Special,
-    /// The settings have the address.
+    /// The call was replaced, because the settings specify the address.
     Replaced(AxonSoftware),
-    /// Its address needs the correction.
+    /// The call's address needs correcting, so the sidecar publishes the axon instead.
     Corrected(SocketAddr, AxonSoftware),
 }
 

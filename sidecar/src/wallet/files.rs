@@ -193,7 +193,7 @@ fn key_file(account: AccountId, crypto: CryptoType, seed: Option<&str>) -> Vec<u
     let public = hex::encode_prefixed(account.0);
     let seed = seed.map(|digits| format!("0x{digits}"));
     let mut file = json!({"accountId": public, "publicKey": public, "secretSeed": seed, "ss58Address": account});
-    // Wallets that know only sr25519 accept no number in the file.
+    // Omit `cryptoType` for sr25519, because wallets that support only sr25519 reject numbers in the file.
     if crypto == CryptoType::Ed25519 {
         file["cryptoType"] = 0.into();
     }

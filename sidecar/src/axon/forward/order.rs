@@ -12,7 +12,7 @@ use sidecar_peer::handshake::UnixTime;
 use sidecar_util::Hotkey;
 use tokio_util::sync::CancellationToken;
 
-/// Time in which an older request on another connection can still appear.
+/// How long each request is held, so that an older request on another connection can still arrive.
 const HOLD: Duration = Duration::from_millis(2);
 
 /// Longest wait for older requests, whose bodies may be slow. A Dendrite waits 12 seconds by default.
@@ -47,7 +47,7 @@ impl Ticket {
         let first = (self.key.0, self.key.1.clone(), UnixTime::from_nanos(0));
         let older: Vec<_> = self.order.0.lock().range(&first..&self.key).map(|(_, done)| done.clone()).collect();
         let done = futures::future::join_all(older.iter().map(CancellationToken::cancelled));
-        // After the limit, the Axon decides about the slow request.
+        // On timeout, forward this request anyway, and let the Axon decide whether to accept the slow one.
         let _ = tokio::time::timeout(WAIT_MAX, done).await;
     }
 }

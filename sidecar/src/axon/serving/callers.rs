@@ -10,11 +10,12 @@ use sidecar_util::http::UnservedStake;
 const CALLER_TTL_S: u64 = 24 * 3600;
 /// Requests must fail for this time, so that a short fault does not count.
 const FAILING_MIN_S: u64 = 5 * 60;
-/// How many requests in a row must fail for a validator that has never had an answer, and for one that has.
+/// Consecutive failed requests after which a validator is unserved: first for a validator that has never had an answer,
+/// then for one that has.
 const MISSES_MIN: u32 = 3;
 const MISSES_AFTER_ANSWER_MIN: u32 = 10;
-/// The unserved validators must hold this percentage of all validators' stake. Otherwise a blacklist of small validators would be a
-/// warning whenever they are the first to ask a new pod.
+/// Minimum percentage of all validator stake that the unserved validators must hold. Otherwise, blacklisting small
+/// validators would raise a warning whenever they are the first to query a new pod.
 const STAKE_PERCENT_MIN: u128 = 10;
 
 #[derive(Debug, Default)]
@@ -57,7 +58,8 @@ impl Callers {
         caller.result = result.into();
     }
 
-    /// `None` if at least half of the stake that asks is served. `stakes` has all validators of the subnet.
+    /// Returns the unserved share of the stake that queries this miner. Returns `None` if at least half of that stake
+    /// is served, or if the unserved stake is below `STAKE_PERCENT_MIN`. `stakes` lists all validators of the subnet.
     pub(super) fn unserved(&self, stakes: &[(Uid, u64)], now_s: u64) -> Option<UnservedStake> {
         let (mut all, mut asking, mut unserved) = (0, 0, Vec::new());
         for (uid, stake) in stakes {

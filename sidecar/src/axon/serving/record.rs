@@ -8,16 +8,17 @@ use sidecar_util::http::{RequestsStatus, ServingState, request_result as result}
 
 use super::callers::Callers;
 
-/// A server that restarts itself is back within this time.
+/// How long the port may be closed before it is reported. A server that restarts itself is back within this time.
 const CLOSED_MAX_S: u64 = 30;
 /// This many failures without an answer between them are a fault.
 const FAILURES_MIN: u64 = 3;
 /// Failures expire this long after the last one, because the next request may be hours away.
 const FAILURE_TTL_S: u64 = 30 * 60;
 
-/// Responses by which a trial compares two pods. Errors of a warm-up leave them soon.
+/// Number of recent responses that a trial uses to compare two pods. It is small, so warm-up errors soon drop out.
 const LATEST_MAX: usize = 50;
-/// Different results that are counted for the program, and for the gate. A program can use hundreds of statuses.
+/// Maximum number of distinct results counted for the program, and separately for the gate. A program can use hundreds
+/// of status codes.
 const RESULTS_MAX: usize = 12;
 
 /// The result of a verified request.
@@ -85,7 +86,7 @@ impl Record {
 
     pub(super) fn note_port(&mut self, is_open: bool, now_s: u64) {
         match (self.port, is_open) {
-            // The failures were those of an earlier server.
+            // The port has just opened, so any recorded failures belong to an earlier server.
             (Port::NeverOpen(_) | Port::Closed(_), true) => (self.port, self.failures) = (Port::Open(now_s), None),
             (Port::Open(_), false) => self.port = Port::Closed(now_s),
             _ => {}
@@ -114,7 +115,8 @@ impl Record {
                 let (count, first_s) =
                     self.current_failures(now_s).map_or((1, now_s), |row| (row.count + 1, row.first_s));
                 self.failures = Some(Failures { count, first_s, last_s: now_s, last: outcome });
-                // The verdict reports a closed port, and ends as soon as the port is open again.
+                // A closed port is not counted against the caller: the verdict already reports it, and clears as soon
+                // as it reopens.
                 if name != result::NOT_LISTENING {
                     self.callers.note_miss(validator, &name, now_s);
                 }

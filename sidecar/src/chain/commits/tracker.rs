@@ -70,9 +70,9 @@ struct Commit {
 pub(super) struct Tracker {
     /// Oldest first.
     commits: Vec<Commit>,
-    /// All commits that waited at this block are known.
+    /// All commits that were pending at this block are known.
     scanned: u64,
-    /// The node no longer has the state of the blocks up to this one.
+    /// The subtensor node has pruned the state of all blocks up to this one.
     discarded: u64,
     /// Block of the newest weights, or of their commit, that the chain has applied.
     applied: Option<u64>,
@@ -161,7 +161,8 @@ impl Tracker {
                 due.push(commit);
             }
         }
-        // An event does not name its commit. If only some commits have one, the weights are as new as the oldest or newer.
+        // Reveal events do not identify their commit. If there are fewer events than commits, assume that the oldest
+        // commits were revealed: the applied weights are at least that recent.
         let count = due.len();
         let applied = reveals.and_then(|reveals| reveals.min(count).checked_sub(1));
         self.applied = self.applied.max(applied.map(|place| due[place].status.block));

@@ -18,10 +18,11 @@ use crate::checkpoint::directory::{Directory, PREVIOUS};
 use crate::checkpoint::files::{discard, exists, is_directory, is_foreign};
 use crate::checkpoint::mebibytes;
 
-/// The limit of a copy, during which the program is down. It also applies to all earlier sets together.
+/// Size limit of a copy, because the program is down while it is made. It also limits all earlier sets together.
 const LIMIT: Size = Size { bytes: 2 << 30, entries: 100_000 };
 const EARLIER_SETS_MAX: usize = 5;
-/// A copy may also take this share of the free space of a fuller volume. Local volumes share the disk of their machine.
+/// On a fuller volume, a copy may still use the free space divided by this number. Local volumes share the disk of
+/// their Kubernetes node.
 const SMALL_SHARE: u64 = 20;
 const KINDS: [&str; 3] = [COPY, ASIDE, BEFORE_RESTORE];
 
@@ -57,7 +58,8 @@ impl Sets {
         earlier
     }
 
-    /// Frees the name of a set. Of all tries of one release, the first and the latest keep their sets.
+    /// Frees the name of a set by renaming or discarding the set. If one release is tried several times, only the sets
+    /// of the first and the latest attempt are kept.
     pub(super) fn shelve(&self, name: &str) -> io::Result<()> {
         let set = self.tree(name);
         let own = revision(&set).filter(|_| name != BEFORE_RESTORE);

@@ -71,7 +71,8 @@ fn compare<W: Write>(args: &PackArgs, request: &PackRequest, output: W) -> anyho
     })
 }
 
-/// A rename changes only the inode's time. So does the kubelet's change of the group, which must not return all models.
+/// Returns whether a data file may have been renamed after `since`. A rename changes only the ctime. So does the
+/// kubelet when it changes the group, so other classes are ignored, or all models would be packed again.
 fn may_be_renamed(entry: &Entry, since: i64) -> bool {
     entry.class == Class::Data && entry.metadata.is_file() && entry.metadata.ctime() > since
 }

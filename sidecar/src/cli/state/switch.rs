@@ -109,7 +109,7 @@ fn begin(sets: &Sets, code: Code, id: &str, settings: &Settings) -> String {
             } else if sets.has_missed_copy(id) {
                 "there is no copy of the files, because the update has already run without one".into()
             } else {
-                // Those files are not the ones of this code.
+                // The files that were set aside do not belong to this code.
                 let _ = sets.retire(ASIDE);
                 copy(COPY, &copied)
             };

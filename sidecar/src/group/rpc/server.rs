@@ -81,7 +81,8 @@ pub(crate) async fn serve(
             async move {
                 match securing.await.map_err(io::Error::other).flatten() {
                     Ok((stream, Peer::Member(hotkey))) => {
-                        // Connections of members never make room for others.
+                        // Mark the connection as busy, so that a member is never disconnected to make room for another
+                        // client.
                         let _turn = Turn::new(place);
                         let served = stopping.run_until_cancelled(serve_member(stream, hotkey, &*handler)).await;
                         if let Some(Err(error)) = served {

@@ -154,7 +154,7 @@ fn read(path: &Path, locked: &mut Option<File>, chain: Option<BlockHash>) -> Res
             let content = content(path, file)?;
             return Ok(Some(record(content, false, chain)));
         }
-        // Somebody replaced the file: our lock is worth nothing any more.
+        // The file was replaced, so the lock on the old file no longer protects anything.
         *locked = None;
     }
     let file = match OpenOptions::new().read(true).write(true).open(path) {
@@ -209,7 +209,7 @@ fn write(
             if found.version.to_string() != over {
                 return Err(StoreError::Conflict);
             }
-            // The lock is what holds it. A renewal that says nothing new need not wait for the disk.
+            // The lock holds the lease, so a renewal that changes nothing can skip the disk write.
             if (&found.holder, found.epoch, &found.attempts) == (&record.holder, record.epoch, &record.attempts) {
                 return Ok(LeaseRecord { version: over.to_owned(), ..record });
             }
@@ -225,7 +225,7 @@ fn write(
     let done = done.and_then(|()| file.write_all_at(&bytes, 0)).and_then(|()| file.sync_data());
     done.map_err(|error| failed(path, "cannot be written", &error))?;
     if record.holder.is_none() {
-        // Given back: the lock goes with the file.
+        // The lease is released. Closing the file releases the lock.
         *locked = None;
     }
     Ok(LeaseRecord { version: version.to_string(), ..record })
@@ -253,7 +253,7 @@ fn content(path: &Path, file: &File) -> Result<Content, StoreError> {
     let mut bytes = vec![0; READ_BYTES_MAX];
     let length = file.read_at(&mut bytes, 0).map_err(|error| failed(path, "cannot be read", &error))?;
     let text = bytes[..length].trim_ascii();
-    // Made by a process that ended before it wrote.
+    // The process that created the file exited before writing to it.
     if text.is_empty() {
         return Ok(Content::default());
     }
@@ -268,7 +268,7 @@ fn content(path: &Path, file: &File) -> Result<Content, StoreError> {
 
 fn record(content: Content, ended: bool, own_chain: Option<BlockHash>) -> LeaseRecord {
     let Content { holder, epoch, attempts, chain, version, .. } = content;
-    // A development chain that begins again has nothing to do with the extrinsics of its predecessor.
+    // Ignore extrinsics that were recorded for another chain, such as a development chain before its restart.
     let is_other_chain = own_chain.zip(chain).is_some_and(|(own, found)| own != found);
     let attempts = if is_other_chain { Vec::new() } else { attempts };
     let holder = holder.filter(|_| !ended);

@@ -31,7 +31,7 @@ const PREDECESSOR: &str = "mycelium.network/predecessor";
 /// Label with the hotkey that the lease is for. The operator sets it.
 const HOTKEY: &str = "mycelium.network/hotkey";
 
-/// Time for the parts of one request. The guard bounds the whole.
+/// Timeout for each phase of a request. The guard limits the request as a whole.
 const REQUEST_DEADLINE: Duration = Rules::KUBERNETES.deadline;
 
 /// A lease in the API server.
@@ -76,7 +76,7 @@ impl KubernetesStore {
         };
         let text = match error {
             kube::Error::Api(status) => format!("{} {}", status.code, status.message),
-            // The causes say what a connection died of.
+            // Include the causes, which explain why a connection failed.
             error => causes(error),
         };
         let message = format!("cannot {verb} Lease `{namespace}/{name}` ({text}): {remedy}");
@@ -111,7 +111,7 @@ impl KubernetesStore {
             StoreError::Failed(format!("Lease `{namespace}/{name}`: annotation {ATTEMPTS} is damaged ({error}): {fix}"))
         })?;
         let duration = spec.lease_duration_seconds.and_then(|seconds| u64::try_from(seconds).ok());
-        // The operator creates a Lease without a count of holders, and nobody waits for that one.
+        // The operator creates the Lease without `leaseTransitions`. Such a Lease can be acquired immediately.
         let fallback = if spec.lease_transitions.is_some() { Rules::KUBERNETES.duration } else { RELEASED };
         Ok(LeaseRecord {
             holder: spec.holder_identity.filter(|holder| !holder.is_empty()),
@@ -125,7 +125,7 @@ impl KubernetesStore {
         })
     }
 
-    /// What others wrote into the object, labels and owners for example, stays.
+    /// Builds the Lease for a record, preserving what others have written to it, such as labels and owner references.
     fn object(&self, record: &LeaseRecord, before: Option<Lease>) -> Lease {
         let mut lease = before.unwrap_or_else(|| Lease {
             metadata: ObjectMeta {
@@ -157,7 +157,7 @@ impl KubernetesStore {
     }
 }
 
-/// An error with its causes in one line; some repeat them already.
+/// Formats an error and its causes as one line. Some errors already include their causes.
 fn causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
@@ -191,7 +191,8 @@ impl LeaseStore for KubernetesStore {
         };
         match written {
             Ok(lease) => self.record(lease),
-            // A replaced object that is gone is a conflict as well; a namespace that is missing is not.
+            // A 404 on replace means that the Lease was deleted, which is a conflict too. On create, the namespace is
+            // missing.
             Err(kube::Error::Api(status)) if status.code == 409 || (status.code == 404 && over.is_some()) => {
                 Err(StoreError::Conflict)
             }

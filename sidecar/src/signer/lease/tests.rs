@@ -200,7 +200,7 @@ pub(super) fn attempt(nonce: u8) -> AttemptRecord {
     serde_json::from_value(record).unwrap()
 }
 
-/// A lease as a holder leaves it that has nothing under way.
+/// A lease as left by a holder with no extrinsics in flight.
 fn given_back() -> Value {
     json!({"holderIdentity": "", "leaseDurationSeconds": 1, "leaseTransitions": 1})
 }
@@ -233,7 +233,7 @@ async fn the_second_waits_for_the_first_and_takes_over_what_it_released() {
     first.stop.cancel();
     first.task.await.unwrap();
     assert_eq!((server.spec("holderIdentity"), server.spec("leaseDurationSeconds")), (json!(""), json!(1)));
-    // Given back by these rules, so there is nothing to wait for but the next look.
+    // The lease was released cleanly, so it is acquired at the next read.
     seconds(3).await;
     assert_eq!((first.lease.held(), second.reason()), (Err(NotHeld::Released), "Held"));
     assert_eq!(second.lease.tenure().unwrap().1, 3);
@@ -259,7 +259,7 @@ async fn open_requests_reach_the_next_holder_only() {
 #[tokio::test(start_paused = true)]
 async fn a_holder_that_died_is_replaced_after_its_whole_duration_on_our_clock_only() {
     let (server, client) = ApiServer::start();
-    // Renewed long ago by its own clock, which says nothing.
+    // The holder's renewal time is old, but it comes from the holder's clock and so proves nothing.
     server.put(&json!({"holderIdentity": "dead", "leaseDurationSeconds": 40, "leaseTransitions": 4, "renewTime": "2020-01-01T00:00:00.000000Z"}));
     let sidecar = Sidecar::start(&client, "a");
     seconds(39).await;

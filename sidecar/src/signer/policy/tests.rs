@@ -223,7 +223,7 @@ proptest! {
     fn text_is_no_payload_even_where_the_chain_is_not_known(text in "scores:\\PC{0,300}") {
         let signed = policy().message("scores", text.as_bytes(), None);
         if let Ok(signed) = signed {
-            // Every payload has the last byte of the runtime's version in it, which is nought, or is a hash.
+            // Every payload either is a hash or contains a zero byte: the last byte of the runtime version.
             prop_assert!(!signed.contains(&0) && signed.len() != 32);
         }
     }

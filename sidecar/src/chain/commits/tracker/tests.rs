@@ -11,7 +11,7 @@ type Life = (u64, u64, bool);
 /// A subnet whose epochs begin at multiples of the tempo, and a tracker that follows it.
 struct Chain {
     lives: Vec<Life>,
-    /// Number of blocks whose state the node keeps.
+    /// Number of blocks whose state the subtensor node keeps.
     history: u64,
     /// Number of reads of a cause that fail.
     failures: u8,
@@ -142,7 +142,7 @@ fn restart_finds_what_the_node_still_has_and_guesses_nothing() {
     assert_eq!(Chain::new(&[(10, 365, false)]).follow(300..400), [Lost]);
     let mut chain = Chain::new(&[(10, 365, true)]);
     assert_eq!((chain.follow(400..800), chain.tracker.applied(), chain.reads), (vec![], None, 2));
-    // An outage that is longer than the node's history.
+    // An outage that is longer than the subtensor node's history.
     assert_eq!(Chain::new(&[(100, 365, true)]).follow([100, 700]), [Unknown]);
 }
 
