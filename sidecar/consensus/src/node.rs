@@ -152,8 +152,8 @@ impl ConsensusManager {
 
     /// Lets this member take part in a group with several owners. Call this once.
     ///
-    /// On the founder's validators, `key` signs the members and rules in `network`. While `restart` is true, the member waits in line,
-    /// and [`Self::status`] shows when it has the turn.
+    /// On the founder's validators, `key` signs the members and rules in `network`. While `restart` is true, the member
+    /// waits in the restart queue, and [`Self::status`] shows when it may restart.
     pub fn share(
         &self,
         key: Arc<dyn Sign>,
@@ -200,7 +200,8 @@ impl ConsensusManager {
         self.inner.status()
     }
 
-    /// The ranking of all members, with the reasons for their roles. Waits for the leader for the time of its lease at most.
+    /// Returns the ranking of all members, with the reasons for their roles. Waits at most one leader lease for the
+    /// leader's reply.
     pub async fn ranking(&self) -> ConsensusBody {
         self.inner.ranking().await
     }
@@ -279,7 +280,7 @@ impl ConsensusManager {
         }
     }
 
-    /// Lets clients write with the rights of a hotkey.
+    /// Lets clients write with the permissions of a hotkey.
     pub fn writer(&self, key: Arc<dyn Sign>) -> Writer {
         let (writer, sending) = Writer::new(self.inner.clone(), key);
         self.inner.spawn(sending);
@@ -400,8 +401,8 @@ impl ConsensusManager {
         self.inner.stakes.send_replace(Some(Arc::new(observation)));
     }
 
-    /// Passes what the rights of callers follow from to this member. Call this on all members for each metagraph. The leader writes
-    /// the roles into the log if they have changed.
+    /// Passes this member the data from which callers' permissions are derived. Call this on all members for each
+    /// metagraph. The leader writes the roles to the log if they have changed.
     pub fn observe_access(&self, mut observation: access::Observation) {
         self.cluster_id().clone_into(&mut observation.group);
         self.inner.access.send_replace(Some(Arc::new(observation)));

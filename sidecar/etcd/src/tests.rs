@@ -212,7 +212,7 @@ async fn progress_is_reported_after_all_events() {
         }
         last = *revisions(&response.events).last().unwrap();
     }
-    // A watcher of the future does not know yet that it missed nothing.
+    // A watcher that starts at a future revision cannot be told yet that it has missed nothing.
     watch.create(200).await;
     watch.progress().await;
     client.put("a", "").await.unwrap();

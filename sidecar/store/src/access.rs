@@ -34,7 +34,7 @@ const BLOCKS_UNTIL_RESET: u64 = 720;
 pub enum Access {
     Read,
     Write,
-    /// The right to write includes this one.
+    /// Write permission includes permission to delete.
     Delete,
 }
 
@@ -57,12 +57,14 @@ pub struct AccessTable {
     pub group: Option<String>,
     /// Stake that a validator needs.
     pub minimum_stake: Tao,
-    /// One binding for each of the Network's own validators, then the built-in rights of the roles, then those that the users have
-    /// added. So a binding to a caller that precedes all roles marks an own validator, and users cannot write one.
+    /// One binding for each of the Network's own validators, then the built-in permissions of the roles, then the
+    /// bindings that users have added. A binding to a caller that precedes all role bindings therefore marks one of the
+    /// Network's own validators, and users cannot add such a binding.
     pub bindings: Vec<Binding>,
     /// Keys that some callers cannot use.
     pub deny: Vec<Denial>,
-    /// Limits of the users, and then the built-in ones. The first one counts.
+    /// The limits that users have configured, followed by the built-in ones. For each limit, the first rule for the
+    /// caller that sets it applies, or else the first such rule for the caller's role.
     pub limits: Vec<LimitRule>,
     /// Callers by name, which is the SS58 address of a hotkey. All others are observers.
     pub callers: BTreeMap<String, Standing>,
@@ -109,7 +111,8 @@ pub struct ObservedNeuron {
 /// Keys that trusted validators change together. The Python client `etcd3` has its locks in `/locks/`.
 const COMMON: [&str; 2] = ["shared/", "/locks/"];
 
-/// Keys in which the sidecar of a validator keeps the checkpoint of its program. Programs list `validators/`, and expect their own values.
+/// Prefix under which a validator's sidecar stores its checkpoint. It is outside `validators/`, because validator code
+/// lists that prefix and expects only its own values.
 pub const CHECKPOINTS: &str = "checkpoints/{hotkey}/";
 
 fn binding(to: Grantee, read: &[&str], write: &[&str]) -> Binding {
@@ -117,7 +120,7 @@ fn binding(to: Grantee, read: &[&str], write: &[&str]) -> Binding {
     Binding { to, read: prefixes(read), write: prefixes(write) }
 }
 
-/// The rights of the roles in a group.
+/// Returns the built-in permissions of the roles in a group.
 fn of_roles() -> [Binding; 3] {
     [
         binding(Grantee::Role(StoreRole::Owner), &[], &[""]),
@@ -126,7 +129,7 @@ fn of_roles() -> [Binding; 3] {
     ]
 }
 
-/// The rights in a standalone store without any settings. Its owner has chosen all validators.
+/// Returns the default permissions in a standalone store, whose owner has chosen all validators.
 pub fn built_in() -> Vec<Binding> {
     let trusted = binding(Grantee::Role(StoreRole::Validator), &["validators/", "miners/"], &COMMON);
     [trusted].into_iter().chain(of_roles()).collect()
@@ -147,8 +150,8 @@ pub fn built_in_limits() -> Vec<LimitRule> {
     ]
 }
 
-/// Derives the table that follows `previous`. Returns `None` if all roles and rules are the same. If the observation has an older block
-/// or none, its rules apply to the neurons of `previous`.
+/// Derives the table that follows `previous`. Returns `None` if no role or rule has changed. If the observation has an
+/// older block or no block, its rules are applied to the neurons of `previous`.
 pub fn next(previous: Option<&AccessTable>, observation: &Observation) -> Option<AccessTable> {
     let is_newer = |table: &&AccessTable| {
         let block = observation.block;
@@ -218,14 +221,14 @@ pub struct Permit<'a> {
 /// The reason why a request is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refusal<'a> {
-    /// A rule takes the right away.
+    /// A deny rule revokes the permission.
     #[expect(missing_docs, reason = "the names are clear")]
     Denied { to: &'a Grantee, prefix: &'a KeyPrefix },
-    /// No rule gives the right.
+    /// No rule grants the permission.
     NoRule,
 }
 
-/// What a command needs a right for.
+/// An action for which a command needs permission.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Use {
     /// Reads or changes keys.
@@ -233,7 +236,7 @@ pub enum Use {
     Keys { access: Access, range: KeyRange },
     /// Creates a lease.
     NewLease,
-    /// Attaches a key to a lease, renews it, or ends it.
+    /// Attaches a key to a lease, or renews or revokes the lease.
     Lease(i64),
 }
 
@@ -326,13 +329,14 @@ impl AccessTable {
         self.own().chain(owners.map(|(name, _)| name.as_str()))
     }
 
-    /// Whether [`Self::trusted`] has a caller.
+    /// Returns whether a caller is one of [`Self::trusted`].
     pub fn is_trusted(&self, caller: &str) -> bool {
         self.role(caller) == StoreRole::Owner || self.own().any(|name| name == caller)
     }
 
-    /// The settings of an observation, with the neurons of this table. The table has no permits, so a hotkey that is no longer an owner
-    /// or a member is a miner until the next block. Stakes in the table can be old, so the minimum stake stays.
+    /// Combines the settings of an observation with the neurons of this table. The table does not record validator
+    /// permits, so a hotkey that is no longer an owner or a member counts as a miner until the next block. The table's
+    /// minimum stake is kept, because its stakes can be out of date.
     fn with_settings(&self, observation: &Observation) -> Observation {
         let neuron = |(name, standing): (&String, &Standing)| {
             let validator_permit = standing.role == StoreRole::Validator && !self.is_trusted(name);
@@ -417,7 +421,7 @@ impl AccessTable {
                     |role: &StoreRole| self.decide(Subject { role: *role, ..subject }, access, range).is_ok();
                 let ways = [StoreRole::Miner, StoreRole::Validator].into_iter().filter(|role| *role > subject.role);
                 let way = ways.filter(is_enough).find_map(|role| self.way_to(role, subject));
-                // Only the Network's own validators are registered observers.
+                // The only registered observers are the Network's own validators that lack the minimum stake.
                 let is_poor = subject.role == StoreRole::Observer && subject.uid.is_some();
                 let is_common = COMMON.iter().any(|prefix| KeyRange::prefix(*prefix).covers(range));
                 let as_own = is_poor && (access != Access::Write || is_common);
@@ -471,7 +475,7 @@ impl AccessTable {
 }
 
 impl Command {
-    /// Everything that the command needs a right for.
+    /// Returns every action of the command that needs permission.
     pub fn uses(&self) -> Vec<Use> {
         match self {
             Self::Execute(transaction) => transaction.uses(),
@@ -483,7 +487,8 @@ impl Command {
 }
 
 impl Transaction {
-    /// Everything that either branch needs a right for. Otherwise the choice of the branch would reveal values.
+    /// Returns every action of both branches that needs permission. Checking only the executed branch would reveal
+    /// values through the choice of branch.
     pub fn uses(&self) -> Vec<Use> {
         let mut uses = Vec::new();
         self.add_uses(&mut uses);
@@ -497,7 +502,7 @@ impl Transaction {
         for operation in success.iter().chain(failure) {
             match operation {
                 Operation::Range(read) => uses.push(keys(Access::Read, &read.range)),
-                // The right to write includes the right to read the previous value.
+                // Write permission includes permission to read the previous value.
                 Operation::Put(put) => {
                     uses.push(keys(Access::Write, &KeyRange::new(&*put.key, [])));
                     uses.extend((put.lease != 0).then_some(Use::Lease(put.lease)));
@@ -515,15 +520,16 @@ impl ReplicatedState {
         self.access.as_ref()
     }
 
-    /// The right that an action needs. In version 1, only writers delete.
+    /// Returns the permission that an action needs. In version 1, deleting needs write permission.
     pub fn right_for(&self, access: Access) -> Access {
         if access == Access::Delete && self.version() < 2 { Access::Write } else { access }
     }
 
-    /// Decides whether a caller has all these rights. The group judges each command with this function when it applies the log.
+    /// Checks that a caller has permission for all of `uses`. The group checks each command with this function when it
+    /// applies the log.
     ///
     /// # Errors
-    /// The right that the caller does not have.
+    /// Returns the first action that the caller is not permitted to take.
     pub fn judge<'a>(&self, caller: &str, uses: &'a [Use]) -> Result<(), &'a Use> {
         let may = |access, range: &KeyRange| {
             self.access.as_ref().is_some_and(|table| table.judge(caller, access, range).is_ok())
@@ -531,7 +537,7 @@ impl ReplicatedState {
         let refused = uses.iter().find(|needed| match needed {
             Use::Keys { access, range } => !may(self.right_for(*access), range),
             Use::NewLease => !self.access.as_ref().is_some_and(|table| table.has_writes(caller)),
-            // Otherwise, a caller could attach a key to the lease of another one, or end it.
+            // Otherwise, a caller could attach a key to another caller's lease, or revoke that lease.
             Use::Lease(id) => self
                 .keyspace
                 .lease(*id)
@@ -540,7 +546,7 @@ impl ReplicatedState {
         refused.map_or(Ok(()), Err)
     }
 
-    /// Describes why [`Self::judge`] has refused a right.
+    /// Describes why [`Self::judge`] has refused an action.
     pub fn explain(&self, caller: &str, refused: &Use) -> String {
         let Some(table) = &self.access else { return "the group has not read the chain yet".to_owned() };
         match refused {

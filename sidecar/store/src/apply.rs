@@ -90,7 +90,8 @@ impl ReplicatedState {
         if is_full && command.adds_data() { Err(KeyspaceError::NoSpace) } else { Ok(()) }
     }
 
-    /// Changes keys or leases. This ends a [`Command::Restore`] whose client has failed, and frees its memory.
+    /// Changes keys or leases. A successful change also discards the blocks of an unfinished [`Command::Restore`],
+    /// whose client has failed.
     pub(crate) fn execute(
         &mut self,
         author: Option<Author<'_>>,
@@ -118,7 +119,7 @@ impl ReplicatedState {
         self.restored.push(block);
         if is_last {
             let mut restore = Restore::default();
-            // The memory of each block is free before the next one needs more.
+            // Each block is freed before the next one is added.
             let added = std::mem::take(&mut self.restored).into_iter().try_for_each(|block| restore.add(&block));
             self.keyspace = added.and_then(|()| restore.finish()).map_err(|_| KeyspaceError::InvalidSnapshot)?;
             self.clear_restored_uids();

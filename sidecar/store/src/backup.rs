@@ -25,7 +25,7 @@ pub fn read(keyspace: &Keyspace) -> FileReader {
     FileReader { end: Some((0, Sha256::new())), ..FileReader::new(keyspace) }
 }
 
-/// The end of a file with this size and digest so far.
+/// Returns the trailer (padding and digest) for a file with the given size and running digest.
 pub(crate) fn end(size: usize, digest: Sha256) -> Vec<u8> {
     let mut end = vec![0; size.next_multiple_of(PAGE_BYTES) - size];
     let digest = digest.chain_update(&end).finalize();
@@ -48,20 +48,21 @@ pub fn is_complete(mut file: impl Read, size: u64) -> io::Result<bool> {
     Ok(digest.finalize()[..] == part)
 }
 
-/// Takes the first block out of the next bytes of a file. [`Command::RestorePart`] adds each block to a store, and the last one has
-/// the digest of all others. Returns `None` while the block is not complete, and after the last one.
+/// Removes the first block from the buffered bytes of a file. [`Command::RestorePart`] adds each block to a store, and
+/// the last block contains the digest of all the others. Returns `None` while the block is incomplete, and after the
+/// last block.
 ///
 /// [`Command::RestorePart`]: crate::Command::RestorePart
 ///
 /// # Errors
-/// The file is damaged, or no snapshot of a store.
+/// The file is damaged, or is not a snapshot of a store.
 pub fn take_block(bytes: &mut Vec<u8>) -> Result<Option<Vec<u8>>, SnapshotError> {
     let Some((length, rest)) = bytes.split_first_chunk() else { return Ok(None) };
     let length = usize::try_from(u32::from_be_bytes(*length)).unwrap_or(usize::MAX);
     if length > BLOCK_BYTES_MAX {
         return Err(SnapshotError::Damaged);
     }
-    // The length 0 belongs to the zeros at the end.
+    // A length of 0 is part of the padding at the end of the file.
     if length == 0 || rest.len() < length {
         return Ok(None);
     }

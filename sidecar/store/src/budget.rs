@@ -38,7 +38,7 @@ impl Budget {
             return execute(state, command).inspect(|_| self.spent += cost);
         }
         if state.version() >= 2 {
-            // The cost reveals the size of keys, so rights come first.
+            // The cost reveals the size of keys, so check permissions first.
             let is_denied = caller.is_some_and(|caller| state.judge(caller, &command.uses()).is_err());
             let too_large = KeyspaceError::ReplyTooLarge { max: left };
             return Err(if is_denied { KeyspaceError::PermissionDenied } else { too_large });

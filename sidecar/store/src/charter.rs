@@ -93,7 +93,7 @@ impl Charter {
 }
 
 impl ReplicatedState {
-    /// The last charter. After a group was given up, it can be that of the old group.
+    /// Returns the latest charter. After a group was abandoned, this can still be the old group's charter.
     pub fn charter(&self) -> Option<&Charter> {
         self.v2.as_ref()?.charter.as_ref()
     }

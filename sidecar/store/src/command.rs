@@ -31,19 +31,21 @@ pub enum Command {
     RecordMember(MemberRecord),
     /// Changes keys or leases for the group itself, for example when a lease has expired.
     Keys(keyspace::Command),
-    /// Raises or ends the alarm of a member whose volume is almost full. The store refuses new data while there is an alarm.
+    /// Raises or clears the alarm of a member whose volume is almost full. The store refuses new data while there is an
+    /// alarm.
     #[expect(missing_docs, reason = "the field names are clear")]
     SetAlarm { node_id: u64, is_full: bool },
-    /// Only in the logs of earlier releases: [`Command::RestorePart`] has replaced it.
+    /// Occurs only in the logs of earlier releases: [`Command::RestorePart`] has replaced it.
     ///
-    /// Adds the next block of [`crate::backup`] to an empty store. All keys appear with the last block. An empty block gives up.
+    /// Adds the next block of [`crate::backup`] to an empty store. All keys appear with the last block. An empty block
+    /// aborts the restore.
     #[expect(missing_docs, reason = "the field name is clear")]
     Restore {
         #[serde(with = "serde_bytes")]
         block: Vec<u8>,
     },
-    /// Changes keys or leases for a caller, if the caller has the right to do so when the command is applied. Only a store on its
-    /// own accepts this command.
+    /// Changes keys or leases for a caller, if the caller has permission when the command is applied. Only a standalone
+    /// store accepts this command.
     Request {
         /// Name of the caller: the SS58 address of its hotkey.
         caller: String,
@@ -65,13 +67,13 @@ pub enum Command {
     RecordReplica { member: MemberId, node_id: u64 },
     /// Replaces the list of members and the rules of a group with several owners.
     ReplaceCharter(Charter),
-    /// Puts a node at the end of the line of those that want to restart, or takes it out.
+    /// Adds a node to the end of the restart queue, or removes it from the queue.
     #[expect(missing_docs, reason = "the field names are clear")]
     QueueRestart { node_id: u64, is_wanted: bool },
     /// Sets the size at which the store refuses new values.
     #[expect(missing_docs, reason = "the field name is clear")]
     Resize { bytes: u64 },
-    /// Ends what deregistered hotkeys and failed restores have left. The leader proposes this.
+    /// Removes what deregistered hotkeys and failed restores have left behind. The leader proposes this.
     Maintain(Maintenance),
     /// Adds the next block of [`crate::backup`] to a store that is in use. All keys change with the last block.
     RestorePart(RestorePart),

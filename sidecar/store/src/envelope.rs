@@ -110,7 +110,7 @@ impl Envelope {
         let signature = Signature::from_slice(&self.signature).map_err(|_| EnvelopeError::Signature)?;
         let key = VerifyingKey::from_bytes(&signer.certificate.key).map_err(|_| EnvelopeError::UnknownKey)?;
         let message = statement(&signer.group, &self.hotkey, self.sequence, &rest, &values.root());
-        // The key may be that of a later start.
+        // The certified key may belong to a later start of the sidecar.
         key.verify_strict(&message, &signature).map_err(|_| EnvelopeError::Signature)?;
         Ok((signature, rest, values))
     }
@@ -124,7 +124,8 @@ fn for_each_put(commands: &mut [keyspace::Command], visit: &mut impl FnMut(&mut 
     }
 }
 
-/// Digest of the commands without keys and values of their puts, and the digests of these.
+/// Returns a digest of the commands that omits the keys and values of their puts, and a tree with the digests of those
+/// keys and values.
 fn digest(commands: &mut [keyspace::Command]) -> (Digest, Tree) {
     let mut taken = Vec::new();
     for_each_put(commands, &mut |put| taken.push((mem::take(&mut put.key), mem::take(&mut put.value))));
@@ -182,7 +183,8 @@ impl ReplicatedState {
     pub fn generation(&self, member: MemberId) -> u64 {
         match (self.writer(member), member.replica) {
             (Some(writer), _) => writer.certificate().generation,
-            // The hotkey may have had the highest generation that was removed.
+            // The hotkey's certificate may have been removed, and may have had the highest generation of all removed
+            // ones.
             (None, 0) => self.v2.as_ref().map_or(0, |v2| v2.removed_generation),
             (None, replica) => u64::from(replica) << REPLICA_SHIFT,
         }
@@ -222,7 +224,7 @@ impl ReplicatedState {
         if envelope.sequence > next { Err(EnvelopeError::Gap { found: envelope.sequence, next }) } else { Ok(()) }
     }
 
-    /// Checks signature and number of an envelope before the log, as `apply` would at this moment.
+    /// Checks an envelope's signature and sequence number before it enters the log, as `apply` would at this moment.
     pub fn check_envelope(&self, envelope: &mut Envelope) -> Result<(), EnvelopeError> {
         let writer = self.writer_of(envelope)?;
         envelope.verify(&writer.signer)?;
@@ -281,7 +283,7 @@ impl ReplicatedState {
         Ok(())
     }
 
-    /// Executes a command of a caller, if the caller has the rights at this moment.
+    /// Executes a caller's command, if the caller has permission at this moment.
     pub(crate) fn request(
         &mut self,
         caller: &str,
@@ -291,13 +293,14 @@ impl ReplicatedState {
         self.execute_in_share(author, command)
     }
 
-    /// Checks a command of a caller before the log, as `apply` would at this moment.
+    /// Checks a caller's command before it enters the log, as `apply` would at this moment.
     pub fn check_request(&self, caller: &str, command: &keyspace::Command) -> Result<(), KeyspaceError> {
         self.check_in_share(self.author(caller, command)?, command).map(drop)
     }
 
-    /// Positions of the commands in an envelope that are expected to fail. Each one is checked against the present keys, with the quota
-    /// that the earlier ones leave. So a command that depends on an earlier one can be among them, and succeed afterwards.
+    /// Returns the positions of the commands in an envelope that are expected to fail. Each command is checked against
+    /// the current keys, with the quota that remains after the earlier commands. A command that depends on an earlier
+    /// one can therefore be reported here, and still succeed later.
     pub fn failing_commands(&self, caller: &str, commands: &[keyspace::Command]) -> Vec<usize> {
         let (mut used, mut failing) = (keyspace::Usage::default(), Vec::new());
         for (position, command) in commands.iter().enumerate() {
@@ -312,7 +315,7 @@ impl ReplicatedState {
         failing
     }
 
-    /// The caller with its limits, if it has the rights and there is space.
+    /// Returns the caller with its quota, after checking its permissions and the store's free space.
     fn author<'a>(&self, caller: &'a str, command: &keyspace::Command) -> Result<keyspace::Author<'a>, KeyspaceError> {
         self.judge(caller, &command.uses()).map_err(|_| KeyspaceError::PermissionDenied)?;
         self.check_space(command)?;

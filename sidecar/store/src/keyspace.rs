@@ -118,7 +118,7 @@ pub struct Keyspace {
     revision: i64,
     /// The oldest revision that can be read, or -1.
     compacted: i64,
-    /// Revision up to which the memory of older versions is free. At most `compacted`.
+    /// Revision up to which older versions have been freed. At most `compacted`.
     swept: i64,
     bytes: u64,
     /// Size of the names and current values of all keys.
@@ -170,7 +170,7 @@ impl Keyspace {
         self.apply_for(None, command)
     }
 
-    /// Executes a command of a caller, whose rights were checked.
+    /// Executes a command of a caller whose permissions have already been checked.
     ///
     /// # Errors
     /// The command is rejected and has changed nothing.

@@ -18,8 +18,9 @@ use crate::envelope::Writer;
 use crate::keyspace::KeyRange;
 use crate::{Command, ReplicatedState};
 
-/// Maximum rise of the removed generation by one certificate. A caller chooses its generation, and the highest number would leave
-/// none for new callers. Certificates beyond this stay.
+/// Maximum amount by which removing one certificate may raise `removed_generation`. Callers choose their own
+/// generation, and the highest possible one would leave none for new callers. Certificates beyond this limit are not
+/// removed.
 const GENERATION_STEP_MAX: u64 = 1 << 20;
 
 /// Maximum number of callers that one command removes, because each of them costs a scan.
@@ -43,7 +44,8 @@ impl Maintenance {
 }
 
 impl ReplicatedState {
-    /// The command that the leader proposes next to keep size and content in line with an observation, if any.
+    /// Returns the command that the leader should propose next to bring the store's size and content into line with an
+    /// observation, if any.
     pub fn next_maintenance(&self, observation: &Observation) -> Option<Command> {
         let v2 = self.v2.as_ref()?;
         let Observation { block, members, access, .. } = observation;
@@ -79,7 +81,8 @@ impl ReplicatedState {
         }
     }
 
-    /// All callers in the state that neither the chain nor the Network names, with the block since which this is known.
+    /// Returns the callers in the state that are neither registered on the subnet nor named by the Network, each with
+    /// the block at which this was first noticed.
     fn departed(&self, maintenance: &Maintenance) -> BTreeMap<String, u64> {
         let (Some(table), Some(v2)) = (&self.access, &self.v2) else { return BTreeMap::new() };
         let members: BTreeSet<String> = maintenance.members.iter().map(Hotkey::to_string).collect();
@@ -93,7 +96,7 @@ impl ReplicatedState {
         callers.filter(|name| !table.is_named(name) && !members.contains(name)).map(with_block).collect()
     }
 
-    /// Whether a departed caller has anything that can end.
+    /// Returns whether a departed caller has anything left that can be removed.
     fn can_remove(&self, name: &str) -> bool {
         let Some(table) = &self.access else { return false };
         let has_keys =
@@ -174,7 +177,8 @@ impl AccessTable {
     }
 }
 
-/// `None` for a prefix that is not per UID. A table of an earlier release can have one that reaches into the keys of other UIDs.
+/// Returns the keys that a prefix covers for one UID. Returns `None` if the prefix is not per UID, or if it overlaps
+/// the keys of other UIDs, which can happen in a table from an earlier release.
 fn of_uid(prefix: &KeyPrefix, uid: Uid) -> Option<KeyRange> {
     let is_valid = prefix.is_per_uid() && prefix.check_uid().is_ok();
     prefix.of_caller("", Some(uid.0)).filter(|_| is_valid).map(KeyRange::prefix)

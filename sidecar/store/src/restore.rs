@@ -15,33 +15,33 @@ use sha2::{Digest as _, Sha256};
 use crate::keyspace::{Keyspace, KeyspaceError, Restore};
 use crate::{ReplicatedState, SnapshotError};
 
-/// Number of blocks of the chain without a part, after which a restore is abandoned: ten minutes.
+/// Number of chain blocks (ten minutes) without a new part after which a restore is abandoned.
 const IDLE_BLOCKS_MAX: u64 = 50;
 
 /// One block of a backup, for [`crate::Command::RestorePart`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RestorePart {
-    /// Random number of the restore. The first block of a new restore ends the previous one.
+    /// Random id of the restore. The first block of a new restore aborts the previous restore.
     pub id: u64,
-    /// Whether the store may have keys. They are lost.
+    /// Whether to restore even if the store has keys. Those keys are lost.
     pub replace: bool,
     /// The store continues at this revision or a later one. A new group cannot know which revisions a lost one has used.
     pub revision_min: i64,
-    /// The next block. An empty one gives up.
+    /// The next block. An empty block aborts the restore.
     #[serde(with = "serde_bytes")]
     pub block: Vec<u8>,
 }
 
-/// A restore that has not ended.
+/// A restore in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Staged {
     id: u64,
-    /// Size of `blocks`, and the end of a hash chain over them.
+    /// Total size of `blocks`. `digest` is the last link of a hash chain over them.
     bytes: u64,
     digest: [u8; 32],
     /// The first block of the chain that the leader has reported after the last part.
     idle_since: Option<u64>,
-    /// Snapshots have them after the keys, so that a snapshot needs no copy of them.
+    /// Snapshots store these blocks after the keys, so that taking a snapshot does not have to copy them.
     #[serde(skip)]
     blocks: Vec<Arc<[u8]>>,
 }
@@ -79,7 +79,7 @@ impl Staged {
 
     fn build(self, bytes_max: u64) -> Result<Keyspace, KeyspaceError> {
         let mut restore = Restore::default();
-        // The memory of each block is free before the next one needs more.
+        // Each block is freed before the next one is added.
         for block in self.blocks {
             restore.add(&block).map_err(|_| KeyspaceError::InvalidSnapshot)?;
             if restore.bytes() > bytes_max {

@@ -37,7 +37,8 @@ impl FileReader {
         Self { head: Vec::new(), keys: keyspace.read_snapshot(), staged: Vec::new().into_iter(), end: None }
     }
 
-    /// The oldest revision that is still needed. Nobody may sweep later ones until the end of the file.
+    /// Returns the oldest revision that the reader still needs. Later revisions must not be swept until the whole file
+    /// has been read.
     pub fn oldest(&self) -> i64 {
         self.keys.oldest()
     }

@@ -63,7 +63,8 @@ impl ReplicatedState {
         self.without_room(author, command)?.map_or_else(|| check(author), |author| check(author).map_err(as_no_space))
     }
 
-    /// The author without a quota, if the command adds data to a full share.
+    /// If the command adds data while the author's share is full, returns the author with a quota of zero, so that its
+    /// usage cannot grow. A new lease is refused outright in that case.
     fn without_room<'a>(&self, author: Author<'a>, command: &Command) -> Result<Option<Author<'a>>, KeyspaceError> {
         match command {
             _ if !command.adds_data() || !self.is_share_full(author.name) => Ok(None),

@@ -59,15 +59,15 @@ pub(crate) struct Version2 {
     /// Current keys of these replicas.
     pub(crate) replica_writers: BTreeMap<MemberId, Writer>,
     pub(crate) charter: Option<Charter>,
-    /// Nodes that want to restart. The first one has the turn.
+    /// The restart queue. The first node is the next to restart.
     pub(crate) restarts: Vec<u64>,
     /// Size at which the store refuses new values. `None` for the default.
     pub(crate) size_bytes: Option<u64>,
-    /// Deregistered callers that have left something, with the block at which the leader found them.
+    /// Deregistered callers that have left data behind, each with the block at which the leader noticed this.
     pub(crate) departed: BTreeMap<String, u64>,
     /// Highest generation of all certificates that were removed.
     pub(crate) removed_generation: u64,
-    /// The restore that has not ended yet.
+    /// The restore in progress, if any.
     pub(crate) staged: Option<Staged>,
     /// See [`ReplicatedState::lost_revisions`].
     pub(crate) lost: Range<i64>,
@@ -88,7 +88,7 @@ impl ReplicatedState {
         self.v2.as_mut().ok_or(ApplyError::OldVersion)
     }
 
-    /// Nodes that want to restart. The first one has the turn.
+    /// Returns the restart queue. The first node is the next to restart.
     pub fn restarts(&self) -> &[u64] {
         self.v2.as_ref().map_or(&[], |v2| &v2.restarts)
     }

@@ -20,7 +20,7 @@ const CLOCK_SKEW_S: u64 = 600;
 /// The content of a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Token {
-    /// The hotkey whose rights the token has.
+    /// The hotkey whose permissions the token has.
     pub hotkey: Hotkey,
     /// Unix time at which the token expires, in seconds.
     pub expires_s: u64,

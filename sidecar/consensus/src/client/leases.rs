@@ -47,7 +47,7 @@ impl LeaseTask {
             }
             self.replica.restart_leases();
             self.revoke_until_outage().await;
-            // openraft reports a majority that has returned only with the next heartbeat.
+            // openraft does not report that a majority is reachable again until the next heartbeat.
             sleep(self.timing.heartbeat).await;
         }
     }

@@ -26,7 +26,7 @@ use crate::types::type_config::{LeaderId, TypeConfig};
 /// Maximum number of reads that are received at once.
 const READS_MAX: usize = 1024;
 
-/// Maximum number of proposals in a call, and size after which a call gets no more of them.
+/// Maximum number of proposals in a call, and the size at which no more proposals are added to it.
 const PROPOSALS_MAX: usize = 256;
 const PROPOSALS_BYTES: usize = 1024 * 1024;
 
@@ -38,7 +38,7 @@ pub(crate) fn followed(server: &RaftServerMetrics<TypeConfig>) -> Option<LeaderI
     server.current_leader.map(|_| server.vote.leader_id)
 }
 
-/// Waits before a request is repeated that the last leader did not accept. Ends early if there is another leader.
+/// Waits before retrying a request that the last leader did not accept. Returns early if the leader changes.
 pub(crate) async fn pause(raft: &Raft, last: Option<LeaderId>, timing: Timing) {
     let mut server = raft.server_metrics();
     let another = async {

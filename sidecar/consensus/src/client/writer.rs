@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::types::error::RequestError;
 
-/// Maximum number of commands in an envelope, and size after which an envelope gets no more of them.
+/// Maximum number of commands in an envelope, and the size at which no more commands are added to it.
 pub(crate) const COMMANDS_MAX: usize = 256;
 const ENVELOPE_BYTES: usize = 1024 * 1024;
 
@@ -33,7 +33,7 @@ const QUEUE_BYTES: u32 = 8 * 1024 * 1024;
 /// Memory of a decoded operation in addition to its keys and values, in bytes.
 const STEP_BYTES: usize = 128;
 
-/// Number of commands in an envelope from which the next one waits for more commands, and maximum time of this wait.
+/// After an envelope with at least this many commands, the next envelope waits up to `GATHER_MAX` for more commands.
 const BUSY_COMMANDS: usize = 5;
 const GATHER_MAX: Duration = Duration::from_millis(2);
 
@@ -57,7 +57,7 @@ pub trait Group: Send + Sync + 'static {
     async fn submit(&self, command: Command) -> Result<Reply, RequestError>;
 }
 
-/// Writes keys with the rights of one hotkey. Clones use the same key.
+/// Writes keys with the permissions of one hotkey. Clones use the same key.
 #[derive(Clone)]
 pub struct Writer {
     caller: Arc<str>,
@@ -96,7 +96,8 @@ impl Writer {
         &self.caller
     }
 
-    /// Executes a command. Each member verifies the signature and judges the rights of the hotkey when it applies the command.
+    /// Executes a command. Each member verifies the signature and checks the hotkey's permissions when it applies the
+    /// command.
     ///
     /// # Cancel safety
     /// A dropped command may still take effect.
@@ -152,7 +153,7 @@ impl WriterTask {
             // Commands that have arrived at the same time share an envelope.
             tokio::task::yield_now().await;
             waiting.extend(std::iter::from_fn(|| self.queue.try_recv().ok()).take(COMMANDS_MAX - waiting.len()));
-            // A caller whose time is over must not wait for another attempt.
+            // A caller that has timed out must not wait for another attempt.
             let timeout = self.group.timeout();
             for late in waiting.extract_if(.., |waiting| waiting.since.elapsed() > timeout) {
                 let _ = late.caller.send(Err(delay));
@@ -224,7 +225,7 @@ impl WriterTask {
                 match self.submit(current, commands).await? {
                     Reply::Envelope(Ok(replies)) => return Ok(Sent::Executed(replies)),
                     Reply::Envelope(Err(EnvelopeError::Mixed { positions })) => {
-                        // Otherwise, the same envelope would follow.
+                        // Unless the batch is split, the same envelope would be sent again.
                         let is_split = batch.len() > 1 && positions.iter().any(|position| *position < batch.len());
                         return if is_split { Ok(Sent::Mixed(positions)) } else { Err(RequestError::Denied) };
                     }

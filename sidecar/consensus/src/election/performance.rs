@@ -31,7 +31,8 @@ const PERIODS_TO_RISE: u32 = 60;
 pub(crate) struct DiskJudge {
     /// The counters at the start of the period.
     earlier: BTreeMap<NodeId, Flushes>,
-    /// Consecutive periods in which a disk has contradicted its verdict.
+    /// Number of consecutive periods in which a disk's flush times have contradicted its current verdict (slow or
+    /// fast).
     contradictions: BTreeMap<NodeId, u32>,
 }
 

@@ -225,7 +225,8 @@ impl View {
         self.set_voters(voters, false)
     }
 
-    /// Elections prefer the highest rank, but the highest-ranked voter can have been offline during the last one.
+    /// Hands leadership over to a clearly better voter. Elections prefer the highest rank, but that voter may have been
+    /// offline during the last election.
     fn hand_over(&self) -> Option<MembershipChange> {
         let epoch = self.weights.as_ref()?.epoch;
         let online = |id: &NodeId| *id == self.me || (self.peer(*id).alive && self.may_vote(*id));
@@ -236,7 +237,7 @@ impl View {
         (is_due && self.peer(highest).settled).then_some(MembershipChange::HandOver(highest))
     }
 
-    /// The leader must not vote any more. Another voter must lead before this one can be removed.
+    /// Prepares the removal of a leader that must no longer vote. Another voter has to take over leadership first.
     fn leave(&self) -> Option<MembershipChange> {
         let successors = self.as_leaders(self.voters.iter().copied().filter(|id| *id != self.me));
         if let Some(successor) = successors.into_iter().find(|id| self.is_ready(*id) && self.may_vote(*id)) {
@@ -322,7 +323,7 @@ impl View {
         Ranking { weights: self.weights.as_ref(), faults: &self.faults }
     }
 
-    /// Like [`Self::by_rank`], but with the performance.
+    /// Like [`Self::by_rank`], but also takes each member's performance into account.
     fn as_leaders(&self, ids: impl Iterator<Item = NodeId>) -> Vec<NodeId> {
         self.ranking().sort(ids.filter_map(|id| Some((id, self.nodes.get(&id)?.hotkey))))
     }

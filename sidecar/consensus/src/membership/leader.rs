@@ -96,7 +96,7 @@ enum NodeState {
 }
 
 impl History {
-    /// Records the current states, and adds to each peer what follows from their duration.
+    /// Records the current state of each peer, and marks it as settled or lost if that state has lasted long enough.
     fn update(&mut self, peers: &mut BTreeMap<NodeId, Peer>, timing: Timing) {
         self.0.retain(|id, _| peers.contains_key(id));
         for (id, peer) in peers {
@@ -125,7 +125,7 @@ impl LeaderTask {
             let leads = server.borrow_and_update().state == ServerState::Leader;
             let is_done = if leads {
                 self.judge_performance();
-                // A caller that has lost its rights must not wait for the others.
+                // Roles come first, so that revoking a caller's permissions does not wait for the other steps.
                 self.replicate_access().await
                     & self.upgrade().await
                     & self.replicate_weights().await
@@ -183,7 +183,8 @@ impl LeaderTask {
         }
     }
 
-    /// The charter with its rules, if the group has several owners. With rules that it cannot read, a leader changes nothing.
+    /// Returns the charter and its rules, if the group has several owners. Fails if this release cannot read the rules,
+    /// in which case the leader changes nothing.
     fn charter(&self) -> Result<Option<(Arc<ParsedCharter>, Rules)>, ()> {
         let Some(charter) = self.link.directory.charter() else { return Ok(None) };
         let failed =
@@ -209,7 +210,8 @@ impl LeaderTask {
         done
     }
 
-    /// Raises the version of the state as soon as all nodes know the new one. Returns whether the state has it.
+    /// Upgrades the state's version as soon as all nodes support the new one. Returns whether the state has the new
+    /// version.
     async fn upgrade(&self) -> bool {
         if self.replica.live().state.version() >= VERSION {
             return true;
@@ -272,7 +274,7 @@ impl LeaderTask {
         done
     }
 
-    /// Ends the alarms of nodes that have left the group. Returns whether there are none.
+    /// Clears the alarms of nodes that have left the group, one in each call. Returns whether there were none to clear.
     async fn end_old_alarms(&self) -> bool {
         let membership = self.raft.server_metrics().borrow_watched().membership_config.membership().clone();
         let mut old = self.replica.alarms().into_iter().filter(|id| membership.get_node(id).is_none());

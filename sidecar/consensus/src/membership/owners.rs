@@ -29,7 +29,8 @@ use crate::state::replica::Replica;
 use crate::state::rules::terms;
 use crate::storage::state_machine::Raft;
 
-/// Number of checks without a leader, although the founder replies, after which that is a problem. Joining takes about two.
+/// Number of checks without a leader after which a problem is reported even though the founder replies. Joining takes
+/// about two checks.
 const CHECKS_UNTIL_PROBLEM: u32 = 5;
 
 /// Why members cannot join.
@@ -100,7 +101,8 @@ impl OwnersTask {
         self.leads() || self.contact.is_within(self.link.timing.lease * 2)
     }
 
-    /// Proposes a new charter, if the file differs from the last one and it is the turn of this member.
+    /// Signs and proposes a new charter, if the configuration differs from the last charter and this member is
+    /// responsible for signing.
     async fn sign(&self, network: &NetworkConfig, group: &GroupConfig) {
         let (terms, me) = (terms(network, group), self.link.me);
         let is_due = match self.link.directory.charter() {

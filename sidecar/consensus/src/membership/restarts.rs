@@ -24,7 +24,8 @@ pub(crate) trait Voter: Group {
     /// Whether this member has every confirmed change.
     async fn has_log(&self) -> bool;
 
-    /// Whether the group would keep its majority without this member, or never can.
+    /// Returns whether the group would keep its majority without this member. Also true with fewer than three voters,
+    /// because such a group can never spare one.
     async fn is_dispensable(&self) -> bool;
 }
 

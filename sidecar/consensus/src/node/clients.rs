@@ -165,7 +165,7 @@ impl Inner {
         self.followed().is_some_and(|leader| leader.node_id == self.node_id)
     }
 
-    /// Raises and ends the alarm of this member. Never returns.
+    /// Raises and clears this member's alarm for a full volume. Never returns.
     pub(super) async fn report_space(self: Arc<Self>, disk: Arc<Disk>) {
         // Until a read is confirmed, this member may not know whether its own alarm is raised.
         while self.confirm_read().await.is_err() {
@@ -174,7 +174,8 @@ impl Inner {
         let mut full = disk.log.full();
         loop {
             let is_full = *full.borrow_and_update();
-            // A member that is not trusted with a vote cannot stop the others. It refuses their entries instead.
+            // A member that is not trusted with a vote must not block the others with an alarm. It refuses their
+            // entries instead.
             let has_alarm = is_full && self.trust(&self.id.hotkey) > Trust::Learner;
             if self.replica.alarms().contains(&self.node_id) != has_alarm {
                 tracing::warn!(
@@ -186,7 +187,8 @@ impl Inner {
                     sleep(FULL_PAUSE).await;
                 }
             } else if is_full {
-                // The log is not written while the store refuses new data.
+                // The log checks the free space when it is written, which does not happen while the store refuses new
+                // data.
                 sleep(FULL_PAUSE).await;
                 disk.log.check_space();
             } else if full.changed().await.is_err() {

@@ -13,7 +13,7 @@ use futures::{Stream, StreamExt as _};
 
 use crate::types::type_config::{AppendRequest, AppendResult};
 
-/// One announcement, and the request after it.
+/// Maximum number of calls in flight: one append without entries (an announcement), and the request after it.
 const OPEN_CALLS_MAX: usize = 2;
 
 struct Appends<S, F, C: Future> {

@@ -62,7 +62,7 @@ impl Directory {
         self.listed_trust(hotkey).is_some()
     }
 
-    /// What a hotkey in the lists or in the membership may do.
+    /// Returns the trust level of a hotkey that is listed or is part of the membership.
     pub(crate) fn trust(&self, hotkey: &Hotkey, membership: &Membership) -> Trust {
         if self.charter().is_none() && self.group.borrow().shared == SharedGroup::default() {
             return Trust::Founder;

@@ -64,7 +64,7 @@ impl Link {
     ) -> Result<ReplyBody, TransportError> {
         let identity = self.disk.identity();
         let is_heartbeat = matches!(&body, RequestBody::Append(append) if append.entries.is_empty());
-        // A hand-over can follow a verdict before the next heartbeat.
+        // A hand-over also carries the faults, because a new fault can cause it before the next heartbeat is sent.
         let faults = (is_heartbeat || matches!(body, RequestBody::TransferLeader(..))).then(|| self.faults());
         let request = PeerRequest {
             cluster_id: identity.cluster_id,

@@ -31,7 +31,8 @@ pub const FRAME_BYTES_MAX: usize = 4 * 1024 * 1024;
 const _: () = assert!(2 * FRAME_BYTES_MAX <= SEGMENT_BYTES, "a message must fit into one log segment");
 /// Size of a snapshot chunk, in bytes. A heartbeat on the same connection waits only milliseconds for such a chunk.
 pub(crate) const CHUNK_BYTES: usize = 512 * 1024;
-/// Maximum size of an accepted snapshot, in bytes. It can have the largest store, with its history and a backup that is being restored.
+/// Maximum size of an accepted snapshot, in bytes. It fits the largest store, with its history and a backup that is
+/// being restored.
 pub(crate) const SNAPSHOT_BYTES_MAX: u64 = 4 * ((*sidecar_util::access::SIZES_MIB.end() as u64) << 20);
 
 /// Version of all messages. Members reject messages of other versions, so a new version needs a migration.
@@ -59,7 +60,8 @@ pub struct PeerRequest {
     /// Node of the receiver, 0 if the sender does not know the node.
     pub(crate) to: NodeId,
     pub(crate) body: RequestBody,
-    /// The verdicts of the leader, in a heartbeat or a hand-over. Earlier releases do not send this, and ignore it.
+    /// The faults that the leader has found, sent with heartbeats and hand-overs. Earlier releases neither send nor
+    /// read this field.
     #[serde(deserialize_with = "or_default")]
     pub(crate) faults: Option<FaultTable>,
 }
@@ -112,7 +114,8 @@ pub(crate) struct SnapshotChunk {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct PeerReply {
     pub(crate) body: ReplyBody,
-    /// The counters of the member, if the request has faults. Earlier releases do not send this, and ignore it.
+    /// The member's flush counters, if the request contained `faults`. Earlier releases neither send nor read this
+    /// field.
     #[serde(deserialize_with = "or_default")]
     pub(crate) flushes: Option<Flushes>,
 }
@@ -293,8 +296,8 @@ impl From<PeerRefusal> for PeerReply {
 }
 
 impl From<WireError> for PeerReply {
-    /// The reply to a message that cannot be decoded. If the sender has another version, it cannot decode the reply either, and finds the
-    /// reason itself.
+    /// Creates the reply to a message that cannot be decoded. A sender with another version cannot decode this reply
+    /// either, and so detects the mismatch itself.
     fn from(error: WireError) -> Self {
         PeerRefusal::Unreadable(error.to_string()).into()
     }

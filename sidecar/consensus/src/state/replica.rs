@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::state::charter::KnownCharter;
 use crate::state::watchers::{Hold, Watchers};
 
-/// Maximum number of leases that end together.
+/// Maximum number of expired leases that are revoked in one batch.
 const EXPIRED_MAX: usize = 256;
 
 /// Maximum number of clients outside the group whose last reply is kept, and maximum size of a kept reply: 16 MiB together.
@@ -52,7 +52,7 @@ pub struct Replica {
     denials: Mutex<BTreeMap<StoreRole, u64>>,
 }
 
-/// What changes together.
+/// The data that changes together, under one lock.
 #[derive(Debug, Default)]
 pub(crate) struct Live {
     /// Index of the last applied log entry, 0 before the first one.
@@ -132,7 +132,7 @@ impl Replica {
         self.live.read().state.alarms().iter().copied().collect()
     }
 
-    /// Reads keys together with the rights of the callers. No change is made until `read` returns.
+    /// Reads keys together with the callers' permissions. No change is made until `read` returns.
     pub fn read_state<T>(&self, read: impl FnOnce(&ReplicatedState) -> T) -> T {
         read(&self.live.read().state)
     }
@@ -163,8 +163,8 @@ impl Replica {
         update(state, watchers)
     }
 
-    /// Starts to read the state in several steps. `start` returns the oldest revision that the reader needs. The history since then stays
-    /// until the returned [`Hold`] is dropped, and for `time` at most.
+    /// Starts a read of the state that takes several steps. `start` returns the oldest revision that the reader needs.
+    /// The history from that revision on is retained until the returned [`Hold`] is dropped, but for `time` at most.
     pub fn hold<T>(&self, time: Option<Duration>, start: impl FnOnce(&ReplicatedState) -> (i64, T)) -> (Arc<Hold>, T) {
         self.update_watchers(|state, watchers| {
             let (revision, reader) = start(state);
@@ -185,7 +185,7 @@ impl Replica {
         StateFile { revision, replica: self.clone(), reader, _hold: hold }
     }
 
-    /// Waits until the rights of the callers follow from a block of the chain.
+    /// Waits until the callers' permissions have been derived from a block of the chain.
     pub async fn until_chain_is_read(&self) {
         let is_read = |_: &u64| self.read_state(|state| state.access().is_some_and(|table| table.block > 0));
         // `self` has the sender, so there is no error.
@@ -214,7 +214,7 @@ impl Replica {
         let Live { state, replies, .. } = live;
         match &reply {
             Reply::Envelope(Err(EnvelopeError::Repeated)) => return live.repeated(&hotkey, sequence),
-            // Members do not send an envelope again.
+            // Only the replies to outside clients are kept, because members never resend an envelope.
             Reply::Envelope(Ok(_)) if state.member(&hotkey).is_none() => {
                 replies.remove(&hotkey);
                 if serialized_size(&reply).is_ok_and(|bytes| bytes <= REPLY_BYTES_MAX)
@@ -326,7 +326,8 @@ impl Replica {
         Some(i64::try_from(remaining.as_secs()).unwrap_or(i64::MAX))
     }
 
-    /// Waits until leases have expired, and returns them once. The caller revokes them with a command.
+    /// Waits until leases have expired, and returns them. Each lease is returned only once, and the caller revokes it
+    /// with a command.
     pub async fn expired_leases(&self) -> Vec<i64> {
         loop {
             self.until_lease_is_due().await;
@@ -337,7 +338,7 @@ impl Replica {
         }
     }
 
-    /// Returns leases that have expired, once. They can no longer be renewed.
+    /// Takes the leases that have expired. Each lease is returned only once, and can then no longer be renewed.
     pub(crate) fn take_expired_leases(&self) -> Vec<i64> {
         let (mut clock, now) = (self.leases.lock(), self.started.elapsed());
         iter::from_fn(|| clock.take_expired(now)).take(EXPIRED_MAX).collect()
@@ -363,7 +364,7 @@ impl Replica {
         }
     }
 
-    /// Returns a lease again from [`Self::expired_leases`], because it could not be revoked.
+    /// Makes [`Self::expired_leases`] return a lease again after a delay, because revoking it has failed.
     pub(crate) fn expire_again(&self, id: i64, after: Duration) {
         let live = self.live.read();
         if live.state.keyspace().lease(id).is_some() {

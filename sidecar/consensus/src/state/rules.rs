@@ -45,8 +45,8 @@ impl Deref for ParsedCharter {
 }
 
 impl Rules {
-    /// What the roles follow from: the neurons that this member has read, with the rules and the validators of the founder.
-    /// `None` if this release cannot read the rules.
+    /// Returns the data from which roles are derived: the neurons that this member has read, combined with the
+    /// founder's rules and validators. Returns `None` if this release cannot read the rules.
     pub(crate) fn observation(charter: Option<&ParsedCharter>, seen: Arc<Observation>) -> Option<Arc<Observation>> {
         let Some(charter) = charter else { return Some(seen) };
         let (Self { minimum_stake, store: access, .. }, members) =
@@ -67,7 +67,7 @@ impl Rules {
             }
         };
         let members = &charter.terms.members;
-        // A group needs a voter, also when nobody has the stake.
+        // A group needs a voter, even if no member has the minimum stake.
         let has_voter = members.iter().any(|member| member.trust > Trust::Learner && without_stake(member).is_none());
         let reason = |member: &CharterMember| match member.trust {
             Trust::Learner => Some("the founder has given it no vote".to_owned()),

@@ -41,7 +41,8 @@ impl Watcher {
         }
     }
 
-    /// Returns the first revision that the stream has not read, once. The history since then stays until [`Self::sent`].
+    /// Takes the first revision that the stream has not read. The history from that revision on is retained until
+    /// [`Self::sent`] is called.
     pub fn take_unread(&self) -> Option<i64> {
         let unread = self.unread.swap(0, Ordering::Relaxed);
         self.sending.store(unread, Ordering::Relaxed);
@@ -138,7 +139,7 @@ impl Watchers {
         }
     }
 
-    /// Wakes all streams, because the rights of the callers or the start of the history may have changed.
+    /// Wakes all streams, because the callers' permissions or the start of the history may have changed.
     pub(crate) fn wake_streams(&self) {
         for watcher in self.of_keys.values().flatten().chain(&self.of_ranges) {
             watcher.stream.notify_one();

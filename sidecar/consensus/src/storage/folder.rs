@@ -92,13 +92,13 @@ fn copy_vote(old: &Log, new: &Log) -> io::Result<()> {
     old.vote()?.map_or(Ok(()), |vote| futures::executor::block_on(new.save_vote(vote)))
 }
 
-/// Puts a prepared folder into its place, if there is none.
+/// Renames the prepared folder to `folder`, unless `folder` already exists.
 fn finish_restore(folder: &Path) -> io::Result<()> {
     let new = beside(folder, "new");
     if new.exists() && !folder.exists() { rename_durably(&new, folder) } else { Ok(()) }
 }
 
-/// Keeps the data of a group that was given up as `group.ID`.
+/// Renames the folder of an abandoned group to `group.ID`, to preserve its data.
 fn set_aside(folder: &Path, cluster_id: &str) -> io::Result<()> {
     let safe = cluster_id.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
     let kept = beside(folder, &safe);

@@ -73,7 +73,7 @@ struct Shared {
     /// Whether the volume has less free space than `reserve_bytes`.
     is_full: watch::Sender<bool>,
     reserve_bytes: AtomicU64,
-    /// The flushes that have ended, and the start of one that has not.
+    /// The totals of the completed flushes, and the start time of the flush in progress.
     flushes: Mutex<(Flushes, Option<std::time::Instant>)>,
     simulated: Arc<SimulatedDisk>,
     #[cfg(test)]
@@ -91,7 +91,7 @@ struct State {
     vote: Option<Vote>,
     /// Size of the new entries since `is_long`.
     appended_bytes: usize,
-    /// Index from which on the files differ from `entries`.
+    /// First index at which the files differ from `entries`.
     unwritten: u64,
     /// What the writer has not taken yet.
     work: Work,
@@ -150,7 +150,8 @@ impl Log {
         Ok(Self { folder: folder.to_owned(), shared, writer: Some(writer) })
     }
 
-    /// Adds entries in place of all entries from the first index on. `flushed` is called when they are on disk.
+    /// Appends entries, replacing any existing entries from the first new index on. `flushed` is called when they are
+    /// on disk.
     pub(crate) fn append(&self, entries: Vec<Entry>, flushed: IOFlushed<TypeConfig>) -> io::Result<()> {
         let mut state = self.shared.state.lock();
         state.check()?;
@@ -195,7 +196,8 @@ impl Log {
         self.shared.is_long.notified().await;
     }
 
-    /// Removes all entries from an index on. After a crash they may return, as if it had happened before this call.
+    /// Removes all entries from an index on. They may reappear after a crash, as if the crash had happened before this
+    /// call.
     pub(crate) fn truncate(&self, start: u64) -> io::Result<()> {
         let mut state = self.shared.state.lock();
         state.check()?;
@@ -214,8 +216,8 @@ impl Log {
         Ok(())
     }
 
-    /// Remembers the last committed entry. It goes to disk with the next entries, or when the log is closed. After a crash, an earlier one
-    /// may return.
+    /// Records the last committed entry. It is written to disk with the next entries, or when the log is closed, so an
+    /// earlier value may reappear after a crash.
     pub(crate) fn commit(&self, committed: Option<LogId>) -> io::Result<()> {
         let mut state = self.shared.state.lock();
         state.check()?;
@@ -326,7 +328,7 @@ impl Drop for Log {
 
 impl Shared {
     fn check_space(&self, folder: &Path) {
-        // Without an answer, the state stays.
+        // If the free space cannot be read, keep the previous state.
         let Ok(free) = free_space(folder) else { return };
         let is_full = free < self.reserve_bytes.load(Ordering::Relaxed);
         self.is_full.send_if_modified(|known| std::mem::replace(known, is_full) != is_full);
@@ -382,7 +384,7 @@ impl State {
         last.max(self.purged.map(|purged| purged.index)).map_or(0, |last| last.saturating_add(1))
     }
 
-    /// Adds an entry in place of all entries from its index on.
+    /// Adds an entry, replacing all entries from its index on.
     fn put(&mut self, slot: Slot) {
         self.truncate(slot.log_id.index);
         self.entries.insert(slot.log_id.index, slot);
@@ -402,7 +404,7 @@ impl State {
         self.unwritten = self.unwritten.max(next);
     }
 
-    /// The entry is in a file now, unless another one has replaced it.
+    /// Records where an entry was written, unless another entry has replaced it in the meantime.
     fn written(&mut self, log_id: LogId, place: Place) {
         let Some(slot) = self.entries.get_mut(&log_id.index).filter(|slot| slot.log_id == log_id) else { return };
         slot.place = Some(place);

@@ -26,7 +26,8 @@ pub(crate) const SEGMENT_BYTES: usize = 8 * 1024 * 1024;
 pub(super) const MAGIC: &[u8; 4] = b"MYCL";
 /// A new [`Kind`] needs a new format, because an unknown record looks like an incomplete one.
 pub(super) const FORMAT: u16 = 1;
-/// Size of the pieces in which zeros are written. The kernel remembers them, and later needs more time for each record in a larger one.
+/// Size of the pieces in which a new file is filled with zeros. The kernel caches the file in these pieces, and writing
+/// a record into a larger piece takes longer.
 const PIECE_BYTES: usize = 4096;
 /// Offset of the first record.
 pub(crate) const HEAD_BYTES: usize = 24;

@@ -43,8 +43,8 @@ impl Flushes {
         Self { time_us: self.time_us.saturating_add(more.as_micros().try_into().unwrap_or(u64::MAX)), ..self }
     }
 
-    /// Mean time of the flushes after `earlier`. If none has ended, the time that one has taken so far. `None` without any, and after
-    /// a restart.
+    /// Returns the mean duration of the flushes since `earlier`. If none has completed, returns how long the current
+    /// flush has taken so far. Returns `None` if there was no flush, or if the member has restarted.
     pub(crate) fn mean_since(self, earlier: Self) -> Option<Duration> {
         let time_us = self.time_us.checked_sub(earlier.time_us)?;
         let count = self.count.checked_sub(earlier.count)?;
@@ -52,7 +52,7 @@ impl Flushes {
     }
 }
 
-/// What the heartbeats have brought to this member.
+/// The performance data that this member has received through heartbeats.
 #[derive(Debug, Default)]
 pub(crate) struct Performance {
     /// The verdicts of the last leader.

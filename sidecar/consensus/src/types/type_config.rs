@@ -52,7 +52,8 @@ impl PeerNode {
         Self { hotkey, replica, address: address.into() }
     }
 
-    /// The node of a member, with its address in a list. Without one, the leader sets the address later.
+    /// Creates the node of a member, with its address from `members`. If the member is not listed, the address is
+    /// empty, and the leader sets it later.
     pub(crate) fn listed(id: MemberId, members: &[Member]) -> Self {
         Self::new(id, members.iter().find(|member| member.id() == id).map_or("", |member| &member.address))
     }

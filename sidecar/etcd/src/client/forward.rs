@@ -46,13 +46,15 @@ use crate::protocol::listener::listen;
 use crate::protocol::raw::RawCodec;
 use crate::services::concurrency;
 
-/// Time for a request with all members together. They may have to elect a leader first.
+/// Time limit for a request, across all members that are tried. They may have to elect a leader first.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The same while no member can be reached. Clients wait for five seconds by default, and would not see the reason later.
+/// Time limit for a request while no member can be reached. Clients wait for five seconds by default, and would miss a
+/// later error.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Time for the response of one member. A second one can then still respond to clients with the default timeout.
+/// Time limit for one member's response. It leaves time for a second member to respond within a client's default
+/// timeout.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Pause after all members have failed. It doubles up to the maximum.
@@ -148,7 +150,7 @@ impl Members {
 
     /// Passes on a call with one request.
     async fn call(&self, path: &PathAndQuery, message: &Bytes, needs_leader: bool) -> Result<Messages, Status> {
-        // A lease may end while its renewal waits for a member without a leader, or behind other requests.
+        // A lease could expire while its renewal waits for a member without a leader, or behind other requests.
         let is_renewal = path == KEEP_ALIVE;
         let send = |member| async {
             let mut grpc = client::Grpc::new(member).max_decoding_message_size(usize::MAX);
@@ -285,7 +287,7 @@ impl Forwarder {
                 let response = request.response(reply, header)?.encode_to_vec();
                 Ok(stream::iter([Ok(response.into())]).boxed())
             }
-            // A member refuses the same request with the reason.
+            // Send the request unsigned to a member, which refuses it too and gives the reason.
             Ok(Err(KeyspaceError::PermissionDenied)) | Err(RequestError::Denied) => {
                 self.members.call(path, &message, false).await
             }

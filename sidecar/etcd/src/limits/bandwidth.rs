@@ -34,7 +34,8 @@ const OPEN_WRITE_BYTES: u32 = 64 * 1024;
 /// Maximum wait of a request. After 3 seconds, the sidecar of a client sends its request to the next member.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Shortest and longest step of a wait. The part of a caller grows when others have paid.
+/// Shortest and longest sleep before a wait is recalculated. A caller's share of the rate grows when other callers have
+/// paid off their debts.
 const STEP_MIN: Duration = Duration::from_millis(1);
 const STEP_MAX: Duration = Duration::from_millis(250);
 
@@ -90,7 +91,7 @@ struct Debts {
 }
 
 impl Debts {
-    /// Divides the bytes since the last payment between all callers with a debt.
+    /// Divides the bytes that the rate has allowed since the last payment equally between all callers with a debt.
     fn pay(&mut self, rate: u64) {
         let elapsed = self.paid_at.elapsed();
         // Smaller parts would be rounded to nothing.

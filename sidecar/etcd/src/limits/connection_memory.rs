@@ -66,8 +66,8 @@ impl Memory {
         self.open.lock().bytes
     }
 
-    /// Waits until all messages have at most `bytes_max`. If half of this size has not been sent within `time`, the connection with the
-    /// most of it is closed. Only one task may wait at a time.
+    /// Waits until all messages together use at most `bytes_max`. If more than half of that size has been waiting for
+    /// longer than `time`, closes the connection with the largest share of it. Only one task may wait at a time.
     pub(crate) async fn until_sent(&self, bytes_max: usize, time: Duration) {
         loop {
             let freed = {
@@ -84,7 +84,7 @@ impl Memory {
                 }
                 pool.freed.clone()
             };
-            // Parts also become late while nothing is freed.
+            // Parts can become overdue while nothing is freed, so also check periodically.
             let _ = timeout(time / 10, freed.notified()).await;
         }
     }
@@ -110,7 +110,8 @@ impl ConnectionMemory {
         Part::new(&self.memory.open, &self.owner, CALL_BYTES)
     }
 
-    /// The table of watchers has a second copy of the names.
+    /// Accounts for the memory of a watch. Its key names count twice, because the table of watchers holds a second
+    /// copy.
     pub(crate) fn watch(&self, name_bytes: usize) -> Part {
         Part::new(&self.memory.open, &self.owner, WATCH_BYTES + 2 * name_bytes)
     }

@@ -20,7 +20,7 @@ use tonic::{Request, Status};
 use crate::protocol::errors::{failure, with_data};
 use crate::protocol::listener::WAITING_REQUESTS_MAX;
 
-/// Size from which on a message is large, and unit of the memory.
+/// Size at which a message counts as large, and the unit in which memory is reserved.
 const UNIT_BYTES: u64 = 64 * 1024;
 
 /// Memory for all large messages together: 8 MiB. Each one needs it several times, for example to encode it.
@@ -36,7 +36,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone)]
 pub(crate) struct MemoryBudget {
     units: Arc<Semaphore>,
-    /// The places of the requests that wait.
+    /// Limits the number of requests that wait for memory.
     places: Arc<Semaphore>,
 }
 

@@ -32,8 +32,8 @@ use crate::protocol::errors::{failure, with_data};
 /// Size of all requests that have no response yet, in bytes.
 const REQUEST_BYTES_MAX: usize = 24 * 1024 * 1024;
 
-/// Size of all connections, calls and watches above which new calls are refused. All calls that one connection can have fit, and
-/// [`Memory`] closes no connection yet.
+/// Total size of connections, calls and watches above which new calls are refused. It fits all the calls that one
+/// connection can have, and is below the size at which [`Memory`] closes connections.
 const OPEN_BYTES_MAX: usize = 36 * 1024 * 1024;
 
 /// Memory of a restore: one message of the backup, and the block that it belongs to.

@@ -135,7 +135,8 @@ pub(crate) fn range_response(output: RangeOutput, header: pb::ResponseHeader) ->
     pb::RangeResponse { header: Some(header), kvs: keys.into_iter().map(key_value).collect(), more, count }
 }
 
-/// The responses of a transaction's operations. Their heads contain only a revision, and that of a nested transaction nothing.
+/// Converts the results of a transaction's operations. Their headers contain only a revision, and the header of a
+/// nested transaction is empty.
 pub(crate) fn responses(output: TransactionOutput) -> Vec<pb::ResponseOp> {
     output.outputs.into_iter().map(|output| pb::ResponseOp { response: Some(response(output)) }).collect()
 }

@@ -24,7 +24,7 @@ pub(crate) fn wrong_password() -> Status {
     Status::invalid_argument("etcdserver: authentication failed, invalid user ID or password")
 }
 
-/// The responses of etcd. Clients send a request again if nothing can have changed.
+/// Converts an error to the status that etcd would return. Clients retry a request if it cannot have changed anything.
 pub(crate) fn failure(error: RequestError) -> Status {
     match error {
         RequestError::NoLeader => Status::unavailable("etcdserver: no leader"),

@@ -1,6 +1,7 @@
 //! Assigns ids to the watches of a stream.
 
-/// Counts up from 0, as etcd does. Clients may cancel a watch twice, which would end a newer watch with the same id.
+/// Counts up from 0, as etcd does. Ids are not reused, because a client that cancels a watch twice would cancel a newer
+/// watch with the same id.
 #[derive(Debug, Default)]
 pub(crate) struct WatchIds {
     next: i64,

@@ -25,11 +25,12 @@ use crate::protocol::errors::failure;
 use crate::services::api::Api;
 use crate::store::clients::Caller;
 
-/// An envelope in the log with commands that fail counts this many times its size in addition.
+/// An envelope that enters the log with failing commands is charged this many times its size, on top of its normal
+/// cost.
 const FAILURE_PENALTY: u64 = 7;
 
 impl Api {
-    /// Refuses a command for its rights, its quota or its form.
+    /// Refuses a command that is not permitted, exceeds the caller's quota or is malformed.
     pub(crate) async fn admit(&self, caller: &Caller, command: &keyspace::Command) -> Result<(), Status> {
         let Some(name) = caller else { return Ok(()) };
         let check = || self.0.read_state(|state| state.check_request(name, command));
@@ -101,7 +102,8 @@ impl Api {
             failing = check();
         }
         if !failing.is_empty() {
-            // A command without an effect changes nothing for the next one. So this refusal is exact.
+            // A command without an effect cannot change the outcome of the next one. If no command has an effect, the
+            // predicted failures are therefore certain.
             let has_effect = |(position, command): (usize, &keyspace::Command)| {
                 !failing.contains(&position) && !command.transaction().is_some_and(Transaction::is_read_only)
             };
@@ -113,7 +115,7 @@ impl Api {
             }
             writes.spend(name, FAILURE_PENALTY * bytes);
         }
-        // Only now, because the client sends refused commands again to get the reason.
+        // Count the steps only after admission, because the client resends refused commands to get the reason.
         self.count_steps(&caller, uses.len());
         writes.spend(name, cost);
         Ok(None)

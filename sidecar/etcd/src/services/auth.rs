@@ -72,7 +72,7 @@ impl Api {
         }
     }
 
-    /// Checks rights before a command. The group judges the command again when it applies the log.
+    /// Checks permissions before a command is proposed. The group checks them again when it applies the log.
     pub(crate) async fn authorise(&self, caller: &Caller, uses: &[Use]) -> Result<(), Status> {
         if self.read_as(caller, uses, |_| ()).is_err() {
             // This member may not have the latest roles yet.
@@ -82,7 +82,7 @@ impl Api {
         Ok(())
     }
 
-    /// Reads keys if the caller has the rights at this moment.
+    /// Reads keys if the caller has permission at this moment.
     pub(crate) fn read_as<T>(
         &self,
         caller: &Caller,
@@ -116,7 +116,7 @@ impl Auth for Api {
         &self,
         request: Request<AuthenticateRequest>,
     ) -> Result<Response<AuthenticateResponse>, Status> {
-        // Clients with a user in their settings then go on without a token.
+        // Clients that are configured with a user then continue without a token.
         let Clients::Users(users) = &self.0.settings.clients else {
             return Err(Status::failed_precondition("etcdserver: authentication is not enabled"));
         };

@@ -22,7 +22,7 @@ use crate::store::member::Position;
 /// The version of etcd whose behaviour the store has. kube-apiserver uses some calls only from certain versions on.
 const ETCD_VERSION: &str = "3.7.0";
 
-/// The right to use all keys.
+/// Returns the action of accessing all keys, for a permission check.
 pub(crate) fn all(access: Access) -> Use {
     Use::Keys { access, range: KeyRange::prefix([]) }
 }
@@ -44,7 +44,7 @@ impl Maintenance for Api {
         if request.get_ref().action == i32::from(AlarmAction::Activate) {
             return Err(Status::unimplemented("the store raises alarms by itself"));
         }
-        // An alarm ends by itself when there is space again, so there is nothing to deactivate.
+        // An alarm clears by itself when there is space again, so there is nothing to deactivate.
         let alarm = |member_id| AlarmMember { member_id, alarm: AlarmType::Nospace.into() };
         let alarms = self.0.full_members().into_iter().map(alarm).collect();
         Ok(Response::new(AlarmResponse { header: Some(self.0.header(0)), alarms }))

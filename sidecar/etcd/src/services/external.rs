@@ -54,7 +54,7 @@ impl ExternalClient {
 }
 
 impl Api {
-    /// Lets a client outside the group wait until it has paid for its last responses.
+    /// Makes a client outside the group wait until its earlier responses are covered by its share of the bandwidth.
     pub(crate) async fn start_read(&self) -> Result<(), Status> {
         let Some(client) = &self.1 else { return Ok(()) };
         self.0.shares.reads.wait_briefly(&client.name).await.map_err(|Busy| self.busy("read"))
@@ -112,7 +112,8 @@ impl Api {
         Ok(())
     }
 
-    /// Sends a client outside the group on to another member, if the leader would refuse its changes from this one.
+    /// Tells a client outside the group to use another member, if the leader would refuse changes that this member
+    /// forwards.
     pub(crate) fn check_forwarding(&self) -> Result<(), Status> {
         if self.1.is_some() && !self.0.may_forward() {
             return Err(Status::unavailable("this member has no vote, so it passes on no changes: use a voter"));

@@ -114,7 +114,7 @@ impl Api {
         Ok(self.txn(request).await?.map(|response| response.encode_to_vec().into()))
     }
 
-    /// Executes a command if the caller has the rights.
+    /// Executes a command if the caller has permission.
     pub(crate) async fn change<C: Change>(&self, request: Request<C>) -> Result<Response<C::Response>, Status> {
         let (caller, reservation) = (self.caller(request.metadata()).await?, Reservation::of(&request));
         let mut request = request.into_inner();

@@ -42,9 +42,11 @@ impl Lease for Api {
                 let LeaseKeepAliveRequest { id } = request?;
                 api.check_forwarding()?;
                 api.pace(&caller).await;
-                // Before the renewal, so that no client sees a revision at which the lease was already gone.
+                // Read the revision before the renewal, so that no client sees a revision at which the lease was
+                // already gone.
                 let revision = api.0.read(Keyspace::revision);
-                // Clients renew all their leases in one stream, so a lease that they may not renew must not end it.
+                // Clients renew all their leases in one stream, so a lease that they may not renew must not close the
+                // stream.
                 let may_renew = api.may_renew(&caller, id).await?;
                 let ttl = if may_renew { api.0.renew_lease(id).await?.unwrap_or_default() } else { 0 };
                 Ok(LeaseKeepAliveResponse { header: Some(api.0.header(revision)), id, ttl })
@@ -91,7 +93,7 @@ impl Lease for Api {
 }
 
 impl Api {
-    /// Whether a lease belongs to the caller, and the caller still has the right to write.
+    /// Returns whether the caller may use the lease, and still has write permission.
     async fn may_renew(&self, caller: &Caller, id: i64) -> Result<bool, Status> {
         if caller.is_some() && self.0.read(|keyspace| keyspace.lease(id).is_none()) {
             // The lease may be too new for this member.

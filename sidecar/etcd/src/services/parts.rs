@@ -21,7 +21,7 @@ use crate::store::member::Member;
 /// Size of keys and values after which a part ends. Smaller reads have one part.
 pub(crate) const PART_BYTES: u64 = 512 * 1024;
 
-/// The parts of a response. Only the last one has the head, `more` and `count`.
+/// The parts of a response. Only the last part has the header, `more` and `count`.
 #[derive(Clone)]
 pub(crate) struct RangeParts {
     member: Arc<Member>,
@@ -53,7 +53,8 @@ impl RangeParts {
         let size = tokio::task::spawn_blocking(|| sizes.sum::<Result<usize, Status>>()).await;
         let size = u32::try_from(size.map_err(|error| Status::internal(error.to_string()))??);
         let size = size.map_err(|_| Status::resource_exhausted("the response is too large: use `limit`"))?;
-        // A frame with only the prefix could wait for the client, and the call would keep its reservation with almost no counted memory.
+        // Send the prefix together with the first part. A frame with only the prefix could wait for the client, and the
+        // call would keep its reservation while almost none of its memory is counted.
         let mut prefix = [&[0], &size.to_be_bytes()[..]].concat();
         let parts = self.into_stream().map_ok(move |part| {
             let mut bytes = std::mem::take(&mut prefix);

@@ -12,7 +12,7 @@ use crate::protocol::convert::rejection;
 use crate::store::member::Member;
 
 impl Member {
-    /// Restores a file. After an error, the store has its keys and no part of the file.
+    /// Restores a backup file. After an error, the store still has its previous keys, and keeps no part of the file.
     pub(crate) async fn restore(&self, replace: bool, parts: Streaming<SnapshotResponse>) -> Result<(), Status> {
         self.confirm_read().await?;
         if self.read_state(ReplicatedState::version) < 2 {

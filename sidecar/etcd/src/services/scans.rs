@@ -9,7 +9,8 @@ use tonic::Status;
 use crate::services::api::Api;
 use crate::store::clients::Caller;
 
-/// Number of keys from which on a request is a scan. For a caller outside the group, these keys count as another request.
+/// Number of keys at which a request counts as a scan. For a caller outside the group, each batch of this many keys
+/// counts as another request.
 const SCAN_KEYS: usize = 1000;
 
 /// Maximum number of keys in all ranges of a request with several ranges. A full store of a group has less than half of this number.

@@ -49,7 +49,8 @@ const PART_BYTES: usize = 16 * 1024;
 /// Size that an event counts for if a filter hides it. This limits the time for which a stream locks the state.
 const HIDDEN_EVENT_BYTES: usize = 256;
 
-/// Size of the events in a response, after which the next revision goes into another one. etcd's limit for a request.
+/// Size of the events in a response after which the next revision starts a new response. This equals etcd's size limit
+/// for a request.
 const EVENT_BYTES: usize = 1024 * 1024 + 512 * 1024;
 
 /// Time after which a quiet watcher with `progress_notify` hears that it has missed nothing. The same as in etcd.
@@ -100,7 +101,7 @@ impl Watch for Api {
 /// One stream with its watchers.
 struct WatchStream {
     api: Api,
-    /// `None` for the watches of locks and elections, whose call counts instead.
+    /// `None` for the watches of locks and elections, whose memory is counted with their call instead.
     memory: Option<ConnectionMemory>,
     member: Arc<Member>,
     caller: Caller,
@@ -127,7 +128,7 @@ struct Watched {
     options: WatchCreateRequest,
     /// Whether nothing was sent since the last notification of progress.
     is_quiet: bool,
-    /// A client outside the group has a limited number of them.
+    /// A permit for one of the limited number of watches that a client outside the group may have.
     _place: Option<OwnedSemaphorePermit>,
     _memory: Option<Part>,
 }
@@ -286,7 +287,7 @@ impl WatchStream {
         }
     }
 
-    /// Ends the watches that wait for revisions which a restore has skipped.
+    /// Cancels the watches that wait for revisions which a restore has skipped.
     async fn cancel_lost(&mut self) -> Result<(), Disconnected> {
         let lost = self.member.read_state(ReplicatedState::lost_revisions);
         if std::mem::replace(&mut self.lost_until, lost.end) == lost.end {
@@ -403,7 +404,7 @@ impl WatchStream {
         Ok(())
     }
 
-    /// Ends a watch whose next events are compacted. Clients start again from `compact_revision`.
+    /// Cancels a watch whose next events are compacted. Clients start again from `compact_revision`.
     async fn cancel_compacted(&self, watch_id: i64, compact_revision: i64) -> Result<(), Disconnected> {
         self.send(0, WatchResponse { watch_id, canceled: true, compact_revision, ..WatchResponse::default() }).await
     }
@@ -413,7 +414,7 @@ impl WatchStream {
         self.responses.send(frame).await.map_err(|_| Disconnected)
     }
 
-    /// Encodes a message of gRPC up to its events, which have `event_bytes`.
+    /// Encodes the start of a gRPC message, up to its events. `event_bytes` is the size of the events that follow.
     fn start_response(&self, revision: i64, response: WatchResponse, event_bytes: usize) -> Vec<u8> {
         let response = WatchResponse { header: Some(self.member.header(revision)), ..response }.encode_to_vec();
         let length = u32::try_from(response.len() + event_bytes).expect("`measure` splits larger responses");
@@ -455,7 +456,7 @@ struct Batch {
 
 /// The next events of a watcher, which are still in the history.
 struct Events {
-    /// Revision for the heads of the responses.
+    /// Revision for the headers of the responses.
     promised: i64,
     next: Cursor,
     /// Size of the events in each response. All but the last one are fragments.

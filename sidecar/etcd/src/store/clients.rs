@@ -65,7 +65,7 @@ impl AccessRules {
 pub enum Clients {
     /// Everybody who can connect may do everything.
     Unknown,
-    /// All clients have the rights of the hotkey that signs their changes.
+    /// All clients have the permissions of the hotkey that signs their changes.
     Hotkey(Writer),
     /// Each client has a name and a password.
     Users(Users),
@@ -84,7 +84,8 @@ pub struct Users {
 #[derive(Debug)]
 struct User {
     password_sha256: String,
-    /// Valid until the store stops. Go clients authenticate again before every stream, so they always get the same one.
+    /// Valid until the store stops. Go clients authenticate again before every stream, so a user always gets the same
+    /// token.
     token: String,
 }
 

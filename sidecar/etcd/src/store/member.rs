@@ -28,7 +28,7 @@ use crate::protocol::convert::{cluster_id, rejection};
 use crate::protocol::errors::{failure, not_signed};
 use crate::store::clients::{Caller, Clients};
 
-/// Time that a request waits for the first block of the chain, from which the roles follow.
+/// Time that a request waits for the first block of the chain, from which the roles are derived.
 const CHAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time for a client to take a large response. Until then, the store keeps the history that the response needs.
@@ -43,7 +43,7 @@ pub struct Settings {
     pub client_urls: Vec<String>,
     /// Size in bytes at which a standalone store refuses new values. A group replicates its size.
     pub quota_bytes: u64,
-    /// The clients. Their rights depend on this.
+    /// The clients. Their permissions depend on this.
     pub clients: Clients,
 }
 
@@ -153,7 +153,8 @@ impl Member {
         Ok(reply)
     }
 
-    /// Compacts the history of a group that has members of an earlier release. Later versions do this when they apply the log.
+    /// Compacts the history while the group has members of an earlier release. In later versions of the state, members
+    /// compact when they apply the log.
     async fn forget_old_history(&self) {
         if let Some(revision) = self.read_state(ReplicatedState::due_compaction) {
             // Another client may have done the same in the meantime.
@@ -225,7 +226,7 @@ impl Member {
         Ok((hold, reader.map_err(rejection)?))
     }
 
-    /// Reads keys together with the rights of the callers. No change is made until `read` returns.
+    /// Reads keys together with the callers' permissions. No change is made until `read` returns.
     pub(crate) fn read_state<T>(&self, read: impl FnOnce(&ReplicatedState) -> T) -> T {
         self.replica.read_state(read)
     }
@@ -302,7 +303,7 @@ impl Member {
         consensus.members().into_iter().map(member).collect()
     }
 
-    /// Head of each response. `revision` is 0 in responses that have nothing to do with keys.
+    /// Returns the header of a response. `revision` is 0 in responses that have nothing to do with keys.
     pub(crate) fn header(&self, revision: i64) -> ResponseHeader {
         let raft_term = if let Log::Group(consensus) = &self.log { consensus.term() } else { 1 };
         ResponseHeader { cluster_id: self.cluster_id, member_id: self.id, revision, raft_term }

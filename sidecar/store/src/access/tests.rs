@@ -132,7 +132,7 @@ fn built_in_rules_with_bindings_and_denials() {
     check(UNKNOWN, Write, "a", "", false);
     check(UNKNOWN, Delete, "a", "", false);
     check(UNKNOWN, Read, "jobs/private/1", "", false);
-    // The keyspace rejects a range without a key, and the reason depends on no right.
+    // The keyspace rejects a range without a key, whatever the caller's permissions.
     check(OWNER, Read, "", "", true);
 }
 
@@ -365,7 +365,7 @@ fn observations() -> impl Strategy<Value = Observation> {
     )
 }
 
-/// A change that must not give any right.
+/// A change that must not grant any permission.
 #[derive(Debug, Clone)]
 enum Loss {
     Stake(usize, u64),

@@ -6,7 +6,7 @@ use super::history::Version;
 use super::{Key, KeyRange, Keyspace};
 
 impl Keyspace {
-    /// The callers that have a number or a lease. A name can repeat.
+    /// Returns the callers that have a writer number or a lease. A name can appear more than once.
     pub(crate) fn callers(&self) -> impl Iterator<Item = &str> {
         self.writers.callers().chain(self.leases.iter().filter_map(|(.., owner)| owner))
     }
@@ -17,7 +17,7 @@ impl Keyspace {
             .any(|(_, version)| self.writers.name(version.writer).is_some_and(|name| is_wanted(&name)))
     }
 
-    /// Whether a caller has a lease, or a number without keys.
+    /// Returns whether a caller has a lease, or has a writer number but no keys.
     pub(crate) fn has_lease_or_unused_number(&self, caller: &str) -> bool {
         let is_unused = self.writers.find(caller) != 0 && self.usage(caller).keys == 0;
         is_unused || self.leases.iter().any(|(.., owner)| owner == Some(caller))
@@ -53,12 +53,13 @@ impl Keyspace {
         }
     }
 
-    /// Takes the place of another keyspace, at a revision after all that both have used. If `previous` has had keys, the history ends.
-    /// Its leases stay unless they had keys, because their owners must notice that the keys are gone.
+    /// Prepares this keyspace to replace `previous`, continuing at a revision later than any that either has used. If
+    /// `previous` has ever had keys, the whole history is compacted. Leases of `previous` are carried over only if they
+    /// have no keys, because the owners of the others must notice that their keys are gone.
     pub(crate) fn succeed(&mut self, previous: &Self, revision_min: i64) {
         for (id, ttl_s, owner) in previous.leases.iter() {
             if previous.lease(id).is_some_and(|lease| lease.keys().next().is_none()) {
-                // If the backup has the same lease, that one stays.
+                // If the backup contains a lease with the same id, the backup's lease is kept.
                 let _ = self.leases.grant(id, ttl_s, owner);
             }
         }

@@ -13,7 +13,8 @@ use super::{KeyRange, Keyspace, wide};
 const RETURNED_KEY_BYTES: u64 = 80;
 
 impl Keyspace {
-    /// Upper bound for the memory that transactions need if they are executed in this order, in bytes. The count ends above `max`.
+    /// Returns an upper bound for the memory that the transactions need if they are executed in this order, in bytes.
+    /// Stops counting once the total exceeds `max`.
     pub fn cost<'a>(&'a self, transactions: impl IntoIterator<Item = &'a Transaction>, max: u64) -> u64 {
         let mut cost = Cost { keyspace: self, written: BTreeMap::new(), has_changes: false, bytes: 0, max };
         for transaction in transactions {
@@ -73,7 +74,7 @@ impl<'a> Cost<'a> {
             self.bytes += self.keyspace.sum_returned(read, |key, value| bytes(key, value.len()));
             return;
         }
-        // After a change, any other key can be within the limit.
+        // After a change, any key of the range can be among those that the limit lets through.
         let existing = self.keyspace.existing(&read.range, read.revision);
         let sizes = existing.map(|(key, version)| bytes(key, version.value.len()));
         let sizes = sizes.chain(self.written(&read.range).map(|(key, value)| bytes(key, value)));
@@ -107,7 +108,8 @@ impl Transaction {
         self.compare.len() + self.success.iter().chain(&self.failure).map(steps).sum::<usize>()
     }
 
-    /// Lets the transaction return no keys. It needs the same rights, has the same effect, and fails for the same reasons.
+    /// Changes the transaction so that it does not return keys. It still needs the same permissions, has the same
+    /// effect, and fails for the same reasons.
     pub(crate) fn return_no_keys(&mut self) {
         for operation in self.success.iter_mut().chain(&mut self.failure) {
             match operation {

@@ -71,10 +71,10 @@ impl<'a> Event<'a> {
 }
 
 impl Keyspace {
-    /// All changes of the keys in a range since revision `from`, in their order.
+    /// Returns all changes of the keys in a range since revision `from`, in order.
     ///
     /// # Errors
-    /// The memory of these changes is already free.
+    /// These changes have already been swept from memory.
     pub fn events<'a>(
         &'a self,
         range: &'a KeyRange,
@@ -83,10 +83,10 @@ impl Keyspace {
         self.events_at(range, EventPosition { from, skipped: 0, compacted: self.compacted })
     }
 
-    /// Continues [`Self::events`] with one of its events.
+    /// Resumes [`Self::events`] at the position of one of its events.
     ///
     /// # Errors
-    /// The memory of these changes, or of their previous values, is already free.
+    /// These changes, or their previous values, have already been swept from memory.
     pub fn events_at<'a>(
         &'a self,
         range: &'a KeyRange,
@@ -107,7 +107,8 @@ impl Keyspace {
         }))
     }
 
-    /// The oldest revision that readers may keep after a compaction, if its history may need `max` bytes.
+    /// Returns the oldest revision that readers may retain after a compaction, if the compacted history may use at most
+    /// `max` bytes.
     pub fn oldest_within(&self, max: u64) -> i64 {
         let end = self.changes.partition_point(|change| change.revision <= self.compacted);
         let mut bytes = 0;
@@ -134,7 +135,7 @@ impl Keyspace {
         self.changes_after(from, 0)
     }
 
-    /// All changes since revision `from`, without the first ones.
+    /// Returns all changes since revision `from`, except for the first `skipped`.
     pub(super) fn changes_after(&self, from: i64, skipped: usize) -> impl Iterator<Item = &Change> {
         self.changes.range(self.changes.partition_point(|change| change.revision < from) + skipped..)
     }

@@ -18,8 +18,8 @@ pub(super) struct Version {
     pub(super) lease: i64,
     /// The caller that has written this version.
     pub(super) writer: Writer,
-    /// Versions share a value that `ignore_value` keeps, because logs of version 1 can keep it any number of times. All sizes count
-    /// it for each version, as a snapshot does.
+    /// Shared between versions when `ignore_value` keeps the value, because logs of version 1 can do so any number of
+    /// times. All sizes still count the value once for each version, as a snapshot does.
     pub(super) value: Arc<[u8]>,
     /// First step of the proof of the author. Only the current version of a key has one.
     pub(super) proof: Option<Arc<Step>>,
@@ -53,7 +53,7 @@ impl Version {
 
 /// All versions of a key since the last sweep.
 ///
-/// The latest one is apart, so that reads of the current revision stay within the nodes of the map.
+/// The latest version is stored inline, so that reads of the current revision do not leave the map's own memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct History {
     latest: Version,

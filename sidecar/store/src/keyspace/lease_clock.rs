@@ -16,7 +16,7 @@ use super::Keyspace;
 #[derive(Debug, Clone, Default)]
 pub struct LeaseClock {
     deadlines: BTreeMap<i64, Duration>,
-    /// The same, in the order in which the leases expire. Without those that [`Self::take_expired`] has returned.
+    /// The same deadlines, sorted by expiry. Omits the leases that [`Self::take_expired`] has returned.
     order: BTreeSet<(Duration, i64)>,
 }
 
@@ -64,7 +64,8 @@ impl LeaseClock {
         self.order.first().map(|(deadline, _)| *deadline)
     }
 
-    /// Returns the lease that has expired first, once. The caller revokes it. It can no longer be renewed.
+    /// Takes the lease that expired first, so that the caller can revoke it. A lease is returned only once, and can
+    /// then no longer be renewed.
     pub fn take_expired(&mut self, now: Duration) -> Option<i64> {
         let (deadline, id) = *self.order.first()?;
         (deadline <= now && self.order.remove(&(deadline, id))).then_some(id)

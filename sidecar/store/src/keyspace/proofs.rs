@@ -35,7 +35,8 @@ pub(super) enum Part<'a> {
     },
 }
 
-/// Numbers of the parts that were written. The keys are addresses, so nobody may free a step before the last part is written.
+/// Numbers of the parts that have been written. They are looked up by memory address, so no step may be freed before
+/// the last part is written.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Numbers {
     signers: BTreeMap<usize, u32>,

@@ -103,7 +103,7 @@ impl KeyRange {
         if self.key.is_empty() { Err(KeyspaceError::KeyMissing) } else { Ok(()) }
     }
 
-    /// Bounds for a map, which panics if they are in the wrong order.
+    /// Returns bounds that are safe to pass to a map, which would panic if they were in the wrong order.
     pub(super) fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
         let key = &*self.key;
         match &*self.end {
@@ -201,7 +201,7 @@ impl Keyspace {
         if request.count_only {
             return Selection { found: Vec::new(), more: false, count: count(existing.count()) };
         }
-        // In the order of the map, no more than the keys that are returned have to be remembered.
+        // If the requested order is the map's order, only the keys that are returned have to be collected.
         let (limit, is_in_order) = (request.keys_max(), request.is_in_order());
         let (mut found, mut matching, mut total) = (Vec::new(), 0, 0);
         for entry in &mut existing {
@@ -243,10 +243,10 @@ impl RangeReader {
         self.found.as_slice().is_empty()
     }
 
-    /// The next key.
+    /// Returns the next key.
     ///
     /// # Errors
-    /// The memory of the old revisions is free.
+    /// The revisions that the reader needs have been swept from memory.
     pub fn next_key(&mut self, keyspace: &Keyspace) -> Result<Option<KeyValue>, KeyspaceError> {
         let Some((key, revision)) = self.found.next() else { return Ok(None) };
         let version = keyspace.keys.get(&key).and_then(|history| history.changed_at(revision));

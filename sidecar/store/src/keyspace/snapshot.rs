@@ -91,7 +91,8 @@ pub struct SnapshotReader {
     revision: i64,
     compacted: i64,
     next: Next,
-    /// The keys with a proof. A new version of a key takes the proof of the previous one away.
+    /// The keys that have a proof. They are collected at the start, because a new version of a key removes the previous
+    /// version's proof.
     proofs: Vec<(Key, Arc<Step>)>,
     numbers: Numbers,
     /// Identifies the keyspace.
@@ -103,9 +104,9 @@ pub struct SnapshotReader {
 #[derive(Debug, Clone)]
 enum Next {
     Head(Vec<u8>),
-    /// The keys at the last compaction, after this one.
+    /// The keys as of the last compaction, continuing after the given key.
     Keys(Option<Key>),
-    /// The changes since then, without the first ones.
+    /// The changes since the last compaction, skipping the given number of them.
     Changes(usize),
     Proofs(usize),
     End,
@@ -118,10 +119,10 @@ impl SnapshotReader {
         self.compacted
     }
 
-    /// The next block, or `None` after the last one.
+    /// Returns the next block, or `None` after the last one.
     ///
     /// # Errors
-    /// The memory of the old revisions is free, or the keyspace is another one.
+    /// The revisions that the reader needs have been swept from memory, or the keyspace has been replaced.
     pub fn next_block(&mut self, keyspace: &Keyspace) -> Result<Option<Vec<u8>>, KeyspaceError> {
         if keyspace.swept > self.compacted || !keyspace.proofs.is(&self.memory) {
             return Err(KeyspaceError::Compacted);

@@ -47,7 +47,8 @@ impl Keyspace {
         Some(enough.map_or(self.revision, |(revision, _)| revision.min(self.revision)))
     }
 
-    /// All parts of the history with the first revision whose compaction frees them, and their sizes. In the order of these revisions.
+    /// Returns the size of each part of the history, together with the first revision whose compaction frees it, sorted
+    /// by that revision.
     pub(super) fn steps_of_compaction(&self) -> impl Iterator<Item = (i64, u64)> {
         let mut changes = self.changes_since(self.compacted).peekable();
         let revisions = std::iter::from_fn(move || {

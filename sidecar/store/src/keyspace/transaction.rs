@@ -261,7 +261,7 @@ impl Keyspace {
         if versions.peek().is_some() {
             return versions.all(|version| compare.holds(version));
         }
-        // An absent value differs from every value, and it is not unequal either.
+        // A value comparison with a missing key always fails, even if it tests for inequality.
         !matches!(compare.target, CompareTarget::Value(_)) && compare.holds(&Version::deletion(0))
     }
 
@@ -292,7 +292,7 @@ impl Keyspace {
             version: old.map_or(1, |old| old.version + 1),
             lease: old.filter(|_| put.ignore_lease).map_or(put.lease, |old| old.lease),
             writer,
-            // The author of a value that stays is the same.
+            // A value that `ignore_value` keeps also keeps the proof of its author.
             proof: old.filter(|_| put.ignore_value).map_or(put.proof, |old| old.proof.clone()),
             value: old.filter(|_| put.ignore_value).map_or_else(|| put.value.into(), |old| old.value.clone()),
         };

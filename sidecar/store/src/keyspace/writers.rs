@@ -45,7 +45,8 @@ pub struct Author<'a> {
     pub quota: Usage,
 }
 
-/// Start of the name of a free number. No caller has such a name, and earlier releases can still read the snapshot.
+/// Prefix of the placeholder name of a free writer number. No caller has such a name, and earlier releases can still
+/// read the snapshot.
 const FREE: &str = "#";
 
 /// The callers that have written a key. A new caller gets a free number, or else the next one.
@@ -78,7 +79,8 @@ impl Writers {
         number
     }
 
-    /// Frees the number of a caller without keys. Old versions may still have the number, but they count for nobody.
+    /// Frees the writer number of a caller without keys. Old versions may still refer to the number, but they do not
+    /// count towards any caller's usage.
     pub(super) fn release(&mut self, name: &str) {
         let number = self.find(name);
         if self.usage(name).keys == 0 {

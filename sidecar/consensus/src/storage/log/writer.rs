@@ -185,13 +185,15 @@ impl Writer {
     }
 }
 
-/// The file with the end of what is on disk: the number of a segment, an offset, and a CRC-32 of both.
+/// The file that records how far the log has been flushed: a segment number, an offset, and a CRC-32 of both.
 ///
-/// The kernel writes it to disk later. If the machine crashes before, damage of the last records can look like the crash.
+/// The kernel writes this file to disk later. If the machine crashes before then, damage to the last records can be
+/// mistaken for a write that the crash interrupted.
 pub(super) struct Synced(pub(super) File);
 
 impl Synced {
-    /// Opens the file, and returns its content. Without a valid one, everything that can be read counts.
+    /// Opens the file, and returns the position that it records. If the content is invalid, returns the start of the
+    /// log, so that recovery accepts whatever records it can read.
     pub(super) fn open(folder: &Path) -> io::Result<(Self, (u64, usize))> {
         let file =
             OpenOptions::new().read(true).write(true).create(true).truncate(false).open(folder.join("synced"))?;

@@ -20,7 +20,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The pause doubles up to this. A large request can leave a debt of many seconds, and the member reads each repetition in full.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// The same for an urgent request: the time of one request at this rate.
+/// Pause before an urgent request is retried: the interval between two requests at a miner's default rate.
 const URGENT_PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

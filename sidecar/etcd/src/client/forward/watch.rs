@@ -29,10 +29,11 @@ use crate::protocol::watch_ids::WatchIds;
 /// Messages that wait for the client, and for the member.
 const MESSAGES_MAX: usize = 8;
 
-/// Time after which a client that takes no events gets a new connection for the next ones. The member would have to keep them.
+/// If a client does not read its events for this long, the connection to the member is closed until the client reads
+/// again. Otherwise the member would have to retain the next events.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The id at the member for the watch with id 0. In a request, 0 would let the member choose.
+/// The id that stands in for watch id 0 in requests to the member, where 0 would let the member choose an id.
 const ALIAS_OF_ZERO: i64 = i64::MIN;
 
 #[tonic::async_trait]
@@ -64,7 +65,7 @@ struct WatchStream {
     ids: WatchIds,
     /// Watches that the member has not confirmed yet, in the order of the requests.
     unconfirmed: VecDeque<Unconfirmed>,
-    /// Head of the last response.
+    /// Header of the last response.
     header: Option<ResponseHeader>,
 }
 
@@ -258,7 +259,7 @@ impl WatchStream {
             self.watches.values_mut().for_each(|watched| watched.continue_from(revision + 1));
             return Some(response);
         }
-        // The client does not expect responses after it has ended a watch.
+        // The client does not expect responses after it has cancelled a watch.
         let watched = self.watches.get_mut(&response.watch_id)?;
         if response.canceled {
             self.watches.remove(&response.watch_id);

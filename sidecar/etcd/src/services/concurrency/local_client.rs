@@ -48,7 +48,7 @@ impl LocalClient {
         Self { store, metadata, stopping }
     }
 
-    /// The same client, which waits for a leader also if the caller does not.
+    /// Returns the same client, but set to wait for a leader even if the caller would not.
     pub(super) fn waiting_for_leader(mut self) -> Self {
         self.metadata.remove("hasleader");
         self

@@ -20,7 +20,7 @@ use crate::protocol::errors::failure;
 /// Time to live of the lease for a client that has none. Nobody renews it. The same as in etcd.
 const DEFAULT_TTL_S: i64 = 60;
 
-/// Time limit for leaving the queue during an outage. Afterwards, the key ends with its lease.
+/// Time limit for leaving the queue during an outage. After that, the key remains until its lease expires.
 const LEAVE_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// The key of a client that is the first of its queue.
