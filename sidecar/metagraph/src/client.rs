@@ -138,7 +138,7 @@ impl ChainConnection {
         self.inner.rpc.calls()
     }
 
-    /// The connection in the form that the client library needs, for raw calls and for submissions.
+    /// Returns this connection as a subxt RPC client, for raw calls and submissions.
     pub fn rpc_client(&self) -> RpcClient {
         RpcClient::new(self.inner.rpc.clone())
     }
@@ -165,7 +165,7 @@ impl ChainConnection {
         }
     }
 
-    /// Any block, with the runtimes that created it.
+    /// Returns the block with this hash, and the runtimes that apply to it.
     pub(crate) async fn block(&self, hash: BlockHash) -> Result<(Head, RuntimesOfBlock), ChainError> {
         let header = header(&self.inner.rpc, "a header", Some(hash)).await?;
         let runtimes = self.inner.runtimes.of(hash, &header).await?;

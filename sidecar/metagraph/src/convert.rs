@@ -8,7 +8,7 @@ use sidecar_util::{
 use crate::queries::{RawAxon, RawMetagraph};
 use crate::source::Head;
 
-/// The parts of a response do not match.
+/// The metagraph response is incomplete or inconsistent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ConvertError {
     #[error("field `{0}` is missing")]
@@ -91,7 +91,8 @@ pub(crate) fn to_metagraph(
     })
 }
 
-/// Fills the missing values that decide no role with zeros, and returns their names. Such a metagraph must not be shown.
+/// Replaces missing fields with zeros if they do not affect any neuron's role, and returns the names of those fields. A
+/// metagraph that was filled in this way must not be shown to users.
 pub(crate) fn fill_gaps(raw: &mut RawMetagraph) -> Vec<&'static str> {
     fn fill_column<T: Default + Clone>(column: &mut Option<Vec<T>>, neurons: usize) -> bool {
         let is_missing = column.as_ref().is_none_or(|values| values.len() != neurons);

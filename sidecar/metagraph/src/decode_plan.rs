@@ -410,7 +410,7 @@ impl<'a> Bytes<'a> {
         item: impl Fn(&mut Self) -> Result<T, PlanError>,
     ) -> Result<Vec<T>, PlanError> {
         let count: usize = self.number(Number::Compact, name)?;
-        // A wrong length must not reserve much memory. Each item has at least one byte.
+        // Limit the capacity, so that a corrupt length cannot allocate much memory. Each item is at least one byte.
         let mut items = Vec::with_capacity(count.min(self.0.len()));
         for _ in 0..count {
             items.push(item(self)?);

@@ -29,7 +29,7 @@ pub enum ChainError {
     },
     #[error("`{endpoint}` denied access (HTTP {status}): correct the API key in the address, or use another endpoint")]
     AccessDenied { endpoint: Endpoint, status: u16 },
-    /// A proxy has no node that can respond.
+    /// The endpoint is a proxy, and none of its subtensor nodes can respond.
     #[error("the subtensor node behind `{endpoint}` is unavailable (HTTP {status}): it is restarting or overloaded")]
     NodeUnavailable { endpoint: Endpoint, status: u16 },
     /// The node's best block is too old.
@@ -105,7 +105,7 @@ impl ChainError {
         }
     }
 
-    /// How this failure counts in the choice of an endpoint.
+    /// Classifies this failure for endpoint selection.
     pub(crate) fn class(&self) -> FailureClass {
         match self {
             Self::Timeout { .. } => FailureClass::Timeout,
@@ -187,7 +187,7 @@ pub enum ChainProblem {
     GenesisMismatch { endpoint: Endpoint, expected: BlockHash, found: BlockHash },
     /// The chain has no such subnet.
     SubnetMissing { netuid: NetUid },
-    /// The netuid belongs to another subnet than the expected one. The numbers are the blocks of their registrations.
+    /// The netuid was reassigned to another subnet. `expected` and `found` are the subnets' registration blocks.
     SubnetReplaced { netuid: NetUid, expected: u64, found: u64 },
     /// The node rejected a request.
     Refused { error: String },
@@ -195,7 +195,7 @@ pub enum ChainProblem {
     Decode { error: String },
     /// The runtime lacks something that the metagraph needs. Signing does not depend on it.
     MetagraphUnreadable { what: String },
-    /// The rate limits of all working endpoints are exceeded. The field names the last one that was used.
+    /// All working endpoints are rate limited. `endpoint` is the one that was used last.
     RateLimited { endpoint: Endpoint },
     /// The chain creates new blocks, but no block after `block` has become final.
     FinalityStalled { block: u64 },

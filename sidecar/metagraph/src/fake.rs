@@ -50,7 +50,7 @@ pub struct Faults {
     pub refuse: bool,
     /// Calls get no response and blocks are not announced, as with a half-open socket.
     pub hang: bool,
-    /// Number of metagraph calls that fail next.
+    /// Number of upcoming metagraph calls that fail.
     pub fail_calls: u32,
     /// Metagraph responses cannot be decoded.
     pub undecodable: bool,

@@ -103,7 +103,8 @@ pub enum KeyError {
          Bittensor's wallet"
     )]
     PasswordVariable { name: String },
-    /// The chain has more kinds of keys. Their signatures have another length, or their key changes with each use.
+    /// The chain supports this kind of key, but Mycelium does not: either its signatures have a different length, or
+    /// the key changes with each use.
     #[error(
         "`{field}` is `{found}`, which Mycelium does not support: use an sr25519 or ed25519 hotkey (`btcli wallet \
          new-hotkey`)"
@@ -182,12 +183,13 @@ impl HotkeyPair {
         }
     }
 
-    /// A secret for one purpose. All forms of a wallet file give the same one, and it reveals nothing of the key.
+    /// Derives a secret for one purpose. The result is the same for every form of the wallet file, and reveals nothing
+    /// about the key.
     #[cfg(feature = "signing")]
     pub fn derive_secret(&self, purpose: &str) -> Zeroizing<[u8; 32]> {
         use sha2::{Digest as _, Sha256};
 
-        // The second half of an sr25519 secret only seeds signatures.
+        // Hash only the first half of an sr25519 secret. The second half merely seeds the nonces of signatures.
         let hash = match &self.secret {
             Secret::Sr25519(pair) => Sha256::new_with_prefix(&Zeroizing::new(pair.secret.to_bytes())[..32]),
             Secret::Ed25519(key) => Sha256::new_with_prefix(key.as_bytes()),
@@ -396,7 +398,8 @@ fn private_key(text: &str, file: &WalletFile, crypto: CryptoType) -> Result<Hotk
     }
 }
 
-/// Reads an expanded key of 64 bytes. There are two notations; the right one gives the public key in the file.
+/// Reads a 64-byte expanded sr25519 key. It has two possible encodings, so this picks the encoding that matches the
+/// file's public key.
 fn expanded(text: &str, file: &WalletFile) -> Result<HotkeyPair, KeyError> {
     let wrong = || KeyError::Field { field: "privateKey", expected: "is not 0x and 128 hex digits of an sr25519 key" };
     let mut bytes = Zeroizing::new([0; 64]);

@@ -3,17 +3,17 @@
 //! Anyone can nest calls such as `Utility.batch`, and the decoders are recursive, so they could overflow an ordinary
 //! thread's stack. Any decoding of a type that the runtime defines therefore goes through [`with_stack`].
 
-/// The chain accepts no extrinsic with more levels.
+/// Maximum nesting depth of an extrinsic that the chain accepts.
 const LEVELS_MAX: usize = 256;
-/// A level has at least the indexes of its pallet and its call.
+/// Minimum size of one nesting level: a pallet index and a call index.
 const LEVEL_BYTES_MIN: usize = 2;
-/// Stack for one level, with room to spare in a program without optimisation. Only the used part takes memory.
+/// Stack size per nesting level, with room to spare even in a debug build. Only the part in use takes up memory.
 const STACK_PER_LEVEL: usize = 128 * 1024;
 
 /// Runs `decode` on a stack that is large enough for any value of `bytes`.
 pub(crate) fn with_stack<T>(bytes: usize, decode: impl FnOnce() -> T) -> T {
     let needed = (bytes / LEVEL_BYTES_MIN + 1).min(LEVELS_MAX) * STACK_PER_LEVEL;
-    // A call inside `decode` then needs no further stack.
+    // Allocate twice the maximum, so that nested calls to `with_stack` do not need another stack.
     stacker::maybe_grow(needed, 2 * LEVELS_MAX * STACK_PER_LEVEL, decode)
 }
 

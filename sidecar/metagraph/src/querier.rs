@@ -41,9 +41,10 @@ pub struct ChainConfig {
     pub netuid: NetUid,
     /// Required genesis hash of the chain. `None` accepts all chains.
     pub genesis_hash: Option<BlockHash>,
-    /// Required block of the subnet's registration. With `None`, the querier keeps the subnet that it has followed so far.
+    /// Block in which the subnet must have been registered. If `None`, the querier requires the same subnet that it has
+    /// followed so far.
     pub registered_at: Option<u64>,
-    /// The hotkey of [`ChainView::successor`].
+    /// The hotkey whose replacement is reported in [`ChainView::successor`].
     pub hotkey: Option<Hotkey>,
     /// Minimum time between two refreshes.
     pub min_interval: Duration,
@@ -89,7 +90,7 @@ pub struct ChainView {
     pub metagraph: Option<Arc<Metagraph>>,
     /// Set if the last refresh found the subnet, but could not read its metagraph. `metagraph` is then outdated or absent.
     pub unreadable: Option<Unreadable>,
-    /// The subnet that the querier follows. `None` if the runtime has no blocks of registration.
+    /// The subnet that the querier follows. `None` if the runtime does not store registration blocks.
     pub registration: Option<Registration>,
     /// The hotkey that has replaced [`ChainConfig::hotkey`] with `swap_hotkey`. `None` while the hotkey is registered.
     pub successor: Option<Hotkey>,
@@ -169,8 +170,8 @@ impl Querier {
         Self::resume(config, connect, None)
     }
 
-    /// Like [`Self::spawn_with`], with [`ChainView::registration`] of an earlier querier. It counts only for the same chain and
-    /// netuid.
+    /// Like [`Self::spawn_with`], but continues from an earlier querier's [`ChainView::registration`]. That
+    /// registration is ignored if it belongs to another chain or netuid.
     pub fn resume(config: ChainConfig, connect: Arc<dyn Connect>, remembered: Option<Registration>) -> Self {
         let first = ChainView::connecting(remembered);
         let (view, view_rx) = watch::channel(Arc::new(first));
@@ -212,7 +213,7 @@ impl Querier {
         self.handle.view()
     }
 
-    /// From now on, most blocks are read only for some time after [`QuerierHandle::mark_used`].
+    /// Allows the querier to skip most blocks, unless [`QuerierHandle::mark_used`] was called recently.
     pub fn allow_idle(&self) {
         self.handle.demand.allow_idle();
     }

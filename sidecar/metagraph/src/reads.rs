@@ -42,7 +42,7 @@ mod revealed;
 /// call.
 pub const READ_DEADLINE: Duration = Duration::from_mins(1);
 
-/// A storage index contains mechanism and netuid in 16 bits. Each mechanism has this number of netuids.
+/// Number of storage indices per mechanism. A 16-bit index combines the mechanism and the netuid.
 const NETUIDS_PER_MECHANISM: u16 = 4096;
 
 /// The block of a read.
@@ -267,8 +267,8 @@ impl Reads {
         self.storage((COMMITMENTS, "ChannelCommitmentOf"), &keys, at).await?.try_map(|raw| commitment(hotkey, raw))
     }
 
-    /// Data of a neuron that the chain has decrypted: its timelocked commitments whose round has passed. The chain keeps
-    /// the last ones. Without a channel these are the reveals of `set_commitment`.
+    /// Returns a neuron's timelocked commitments that the chain has decrypted. The chain keeps only the most recent
+    /// ones. Without a channel, returns those that were published with `set_commitment`.
     pub async fn revealed_commitments(
         &self,
         netuid: NetUid,

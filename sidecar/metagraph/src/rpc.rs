@@ -86,7 +86,7 @@ impl Inner {
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        // The owner may have seen only the end of a subscription, which has no reason.
+        // Check why the connection closed. Its owner may only have seen a subscription end, which gives no reason.
         if let Some(error) = self.client.on_disconnect().now_or_never() {
             self.count_close(&error);
         }
@@ -153,8 +153,8 @@ impl Rpc {
         Ok(Self { inner: Arc::new(inner), retries: 0, deadline: CALL_DEADLINE })
     }
 
-    /// The same connection with another time limit for calls. Calls of subxt are repeated after the endpoint's rate limit
-    /// rejected them. The endpoint has not executed a rejected call, so submissions can be repeated too. Do not use this if
+    /// Returns the same connection with a different call timeout, and with retries for subxt calls that the endpoint's
+    /// rate limit rejects. A rejected call was not executed, so submissions are safe to retry too. Do not use this if
     /// another endpoint could take the call.
     #[cfg(feature = "signing")]
     pub(crate) fn for_submissions(&self, deadline: Duration) -> Self {
@@ -274,7 +274,7 @@ async fn admit(limiter: &RequestLimiter, operation: &'static str, method: &str) 
     })
 }
 
-/// Classifies a failed call. The response of a proxy can contain the API key.
+/// Classifies a failed call, and redacts the API key, which a proxy's response can contain.
 fn from_rpc_error(operation: &'static str, error: RpcError, endpoint: &Endpoint) -> ChainError {
     match error {
         RpcError::Call(error) => {

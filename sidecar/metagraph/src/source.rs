@@ -56,7 +56,7 @@ pub trait ChainSource: Send + Sync {
     /// Subscribes to final blocks. If several blocks become final at once, the stream may skip some of them.
     async fn finalized_heads(&self) -> Result<Heads, ChainError>;
 
-    /// The subnet at a block with the successor of a hotkey, or `None` if the chain has no such subnet.
+    /// Returns the subnet at a block, or `None` if it does not exist. The result includes the successor of `hotkey`.
     async fn subnet(&self, netuid: NetUid, hotkey: Option<Hotkey>, at: Head)
     -> Result<Option<SubnetState>, ChainError>;
 

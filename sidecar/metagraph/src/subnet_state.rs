@@ -25,7 +25,7 @@ const PALLET: &str = "SubtensorModule";
 const REGISTERED_AT: Name<'_> = (PALLET, "NetworkRegisteredAt");
 const MIN_NON_IMMUNE: Name<'_> = (PALLET, "MinNonImmuneUids");
 const SUCCESSOR: Name<'_> = (PALLET, "HotkeySuccessor");
-/// These three are only read in place of the metagraph.
+/// The next three entries are only read if the metagraph is unreadable.
 const EXISTS: Name<'_> = (PALLET, "NetworksAdded");
 const UID: Name<'_> = (PALLET, "Uids");
 const OWNER: Name<'_> = (PALLET, "Owner");
@@ -41,14 +41,15 @@ pub struct SubnetState {
     pub successor: Option<Hotkey>,
 }
 
-/// A metagraph that this version of Mycelium cannot read in the chain's runtime, and what is known without it.
+/// What is still known about a subnet when this Mycelium release cannot read the runtime's metagraph.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unreadable {
     /// What the runtime lacks.
     pub what: String,
     /// Version of that runtime.
     pub spec_version: u32,
-    /// The neurons, if their keys, stake weights, permits and axons are intact. Other values may be false zeros, so never show it.
+    /// The metagraph, if its keys, stake weights, permits and axons are intact. Never show it to users, because the
+    /// other values may be placeholder zeros.
     pub roles: Option<Arc<Metagraph>>,
     /// Owner of the requested hotkey, if that is registered.
     pub coldkey: Option<Coldkey>,
@@ -92,7 +93,7 @@ impl Entries<'_> {
 }
 
 impl Block {
-    /// The subnet with the successor of a hotkey, or `None` if the chain has no such subnet.
+    /// Reads the subnet and the successor of `hotkey`. Returns `None` if the subnet does not exist.
     pub(crate) async fn subnet(
         &self,
         netuid: NetUid,

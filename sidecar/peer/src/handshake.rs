@@ -58,7 +58,7 @@ impl Scheme {
     /// All schemes.
     pub const ALL: [Self; 5] = [Self::Btauth, Self::Plain, Self::Encrypted, Self::Dendrite, Self::Epistula];
 
-    /// The schemes that Mycelium can sign, and verifies without the axon gate too.
+    /// The schemes that Mycelium can sign. It can also verify them without the axon gate.
     pub const NATIVE: [Self; 3] = [Self::Btauth, Self::Plain, Self::Encrypted];
 
     /// Name of the scheme in requests, logs and metrics.
@@ -128,12 +128,12 @@ impl UnixTime {
         Self(nanos)
     }
 
-    /// Creates a time from milliseconds since 1970. The latest possible time replaces later ones.
+    /// Creates a time from milliseconds since 1970, saturating on overflow.
     pub const fn from_millis(millis: u64) -> Self {
         Self(millis.saturating_mul(1_000_000))
     }
 
-    /// Creates a time from seconds since 1970. The latest possible time replaces later ones.
+    /// Creates a time from seconds since 1970, saturating on overflow.
     pub const fn from_secs(secs: u64) -> Self {
         Self(secs.saturating_mul(1_000_000_000))
     }
@@ -188,7 +188,7 @@ pub(crate) fn signature_text(signature: &[u8; 64]) -> String {
 pub(crate) fn parse_signature(text: &str) -> Option<[u8; 64]> {
     let digits = text.strip_prefix("0x").unwrap_or(text);
     let mut signature = [0; 64];
-    // The decoder would accept another prefix.
+    // Check the length, because the hex decoder would accept a second `0x` prefix.
     (digits.len() == 128 && hex::decode_to_slice(digits, &mut signature).is_ok()).then_some(signature)
 }
 

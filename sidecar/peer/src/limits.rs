@@ -31,15 +31,14 @@ pub struct Rate {
 }
 
 impl Rate {
-    /// Creates a rate from the average number of requests per second, and the number of requests at once after a pause.
-    /// Zero is replaced by one.
+    /// Creates a rate from the average number of requests per second and the burst size. Zero is treated as one.
     pub const fn new(per_second: u32, burst: u32) -> Self {
         Self::every(Duration::from_nanos(1_000_000_000 / if per_second == 0 { 1 } else { per_second as u64 }), burst)
     }
 
-    /// Creates a rate from the average time between two requests, and the number of requests at once after a pause.
+    /// Creates a rate from the average interval between requests and the burst size.
     pub const fn every(time: Duration, burst: u32) -> Self {
-        // Almost 600 years fit.
+        // A `u64` of nanoseconds holds almost 600 years.
         let cost = time.as_secs().saturating_mul(1_000_000_000).saturating_add(time.subsec_nanos() as u64);
         Self { cost, credit: cost.saturating_mul((burst as u64).saturating_sub(1)) }
     }
@@ -59,7 +58,8 @@ pub struct LimitPolicy {
     pub exchanges: Rate,
     /// All requests that need no signature.
     pub unsigned: Rate,
-    /// Garbage from an address without a verified sender: connections with a refused request, or without a whole one.
+    /// Garbage connections from an address that has no verified sender. A connection is garbage if its request is
+    /// rejected or incomplete.
     pub garbage: Rate,
     /// All new clients while a table is full. They share one bucket.
     pub overflow: Rate,
@@ -67,12 +67,12 @@ pub struct LimitPolicy {
     pub keys_max: usize,
 }
 
-/// Number of refused requests before an address loses connections. A new peer with a wrong clock or key must be able to read the reason,
-/// also if its library retries and it sends several requests at once.
+/// Number of rejected requests before an address's connections are throttled. A new peer with a wrong clock or key must
+/// still be able to read the error, even if its library retries and sends several requests at once.
 pub const GARBAGE_BURST: u32 = 10;
 
-/// Time between two connections of an address afterwards. It is shorter than a block, so a peer that calls once per block always gets
-/// a response.
+/// Interval between connections from a throttled address. It is shorter than a block, so a peer that calls once per
+/// block always gets a response.
 pub const GARBAGE_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Default for LimitPolicy {
@@ -91,7 +91,7 @@ impl Default for LimitPolicy {
     }
 }
 
-/// How long an address is known after a verified request: one hour for each request, and a day at most.
+/// How long an address counts as known: each verified request adds one hour, up to a day.
 const KNOWN: Rate = Rate::every(Duration::from_hours(1), 24);
 
 /// Rate limits of a receiver.
@@ -202,7 +202,7 @@ fn rate_limited(retry_after: Duration) -> AuthError {
     AuthError::RateLimited { retry_after }
 }
 
-/// Returns the address that represents all addresses of one host.
+/// Returns the address under which a client is rate limited: its IPv4 address, or its IPv6 /64 network.
 pub fn network(ip: IpAddr) -> IpAddr {
     match ip {
         IpAddr::V4(_) => ip,

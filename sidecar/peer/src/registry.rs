@@ -114,11 +114,11 @@ impl Registry {
         changes
     }
 
-    /// Records that an authenticated message of this hotkey arrived. Has no effect for unknown hotkeys.
+    /// Records that an authenticated message arrived from this hotkey. Has no effect for unknown hotkeys.
     ///
-    /// The hotkey becomes silent at `silent_at` if no further message arrives, or never. Messages arrive in several ways,
-    /// some often and some rarely, and the latest time counts: a frequent message never shortens the time that a rare one
-    /// gave.
+    /// The hotkey becomes silent at `silent_at` unless another message arrives. `None` does not set a deadline.
+    /// Different kinds of message arrive at different intervals, so the latest deadline wins: a frequent message never
+    /// shortens the deadline that a rare message set.
     pub fn heard_from(&self, hotkey: &Hotkey, silent_at: Option<Instant>) -> Option<Change> {
         let mut contacts = self.contacts.lock();
         // Only known hotkeys are recorded, so the map is never larger than the registry.
@@ -131,7 +131,7 @@ impl Registry {
         self.set_liveness(hotkey, Liveness::Alive)
     }
 
-    /// Marks the hotkeys as silent whose time is over.
+    /// Marks every hotkey whose deadline has passed as silent.
     pub fn mark_silent(&self, now: Instant) -> Vec<Change> {
         let mut contacts = self.contacts.lock();
         let is_silent = |contact: &Contact| contact.silent_at.is_some_and(|at| at <= now);
@@ -146,7 +146,7 @@ impl Registry {
         silent.iter().filter_map(|hotkey| self.set_liveness(hotkey, Liveness::Silent)).collect()
     }
 
-    /// Whether a hotkey is alive that can become silent.
+    /// Returns whether any hotkey has a deadline after which it becomes silent.
     pub fn expects_messages(&self) -> bool {
         self.contacts.lock().values().any(|contact| contact.silent_at.is_some())
     }

@@ -89,7 +89,7 @@ impl Verifier {
         }
         match self.facts.fresh().await {
             Ok(metagraph) => Ok(verify_in_metagraph(hotkey, &metagraph, self.rules.lock().minimum_stake)),
-            // The source may have read the newest block although the chain has a problem.
+            // Check memory again, because the source may have read the newest block despite the error.
             Err(error) => self.verify_in_memory(hotkey).ok_or(error),
         }
     }

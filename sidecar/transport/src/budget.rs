@@ -17,17 +17,17 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Calls a second just below the documented limit of public endpoints.
+/// A rate just below the documented limit of public endpoints, in calls per second.
 const PUBLIC_RATE: f64 = 1.0 / 1.05;
 
 /// How far the rate falls after an error, and how fast it recovers.
 #[derive(Debug, Clone, Copy)]
 struct Tuning {
-    /// Even an endpoint that refuses everything is tried at this rate, apart from its pauses.
+    /// Lowest rate. Between pauses, even an endpoint that refuses every call is tried at this rate.
     rate_min: f64,
     /// Highest rate right after an error.
     restart_max: f64,
-    /// Time in which the rate does not grow: after the first error, after later ones, and at most.
+    /// How long the rate is held before it grows again: after the first error, after later errors, and at most.
     first_hold: Duration,
     hold: Duration,
     hold_max: Duration,
@@ -39,8 +39,8 @@ struct Tuning {
     slows_at_once: bool,
 }
 
-/// A gateway repeats refused calls and needs the whole limit. The first estimate shows only the size of a burst, so the rate grows
-/// until the next error.
+/// Tuning for a gateway, which retries refused calls and needs the endpoint's full limit. Its first estimate only
+/// reflects the burst size, so the rate grows straight away until the next error.
 const GATEWAY: Tuning = Tuning {
     rate_min: 0.2,
     restart_max: f64::INFINITY,
@@ -52,8 +52,9 @@ const GATEWAY: Tuning = Tuning {
     slows_at_once: false,
 };
 
-/// For a client, one refusal fails a whole connection or refresh. So it stays just below the public rate for long enough
-/// to complete them. It never goes lower, because its submissions have no lane of their own.
+/// Tuning for a client, where one refusal fails a whole connection attempt or refresh. The client stays just below the
+/// public limit for long enough to complete those. It never goes lower, because its submissions wait in the same queue
+/// as its other calls.
 const CLIENT: Tuning = Tuning {
     rate_min: PUBLIC_RATE,
     restart_max: PUBLIC_RATE,
@@ -71,27 +72,30 @@ const DECREASE: f64 = 0.8;
 /// Time over which the rate before an error is measured.
 const RECENT: Duration = Duration::from_secs(10);
 
-/// The window of a limit that names none.
+/// Window length to assume if the endpoint does not specify one.
 const USUAL_WINDOW: Duration = Duration::from_mins(1);
 
-/// Shares of a window's calls for all callers, and for submissions alone. The rest covers calls that the budget does not see.
+/// Fractions of a window's calls that are available to all callers, and reserved for submissions. The remainder allows
+/// for calls that bypass the budget.
 const WINDOW_SHARE: f64 = 0.9;
 const RESERVE_SHARE: f64 = 0.05;
 
-/// Share of the rate that is left at least after a full window. Programs that bypass the budget can have filled it.
+/// Limits how far a full window lowers the estimate, as a fraction of the current rate. Processes that bypass the
+/// budget may have filled the window.
 const WINDOW_DECREASE_MAX: f64 = 0.6;
 
 /// Time in which the rate does not grow after a full window: at first, and at most.
 const WINDOW_HOLD: Duration = Duration::from_mins(20);
 const WINDOW_HOLD_MAX: Duration = Duration::from_mins(160);
 
-/// Share of a window's rate that must be in use for it to grow. A rate that nobody needs is never tested.
+/// Fraction of a window's rate that must be in use before the rate grows, because an unused rate is never tested.
 const USED_UP: f64 = 0.8;
 
-/// A refusal at less than this share of the present rate was not caused by that rate.
+/// If the load is below this fraction of the current rate, a refusal is not attributed to that rate.
 const LOADED_SHARE: f64 = 0.5;
 
-/// Fewer calls a second cannot have filled a window. This is half of the documented limit of public endpoints.
+/// Minimum load, in calls per second, that can have filled a window. This is half the documented limit of public
+/// endpoints.
 const WINDOW_LOAD_MIN: f64 = 0.5;
 
 /// Pause after a refusal. It doubles with each refusal in a row, unless the endpoint names a pause.
@@ -117,10 +121,10 @@ struct Pace {
     reserve: f64,
 }
 
-/// What refusals have shown. It exists while the pace is not the configured one.
+/// The state of a rate limit that was inferred from refusals. It exists while it overrides the configured pace.
 #[derive(Debug, Clone, Copy)]
 struct Estimate {
-    /// The window that the limit counts in, if a refusal was more than an error.
+    /// The time window in which the endpoint counts calls. Only set after a long pause or a closed connection.
     window: Option<Duration>,
     made_at: Instant,
     /// The rate grows again from this time on.
@@ -133,7 +137,7 @@ struct Estimate {
 #[derive(Debug)]
 pub struct Budget {
     tuning: Tuning,
-    /// From the settings. The rate is infinite if they have none.
+    /// The configured pace. Its rate is infinite if no rate is configured.
     configured: Pace,
     pace: Pace,
     estimate: Option<Estimate>,
@@ -220,7 +224,7 @@ impl Budget {
     /// Counts a call, and returns the time at which it may be sent.
     pub fn spend(&mut self, now: Instant) -> Instant {
         let at = self.ready_at(now);
-        // Calls without pacing leave no debt for the time after a refusal.
+        // Unpaced calls do not take tokens, so they do not build up a debt to be paid after a refusal.
         if self.rate().is_some() {
             self.tokens -= 1.0;
         }
@@ -325,7 +329,7 @@ impl Budget {
             }
         };
         let lower = (rate * DECREASE).min(self.accepted_rate(RECENT, now).max(PUBLIC_RATE)).min(tuning.restart_max);
-        // The public rate is the most likely one, so no step passes it.
+        // The real limit is most likely the public rate, so never step past it from above.
         self.pace.rate = if rate > PUBLIC_RATE { lower.max(PUBLIC_RATE) } else { lower };
         self.pace.reserve = 0.0;
         let mut estimate = Estimate { window: None, made_at: now, hold_until: self.resumes_at + hold, hold };
@@ -336,11 +340,11 @@ impl Budget {
         self.estimate = Some(estimate);
     }
 
-    /// Sets a rate with which fewer calls fall into a window than the endpoint has just accepted.
+    /// Lowers the rate so that each window contains fewer calls than the endpoint accepted in the last one.
     fn estimate_window(&mut self, mut window: Duration, now: Instant) {
         let mut hold = WINDOW_HOLD;
         if let Some(before) = self.estimate.filter(|before| before.window.is_some()) {
-            // The calls from before the last estimate still count.
+            // Keep the estimate while the window still contains calls from before it was made.
             if now < before.made_at + window {
                 return;
             }

@@ -26,7 +26,8 @@ const LATENCY_WEIGHT: f64 = 0.2;
 /// First and longest pause after a failure. The pause doubles with each failure.
 pub const BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
 
-/// Pause before an endpoint is tried again that serves another chain, denies access, or is behind. These problems last.
+/// Pause before retrying an endpoint that serves another chain, denies access or is behind. These problems tend to
+/// persist.
 const LONG_PAUSE: Duration = Duration::from_secs(30);
 
 /// Maximum age of a block number for comparisons. The chain may have created more blocks since.
@@ -90,7 +91,7 @@ impl EndpointState {
 pub enum FailureClass {
     /// The connection failed or was lost.
     Unreachable,
-    /// A proxy has no node that can respond.
+    /// The endpoint is a proxy, and none of its subtensor nodes can respond.
     NodeUnavailable,
     /// The API key is wrong, or the endpoint has blocked this address.
     AccessDenied,
@@ -125,7 +126,7 @@ pub struct EndpointHealth {
     pub score: f64,
     /// Number of failures in a row.
     pub failures: u32,
-    /// The last failure. The endpoint may work again since.
+    /// The most recent failure. The endpoint may have recovered since.
     pub last_failure: Option<FailureClass>,
     /// Number of blocks behind the newest block that any endpoint had in the last minute.
     pub lag_blocks: u64,
@@ -240,7 +241,7 @@ impl Endpoints {
         }
     }
 
-    /// The best of these endpoints, whatever their pauses. An endpoint that lags is chosen only if all of them lag.
+    /// Returns the best candidate, ignoring backoff. A lagging endpoint is only chosen if all candidates lag.
     pub fn choose_among(&self, candidates: &BTreeSet<usize>, now: Instant) -> Option<usize> {
         let current = candidates.iter().copied().filter(|index| !self.lags(*index, now));
         self.best(current, now).or_else(|| self.best(candidates.iter().copied(), now))

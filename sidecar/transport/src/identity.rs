@@ -66,12 +66,12 @@ impl FromStr for KeyId {
     }
 }
 
-/// The own TLS key.
+/// This process's TLS key.
 #[derive(Debug, Clone)]
 pub struct Identity {
-    /// What peers know of the key.
+    /// The key's hash, which peers pin.
     pub id: KeyId,
-    /// The key with a certificate that it has signed itself.
+    /// The key with its self-signed certificate.
     pub key: Arc<SingleCertAndKey>,
 }
 

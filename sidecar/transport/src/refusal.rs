@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use jsonrpsee::types::error::INVALID_PARAMS_CODE;
 
-/// Error code of a gateway without an endpoint. Its message can quote a refusal.
+/// Error code that a gateway returns when no endpoint is available. The message can quote an endpoint's refusal.
 pub const GATEWAY_UNAVAILABLE: i32 = -32090;
 
 /// Error code of a gateway whose endpoint has not answered a submission.
 pub const GATEWAY_OUTCOME_UNKNOWN: i32 = -32091;
 
-/// Error codes with which the pool of a node judges an extrinsic.
+/// Error codes with which a subtensor node's transaction pool rejects an extrinsic.
 pub const POOL_CODES: std::ops::Range<i32> = 1000..1100;
 
-/// Error codes of the public endpoints, of some providers, of some proxies, and of a node's own limiter.
+/// Rate-limit error codes used by, in order: public endpoints, some providers, some proxies, and subtensor nodes.
 const CODES: [i32; 4] = [-32005, -32029, 429, -32999];
 
 /// Words that mark a refusal with any other code.
@@ -26,7 +26,7 @@ const WORK_WORDS: [&str; 2] = ["storage work", "historical work"];
 /// Error codes of Substrate's methods.
 const NODE_CODES: std::ops::Range<i32> = 1000..10_000;
 
-/// How other errors of a node begin. An EVM contract chooses the rest of the last two.
+/// Prefixes of a subtensor node's other errors. After the last two, an EVM contract controls the rest of the text.
 const NODE_PREFIXES: [&str; 3] = ["Client error", "VM Exception", "execution reverted"];
 
 /// The calls that a refusal applies to.
@@ -34,7 +34,7 @@ const NODE_PREFIXES: [&str; 3] = ["Client error", "VM Exception", "execution rev
 pub enum Scope {
     /// The endpoint gets too many calls.
     Endpoint,
-    /// This call is too expensive, for now or for ever. The endpoint accepts other calls.
+    /// This call is too expensive, either temporarily or permanently. The endpoint still accepts other calls.
     Call,
 }
 
@@ -50,7 +50,8 @@ pub struct Refusal {
 impl Refusal {
     /// Reads a JSON-RPC error. `None` if it does not come from a rate limit.
     pub fn parse(code: i32, message: &str, data: Option<&str>) -> Option<Self> {
-        // A node's errors can name the chain's own rate limits, and quote the parameters of a client.
+        // Exclude the subtensor node's own errors. They can mention on-chain rate limits or quote a client's
+        // parameters, and would then match the words below.
         let is_of_node = NODE_CODES.contains(&code)
             || code == INVALID_PARAMS_CODE
             || NODE_PREFIXES.iter().any(|start| message.starts_with(start));

@@ -21,10 +21,11 @@ use crate::stream::{self, Stream};
 /// Maximum size of the head of a request.
 const HEAD_BYTES_MAX: u64 = 16 << 10;
 
-/// Time for the client's request, and for each endpoint. SDK 11 gives up after 10 seconds, which leaves time for two endpoints.
+/// Timeout for reading the client's request, and for each endpoint. Bittensor SDK 11 gives up after 10 seconds, so
+/// there is time to try two endpoints.
 const STEP_DEADLINE: Duration = Duration::from_secs(4);
 
-/// Starts of the responses with which a gateway or a proxy says that it has no node.
+/// Status lines with which a gateway or proxy reports that no subtensor node is available.
 const NO_NODE: [&[u8]; 3] = [b"HTTP/1.1 502", b"HTTP/1.1 503", b"HTTP/1.1 504"];
 
 /// A client that is connected to an endpoint.
@@ -34,8 +35,8 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// Sends the client's request to the first endpoint that accepts a connection, and has a node. If there is none, the client
-    /// gets HTTP 502 with the reasons, or the response of the last endpoint.
+    /// Sends the client's request to the first endpoint that accepts the connection and has a subtensor node available.
+    /// If there is none, the client receives HTTP 502 with the reasons, or the last endpoint's response.
     pub async fn open(client: TcpStream, endpoints: &[Endpoint]) -> Option<(Self, &Endpoint)> {
         client.set_nodelay(true).ok()?;
         let mut client = BufReader::new(client);
@@ -45,7 +46,8 @@ impl Relay {
             let has_next = index + 1 < endpoints.len();
             let opening = async {
                 let mut upstream = send_head(&head, endpoint).await?;
-                // Other requests get no response before their body.
+                // Only a WebSocket handshake can be checked here. Other requests are not answered until their body is
+                // sent.
                 if has_next && is_handshake(&head) {
                     let start = read_status(&mut upstream).await?;
                     client.write_all(&start).await?;
@@ -107,7 +109,8 @@ async fn send_head(head: &str, endpoint: &Endpoint) -> Result<Stream, Cause> {
     Ok(upstream)
 }
 
-/// Reads a response up to its status, which can arrive in parts. A rate limit is no failure: the next endpoint often shares it.
+/// Reads a response up to its status code, which can arrive in pieces. A rate limit does not count as a failure,
+/// because the next endpoint often shares the same limit.
 async fn read_status(upstream: &mut Stream) -> Result<[u8; 12], Cause> {
     let mut start = [0; 12];
     upstream.read_exact(&mut start).await?;
@@ -121,7 +124,7 @@ fn is_handshake(head: &str) -> bool {
     head.to_ascii_lowercase().contains("\nupgrade:")
 }
 
-/// The head with the path, the host and the credentials of the URL.
+/// Rewrites an HTTP request head to use the URL's path, host and credentials.
 fn rewrite(head: &str, url: &Url) -> String {
     let mut lines = head.lines().take_while(|line| !line.is_empty());
     let method = lines.next().and_then(|line| line.split(' ').next()).unwrap_or_default();

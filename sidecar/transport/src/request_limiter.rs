@@ -15,7 +15,8 @@ use tokio::time::Instant;
 use crate::budget::{Budget, PAUSE_MAX, PAUSE_MIN};
 use crate::refusal::{Refusal, Scope};
 
-/// A rate limit accepts a method again after its pause. After this many refusals in a row, the method itself may be the cause.
+/// Number of consecutive refusals after which the method itself may be the cause. An ordinary rate limit would have
+/// accepted the method again after a pause.
 const METHOD_REFUSALS_MAX: u32 = 3;
 
 tokio::task_local! {
@@ -50,7 +51,8 @@ struct MethodRefusals {
 #[derive(Debug, Default)]
 pub struct RequestLimiter {
     budget: Mutex<Budget>,
-    /// Ends of the pauses after expensive calls, by purpose and method. So a refused read delays no submission.
+    /// When each pause after an expensive call ends. Keyed by purpose and method, so that a refused read does not delay
+    /// submissions.
     paused: Mutex<BTreeMap<(&'static str, String), Instant>>,
     refused: Mutex<BTreeMap<String, MethodRefusals>>,
     /// Calls by purpose.
@@ -110,7 +112,8 @@ impl RequestLimiter {
         refusal
     }
 
-    /// An endpoint can refuse one method with the error of its rate limit. Only its answers to other methods show the difference.
+    /// Narrows a refusal to one method if the endpoint keeps refusing that method while it accepts others. Endpoints
+    /// can use the same error for a blocked method as for their rate limit.
     fn narrow(&self, method: &str, refusal: Option<Refusal>) -> Option<Refusal> {
         let mut refused = self.refused.lock();
         match refusal {
@@ -118,7 +121,8 @@ impl RequestLimiter {
                 refused.remove(method);
                 refused.values_mut().for_each(|other| other.others_accepted = true);
             }
-            // A pause that the endpoint names always holds: it may block a client that ignores one.
+            // Never narrow a refusal that specifies a pause, because the endpoint may block clients that ignore the
+            // pause.
             Some(Refusal { scope: Scope::Endpoint, pause: None }) => {
                 let refusals = refused.entry(method.to_owned()).or_default();
                 refusals.count = refusals.count.saturating_add(1);

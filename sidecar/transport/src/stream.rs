@@ -112,7 +112,7 @@ async fn tunnel(host: &str, port: u16) -> Result<Option<TcpStream>, Cause> {
 /// Separates rejected certificates, which need a change of the configuration, from broken handshakes.
 fn untrusted(error: io::Error) -> Cause {
     match error.downcast::<rustls::Error>() {
-        // Without any authority the verifier returns a general error.
+        // The verifier returns a general error if the system has no CA certificates at all.
         Ok(error @ (rustls::Error::InvalidCertificate(_) | rustls::Error::General(_))) => {
             UntrustedCertificate(error).into()
         }

@@ -16,7 +16,7 @@ use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, DigitallySignedStruct, DistinguishedName, ServerConfig, SignatureScheme};
 
-/// Name of HTTP in the handshake.
+/// ALPN protocol name for HTTP/1.1.
 pub const HTTP: &[u8] = b"http/1.1";
 
 /// Accepts or rejects the only certificate of a peer.
@@ -65,12 +65,12 @@ pub fn server(
     Ok(config)
 }
 
-/// The cryptography of all connections.
+/// Returns the rustls crypto provider that all connections use.
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// The key of a client that has none.
+/// Certificate resolver for a client that does not have a certificate.
 #[derive(Debug)]
 pub(crate) struct Anonymous;
 

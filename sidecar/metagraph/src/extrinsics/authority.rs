@@ -29,9 +29,9 @@ const WEIGHTS_PROXY: &str = "Weights";
 pub enum Authority {
     /// It is the hotkey.
     Hotkey,
-    /// The hotkey has made it the weight delegate of each mechanism.
+    /// The hotkey has made the key its weight delegate for each mechanism.
     WeightDelegate,
-    /// The hotkey has made it a proxy.
+    /// The hotkey has made the key its proxy.
     Proxy,
 }
 
@@ -40,7 +40,7 @@ pub enum Authority {
 pub struct Signatory {
     /// Hotkey of the neuron.
     pub hotkey: Hotkey,
-    /// Key of the signatures.
+    /// The key that signs the extrinsics.
     pub key: Arc<dyn Sign>,
     /// Why the key may sign for the hotkey.
     pub authority: Authority,
@@ -79,14 +79,14 @@ impl fmt::Debug for Signatory {
     }
 }
 
-/// A permission of a hotkey for another key.
+/// A permission that a hotkey grants to another key, or revokes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grant {
     /// Account of the other key.
     pub delegate: Hotkey,
     /// What the other key may do.
     pub scope: GrantScope,
-    /// Whether the permission ends.
+    /// Whether to revoke the permission instead of granting it.
     pub revoke: bool,
 }
 
@@ -163,8 +163,10 @@ struct AccountData {
     free: u64,
 }
 
-/// The reason why the key may not set the weights of a mechanism for the hotkey, or may not make its other calls, with the
-/// call that allows it.
+/// Checks whether the signing key may act for the hotkey. If not, returns a message that gives the reason and the fix.
+///
+/// With `only_weights`, permission to set this mechanism's weights is enough. Otherwise the key must also be allowed to
+/// make the sidecar's other calls.
 pub(crate) async fn missing_grant(
     block: &Block,
     signatory: &Signatory,
@@ -223,7 +225,7 @@ pub(crate) async fn payer(block: &Block, signatory: &Signatory) -> Result<(Coldk
     let what = "the account that pays the fees";
     let owner = block.storage(what, ("SubtensorModule", "Owner"), &[json!(signatory.hotkey)]).await?;
     let owner: Option<[u8; 32]> = owner.map(|owner| owner.decode(what)).transpose()?;
-    // A hotkey without an owner has the default value, which is no account.
+    // For a hotkey without an owner, the storage returns all zeros, which is not a real account.
     let payer = signatory.payer(owner.filter(|owner| *owner != [0; 32]).map(Into::into));
     let account = block.storage(what, ("System", "Account"), &[json!(payer)]).await?;
     let account: Option<AccountInfo> = account.map(|account| account.decode(what)).transpose()?;

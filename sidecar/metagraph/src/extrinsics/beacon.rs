@@ -16,10 +16,10 @@ const QUICKNET_KEY: &str = "83cf0f2896adee7eb8b5f01fcad3912212c437e0073e911fb900
 
 const BEACON_CONFIG: Name<'_> = ("Drand", "BeaconConfig");
 
-/// Who chooses the key of the beacon.
+/// Where the drand beacon's public key comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Beacon {
-    /// The key is that of quicknet, whatever the endpoint says.
+    /// Always use the built-in quicknet key, whatever the endpoint reports.
     #[default]
     Quicknet,
     /// The user has declared the chain local. The key comes from `Drand.BeaconConfig`, unless the chain is a known public one.
@@ -44,7 +44,7 @@ impl BeaconKey {
 }
 
 impl Beacon {
-    /// The choice for a chain that the user has declared local, or has not.
+    /// Returns the key source for a chain. `is_local` is whether the user has declared the chain local.
     pub fn of_chain(is_local: bool) -> Self {
         if is_local { Self::OfLocalChain } else { Self::Quicknet }
     }

@@ -26,7 +26,7 @@ pub struct Reveal {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Call {
     pallet: &'static str,
-    /// The chain's name of the call: a word of the signer policy, and a label of metrics.
+    /// The chain's name for the call. Signer policies and metric labels use the same name.
     pub(crate) name: &'static str,
     arguments: Vec<(String, Value)>,
     pub(crate) reveal: Option<Reveal>,
@@ -39,7 +39,7 @@ impl Call {
         Self { pallet: "SubtensorModule", name, arguments, reveal: None }
     }
 
-    /// A call that exists for the whole subnet and for one mechanism.
+    /// Builds the plain variant of a weights call, or the per-mechanism variant if `weights` specifies a mechanism.
     fn of_mechanism(
         [plain, of_mechanism]: [&'static str; 2],
         weights: &Weights,
@@ -101,9 +101,9 @@ impl Call {
         Self { pallet: "Commitments", ..Self::new("set_commitment", netuid, vec![("info", info)]) }
     }
 
-    /// A call of another program.
+    /// Wraps a call that other code, such as the validator's Bittensor library, has encoded.
     pub(crate) fn decoded(name: CallName, arguments: Composite<()>) -> Self {
-        // Only a call without arguments has no names for them.
+        // The arguments are always named, unless the call does not have any.
         let arguments = if let Composite::Named(arguments) = arguments { arguments } else { Vec::new() };
         Self { pallet: name.pallet, name: name.call, arguments, reveal: None }
     }
@@ -134,7 +134,7 @@ impl Call {
     }
 }
 
-/// The call that a weight delegate submits instead of this one. It always has a mechanism.
+/// Returns the call that a weight delegate submits in place of `name`. Delegate calls always specify a mechanism.
 pub(crate) fn delegate_call(name: &str) -> Option<&'static str> {
     match name {
         "set_weights" | "set_mechanism_weights" => Some("set_mechanism_weights_for"),
@@ -147,7 +147,7 @@ pub(crate) fn delegate_call(name: &str) -> Option<&'static str> {
     }
 }
 
-/// An account in the form of calls that also accept other addresses.
+/// Encodes an account as `MultiAddress::Id`.
 fn address(account: &Hotkey) -> Value {
     Value::unnamed_variant("Id", [Value::from_bytes(account.as_bytes())])
 }

@@ -28,8 +28,8 @@ use crate::{ChainConnection, ChainError};
 /// A connection to a node: a real one, or one of a simulation.
 pub(crate) type Link = dyn ChainLink;
 
-/// Connects a submitter to its endpoints, or to the nodes of a simulation. The released programs contain no simulation,
-/// because they do not name its type.
+/// Connects a submitter to its endpoints, or to simulated subtensor nodes. Release binaries never refer to the
+/// simulation's type, so they do not contain its code.
 #[derive(Clone)]
 pub struct Connector(pub(crate) Arc<Connect>);
 
@@ -52,7 +52,7 @@ impl Connector {
         }))
     }
 
-    /// Always uses this connection, as a submitter does that shares the connection of a reader.
+    /// Always uses this connection, like a submitter that shares the querier's connection.
     pub fn over(connection: ChainConnection) -> Self {
         Self(Arc::new(move |_| {
             std::future::ready(Ok(Box::new(RpcLink::over(connection.clone())) as Box<Link>)).boxed()
@@ -71,7 +71,7 @@ pub(crate) trait ChainLink: Send + Sync {
     /// The best and the last final block. This queries the node.
     async fn tips(&self) -> Result<Tips, ChainError>;
 
-    /// The last blocks that the node has announced. This queries the node only if these can be outdated.
+    /// Returns the latest announced best and final blocks. Only queries the subtensor node if they may be outdated.
     async fn announced_tips(&self) -> Result<Tips, ChainError> {
         self.tips().await
     }
@@ -82,7 +82,7 @@ pub(crate) trait ChainLink: Send + Sync {
     /// The number of an account's extrinsics up to this block.
     async fn nonce(&self, account: &Hotkey, at: Head) -> Result<u64, ChainError>;
 
-    /// The nonce after all extrinsics of an account on the chain and in the node's pool, up to the first gap.
+    /// Returns the account's next free nonce, counting its extrinsics both on the chain and in the transaction pool.
     async fn pool_nonce(&self, account: &Hotkey) -> Result<u64, ChainError>;
 
     /// Searches the blocks up to `at` for changes that a second signer has made to the neuron.
@@ -100,7 +100,7 @@ pub(crate) trait ChainLink: Send + Sync {
     /// The number of blocks after which a request can succeed.
     async fn pause(&self, tips: Tips, request: &Request, hotkey: &Hotkey, pause: Pause) -> Result<u64, ChainError>;
 
-    /// Why the signatory may not set weights in a subnet, with the call that allows it.
+    /// If the signatory may not set weights on the subnet, returns the reason and the call that grants permission.
     async fn missing_grant(
         &self,
         at: Head,

@@ -57,8 +57,8 @@ impl ExtrinsicClient {
         Self(RpcLink::over(connection))
     }
 
-    /// Signs a call with a key, sends it, and waits until a final block contains it. `arguments` is an object with the names
-    /// of the runtime.
+    /// Signs a call, sends it, and waits until a final block contains it. `arguments` is a JSON object whose keys are
+    /// the runtime's argument names.
     ///
     /// # Errors
     /// As for [`Self::prepare`] and [`Self::submit`].

@@ -18,9 +18,9 @@ pub(crate) struct Seen {
 /// The next step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// Nothing that was signed can get into a block any more: sign with the next free nonce.
+    /// No earlier attempt can be included any more, so sign with the next free nonce.
     SignFresh,
-    /// Something that was signed may still get into a block: sign with the same nonce, so that at most one does.
+    /// An earlier attempt may still be included. Sign with the same nonce, so that at most one attempt is included.
     SignAgain {
         /// The nonce.
         nonce: u64,
@@ -38,19 +38,19 @@ pub(crate) fn next(attempts: &[Attempt], seen: Seen) -> Next {
         return Next::SignFresh;
     };
     if live.nonce < seen.nonce_best {
-        // Another extrinsic has the nonce. A reorganisation can free the nonce, so the final state decides.
+        // Another extrinsic has used the nonce. A reorganisation could free it again, so wait for finality.
         Next::Wait
     } else if !live.bytes.is_empty() && is_valid_next(live, seen) {
         Next::Send(live.hash)
     } else {
-        // No pool takes these bytes, but a fork may still include them.
+        // The attempt cannot be sent again, but a fork may still include it.
         Next::SignAgain { nonce: live.nonce }
     }
 }
 
 /// Whether an attempt can never be included, on any fork that can still win.
 pub(super) fn is_dead(attempt: &Attempt, seen: Seen) -> bool {
-    // `death` is the first block that does not take it. The nonce is used up when the final state is past it.
+    // `death` is the first block that cannot include the attempt. A nonce used in a final block cannot be reused.
     seen.finalized.saturating_add(1) >= attempt.death || seen.nonce_final > attempt.nonce
 }
 
@@ -114,8 +114,7 @@ mod tests {
     }
 
     proptest! {
-        /// The one property that matters: as long as anything that is out can get into a block, nothing is signed with
-        /// another nonce.
+        /// The key safety property: while a sent attempt can still be included, nothing is signed with another nonce.
         #[test]
         fn never_two_nonces_at_once(
             fates in prop::collection::vec((0_u64..6, 0_u64..100, any::<bool>()), 0..5),

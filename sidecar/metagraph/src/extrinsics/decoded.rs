@@ -138,7 +138,7 @@ impl DecodedCall {
         let pallet = runtime.metadata.pallet_by_call_index(*pallet).ok_or_else(|| undecodable(&"unknown pallet"))?;
         let call = pallet.call_variant_by_index(*call).ok_or_else(|| undecodable(&"unknown call"))?;
 
-        // The name comes first: calls that contain calls can be nested deeply enough to overflow the decoder's stack.
+        // Check the allowlist before decoding the arguments: deeply nested calls could overflow the decoder's stack.
         let name = CallName::find(&format!("{}.{}", pallet.name(), call.name))?;
         let arguments = json::decode_fields(arguments, &call.fields, runtime.metadata.types());
         let arguments = arguments.map_err(|error| undecodable(&error))?;
@@ -171,7 +171,7 @@ impl DecodedCall {
         axon.unwrap_or(Request::Call { netuid, call: self })
     }
 
-    /// The arguments of a `serve_axon` without a certificate and placeholders.
+    /// Returns the axon if this is a `serve_axon` call whose placeholders are zero.
     pub fn axon(&self, netuid: NetUid) -> Option<AxonInfo> {
         let placeholders = [self.argument("placeholder1")?, self.argument::<u8>("placeholder2")?];
         if self.name.call != "serve_axon" || placeholders != [0, 0] {
@@ -184,7 +184,7 @@ impl DecodedCall {
             port: self.argument("port")?,
             protocol: self.argument::<u8>("protocol")?.into(),
             version: self.argument("version")?,
-            // The program chooses its address, as it does with a key of its own.
+            // The subnet's code may publish a private address, just as it could if it held the key itself.
             allow_private: true,
         })
     }

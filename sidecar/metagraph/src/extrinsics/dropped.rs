@@ -26,13 +26,13 @@ const STAKE_THRESHOLD: Name<'_> = ("SubtensorModule", "StakeThreshold");
 /// Index of `total_stake` in the chain's enum `SelectiveMetagraphIndex`.
 const TOTAL_STAKE: u16 = 69;
 
-/// The check of a reveal that a commit has failed.
+/// The check that a weight commit failed when the chain revealed it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DropCause {
-    /// The chain's name of the error. Failures before the checks of the weights have none on the chain. They are
-    /// `UndecryptableCommit`, `InvalidCommitPayload` and `CommitOfAnotherHotkey`.
+    /// The chain's name for the error. The chain does not name failures that occur before it checks the weights, so
+    /// those are called `UndecryptableCommit`, `InvalidCommitPayload` and `CommitOfAnotherHotkey`.
     pub reason: String,
-    /// The values, and the fix.
+    /// A message with the offending values and the fix.
     pub message: String,
 }
 
@@ -54,7 +54,7 @@ impl DropCause {
         Self { reason: reason.to_owned(), message: format!("{text}: {fix}") }
     }
 
-    /// Whether the fault is in the commit. Otherwise no program could have set weights for this hotkey.
+    /// Returns whether the commit's content is at fault. If not, any weights from this hotkey would have failed.
     pub fn is_in_content(&self) -> bool {
         !matches!(
             self.reason.as_str(),
@@ -77,8 +77,8 @@ struct RawStakes {
 }
 
 impl Reads {
-    /// Why the chain has dropped commits of an epoch in a final block: the block of each commit, with its cause. A commit that
-    /// passes all known checks is left out.
+    /// Explains why the chain dropped the commits for `epoch` in the final block `number`. Returns the block in which
+    /// each commit was made, with the cause. Commits that pass all known checks are omitted.
     ///
     /// This needs at most eight calls.
     pub async fn drop_causes(
@@ -95,7 +95,8 @@ impl Reads {
     }
 }
 
-/// An older block with the runtime of the newest one. Its own runtime rarely differs, and would cost two more calls.
+/// Returns an older block, reusing the newest block's runtime. The runtime rarely differs, and looking it up would cost
+/// two more calls.
 async fn older(newest: &Block, number: u64) -> Result<Block, ChainError> {
     let head = Head { number, hash: newest.connection.block_hash(number).await? };
     Ok(Block { head, ..newest.clone() })
@@ -220,7 +221,7 @@ mod tests {
 
     #[test]
     fn each_check_of_a_reveal_has_its_cause() {
-        // The commit itself has moved the last update, and only the commit needs the current version.
+        // The commit itself advanced `last_update`. The commit-reveal version is not checked again at the reveal.
         let usual = || WeightsFacts { commit_reveal: true, commit_reveal_version: 5, last_update: 999, ..facts() };
         let two = || weights(&[1, 2], &[1, 1]);
         assert_eq!(failed_check(Some(&usual()), &two(), None), None);

@@ -41,7 +41,7 @@ const WHAT: &str = "the dry run";
 const INVALID: [&str; 7] =
     ["CallFiltered", "Payment", "Future", "Stale", "BadProof", "AncientBirthBlock", "ExhaustsResources"];
 
-/// A recent state of the chain, and an era that was valid in it and has ended.
+/// A recent chain state, with an era that was valid in that state but has since expired.
 pub struct DryRun {
     link: RpcLink,
     block: Block,
@@ -54,7 +54,7 @@ pub enum DryRunError {
     /// The chain could not be read.
     #[error(transparent)]
     Chain(#[from] ChainError),
-    /// A submission would not get as far as a signature.
+    /// A real submission would be rejected before it is signed.
     #[error(transparent)]
     Plan(#[from] SubmitError),
     /// The key has not signed.
@@ -107,10 +107,10 @@ impl TestWeights {
 }
 
 impl DryRun {
-    /// Chooses state and era. `None` if the chain is too young for an era that has ended.
+    /// Selects the chain state and the era. Returns `None` if the chain has too few blocks for an expired era.
     ///
     /// # Errors
-    /// The node lacks the state, or gives the state of another block.
+    /// The subtensor node does not have the state, or returns the state of another block.
     pub async fn open(connection: &ChainConnection) -> Result<Option<Self>, ChainError> {
         let Some(birth) = connection.finalized_head().await?.number.checked_sub(ERA_BLOCKS) else { return Ok(None) };
         let anchor = Head { number: birth, hash: connection.block_hash(birth).await? };
@@ -136,7 +136,7 @@ impl DryRun {
         missing_grant(&self.block, signatory, (netuid, 0), true).await
     }
 
-    /// The stake weight that weights need.
+    /// Returns the minimum stake weight required to set weights.
     pub async fn stake_threshold(&self) -> Result<Tao, ChainError> {
         let what = "the stake threshold";
         let threshold = self.block.storage(what, ("SubtensorModule", "StakeThreshold"), &[]).await?;
@@ -150,7 +150,7 @@ impl DryRun {
         let uids: Vec<u16> = (0..count).take(facts.weights_max()).collect();
         let (values, version_key) = (vec![u16::MAX; uids.len()], facts.version_key);
         let weights = Weights { netuid, mecid: None, uids, hotkeys: Vec::new(), values, version_key };
-        // The plan would stop at these two rules, before the chain has seen a signature.
+        // Bypass the rate limit and permit checks, which would reject the weights before the chain sees a signature.
         let facts = WeightsFacts { last_update: 0, permit: true, ..facts };
         Ok(Some(TestWeights { weights, hotkey, facts }))
     }
@@ -211,7 +211,7 @@ fn verdict_of(result: &[u8], metadata: &ArcMetadata) -> Option<DryRunVerdict> {
     Some(match verdict(&name) {
         Verdict::Wait(Pause::WeightsRate) => DryRunVerdict::TooFast,
         _ if name == "ExhaustsResources" => DryRunVerdict::BlockFull,
-        // A submission signs again, but the state of a dry run does not change.
+        // A real submission would sign again, but that cannot help here because the dry run's state is fixed.
         Verdict::RetryNow => DryRunVerdict::Rejected { name, fix: "try another endpoint, or upgrade Mycelium" },
         _ => DryRunVerdict::Rejected { fix: remedy_of(&name), name },
     })

@@ -34,7 +34,8 @@ const OF_SUBNET: [&str; 10] = [
     "SubnetOwnerHotkey",
 ];
 
-/// Runtime API that knows when the next epoch starts, whatever the subnet's owner changed since the last.
+/// Runtime API that returns the start of the next epoch. It accounts for changes that the subnet owner has made since
+/// the last epoch.
 const NEXT_EPOCH: (&str, &str) = ("SubnetInfoRuntimeApi", "get_next_epoch_start_block");
 
 /// Storage entries without which [`weights_facts`] fails: on all subnets, and on those with commit-reveal.
@@ -51,10 +52,10 @@ const NULL_COMMIT_BYTES_MAX: usize = 32 << 10;
 /// The chain's limit for a timelocked commit in a subnet with Yuma consensus.
 const COMMIT_BYTES_MAX: usize = 5000;
 
-/// Blocks over which the time between two is measured where the chain does not declare it.
+/// Number of blocks over which the block time is measured, if the chain does not declare it.
 const MEASURED_BLOCKS: u64 = 16;
 
-/// What decides how weights are set.
+/// The chain state that determines whether and how a hotkey can set weights.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct WeightsFacts {
     pub(crate) block: u64,
@@ -80,7 +81,7 @@ pub(crate) struct WeightsFacts {
 impl WeightsFacts {
     /// Blocks until the rate limit lets the next weights or commit through.
     pub(crate) fn rate_pause(&self) -> u64 {
-        // Judged in the block after this one. Block 0 stands for never.
+        // The chain checks the limit in the next block. A `last_update` of 0 means that weights were never set.
         let allowed = if self.last_update == 0 { 0 } else { self.last_update.saturating_add(self.rate_limit) };
         allowed.saturating_sub(self.block + 1)
     }
@@ -132,7 +133,8 @@ impl<'a> Values<'a> {
         Ok(self.find(entry)?.unwrap_or_default())
     }
 
-    /// A value that only serves a check.
+    /// Returns a value that is only used for a local check, or `None` if it is unavailable. The chain repeats the
+    /// check.
     fn for_check<V: DecodeAsType>(&self, entry: &'static str) -> Option<V> {
         let skipped = |error: &ChainError| warn!(entry, error = error.chain(), "a check is left to the chain");
         self.find(entry).inspect_err(skipped).ok().flatten()
@@ -189,7 +191,7 @@ pub(crate) async fn weights_facts(
         tempo: 0,
         next_epoch: 0,
     };
-    // A commit for a wrong round is lost in silence, so nothing of its clock is guessed.
+    // The chain silently drops a commit for the wrong drand round, so these timing values must be readable.
     if facts.commit_reveal {
         facts.now_ms = values.get("Now")?;
         facts.reveal_period_epochs = values.get("RevealPeriodEpochs")?;
@@ -200,8 +202,8 @@ pub(crate) async fn weights_facts(
 }
 
 impl Reads {
-    /// The storage entry or API that weights for this subnet need, and that the current runtime lacks. If the runtime has all of
-    /// them, this makes no call.
+    /// Returns a storage entry or runtime API that is required to set weights on this subnet, but missing from the
+    /// current runtime. Does not make an RPC call if the runtime has all of them.
     pub async fn missing_for_weights(&self, netuid: NetUid) -> Result<Option<String>, ChainError> {
         const WHAT: &str = "the limits of the subnet";
         let read = move |block: Block| async move {

@@ -43,7 +43,7 @@ pub(crate) enum Pause {
 }
 
 impl Pause {
-    /// Number of blocks if the chain cannot be read: the limits of the public chain.
+    /// Returns the number of blocks to wait if the chain cannot be read. The values are mainnet's limits.
     pub(crate) fn fallback(self) -> u64 {
         match self {
             Self::WeightsRate => 100,
@@ -54,7 +54,7 @@ impl Pause {
     }
 }
 
-/// A class without the number of blocks.
+/// A `FailureClass` whose wait has not yet been converted to a number of blocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
     RetryNow,
@@ -278,8 +278,8 @@ pub(crate) fn verdict(name: &str) -> Verdict {
     rule(name).map_or(Verdict::Stop, |rule| rule.1)
 }
 
-/// Whether a new signature can repair this error. The call of another program keeps its reveal round, so that program
-/// must commit again.
+/// Returns whether signing again can fix this error. A call that the subnet's code encoded keeps its reveal round, so
+/// after `InvalidRevealRound` that code must commit again.
 pub(crate) fn is_repaired_by_signing(name: &str, request: &Request) -> bool {
     let has_old_round = name == "InvalidRevealRound" && matches!(request, Request::Call { .. });
     verdict(name) == RetryNow && !has_old_round
@@ -325,7 +325,7 @@ pub(super) const CUSTOM: &[(u8, &str)] = &[
     (255, "BadRequest"),
 ];
 
-/// Substrate's words for what is invalid about a transaction, as they stand in the data of error 1010.
+/// Phrases that Substrate puts in the data of JSON-RPC error 1010 (invalid transaction), with their error names.
 const INVALID: &[(&str, &str)] = &[
     ("outdated", "Stale"),
     ("will be valid in the future", "Future"),
@@ -372,8 +372,8 @@ impl Refusal {
         Some(name)
     }
 
-    /// Whether this endpoint takes no submissions: the response is from neither its pool nor its rate limit. A gateway has tried
-    /// its other endpoints itself.
+    /// Returns whether the endpoint does not accept submissions at all, meaning that the error comes from neither its
+    /// pool nor its rate limit. A gateway's own errors do not count, because it has already tried its other endpoints.
     pub(crate) fn is_of_endpoint(&self) -> bool {
         let is_of_gateway = [GATEWAY_UNAVAILABLE, GATEWAY_OUTCOME_UNKNOWN].contains(&self.code);
         self.name().is_none() && !is_of_gateway && refusal::Refusal::parse(self.code, &self.text, None).is_none()
@@ -394,10 +394,11 @@ pub struct Limit {
     pub actual: u64,
 }
 
-/// Why a request has no success, or none yet.
+/// Why a request has failed, or has not succeeded yet.
 ///
-/// Only [`Self::Dispatch`], [`Self::Pending`], [`Self::Unknown`] and [`Self::Closed`] can follow after an extrinsic was
-/// sent. After all others nothing of the request is on the chain or can get there, and its key is free again.
+/// Only [`Self::Dispatch`], [`Self::Pending`], [`Self::Unknown`] and [`Self::Closed`] can mean that an extrinsic is on
+/// the chain or may still get there. After any other error the request has had no effect, and does not use up its
+/// idempotency key.
 #[derive(Debug, Clone, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages and the field names are clear")]
 #[non_exhaustive]
@@ -459,7 +460,7 @@ pub enum SubmitError {
     Unknown { call: &'static str, extrinsic: ExtrinsicHash, why: String },
     #[error("{call} was given up after {signatures} signatures, because no block included it; last problem: {trouble}")]
     GivenUp { call: &'static str, signatures: usize, trouble: String },
-    /// Requests are not signed for clients that have left.
+    /// All clients stopped waiting, so the request is not signed.
     #[error("no client waited for {call} any more, and no block includes it: repeat the request")]
     Abandoned { call: &'static str },
     #[error("chain endpoint has genesis hash {found}, expected {expected}: correct the endpoint or the genesis hash")]
@@ -530,7 +531,7 @@ impl SubmitError {
         }
     }
 
-    /// The failure as one word from a fixed set: label of a metric, reason of a problem.
+    /// Returns a one-word reason from a fixed set, for use in metric labels and problem reports.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Argument { .. } => "InvalidArgument",

@@ -42,8 +42,8 @@ impl Weights {
         Ok(Self { uids: Vec::new(), hotkeys, ..scaled })
     }
 
-    /// The same weights for the uids at a block. Hotkeys without a uid are left out, because one neuron that was replaced must
-    /// not cost all others their weights.
+    /// Resolves the hotkeys to their UIDs at a block. Hotkeys without a UID are skipped, so that one deregistered
+    /// neuron does not prevent weights for all the others.
     pub(super) async fn with_uids(&self, block: &Block) -> Planned<Self> {
         const WHAT: &str = "the uids of the hotkeys";
         if self.hotkeys.is_empty() {

@@ -26,8 +26,8 @@ use super::request::Request;
 /// Version of the files with weights, axons and commitments.
 const VERSION: u32 = 1;
 
-/// Version of the files with [`Request::Call`]. Only these files have it, so an older sidecar can still read a journal without
-/// such calls.
+/// Format version of files that contain a [`Request::Call`]. Other files keep the lower version, so an older sidecar
+/// can still read a journal without such calls.
 const VERSION_OF_CALLS: u32 = 2;
 
 /// Version of the files with weights for hotkeys or with a timelocked commitment. Files with a higher version are rejected.
@@ -39,7 +39,8 @@ pub(super) const KEEP: Duration = Duration::from_hours(48);
 /// Maximum number of remembered results. The oldest are removed first.
 const KEEP_MAX: usize = 1024;
 
-/// Maximum number of remembered requests without any effect. They can be repeated, so only clients that need the reason query them.
+/// Maximum number of remembered requests that had no effect. Such requests are safe to repeat, so their entries only
+/// serve to tell clients the reason.
 const KEEP_FAILED_MAX: usize = 64;
 
 /// Maximum length of an idempotency key.
@@ -82,7 +83,7 @@ pub struct Receipt {
     pub block_hash: BlockHash,
     /// The extrinsic.
     pub extrinsic_hash: ExtrinsicHash,
-    /// Whether the block was final when this was made.
+    /// Whether the block was final when the receipt was created.
     pub finalized: bool,
     /// Events of the extrinsic.
     pub events: Vec<ChainEvent>,
@@ -95,7 +96,7 @@ impl Receipt {
     }
 }
 
-/// What is known about an extrinsic that has no block.
+/// What is known about an extrinsic that has not been included in a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum AttemptOutcome {
@@ -106,7 +107,7 @@ pub(crate) enum AttemptOutcome {
     Refused,
 }
 
-/// One signature.
+/// One signed extrinsic for a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Attempt {
     /// The chain's name of the call.
@@ -162,7 +163,7 @@ pub(crate) enum State {
     Included { receipt: Receipt, result: CallResult },
     /// The chain already had the requested value since this block, so nothing was submitted.
     Unchanged { block: u64 },
-    /// Nothing of it is on the chain or can get there.
+    /// The request failed. None of its extrinsics is on the chain or can still be included.
     Failed { reason: String, detail: String },
     /// The node no longer has the blocks that could contain it.
     Unknown { detail: String },
@@ -175,7 +176,7 @@ pub(crate) struct Entry {
     /// Idempotency key of the caller.
     pub(crate) key: String,
     pub(crate) signer: Hotkey,
-    /// Chain of the signatures. `None` before the first one.
+    /// Genesis hash of the chain that the attempts were signed for. `None` before the first attempt.
     pub(crate) genesis_hash: Option<BlockHash>,
     pub(crate) request: Request,
     pub(crate) made_at_s: u64,
@@ -187,7 +188,7 @@ pub(crate) struct Entry {
     pub(crate) state: State,
 }
 
-/// A request and how far it came.
+/// A request and its progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Submission {
     /// Idempotency key.
@@ -200,13 +201,13 @@ pub struct Submission {
     pub extrinsic_hash: Option<ExtrinsicHash>,
     /// Block and events of the extrinsic.
     pub receipt: Option<Receipt>,
-    /// Block that contains the extrinsic, or the value that was there before.
+    /// Block that contains the extrinsic. If nothing had to change, the block in which the value was set.
     pub block: Option<u64>,
     /// When the chain reveals timelocked weights.
     pub reveal: Option<Reveal>,
     /// Mechanism of weights, and 0 for other requests.
     pub mechanism: u8,
-    /// Why there is no success, as one word in `CamelCase`, and as a sentence with the fix.
+    /// Why the request did not succeed: a `CamelCase` reason, and a message that includes the fix.
     pub problem: Option<(String, String)>,
     /// Time of the request, in seconds since 1970.
     pub made_at_s: u64,
@@ -251,7 +252,7 @@ impl Entry {
         matches!(self.state, State::Unchanged { .. } | State::Failed { .. })
     }
 
-    /// The signature that is in a block, or the last one that may get there.
+    /// Returns the included attempt, or else the last one that was sent and not refused.
     fn shown_attempt(&self) -> Option<&Attempt> {
         match &self.state {
             State::Included { receipt, .. } => {
@@ -323,9 +324,9 @@ pub enum JournalError {
     OtherSigner {
         /// The folder.
         path: PathBuf,
-        /// Whose intents are in it.
+        /// The account whose requests the journal contains.
         found: Hotkey,
-        /// Whose were expected.
+        /// The account that this process signs with.
         signer: Hotkey,
     },
     /// The folder or a file in it cannot be read or written.
@@ -340,12 +341,12 @@ pub enum JournalError {
     /// A newer release wrote a file.
     #[error(transparent)]
     Newer(#[from] NewerVersion),
-    /// A file is damaged. It may name something that is on the chain, so it is not skipped.
+    /// A file is damaged. It is not skipped, because it may record an extrinsic that is on the chain.
     #[error("journal file `{}` cannot be decoded ({why}): check its content, then move the file away", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// Where.
+        /// The decoding error.
         why: String,
     },
 }

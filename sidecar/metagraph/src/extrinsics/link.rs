@@ -52,10 +52,11 @@ const CALL_DEADLINE_BLOCKS: u32 = 4;
 /// Number of blocks whose extrinsics are remembered: twice the longest era, and the blocks that are not final.
 const BLOCKS_KEPT: usize = 512;
 
-/// Number of blocks after the end of an era that a search reads to follow the parents. Beyond that, it asks for a block by number.
+/// Maximum number of blocks past the end of an era from which a search follows parent hashes. If the tip is further
+/// ahead, the search looks up the era's last block by number instead.
 const WALK_MAX: u64 = 8;
 
-/// Time without a block that is normal if the chain declares no block time.
+/// Longest normal gap between blocks, for chains that do not declare a block time.
 const QUIET: Duration = Duration::from_secs(10);
 
 /// Storage key of `System.Events`: twox128 of both names.
@@ -122,8 +123,8 @@ pub(crate) struct Era {
 }
 
 impl Era {
-    /// An era that begins with a final block survives every reorganisation. If finality is far behind, half of such an era
-    /// would be over already.
+    /// Starts an era at the last final block, so that it survives any reorganisation. If finality lags so far that more
+    /// than half of that era would already be over, starts at the best block instead.
     pub(crate) fn new(tips: Tips, blocks: u64) -> Self {
         let behind = tips.best.number.saturating_sub(tips.finalized.number);
         Self { anchor: if behind <= blocks / 2 { tips.finalized } else { tips.best }, blocks }
@@ -144,7 +145,7 @@ pub(crate) enum SignError {
     Key(sidecar_util::SignError),
 }
 
-/// See the module.
+/// A `ChainLink` that uses a real RPC connection.
 pub(crate) struct RpcLink {
     connection: ChainConnection,
     methods: LegacyRpcMethods<RpcConfigFor<RuntimeConfig>>,
@@ -185,7 +186,7 @@ impl RpcLink {
         known: &BTreeSet<ExtrinsicHash>,
     ) -> Result<SignedInBlock, ChainError> {
         let hash = H256(self.connection.block_hash(number).await?.0);
-        // The search for an own extrinsic has left its block in the cache.
+        // If one of our own extrinsics is in this block, the search for it has already cached the block.
         let body = self.body(hash).await?;
         let is_unknown = |index: &usize| {
             body.signers[*index] == Some(account)
@@ -378,7 +379,7 @@ impl ChainLink for RpcLink {
         let operation = "the block's events";
         let hash = H256(found.block.hash.0);
         let body = self.body(hash).await?;
-        // The old runtime has executed a block that contains an upgrade.
+        // Use the parent's runtime: a block that contains an upgrade is still executed by the old runtime.
         let runtime = self.connection.runtimes().at(BlockHash(body.parent.0));
         let bytes = self.methods.state_get_storage(&EVENTS_KEY, Some(hash)).map_err(refused(operation));
         let (runtime, bytes) = match futures::try_join!(runtime, bytes) {
@@ -399,7 +400,7 @@ impl ChainLink for RpcLink {
                 continue;
             }
             match (event.pallet_name(), event.event_name()) {
-                // Comes after the result of a proxied call, which may have failed.
+                // This event follows the result of a proxied call, and must not overwrite that call's failure.
                 ("System", "ExtrinsicSuccess") => result = result.or(Some(CallResult::Success)),
                 ("Proxy", "ProxyExecuted") => {
                     // `Result<(), DispatchError>`.

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::journal::{Entry, now_s};
 
-/// Age up to which a submitter signs for a request of its predecessor. That is enough for a pod to move, and less than an epoch.
+/// Maximum age of an inherited request that a submitter still signs. It is long enough for a pod to be rescheduled, and
+/// shorter than an epoch.
 const AGE_MAX: Duration = Duration::from_mins(15);
 
 /// A request without a final result, with its signed extrinsics. Its JSON is that of a file in the journal.

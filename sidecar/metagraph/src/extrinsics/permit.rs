@@ -8,7 +8,7 @@ use tracing::warn;
 use crate::ChainError;
 use crate::reads::block::{Block, Encoded};
 
-/// Stakes grow in each epoch, so a neuron is only ahead with a lead of this many percent.
+/// Percentage by which another neuron's stake must be higher to count as ahead, because stakes grow every epoch.
 const LEAD_PERCENT: u128 = 1;
 
 /// Returns whether the hotkey's stake is too low for a permit in the next epoch. If in doubt, returns false.

@@ -36,7 +36,7 @@ pub(crate) type Planned<T> = Result<Result<T, SubmitError>, ChainError>;
 
 /// Makes the call for a request, for inclusion in one of the next blocks.
 pub(crate) async fn plan(block: &Block, signatory: &Signatory, request: &Request, beacon: Beacon) -> Planned<Plan> {
-    // Uids, limits and the round of a commit would be those of an old block.
+    // On a subtensor node that is behind, the UIDs, limits and drand round would be outdated.
     block.connection.check_current().await?;
     let hotkey = &signatory.hotkey;
     let planned = async {
@@ -60,7 +60,7 @@ pub(crate) async fn plan(block: &Block, signatory: &Signatory, request: &Request
     };
     let (planned, missing) = match futures::try_join!(planned, missing) {
         Ok(both) => both,
-        // Only another runtime can change this, so a retry would leave the caller waiting in vain.
+        // A retry cannot succeed until the runtime changes, so fail instead of keeping the caller waiting.
         Err(error) if error.is_runtime_mismatch() => {
             return Ok(Err(SubmitError::NotOffered { call: request.name(), why: error.chain() }));
         }
@@ -75,7 +75,8 @@ pub(crate) async fn plan(block: &Block, signatory: &Signatory, request: &Request
     })
 }
 
-/// The chain checks the call of another program itself, so that the program gets the errors that it knows.
+/// Builds a call that the subnet's code encoded. Validation is left to the chain, so that this code gets the errors
+/// that it expects.
 pub(super) fn plan_decoded(block: &Block, DecodedCall { name, arguments }: &DecodedCall) -> Result<Call, SubmitError> {
     let (.., arguments) = block
         .typed_call((name.pallet, name.call), arguments)
@@ -167,7 +168,7 @@ fn commit(
     Ok(Call::commit_weights(weights, &commit, reveal, COMMIT_REVEAL_VERSION))
 }
 
-/// When the chain gets weights.
+/// The stage at which the chain checks weights.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
     /// In an extrinsic, plain or as a commit. The pool checks the stake.
@@ -261,7 +262,7 @@ fn limit(required: impl TryInto<u64>, actual: impl TryInto<u64>) -> Option<Limit
     Some(Limit { required: required.try_into().ok()?, actual: actual.try_into().ok()? })
 }
 
-/// The chain's rejection, without an extrinsic.
+/// Builds the error that the chain would return, for a request that is rejected before it is signed.
 fn rejected(call: &'static str, name: &str, text: &str, limit: Option<Limit>, blocks: Option<u64>) -> SubmitError {
     let class: FailureClass = verdict(name).class(blocks);
     SubmitError::Refused { call, name: name.to_owned(), text: text.to_owned(), limit, class }

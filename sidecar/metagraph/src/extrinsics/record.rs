@@ -34,9 +34,10 @@ impl AttemptRecord {
         Self { request, made_at_s: entry.made_at_s, call, reveal, nonce, birth, death, hash }
     }
 
-    /// The recorded attempts of a request that its entry lacks. They have no bytes, so they cannot be sent again.
+    /// Returns the recorded attempts for this request that `entry` does not have yet. Records do not contain the
+    /// extrinsic's bytes, so these attempts cannot be sent again.
     pub(crate) fn missing_in(entry: &Entry, mut records: Vec<Self>) -> Vec<Attempt> {
-        // After this time, a key is free for the same request again.
+        // Ignore records older than `KEEP`, after which the same key and request count as a new request.
         let oldest = now_s().saturating_sub(KEEP.as_secs());
         records.retain(|record| record.made_at_s >= oldest && entry.attempts.iter().all(|own| own.hash != record.hash));
         if records.is_empty() {

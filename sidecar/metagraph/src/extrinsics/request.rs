@@ -106,12 +106,12 @@ pub enum CommitmentField {
 }
 
 impl Weights {
-    /// Scales weights of any scale so that the highest is 65535, and leaves out those that are exactly 0.
+    /// Scales the scores so that the highest is 65535, and omits those that are exactly 0.
     ///
-    /// Rounds half to even, as Python does, and with it the clients that validators come from.
+    /// Rounds half to even, to match the Python clients that validators otherwise use.
     ///
     /// # Errors
-    /// The wrong field, its value and the rule.
+    /// A field is invalid. The error names the field, its value and the rule.
     pub fn from_scores(
         netuid: NetUid,
         mecid: Option<u8>,

@@ -34,23 +34,25 @@ const LAST_UPDATE: Name<'_> = (PALLET, "LastUpdate");
 /// First bytes of a signed extrinsic of version 4 whose signer is an account.
 const SIGNED_BY_ACCOUNT: [u8; 2] = [0x84, 0];
 
-/// Changes that one search examines, the newest ones. Each costs up to five calls, and submissions wait for them.
+/// Maximum number of changes that one search examines, newest first. Each costs up to five RPC calls, during which
+/// submissions wait.
 const CHANGES_MAX: usize = 8;
 
-/// Age of the oldest state that a search for a successor reads. Endpoints are slow to refuse old ones.
+/// How many blocks back a search for a successor reads state. Endpoints are slow to reject requests for older state.
 const RECENT_BLOCKS: u64 = 32;
 
-/// The part of the chain in which a second signer is searched.
+/// The subnet and block range in which to search for a second signer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Watched {
     /// The subnet.
     pub netuid: NetUid,
-    /// Extrinsics whose era began before this block only cause a warning: after a move, the last extrinsic of the old program
-    /// can still arrive.
+    /// Extrinsics whose era began before this block only cause a warning, because the previous process's last extrinsic
+    /// can still arrive after a migration.
     pub since: u64,
-    /// Blocks up to this one are checked.
+    /// Blocks up to and including this one have already been searched.
     pub checked: u64,
-    /// Whether the search is for a successor. Only its weights count, and the own weights wait for the result.
+    /// Whether to search for a process that has taken over from this one. Only weights count in such a search, and this
+    /// signer does not set weights until the search has finished.
     pub for_successor: bool,
 }
 
@@ -140,7 +142,7 @@ pub(super) async fn find(
             match last_changes(&before, watched.netuid, &signatory.hotkey).await {
                 Ok(earlier) => changes.extend(earlier),
                 Err(error) if error.is_connection_lost() => return Err(error),
-                // Endpoints discard or refuse old states. A second signer will send more.
+                // Endpoints discard or refuse old state. A real second signer is caught by its next extrinsic.
                 Err(error) => debug!(block = parent.number, error = error.chain(), "cannot read the earlier changes"),
             }
         }
@@ -190,7 +192,8 @@ pub(super) fn signer(mut extrinsic: &[u8]) -> Option<Hotkey> {
     Some(Hotkey::from(*account))
 }
 
-/// An unknown extrinsic counts if it is recent, and its call can have changed the subnet. `number` is the block that contains it.
+/// Returns what an unknown extrinsic changed, if it is recent and its call could have affected the subnet. `number` is
+/// the block that contains the extrinsic.
 async fn foreign_change(
     block: &Block,
     bytes: Vec<u8>,
@@ -200,7 +203,7 @@ async fn foreign_change(
 ) -> Result<Option<Change>, ChainError> {
     let at = block.runtimes.calls.at(block.head).await?;
     let decoded = at.extrinsics().from_bytes(vec![bytes]).await;
-    // An extrinsic of the runtime before an upgrade may be undecodable. A second signer will send more.
+    // An extrinsic from before a runtime upgrade may not decode. A real second signer is caught by its next extrinsic.
     let Some(Ok(extrinsic)) = nesting::collect(decoded.iter()).pop() else { return Ok(None) };
     let change = match DecodedCall::of(block, extrinsic.call_data_bytes()) {
         Ok(call) if !call.netuids().contains(&watched.netuid) => return Ok(None),

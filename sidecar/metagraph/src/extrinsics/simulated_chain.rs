@@ -154,7 +154,7 @@ impl SimulatedChain {
         Self { state: Arc::new(Mutex::new(state)), heads: watch::Sender::new(0), start: Instant::now(), seed }
     }
 
-    /// Makes blocks and faults. After this time, nothing fails any more.
+    /// Produces blocks forever, and injects faults until `trouble` has elapsed.
     pub async fn run(&self, trouble: Duration) {
         let line = self.line(0);
         loop {
@@ -308,7 +308,8 @@ impl State {
         let (best, finalized) = (self.blocks[self.best].number, self.blocks[self.finalized].number);
         let depth = self.rng.random_range(0..=best - finalized);
         self.best = self.ancestor(self.best, best - depth);
-        // Other nodes have made the fork earlier, from pools that still had what others have dropped or included since.
+        // The fork was built earlier by other subtensor nodes, so its blocks can contain extrinsics that have since
+        // been dropped or included.
         for id in 0..self.extrinsics.len() {
             for node in 0..NODES {
                 let is_known = self.extrinsics[id].is_known && self.is_signature_valid(id, self.best);
@@ -394,7 +395,8 @@ impl State {
         nonce
     }
 
-    /// A program on another subnet submits as the SDKs do: with a long era, and at times with its own wrong count of the nonce.
+    /// Simulates a process on another subnet that submits like the SDKs: with a long era, and sometimes with a
+    /// miscounted nonce.
     fn submit_foreign(&mut self) {
         let node = self.rng.random_range(0..NODES);
         let ahead = if !self.is_calm && self.rng.random_ratio(1, 4) { self.rng.random_range(1..4) } else { 0 };
@@ -433,7 +435,7 @@ impl State {
         if self.extrinsics[id].nonce < self.blocks[best].nonce {
             return refuse(1010, "Invalid Transaction: Transaction is outdated");
         }
-        // The queue for future nonces has no check for conflicts, and passes nothing on.
+        // Substrate's queue for future nonces neither checks for conflicts nor gossips its extrinsics.
         let place = self.extrinsics[id].nonce.cmp(&self.pool_nonce(node));
         if place.is_lt() {
             return refuse(1014, "Priority is too low: (1 vs 1)");
@@ -500,7 +502,7 @@ impl Line {
         sleep_until(self.chain.start + Duration::from_millis(earliest + shift)).await;
     }
 
-    /// Takes as long as a message. At times a message is lost, or the process pauses in between.
+    /// Simulates the latency of one message. Occasionally the message is lost, or the process pauses.
     ///
     /// # Errors
     /// The message is lost.

@@ -62,13 +62,13 @@ pub(crate) struct RevealClock {
 impl RevealClock {
     /// The first block of the epoch in which the chain opens a commit that is made now.
     pub(crate) fn reveal_block(&self) -> u64 {
-        // The commit is in the next block at the earliest, and belongs to the next epoch if that one starts there.
+        // The commit is included in the next block at the earliest. If an epoch starts there, the commit belongs to it.
         let skipped = u64::from(self.next_epoch <= self.block + 1);
         let later = self.period_epochs.max(1) - 1 + skipped;
         self.next_epoch.max(self.block).saturating_add(self.tempo.saturating_mul(later))
     }
 
-    /// The round that is out when the chain opens the commit.
+    /// Returns the drand round to encrypt for, so that the round is published when the chain reveals the commit.
     pub(crate) fn round(&self) -> u64 {
         let blocks = self.reveal_block().saturating_sub(self.block).saturating_add(REVEAL_OFFSET_BLOCKS);
         drand_round_at(self.now_ms.saturating_add(blocks.saturating_mul(self.block_ms)))
@@ -107,9 +107,10 @@ pub(super) fn encrypt(key: &BeaconKey, message: &[u8], round: u64) -> Result<Vec
     Ok(bytes)
 }
 
-/// Opens a ciphertext with the signature of its round.
+/// Decrypts a ciphertext with the drand signature of its round.
 ///
-/// The decoders of `timelock` allocate whatever a length in the input demands, and any program can commit any bytes.
+/// This parses the ciphertext itself, because anyone can commit arbitrary bytes and the `timelock` crate's decoders
+/// allocate as much memory as a length prefix asks for.
 pub(super) fn decrypt(mut bytes: &[u8], signature: &[u8]) -> Option<Vec<u8>> {
     let secret = IBESecret::<TinyBLS381>(CanonicalDeserialize::deserialize_compressed(signature).ok()?);
     let u = CanonicalDeserialize::deserialize_compressed(&mut bytes).ok()?;
@@ -199,7 +200,7 @@ mod tests {
         assert_eq!(ours.len(), theirs.len());
         assert_eq!(open(&ours).unwrap(), b"hello timelock");
         assert_ne!(ours, encrypt_for_round(b"hello timelock", ROUND).unwrap(), "every key is new");
-        // Prints one for `bittensor_drand.decrypt_with_signature`, by hand.
+        // Print a ciphertext, for checking by hand with `bittensor_drand.decrypt_with_signature`.
         println!("{}", hex::encode(&ours));
     }
 
@@ -216,7 +217,7 @@ mod tests {
         let expected = "80000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f0c0000010002000c01000200ffff0700000000000000";
         assert_eq!(hex::encode(payload), expected);
         let commit = timelocked_commit(&BeaconKey::quicknet(), &hotkey, &[0, 1, 2], &[1, 2, 65535], 7, ROUND).unwrap();
-        // As long as `get_encrypted_commit_v2` of bittensor-drand 2.0.0 makes it for the same weights.
+        // `get_encrypted_commit_v2` in bittensor-drand 2.0.0 produces the same length for these weights.
         assert_eq!(commit.len(), 299);
         assert_eq!(hex::encode(open(&commit).unwrap()), expected);
     }
@@ -242,7 +243,7 @@ mod tests {
         let blocks = |clock: RevealClock| clock.round() / 4;
         assert_eq!(blocks(clock(120, 460, 1)), 343);
         assert_eq!(blocks(clock(120, 460, 2)), 703);
-        // In the last block before an epoch a commit falls into the epoch, so it is opened one later.
+        // A commit made just before an epoch starts belongs to that epoch, so it is revealed one epoch later.
         assert_eq!(blocks(clock(459, 460, 1)), 364);
         // A trigger of the owner brings the epoch forward.
         assert_eq!(blocks(clock(120, 130, 1)), 13);
@@ -259,11 +260,11 @@ mod tests {
             block_ms: 12_000,
         };
         assert_eq!(clock.reveal_block(), 1460);
-        // The owner shortens the tempo: the next epoch is the chain's word, those after it follow the new tempo.
+        // The owner shortens the tempo. The chain reports the next epoch, and later epochs follow the new tempo.
         let shorter = RevealClock { tempo: 100, next_epoch: 1050, ..clock };
         assert_eq!(shorter.reveal_block(), 1150);
         assert!(shorter.round() < clock.round());
-        // Blocks of 250 ms are no blocks of 12 s.
+        // The round depends on the block time.
         let fast = RevealClock { block_ms: 250, ..clock };
         assert_eq!(fast.round(), (460 + 3) * 250 / 3_000);
     }

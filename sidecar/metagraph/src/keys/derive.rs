@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 
 use super::{HotkeyPair, KeyError, Secret, hex32, substrate_seed};
 
-/// Domain of the derivation of ed25519 keys, with its length in SCALE.
+/// Domain separator for deriving ed25519 keys, including its SCALE length prefix.
 const ED25519_DERIVATION: &[u8] = b"\x2cEd25519HDKD";
 
 const PHRASE: KeyError = KeyError::Secret {
@@ -24,7 +24,7 @@ const PHRASE: KeyError = KeyError::Secret {
 /// Creates a random BIP-39 phrase of 12, 15, 18, 21 or 24 words.
 ///
 /// # Errors
-/// The number of words is another one.
+/// `words` is any other number.
 pub fn new_phrase(words: usize) -> Result<String, KeyError> {
     if !(12..=24).contains(&words) || !words.is_multiple_of(3) {
         return Err(KeyError::Secret { argument: "words", expected: "is not 12, 15, 18, 21 or 24" });

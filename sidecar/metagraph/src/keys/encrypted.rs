@@ -230,7 +230,7 @@ fn number(path: &str) -> Option<String> {
     std::fs::read_to_string(path).ok()
 }
 
-/// `max` and numbers near the maximum mean that there is no limit.
+/// Returns the bytes left under a cgroup memory limit. `max` and very large numbers mean that there is no limit.
 fn left(limit: &str, used: &str) -> Option<u64> {
     let limit: u64 = limit.trim().parse().ok()?;
     let used: u64 = used.trim().parse().unwrap_or(0);

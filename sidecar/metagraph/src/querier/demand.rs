@@ -9,13 +9,13 @@ use tokio::time::Instant;
 
 use super::ChainView;
 
-/// Blocks between two reads without a reader: three minutes on the public chain.
+/// Maximum interval between reads, in blocks, while nobody uses the metagraph. This is three minutes on mainnet.
 const IDLE_BLOCKS: u64 = 15;
 
-/// Time after a request for which each block is read, so that a regular reader does not wait for the chain.
+/// How long every block is read after a request, so that a regular client does not have to wait for the chain.
 const IN_USE: Duration = Duration::from_mins(2);
 
-/// A chain with faster blocks is a local one, and has no limit to spare.
+/// Minimum block time for skipping blocks. A faster chain is a local one, which has no rate limit to conserve.
 const BLOCK_TIME_MIN: Duration = Duration::from_secs(6);
 
 /// The time until which each block is read. `None` means always.
@@ -33,12 +33,14 @@ impl Demand {
         }
     }
 
-    /// Whether nobody needs this final block after the block `read`. The queriers of one subnet read the same blocks, so a gateway
-    /// makes their calls once. Other subnets read other blocks, so their calls do not arrive together.
+    /// Returns whether the final block `block` can be skipped, given that `read` was the last block read.
+    ///
+    /// All queriers for a subnet read the same blocks, so a gateway only makes their calls once. The schedule is offset
+    /// by netuid, so that the calls for different subnets do not arrive together.
     pub(super) fn can_skip(&self, block: u64, read: u64, block_time: Option<Duration>, view: &ChainView) -> bool {
         let is_idle = self.0.lock().is_some_and(|until| until <= Instant::now());
         let (tempo, netuid) = view.roles().map_or((u16::MAX, 0), |metagraph| (metagraph.tempo, metagraph.netuid.0));
-        // The operator starts an update within an eighth of an epoch after weights.
+        // Read at least every eighth of an epoch, because the operator starts updates within that time after weights.
         let interval = u64::from(tempo / 8).clamp(1, IDLE_BLOCKS);
         let period = |block| (block + u64::from(netuid)) / interval;
         is_idle && view.is_following() && block_time >= Some(BLOCK_TIME_MIN) && period(block) == period(read)

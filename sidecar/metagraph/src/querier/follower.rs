@@ -38,8 +38,8 @@ use crate::{ChainError, ChainProblem};
 /// Number of block times without a new block after which the connection is closed.
 const STALL_BLOCKS: u32 = 3;
 
-/// Minimum time before a silent connection is closed. A response can wait behind a metagraph of one megabyte, and for a
-/// processor on both sides. This affects only chains with more than three blocks per second.
+/// Minimum time before a silent connection is closed. A response can be delayed by a 1 MB metagraph ahead of it, or by
+/// CPU load at either end. This only affects chains with more than three blocks per second.
 const SILENT_MIN: Duration = Duration::from_secs(1);
 
 /// Minimum time before a chain counts as stopped although its node responds. Fast development chains can pause for more
@@ -50,7 +50,8 @@ const STALL_MIN: Duration = Duration::from_secs(5);
 /// behind, and sometimes needs a second round of votes.
 const FINALITY_BLOCKS: u32 = 10;
 
-/// Number of queries in this time. The subscription may be silent although blocks become final.
+/// Number of times the newest blocks are queried during `FINALITY_BLOCKS`, because the subscription can be silent even
+/// though blocks are being finalised.
 const FINALITY_QUERIES: u32 = 4;
 
 /// Interval and time limit of best block queries on chains without a declared block time.
@@ -60,11 +61,12 @@ const POLL_DEADLINE: Duration = Duration::from_secs(5);
 /// Number of failed refreshes in a row after which the connection is closed.
 const FAILURES_MAX: u32 = 3;
 
-/// A rate limit that rejects a call after this time has kept it in a queue, so it also serves calls. Gateways of earlier releases
-/// reject after 40 seconds, and the limiter of this process waits for at most 15.
+/// If a rate limit rejects a call only after this long, the call was queued, so the endpoint is busy but working.
+/// Gateways from earlier releases reject after 40 seconds, while this process's own limiter waits at most 15.
 const QUEUE_TIME: Duration = Duration::from_secs(20);
 
-/// Time without a refresh after which a busy endpoint counts as failed. With the longest rest, these are four attempts.
+/// How long a busy endpoint may go without a successful refresh before it counts as failed. This allows four attempts
+/// at the longest delay (`REST_MAX`).
 pub(super) const BUSY_MAX: Duration = Duration::from_mins(15);
 
 /// Interval between probes of endpoints that are preferred to the one in use.
@@ -73,8 +75,8 @@ pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 /// A refresh that takes longer than this has waited for a rate limit.
 const REFRESH_TIME_NORMAL: Duration = Duration::from_secs(2);
 
-/// Each second of that wait delays the next refresh by this many seconds. Sidecars that share an endpoint so keep its queue short,
-/// and leave room for submissions.
+/// Each second that a refresh takes beyond `REFRESH_TIME_NORMAL` delays the next refresh by this many seconds. This
+/// keeps the queue of a shared endpoint short, and leaves room for submissions.
 const REST_FACTOR: u32 = 12;
 const REST_MAX: Duration = Duration::from_mins(3);
 
@@ -151,7 +153,7 @@ struct Session {
     /// Time of the next refresh.
     refresh_at: Option<Instant>,
     last_refresh: Option<Instant>,
-    /// Only a caller starts a refresh before this time.
+    /// Before this time, a refresh only starts if a caller requests one.
     rest_until: Instant,
     refreshing: Option<Refreshing>,
     /// Block of the running refresh.
@@ -160,7 +162,7 @@ struct Session {
     refreshing_since: Instant,
     /// Number of failed refreshes in a row.
     failures: u32,
-    /// Number of the last of them that did not fail because the endpoint was busy.
+    /// Number of consecutive failed refreshes that were not caused by a busy endpoint.
     hard_failures: u32,
     /// Time of the last successful refresh, or of the connection.
     served_at: Instant,
@@ -214,7 +216,8 @@ impl Session {
         self.source.block_time().map_or(2 * POLL_INTERVAL, |time| (time * FINALITY_BLOCKS).max(STALL_MIN))
     }
 
-    /// Time of the next query of the newest blocks. Half of the time for a new block is left for the response.
+    /// Returns when to query the newest blocks next. The query starts halfway to the stall timeout, which leaves the
+    /// other half for the response.
     fn check_at(&self) -> Instant {
         let best = self.source.block_time().map_or(POLL_INTERVAL, |time| time * STALL_BLOCKS / 2);
         let best = self.best.at.max(self.checked_at) + best;
@@ -233,7 +236,7 @@ impl Session {
             let ask = async {
                 loop {
                     match futures::try_join!(source.head(), source.finalized_head()) {
-                        // If blocks take this long, there is time for another query.
+                        // Retry, because on a chain with slow blocks `limit` is longer than the timeout of one call.
                         Err(ChainError::Timeout { .. }) => {}
                         answer => return answer,
                     }
@@ -459,7 +462,7 @@ impl Follower {
         let all_final = session.best.head == session.finalized.head;
         if session.best.record(head, missed) {
             if all_final {
-                // From now on there is a block that can become final.
+                // Start the finality timer now, because until this block there was nothing to finalise.
                 session.finalized.at = session.best.at;
             }
             self.endpoints.record_head(session.index, head.number, session.best.at);
@@ -499,8 +502,8 @@ impl Follower {
                 let (best_missed, final_missed) =
                     (is_missed(&session.best, best), is_missed(&session.finalized, finalized));
                 if (best_missed && session.best.missed) || (final_missed && session.finalized.missed) {
-                    // The first one may have been announced a moment later. The second one shows that the subscription
-                    // no longer works.
+                    // One missed block may just have been announced late. A second in a row means that the subscription
+                    // is broken.
                     return Err(session.failed(&ChainError::Disconnected { operation: "new blocks" }));
                 }
                 if best_missed {
@@ -522,7 +525,7 @@ impl Follower {
                 }
                 return Err(session.failed(&error));
             }
-            // A node that rejects the query works.
+            // A rejection still shows that the subtensor node is responding.
             Err(_) => {}
         }
         self.check_progress(session, refreshed)
@@ -563,7 +566,7 @@ impl Follower {
         refreshed: &mut bool,
     ) -> Result<(), End> {
         let took = session.refreshing_since.elapsed();
-        // Nothing can be signed before the first refresh.
+        // Do not delay retries until one refresh has succeeded, because nothing can be signed before then.
         if answer.is_ok() || self.view.borrow().has_found_subnet() {
             session.rest_until =
                 Instant::now() + (took.saturating_sub(REFRESH_TIME_NORMAL) * REST_FACTOR).min(REST_MAX);
@@ -748,7 +751,8 @@ impl Follower {
 
     fn publish_problem(&mut self, problem: ChainProblem) {
         self.view.send_if_modified(|view| {
-            // Only a refresh ends this problem. Otherwise an outage would make the old metagraph valid again.
+            // Only a refresh may clear `SubnetReplaced`. If an outage overwrote it, the old subnet's metagraph would
+            // become valid again.
             let is_replaced = matches!(view.problem, Some(ChainProblem::SubnetReplaced { .. }));
             let changed = !is_replaced && view.problem.as_ref() != Some(&problem);
             if changed {

@@ -466,7 +466,7 @@ async fn a_refresh_that_is_slower_than_a_block_still_answers() {
             let (start, newest) = (Instant::now(), querier.view().finalized_block);
             let view = querier.handle().refresh().await.unwrap();
             assert!(view.block >= newest, "{view:?} is older than the question");
-            // The refresh that runs at the time of the question, and the next one.
+            // At most two refreshes: the one that is running when the request arrives, and the next one.
             assert!(start.elapsed() <= Duration::from_millis(800), "{:?}", start.elapsed());
         }
     })

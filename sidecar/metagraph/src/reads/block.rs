@@ -145,7 +145,7 @@ impl Block {
         Ok(entries)
     }
 
-    /// Encodes a call. `arguments` is an object with the names of the runtime.
+    /// Encodes a call. `arguments` is a JSON object whose keys are the runtime's argument names.
     pub(crate) fn encode_call(&self, name: Name<'_>, arguments: &Json) -> Result<Vec<u8>, ChainError> {
         nesting::with_stack(usize::MAX, || {
             let (pallet, call, arguments) = self.typed_call(name, arguments)?;

@@ -174,7 +174,7 @@ impl Reads {
         self.read(at, read).await
     }
 
-    /// Encodes a call for a signer. `arguments` is an object with the names of the runtime.
+    /// Encodes a call for a signer. `arguments` is a JSON object whose keys are the runtime's argument names.
     ///
     /// # Errors
     /// The runtime has no such call, or an argument has the wrong type.

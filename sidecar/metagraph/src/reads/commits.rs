@@ -71,9 +71,10 @@ pub struct CommitQueue {
 }
 
 impl Reads {
-    /// The commits of one epoch that wait at a final block, or without `epoch` all of them.
+    /// Returns the commits that are waiting to be revealed at the final block `number`, for one epoch or for all
+    /// epochs.
     ///
-    /// This needs one call with `epoch`, at most two without it, and another one for a block other than `known`.
+    /// This takes one RPC call with `epoch`, and at most two without it. It takes one more if the block is not `known`.
     pub async fn commit_queue(
         &self,
         committer: Committer,
@@ -83,7 +84,7 @@ impl Reads {
     ) -> Result<CommitQueue, ChainError> {
         let read = move |newest: Block| async move {
             let hash = if number == known.number { known.hash } else { newest.connection.block_hash(number).await? };
-            // These entries keep their types in an upgrade, so the runtime of the block is not worth two more calls.
+            // Reuse the newest runtime to save two calls. Runtime upgrades do not change the types of these entries.
             queue(&Block { head: Head { number, hash }, ..newest }, committer, epoch).await
         };
         Ok(self.read(At::Head, read).await?.value)

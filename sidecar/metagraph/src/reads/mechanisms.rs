@@ -10,7 +10,8 @@ use crate::ChainError;
 const WHAT: &str = "the mechanisms";
 
 impl Block {
-    /// Adds the mechanisms from 1 up to `count`, and the emission that they share, with one call. A subnet with one mechanism needs no call.
+    /// Adds every mechanism after the first to the metagraph, along with the emission that the mechanisms share. This
+    /// takes one RPC call, or none if the subnet has a single mechanism.
     pub(crate) async fn add_mechanisms(&self, metagraph: &mut Metagraph, count: u8) -> Result<(), ChainError> {
         if count < 2 {
             return Ok(());
@@ -26,7 +27,8 @@ impl Block {
             ((PALLET, "SubnetOwnerCut"), &[][..]),
             ((PALLET, "OwnerCutEnabled"), &subnet[..]),
         ];
-        // Only the earnings need these, so a runtime that lacks or changes one of them still has a metagraph.
+        // These entries are optional because only earnings depend on them. The metagraph stays readable if a runtime
+        // removes or changes one.
         let of_emission: Vec<_> = of_emission.into_iter().filter(|(name, _)| self.has_entry(*name)).collect();
         let entries: Vec<_> = of_emission.iter().copied().chain(columns).collect();
         let values = self.values(WHAT, &entries).await?;
@@ -36,11 +38,11 @@ impl Block {
             emission_values[index].as_ref()
         };
 
-        // The emission only caps the earnings, so an unknown one must not lower them.
+        // The emission is only an upper limit on earnings, so treat an unknown emission as unlimited.
         let emitted = value("SubnetAlphaOutEmission").and_then(|emitted| emitted.decode(WHAT).ok()).unwrap_or(u64::MAX);
         let has_cut = value("OwnerCutEnabled").is_none_or(|enabled| enabled.decode(WHAT).unwrap_or(true));
         let cut: u16 = Encoded::or_default(value("SubnetOwnerCut"), WHAT).unwrap_or(0);
-        // An owner of zeros is none.
+        // An all-zero account means that the subnet has no owner.
         let has_owner = metagraph.market.owner.is_some_and(|owner| owner != [0; 32].into());
         let cut = if has_cut && has_owner { emitted.saturating_mul(cut.into()) / u64::from(u16::MAX) } else { 0 };
         metagraph.market.block_emission = Alpha::from_rao(emitted - cut);

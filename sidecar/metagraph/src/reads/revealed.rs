@@ -33,7 +33,8 @@ impl Reads {
     }
 }
 
-/// The SDKs and the submitter encrypt data with its length, which is removed here. Other data stays as it is.
+/// Converts a revealed commitment, removing the length prefix that the SDKs and the submitter add before encryption.
+/// Data without that prefix is left unchanged.
 pub(super) fn revealed((bytes, block): (Vec<u8>, u64)) -> RevealedCommitment {
     let bytes = Vec::<u8>::decode_all(&mut bytes.as_slice()).unwrap_or(bytes);
     RevealedCommitment { block, bytes: hex::encode_prefixed(&bytes), text: String::from_utf8(bytes).ok() }

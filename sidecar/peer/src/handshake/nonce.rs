@@ -125,7 +125,8 @@ struct State {
 
 #[derive(Debug, Default)]
 struct Bucket {
-    /// Half of the SHA-256 of hotkey and nonce. A collision takes 2^64 attempts and harms only its own sender.
+    /// First half of the SHA-256 of each hotkey and nonce. Finding a collision takes 2^64 attempts, and only harms the
+    /// sender that caused it.
     digests: HashSet<[u8; 16]>,
     /// Number of nonces of each hotkey in this bucket.
     counts: HashMap<Hotkey, usize>,

@@ -61,16 +61,17 @@ pub struct Proof {
 /// Which requests a [`Receiver`] accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReceiverRules {
-    /// Maximum age of `btauth/1` requests. Also that of Dendrite and Epistula requests, if it is above [`FIBER_WINDOW`].
+    /// Maximum age of `btauth/1` requests. Dendrite and Epistula requests use this or [`FIBER_WINDOW`], whichever is
+    /// longer.
     pub age_max: Duration,
-    /// Whether `btauth/1` and Epistula requests without a receiver are accepted. Such a request is valid at every
-    /// receiver once.
+    /// Whether to accept `btauth/1` and Epistula requests that do not name a receiver. Such a request can be replayed
+    /// once to every receiver.
     pub accept_unbound: bool,
-    /// Fiber's scheme to accept where both have the same signed text: [`Scheme::Plain`] or [`Scheme::Encrypted`].
+    /// Which Fiber scheme to accept when the signed text is ambiguous: [`Scheme::Plain`] or [`Scheme::Encrypted`].
     ///
-    /// The signature of a `plain` request with a body is also that of an `encrypted` one whose key has the body's hash as
-    /// its name. An attacker who holds back the request could otherwise exchange a symmetric key as its sender. The names
-    /// of Fiber's symmetric keys look like hashes, those of Mycelium do not.
+    /// A signature for a `plain` request with a body is also valid for an `encrypted` request whose key is named after
+    /// the body's hash. If both were accepted, an attacker who intercepts the request could exchange a symmetric key in
+    /// the sender's name. Fiber's key names look like hashes, but Mycelium's do not.
     pub fiber_scheme: Scheme,
 }
 
@@ -91,8 +92,8 @@ pub struct Receiver {
     /// Nonces of Dendrite and Epistula requests.
     other_nonces: NonceStore,
     symmetric_keys: SymmetricKeys,
-    /// Addresses and hotkeys whose last signature was valid. Anyone can name any hotkey, so the hotkey alone is not
-    /// enough.
+    /// Pairs of address and hotkey whose last signature was valid, so that their signatures may be batched. The hotkey
+    /// alone is not enough, because anyone can claim any hotkey.
     proven: Mutex<HashSet<(Option<IpAddr>, Hotkey)>>,
 }
 
@@ -103,8 +104,9 @@ impl Receiver {
     /// If the caller is not in a tokio runtime.
     pub fn spawn(hotkey: &Hotkey, rules: ReceiverRules, workers: usize, started: UnixTime) -> Self {
         let (limits, window) = (NonceLimits::default(), Window { past: rules.age_max, ..btauth::WINDOW });
-        // An Axon accepts a request as long as its Dendrite waits, and a Dendrite signs before it waits for a connection.
-        // Neither an Axon nor an Epistula server rejects a clock that is ahead.
+        // Dendrite and Epistula need a wide window. An Axon accepts a request for as long as the Dendrite waits, and a
+        // Dendrite signs before it waits for a connection. Neither an Axon nor an Epistula server rejects a sender
+        // whose clock is ahead.
         let wide = Window { past: rules.age_max.max(FIBER_WINDOW), ..FIBER };
         Self {
             hotkey: hotkey.to_string(),
@@ -194,8 +196,8 @@ impl Receiver {
         Ok(content)
     }
 
-    /// Stores the nonce inside a decrypted body. Fiber's clients add one to every encrypted body, and Fiber's servers
-    /// ignore it. A recorded body can therefore not be sent again with newer headers. Other clients may omit it.
+    /// Stores the nonce inside a decrypted body, so that a recorded body cannot be replayed with newer headers. Fiber's
+    /// clients add this nonce to every encrypted body, although Fiber's servers ignore it. Other clients may omit it.
     fn accept_body_nonce(&self, sender: &Hotkey, uuid: &str, content: &[u8], now: UnixTime) -> Result<(), AuthError> {
         #[derive(serde::Deserialize)]
         struct Content {
@@ -363,8 +365,8 @@ impl Claim {
         let (nanos, uuid) = (reader.read(dendrite::NONCE)?, reader.read(dendrite::UUID)?);
         let (hash, signature) = (reader.read(dendrite::FIELDS_HASH)?, reader.read(dendrite::SIGNATURE)?);
         reader.finish()?;
-        // For every caller, an Axon signs `{time}.{two texts of the caller}.{its uuid}`. Only the form of the last part
-        // distinguishes this text from a request of the Axon's hotkey.
+        // An Axon signs `{time}.{two values chosen by the caller}.{its uuid}` in its response to any caller. Only the
+        // format of the last part stops that signature from being reused as a request from the Axon's hotkey.
         if !is_hash(&hash) {
             return Err(malformed(dendrite::FIELDS_HASH, "is not 64 lower-case hex digits"));
         }
@@ -458,7 +460,7 @@ impl Reader<'_> {
         let mut values = self.headers.get_all(header).iter();
         let Some(value) = values.next() else { return Ok(None) };
         if values.next().is_some() {
-            // The program behind this sidecar might use the other value.
+            // The subnet's code behind this sidecar might use the value that was not verified.
             return Err(AuthError::MalformedHeader { header, expected: "is duplicated: send it once" });
         }
         let text = value.to_str().map_err(|_| AuthError::MalformedHeader {

@@ -115,7 +115,7 @@ enum Limit {
     WindowThatCloses(u32),
 }
 
-/// A budget whose clients always have a call, before an endpoint.
+/// Simulates a budget in front of an endpoint, with clients that always have a call waiting.
 struct Simulation {
     budget: Budget,
     limit: Limit,

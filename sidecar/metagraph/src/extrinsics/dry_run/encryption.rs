@@ -14,10 +14,10 @@ use crate::reads::commits::{QUEUE, RawCommit};
 
 const WHAT: &str = "the rounds of the beacon";
 
-/// A commit of this version, compared with the chain's beacon and with the commits of other programs.
+/// How a commit made by this release compares with the chain's drand beacon and with other validators' commits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Encryption {
-    /// Whether a pulse of the chain opens what was encrypted for its round. `None` if the chain stores no pulse.
+    /// Whether a drand pulse from the chain decrypts a message for its round. `None` if the chain has no pulse.
     pub opens: Option<bool>,
     /// Number of rounds by which the chain's beacon is behind the chain's clock.
     pub rounds_late: u64,
@@ -25,7 +25,7 @@ pub struct Encryption {
     pub round: u64,
     /// Number of commits that wait for the same epoch.
     pub waiting: usize,
-    /// Number of those whose round is at most half an epoch away.
+    /// Number of waiting commits whose round is within half an epoch of `round`.
     pub agreeing: usize,
 }
 

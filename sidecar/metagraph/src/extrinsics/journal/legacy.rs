@@ -91,7 +91,7 @@ pub(super) fn parse(bytes: &[u8]) -> serde_json::Result<Entry> {
 /// Whether a request repeats a converted one, as far as the old file can tell.
 pub(super) fn is_repeated(converted: &Request, request: &Request) -> bool {
     match (converted, request) {
-        // A commit does not show its weights.
+        // The weights in a commit cannot be read, so only the subnet and mechanism are compared.
         (Request::Call { .. }, Request::Weights(_)) => {
             (converted.netuid(), converted.mecid()) == (request.netuid(), request.mecid())
         }

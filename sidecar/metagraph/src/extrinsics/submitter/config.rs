@@ -26,7 +26,7 @@ pub struct SubmitConfig {
     pub endpoints: Vec<Endpoint>,
     /// Required genesis hash of the chain.
     pub genesis_hash: Option<BlockHash>,
-    /// Who chooses the key for which weights are encrypted.
+    /// Where the drand key for encrypting weights comes from.
     pub beacon: Beacon,
     /// Folder of the journal, for this hotkey only.
     pub journal_dir: PathBuf,

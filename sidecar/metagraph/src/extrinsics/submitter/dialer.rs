@@ -37,7 +37,7 @@ impl Dialer {
         let now = Instant::now();
         let index = match self.endpoints.choose(now) {
             Some(Ok(index)) => index,
-            // A reader can connect during a long pause.
+            // Limit the pause, because the querier may get a connection in the meantime.
             Some(Err(at)) => return Dialed::Paused((at - now).min(BACKOFF.1)),
             None => {
                 let why = "no chain endpoint is configured: add at least one ws:// or wss:// address".to_owned();
@@ -58,7 +58,7 @@ impl Dialer {
         debug!(endpoint = %self.endpoints.endpoint(index), %error, "the submitter could not connect");
         self.endpoints.record_failure(index, class, Instant::now());
         if self.endpoints.health(Instant::now()).iter().all(|one| one.state == EndpointState::WrongChain) {
-            // The next request gets its error without the long pause of these endpoints.
+            // Reset the endpoints, so that the next request fails at once instead of waiting out their long backoff.
             self.endpoints.set(&config.endpoints);
             return Dialed::Misconfigured(error);
         }
@@ -73,8 +73,8 @@ impl Dialer {
         Ok(Box::new(RpcLink::over(ChainConnection::open(endpoint, self.endpoints.limiter(index)).await?)))
     }
 
-    /// Sends an extrinsic to the other endpoints of the chain, because the one of `used` takes no submissions. Returns the first
-    /// answer of a pool.
+    /// Sends an extrinsic to the chain's other endpoints, for when the endpoint of `used` does not accept submissions.
+    /// Returns the first response from a transaction pool.
     pub(super) async fn send_elsewhere(
         &mut self,
         config: &SubmitConfig,

@@ -23,8 +23,9 @@ pub struct GateError {
 /// A gate can also keep records of the extrinsics, for a process that continues without the journal.
 #[async_trait]
 pub trait Gate: Send + Sync {
-    /// Whether this process may submit this call for this subnet now. `call` is the chain's name of the call. `attempt` is the
-    /// extrinsic that is about to be sent: after a yes, [`Self::recorded`] has it.
+    /// Checks whether this process may submit a call for this subnet now. `call` is the chain's name for the call.
+    /// `attempt` is the extrinsic that is about to be sent. If it is permitted, [`Self::recorded`] includes it from
+    /// then on.
     async fn permit(&self, call: &str, netuid: NetUid, attempt: Option<&AttemptRecord>) -> Result<(), GateError>;
 
     /// The last extrinsics of this process and of those before it.
@@ -35,7 +36,7 @@ pub trait Gate: Send + Sync {
     /// Removes the record of an extrinsic that no pool has.
     fn forget(&self, _extrinsic: ExtrinsicHash) {}
 
-    /// Names the extrinsics of the open requests. If a new record needs room, their records go last.
+    /// Tells the gate which extrinsics belong to open requests, so that it evicts their records last.
     fn keep(&self, _extrinsics: &[ExtrinsicHash]) {}
 
     /// Whether a request fails if the journal cannot be written. A gate with its own records does not need that.
@@ -43,7 +44,8 @@ pub trait Gate: Send + Sync {
         true
     }
 
-    /// While the gate cannot know whether another process has taken over: the blocks that must have no weights of such a process.
+    /// Returns the blocks to search for another process's weights, if the gate cannot currently tell whether such a
+    /// process has taken over.
     fn unverified(&self) -> Option<Watched> {
         None
     }

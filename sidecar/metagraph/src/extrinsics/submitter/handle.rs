@@ -64,7 +64,7 @@ pub(super) enum Command {
 }
 
 impl Command {
-    /// A client that polls for its result must not cause calls to the chain.
+    /// Returns whether the command needs the chain. A client that polls for its result must not cause RPC calls.
     pub(super) fn needs_chain(&self) -> bool {
         !matches!(self, Self::Find { .. } | Self::List { .. })
     }

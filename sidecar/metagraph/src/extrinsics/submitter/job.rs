@@ -28,7 +28,7 @@ pub(super) struct Waiter {
 pub(super) struct Job {
     pub(super) entry: Entry,
     pub(super) waiters: Vec<Waiter>,
-    /// Whether a stopped submitter has left this request. Its client cannot wait any more.
+    /// Whether the request was inherited from a stopped submitter, so that its client is no longer waiting.
     pub(super) is_inherited: bool,
     /// The last state of the chain in which no attempt was found. `None` before the first search.
     pub(super) seen: Option<Seen>,
@@ -115,7 +115,7 @@ impl Job {
         }
     }
 
-    /// Whether the node at the other end of this connection has got an attempt recently.
+    /// Returns whether the subtensor node accepted an attempt over this connection within the last `RESEND_BLOCKS`.
     pub(super) fn is_in_pool(&self, connection: u64, best: u64) -> bool {
         self.sent.is_some_and(|(over, block)| over == connection && best < block.saturating_add(RESEND_BLOCKS))
     }
@@ -125,8 +125,10 @@ impl Job {
         self.sent.is_some_and(|(over, _)| over == connection)
     }
 
-    /// Plans the next signature after a lost race for a nonce. The pause is random, so that the losers do not meet again, and its
-    /// limit doubles from a quarter of a block to two blocks. The hash is the random source, so that a simulation can be repeated.
+    /// Schedules the next signature after another extrinsic took the nonce.
+    ///
+    /// The delay is random, so that competing signers do not collide again. Its upper limit doubles each time, from a
+    /// quarter of a block to two blocks. The randomness comes from the hash, which keeps simulations reproducible.
     pub(super) fn collide(&mut self, lost: ExtrinsicHash, block_time: Duration) {
         let limit = block_time * (1 << self.collisions.min(3)) / 4;
         self.retry_at = Some(Instant::now() + limit * u32::from(Sha256::digest(lost.0.0)[0]) / 255);

@@ -40,7 +40,7 @@ const SIGNATURES_MAX: usize = 8;
 /// Time limit of the gate. It queries at most an API server or a group of peers.
 const GATE_DEADLINE: Duration = Duration::from_secs(15);
 
-/// Number of times that the pool may have another extrinsic with the nonce before the request fails. That takes about 20 blocks.
+/// Maximum number of nonce collisions in the pool before a request fails. Reaching it takes about 20 blocks.
 const COLLISIONS_MAX: u32 = 24;
 
 /// Block time of a chain that declares none.
@@ -97,7 +97,7 @@ pub(super) struct Worker {
     commands: mpsc::Receiver<Command>,
     /// Requests in their order.
     queue: VecDeque<Job>,
-    /// The request that [`Self::tick`] has taken out of the queue. A stop drops its job.
+    /// The request that [`Self::tick`] has taken out of the queue. Kept here because a shutdown drops its job.
     current: Option<Entry>,
     /// Callers that wait for the check of a subnet.
     checks: Vec<(Watched, Reply<SubnetCheck>)>,
@@ -155,10 +155,10 @@ impl Worker {
     fn into_open_requests(mut self) -> Vec<OpenRequest> {
         self.commands.close();
         while let Ok(command) = self.commands.try_recv() {
-            // The error would end the task, which has ended.
+            // An error only tells the task to stop, which it is already doing.
             let _ = self.accept(command);
         }
-        // The journal has what was signed for the current request since it left the queue.
+        // Prefer the journal's entry, which includes anything signed since the current request left the queue.
         let current = self.current.map(|entry| match self.journal.get(&entry.key) {
             Some(recorded) if !recorded.is_void() => recorded.clone(),
             _ => entry,
@@ -187,7 +187,7 @@ impl Worker {
             let connected = Instant::now();
             let end = self.work(&*link).await;
             match &end {
-                // A node that hangs keeps its connection for a long time too.
+                // A timeout never counts as a working connection, because a hung subtensor node also stays connected.
                 End::Lost(error @ ChainError::Timeout { .. }) => self.dialer.record_end(false, Some(error)),
                 End::Lost(error) => self.dialer.record_end(connected.elapsed() > BACKOFF_MAX, Some(error)),
                 _ => self.dialer.record_end(true, None),
@@ -204,7 +204,7 @@ impl Worker {
                         warn!(error = error.chain(), endpoint = %link.endpoint(), "the submitter lost its connection");
                     }
                     self.set_trouble(error.chain());
-                    // The reader may offer the same connection again, which then fails without any wait.
+                    // Back off, because the querier may offer the same connection again, which would fail immediately.
                     if self.shared.is_some() && self.rest(backoff).await.is_none() {
                         return;
                     }
@@ -297,7 +297,8 @@ impl Worker {
         let (mut last_work, mut new_block_at) = (Instant::now(), Instant::now());
         let mut is_due = true;
         loop {
-            // A tick can take long. A request that waits outside the queue has no time limit, and the gate may drop its records.
+            // Accept all commands first, because a tick can take a long time. A request that is not in the queue yet
+            // cannot time out, and the gate may evict its records.
             for _ in 0..self.commands.len() {
                 let Ok(command) = self.commands.try_recv() else { break };
                 is_due |= command.needs_chain();
@@ -345,7 +346,7 @@ impl Worker {
                         return End::Lost(error);
                     }
                     let (after, limit) = (new_block_at.elapsed(), quiet.max(STALL_MIN));
-                    // A reader decides better, because it knows the newest blocks of all endpoints.
+                    // If there is a querier, leave failover to it, because it knows the newest block of every endpoint.
                     if after >= limit && self.config.endpoints.len() > 1 && self.config.reader.is_none() {
                         return End::Lost(ChainError::Timeout { operation: "a new block", after });
                     }
@@ -501,7 +502,7 @@ impl Worker {
             }
             turn?;
         }
-        // Behind a rate limit, the calls of a check would delay a submission.
+        // Check subnets only if no request awaits inclusion. On a rate-limited endpoint the checks would delay it.
         if may_begin
             && let Err(error) = self.check_subnets(link).await
             && error.is_connection_lost()
@@ -543,11 +544,11 @@ impl Worker {
         link.second_signer(at, &self.signatory, watched, &own).await
     }
 
-    /// Weights of a process that has taken over without the gate's knowledge.
+    /// Searches for weights from a process that has taken over without the gate knowing.
     async fn successor(&self, link: &Link, at: Head) -> Result<Option<ForeignExtrinsic>, ChainError> {
         let Some(watched) = self.gate.unverified() else { return Ok(None) };
         match self.second_signer(link, at, Watched { for_successor: true, ..watched }).await {
-            // Missing weights do harm, and a second set of them does not.
+            // Continue, because missed weights are harmful and duplicate weights are not.
             Err(error) if !error.is_connection_lost() => {
                 warn!(error = error.chain(), "cannot search for a successor: setting weights anyway");
                 Ok(None)
@@ -597,7 +598,7 @@ impl Worker {
             return self.sign(job, link, tips, None).await;
         }
         if job.is_in_pool(self.connections, tips.best.number) {
-            // Only the next blocks can bring news. Public endpoints allow one call per second.
+            // Nothing changes until the next block, so save the calls: public endpoints allow only one per second.
             return Ok(Turn::Wait);
         }
         let seen = self.see(link, tips).await?;
@@ -605,7 +606,8 @@ impl Worker {
         match next(&job.entry.attempts, seen) {
             Next::Wait => Ok(Turn::Wait),
             Next::Send(hash) => self.send_again(job, link, tips, hash).await,
-            // Behind a gap a new signature would be stuck too, and prolong the wait. If the pool has the nonce, it refuses one.
+            // Sign again only if this is the pool's next nonce. After a nonce gap, the new extrinsic would be stuck too
+            // and extend the wait. If the pool already has the nonce, it would reject the new extrinsic.
             Next::SignAgain { nonce } if link.pool_nonce(&self.signatory.account()).await? != nonce => Ok(Turn::Wait),
             Next::SignAgain { nonce } => self.sign(job, link, tips, Some(nonce)).await,
             Next::SignFresh => self.sign(job, link, tips, None).await,
@@ -619,7 +621,8 @@ impl Worker {
         Ok(Seen { best: tips.best.number, finalized: tips.finalized.number, nonce_best, nonce_final })
     }
 
-    /// Nothing shows what became of the extrinsic. It cannot be included any more, so the next request can begin.
+    /// Ends a request whose outcome cannot be determined. Its extrinsic can no longer be included, so the next request
+    /// can begin.
     async fn lose_track(&mut self, job: &mut Job, why: String) -> Result<Turn, End> {
         warn!(key = job.entry.key, why, "the result of a submission cannot be determined");
         let detail = why.clone();
@@ -720,7 +723,7 @@ impl Worker {
             let source = GateError { reason, class: FailureClass::Stop };
             return Ok(self.reject(job, SubmitError::Gate { call, source }).await);
         }
-        // The last read, because other users of the account can take this nonce until the pool has the extrinsic.
+        // Read the nonce last, because other users of the account can take it until the pool has this extrinsic.
         let nonce = match nonce {
             Some(nonce) => nonce,
             None => link.pool_nonce(&self.signatory.account()).await?,
@@ -746,7 +749,7 @@ impl Worker {
     /// Records a new attempt with the gate and in the journal, and sends it.
     async fn send_first(&mut self, job: &mut Job, link: &Link, tips: Tips, attempt: Attempt) -> Result<Turn, End> {
         let hash = attempt.hash;
-        // An ed25519 key makes the same bytes again.
+        // Ed25519 signatures are deterministic, so a new attempt can be identical to an earlier one.
         let is_first = !job.has_sent(hash);
         let permit = self.permitted(job, &attempt.call, Some(&AttemptRecord::new(&job.entry, &attempt))).await;
         let mut others = self.gate.recorded();
@@ -793,7 +796,7 @@ impl Worker {
         if answer.as_ref().is_err_and(Refusal::is_of_endpoint)
             && let Some(verdict) = self.dialer.send_elsewhere(&self.config, link, &attempt.bytes).await
         {
-            // An earlier send may be what has used the nonce.
+            // A stale nonce may mean that the first endpoint did pass the extrinsic on.
             is_first &= !verdict.as_ref().is_err_and(|refusal| refusal.name().as_deref() == Some("Stale"));
             answer = verdict;
         }
@@ -804,17 +807,19 @@ impl Worker {
             return Ok(Turn::Wait);
         };
         let Some(name) = refusal.name() else {
-            // The endpoint had no time for the request. The same bytes are sent again.
+            // The error is from the endpoint, such as a rate limit, not the pool. The same bytes are sent again later.
             job.trouble = Some(refusal.text);
             return Ok(Turn::Wait);
         };
         job.trouble = Some(format!("{name} ({})", refusal.text));
         info!(key = job.entry.key, name, text = refusal.text, is_first, "the pool rejected the extrinsic");
-        // Pools also ban what a block has included, and a proxy may have delivered the extrinsic twice.
+        // A ban does not prove that the attempt failed: pools also ban included extrinsics, and a proxy may have
+        // delivered this one twice.
         if is_first && name != "TemporarilyBanned" {
             return self.refused(job, link, tips, attempt.hash, (name, refusal.text)).await;
         }
-        // A block or another pool may have it. After an upgrade of the runtime, pools reject the old signature, and ban it.
+        // The attempt may still be in a block or another pool, but sending it again is useless. After a runtime
+        // upgrade, pools reject and ban the old signature.
         if matches!(name.as_str(), "BadProof" | "AncientBirthBlock" | "TemporarilyBanned") {
             job.entry.attempts.iter_mut().filter(|own| own.hash == attempt.hash).for_each(|own| own.bytes.clear());
             return Ok(Turn::Again);
@@ -822,7 +827,7 @@ impl Worker {
         Ok(Turn::Wait)
     }
 
-    /// The only node that has received the last attempt rejects it, so it is dead.
+    /// Handles a rejection by the only subtensor node that received the last attempt, which makes that attempt dead.
     async fn refused(
         &mut self,
         job: &mut Job,
@@ -858,10 +863,11 @@ impl Worker {
         Ok(self.reject(job, SubmitError::Refused { call, name, text, limit, class }).await)
     }
 
-    /// Ends a request without success, if nothing of it can be included any more. Otherwise the request goes on, and its
-    /// callers get the result of the extrinsic that is on its way.
+    /// Fails a request, provided that none of its extrinsics can still be included. Otherwise the request stays open,
+    /// and its callers get the result of the pending extrinsic.
     async fn reject(&mut self, job: &mut Job, error: SubmitError) -> Turn {
-        // A new signer needs a moment, and no client would repeat an inherited request.
+        // Keep an inherited request while the gate says to wait: a new signer needs time to become ready, and no client
+        // would repeat the request.
         let is_early =
             matches!(&error, SubmitError::Gate { source, .. } if matches!(source.class, FailureClass::WaitBlocks(_)));
         if job.is_out() || (is_early && job.needs_no_client()) {
@@ -875,7 +881,7 @@ impl Worker {
         job.entry.state = State::Failed { reason, detail: error.to_string() };
         let kept = self.store(&job.entry).await.and_then(|()| self.journal.prune());
         if let Err(error) = kept {
-            // The next start finds an open request of which nothing can be included, and ends it again.
+            // After a restart the request is open again, but none of its extrinsics can be included, so it fails again.
             warn!(%error, "could not record the end of a submission");
         }
         job.answer(Wait::Finalized, &Err(error));
@@ -901,7 +907,7 @@ impl Worker {
         Err(SubmitError::Gate { call: job.call(), source })
     }
 
-    /// Changes an entry on disk first, so that no step follows a change that a kill would lose.
+    /// Applies a change to the journal before the job, so that no step depends on a change that a crash would lose.
     async fn record(&mut self, job: &mut Job, change: impl FnOnce(&mut Entry)) -> Result<(), End> {
         let mut entry = job.entry.clone();
         change(&mut entry);
@@ -933,19 +939,19 @@ fn final_weights(entry: &Entry) -> Option<u64> {
     (receipt.finalized && is_weights_call(entry.request.name())).then_some(receipt.block)
 }
 
-/// The result of a request in a block, if the block is sufficient for the caller.
+/// Returns the result of an included request, if it has reached the stage that the caller waits for.
 fn known_result(entry: &Entry, wait: Wait) -> Option<Answer> {
     let State::Included { receipt, result } = &entry.state else { return None };
     let failed = SubmitError::of(&entry.request, receipt, result, None);
     (wait <= reached(receipt)).then(|| failed.map_or_else(|| Ok(entry.submission()), Err))
 }
 
-/// The callers that this is sufficient for.
+/// Returns the stage that an included extrinsic has reached.
 fn reached(receipt: &Receipt) -> Wait {
     if receipt.finalized { Wait::Finalized } else { Wait::Included }
 }
 
-/// `None` if the runtime does not allow a check. That must not hold up the submissions.
+/// Turns a runtime mismatch into `None`, so that a check that the runtime does not support cannot block submissions.
 fn if_supported<T>(checked: Result<T, ChainError>) -> Result<Option<T>, ChainError> {
     match checked {
         Err(error) if error.is_runtime_mismatch() => {
