@@ -95,8 +95,9 @@ pub(crate) struct Entry {
     pub(crate) outcome: Outcome,
     /// When the outcome was set.
     pub(crate) time: Option<Timestamp>,
-    /// Number of failed trials, and the cause of the last one.
+    /// Number of failed trials.
     pub(crate) failures: u32,
+    /// Why the last trial failed.
     pub(crate) cause: Option<String>,
     /// The block at which the pause of an [`Outcome::RolledBack`] revision ends.
     pub(crate) retry_block: Option<u64>,
