@@ -1,6 +1,6 @@
 //! Finds a pm2 app's data that is not being copied, and would therefore be missing in the pod.
 //!
-//! There are three signs of such data: a setting names it, the app's code refers to it ([`home`]), or the app has it
+//! There are three signs of such data: a setting names it, the app's code refers to it ([`mod@home`]), or the app has it
 //! open.
 
 use std::collections::{BTreeMap, BTreeSet};
