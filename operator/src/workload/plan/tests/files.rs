@@ -3,7 +3,7 @@
 use crds::v1alpha1::Proof;
 use crds::v1alpha1::files::CONTAINER;
 
-use super::trial::Run;
+use super::trial::{Effect, Run};
 use super::*;
 use crate::resources::files::COMMAND_ENV;
 
@@ -21,8 +21,9 @@ impl Run {
         self.workload.spec.template.spec = serde_json::from_value(containers).unwrap();
     }
 
-    /// Returns the code version and the ID that the next pod passes to `state switch`.
-    fn switch(&mut self, seconds: u64) -> Option<(String, String)> {
+    /// Reconciles `seconds` later, and returns the code version and the ID that the next pod passes to
+    /// `state switch`.
+    fn next_state_switch(&mut self, seconds: u64) -> Option<(String, String)> {
         self.settle(seconds);
         let command = self.next_variable(CONTAINER, COMMAND_ENV)?;
         let (code, id) = command.split_once("--to=")?.1.split_once(' ')?;
@@ -33,29 +34,29 @@ impl Run {
 #[test]
 fn one_copy_serves_a_trial_its_hotfix_its_rollback_and_its_return() {
     let mut run = working(&json!({}));
-    assert_eq!(run.switch(0), None);
+    assert_eq!(run.next_state_switch(0), None);
     run.edit_image(2);
-    let (code, id) = run.switch(0).unwrap();
+    let (code, id) = run.next_state_switch(0).unwrap();
     assert_eq!(code, "new");
     run.start_next_pod();
     run.edit_image(3);
-    assert_eq!(run.switch(1), Some(("new".into(), id.clone())));
+    assert_eq!(run.next_state_switch(1), Some(("new".into(), id.clone())));
     run.crash_next_pod(110);
-    assert_eq!(run.switch(2), Some(("old".into(), id.clone())));
+    assert_eq!(run.next_state_switch(2), Some(("old".into(), id.clone())));
     run.crash_next_pod(120);
-    assert_eq!(run.switch(3), Some(("returning".into(), id)));
+    assert_eq!(run.next_state_switch(3), Some(("returning".into(), id)));
 }
 
 #[test]
 fn a_retry_gets_a_new_copy() {
     let mut run = working(&json!({}));
     run.edit_image(2);
-    let (_, first) = run.switch(9).unwrap();
+    let (_, first) = run.next_state_switch(9).unwrap();
     run.crash_next_pod(110);
     run.prove_next_pod(140);
-    assert_eq!(run.switch(0), None);
+    assert_eq!(run.next_state_switch(0), None);
     run.works_until_retry(140);
-    assert!(run.switch(0).is_some_and(|(code, id)| code == "new" && id != first));
+    assert!(run.next_state_switch(0).is_some_and(|(code, id)| code == "new" && id != first));
 }
 
 #[test]
@@ -63,14 +64,14 @@ fn undo_restores_files_only_on_request() {
     for (setting, restores, code) in [(true, false, "undone"), (true, true, "old"), (false, true, "old")] {
         let mut run = working(&json!({ "restoreFiles": setting }));
         run.edit_image(2);
-        let (_, id) = run.switch(0).unwrap();
+        let (_, id) = run.next_state_switch(0).unwrap();
         run.prove_next_pod(140);
-        assert_eq!(run.switch(0), None);
+        assert_eq!(run.next_state_switch(0), None);
         run.request(labels::UNDO);
         if restores {
             run.request(labels::RESTORE_FILES);
         }
-        assert_eq!(run.switch(1), Some((code.into(), id)));
+        assert_eq!(run.next_state_switch(1), Some((code.into(), id)));
     }
 }
 
@@ -80,9 +81,9 @@ fn the_same_code_and_the_field_copy_and_restore_nothing() {
     edited.workload.spec.sidecar.log = Some("debug".into());
     off.edit_image(2);
     for run in [&mut edited, &mut off] {
-        assert_eq!(run.switch(0), None);
+        assert_eq!(run.next_state_switch(0), None);
         run.crash_next_pod(110);
-        assert_eq!(run.switch(0), None);
+        assert_eq!(run.next_state_switch(0), None);
     }
 }
 
@@ -92,18 +93,20 @@ fn a_trial_that_an_earlier_operator_has_begun_continues_without_a_restart() {
     run.edit_image(2);
     // This pod lacks the `state switch` container, and the history does not record a copy.
     run.observed.pod = Some(super::trial::ready_pod(&run.workload));
-    assert_eq!([run.at(101), run.weights_at(140), run.at(141)], ["", "Weights", ""]);
+    assert_eq!(run.reconcile_at_block(101), Effect::None);
+    assert_eq!(run.set_weights_at_block(140), Effect::Proven(Proof::Weights));
+    assert_eq!(run.reconcile_at_block(141), Effect::None);
 }
 
 #[test]
 fn files_that_must_match_a_database_are_copied_and_never_exchanged() {
     let mut run = working(&json!({ "restoreFiles": false }));
     run.edit_image(2);
-    let (_, id) = run.switch(0).unwrap();
+    let (_, id) = run.next_state_switch(0).unwrap();
     run.crash_next_pod(110);
-    assert_eq!(run.switch(2), Some(("undone".into(), id.clone())));
+    assert_eq!(run.next_state_switch(2), Some(("undone".into(), id.clone())));
     run.crash_next_pod(120);
-    assert_eq!(run.switch(3), Some(("new".into(), id)));
+    assert_eq!(run.next_state_switch(3), Some(("new".into(), id)));
 }
 
 #[test]
@@ -111,7 +114,7 @@ fn standby_gets_its_checkpoint_before_its_files_are_copied() {
     let mut run = working(&json!({}));
     run.workload.spec.replicas = 3;
     run.edit_image(2);
-    let (_, id) = run.switch(0).unwrap();
+    let (_, id) = run.next_state_switch(0).unwrap();
     let containers = run.next_pod().unwrap().spec.unwrap().init_containers.unwrap();
     assert!(containers.iter().map(|one| &one.name).eq([
         "sidecar",

@@ -1,8 +1,8 @@
 //! Tests the stored history, and reading the records that earlier releases wrote.
 
-use crds::v1alpha1::Proof;
+use crds::v1alpha1::{Outcome, Proof};
 
-use super::trial::{DIGEST, IDLE, OTHER_DIGEST, Run};
+use super::trial::{DIGEST, Effect, NO_WEIGHTS, OTHER_DIGEST, Run};
 use super::updates::following;
 use super::*;
 use crate::lifecycle::stored::StoredState;
@@ -21,9 +21,10 @@ fn upgraded(case: &str) -> Run {
     run.workload.status.watchdog = serde_json::from_value(sample["watchdog"].clone()).unwrap();
     run.observed.pod = serde_json::from_value(sample["pod"].clone()).unwrap();
     let weights = sample["watchdog"]["newestWeightsBlock"].as_u64().unwrap();
-    (run.chain().block, run.chain().neurons[0].last_update) = (weights + 15, weights);
+    run.chain().block = weights + 15;
+    run.chain().neurons[0].last_update = weights;
     run.records = sample["configMaps"].clone();
-    run.load();
+    run.load_history();
     run.publish("1.5.0", OTHER_DIGEST);
     run
 }
@@ -31,16 +32,16 @@ fn upgraded(case: &str) -> Run {
 #[test]
 fn an_upgrade_from_328bdb4_restarts_no_program() {
     for (case, phase, results) in [
-        ("release on trial", Phase::OnTrial, "Proven Proven Trial"),
-        ("release proven", Phase::Working, "Proven Proven"),
-        ("release rolled back", Phase::Working, "Proven Final"),
-        ("edit on trial", Phase::OnTrial, "Proven Trial"),
-        ("edit rolled back", Phase::Working, "Proven Final"),
+        ("release on trial", Phase::OnTrial, vec![Outcome::Proven, Outcome::Proven, Outcome::Trial]),
+        ("release proven", Phase::Working, vec![Outcome::Proven, Outcome::Proven]),
+        ("release rolled back", Phase::Working, vec![Outcome::Proven, Outcome::Final]),
+        ("edit on trial", Phase::OnTrial, vec![Outcome::Proven, Outcome::Trial]),
+        ("edit rolled back", Phase::Working, vec![Outcome::Proven, Outcome::Final]),
     ] {
         let mut run = upgraded(case);
         let settled = run.settle(0);
-        let found: Vec<_> = settled.lifecycle.history.iter().map(|entry| format!("{:?}", entry.result)).collect();
-        assert_eq!((settled.lifecycle.phase, &*found.join(" ")), (Some(phase), results), "{case}");
+        let found: Vec<_> = settled.lifecycle.history.iter().map(|entry| entry.result).collect();
+        assert_eq!((settled.lifecycle.phase, found), (Some(phase), results), "{case}");
         assert_eq!(kinds(&settled.steps), LASTING, "{case}");
         let with_sidecar = kinds(&plan(&run.workload, &run.observed, &image("example/sidecar:2"), now()).steps);
         assert!(matches!(with_sidecar[LASTING.len()..], [] | ["restart sidecar"]), "{case}: {with_sidecar:?}");
@@ -49,62 +50,63 @@ fn an_upgrade_from_328bdb4_restarts_no_program() {
 
 #[test]
 fn trials_of_328bdb4_continue_and_its_failures_are_final() {
-    assert_eq!(upgraded("release on trial").weights_at(140), "Weights");
-    assert_eq!(upgraded("edit on trial").at(9000), IDLE);
+    assert_eq!(upgraded("release on trial").set_weights_at_block(140), Effect::Proven(Proof::Weights));
+    assert_eq!(upgraded("edit on trial").reconcile_at_block(9000), Effect::failed(NO_WEIGHTS));
 
     let mut proven = upgraded("release proven");
     proven.request(labels::UNDO);
     for mut run in std::iter::once(proven)
         .chain(["release undone, pod still runs", "release rolled back"].into_iter().map(upgraded))
     {
-        run.expect(0, "UpdateFailed", "undo");
+        run.assert_image_current(0, "UpdateFailed", "undo");
         run.prove_next_pod(300);
-        assert_eq!([run.weights_at(9000), run.at(90_000)], ["", ""]);
+        assert_eq!(run.set_weights_at_block(9000), Effect::None);
+        assert_eq!(run.reconcile_at_block(90_000), Effect::None);
         assert!(run.next_image().unwrap().ends_with(DIGEST));
     }
-    assert_eq!(upgraded("edit rolled back").weights_at(9000), "");
+    assert_eq!(upgraded("edit rolled back").set_weights_at_block(9000), Effect::None);
 }
 
 #[test]
 fn the_commands_of_328bdb4_still_retry() {
-    let mut edit = Run::changed();
+    let mut edit = Run::with_edited_image();
     edit.crash_next_pod(100);
     edit.prove_next_pod(140);
     edit.records["last-good"].as_object_mut().unwrap().remove("failed").unwrap();
 
     let mut release = following(json!({}), "1.5.0");
-    release.expect(0, "Updating", "");
+    release.assert_image_current(0, "Updating", "");
     release.crash_next_pod(110);
     release.prove_next_pod(140);
     release.records["updates"].take();
 
-    for (run, reason) in [(&mut edit, "Edit"), (&mut release, "Release")] {
-        assert_eq!(run.at(141), "");
-        run.load();
-        assert_eq!(run.at(142), reason);
+    for (run, reason) in [(&mut edit, DisruptionReason::Edit), (&mut release, DisruptionReason::Release)] {
+        assert_eq!(run.reconcile_at_block(141), Effect::None);
+        run.load_history();
+        assert_eq!(run.reconcile_at_block(142), Effect::Disrupted(reason));
         assert_eq!(run.observed.history_state, StoredState::Current);
     }
 }
 
 #[test]
 fn version_2_opens_whole() {
-    let mut run = Run::changed();
+    let mut run = Run::with_edited_image();
     let pod = json!(run.observed.pod).to_string();
     let last_good = json!({ "history.v2.json": HISTORY_V2, "pod.json": pod, "previous.json": pod, "failed": "" });
     run.records = json!({ "last-good": last_good, "updates": {} });
-    run.load();
+    run.load_history();
     assert_eq!(json!(run.observed.history), serde_json::from_str::<Value>(HISTORY_V2).unwrap());
 }
 
 #[test]
 fn version_1_opens_whole_and_a_newer_version_stays_untouched() {
     let mut sample: Value = serde_json::from_str(HISTORY_V1).unwrap();
-    let mut released = Run::changed();
+    let mut released = Run::with_edited_image();
     let pod = json!(released.observed.pod).to_string();
     // The sample has no pods. Without `failed` and the second ConfigMap, its rollbacks would be retried.
     let last_good = json!({ "history.v1.json": HISTORY_V1, "pod.json": pod, "previous.json": pod, "failed": "" });
     released.records = json!({ "last-good": last_good, "updates": {} });
-    released.load();
+    released.load_history();
     assert_eq!(released.observed.history_state, StoredState::Current);
     for working in ["working", "previous"] {
         (sample[working]["has_stopped"], sample[working]["copy"]) = (json!(false), Value::Null);
@@ -119,7 +121,7 @@ fn version_1_opens_whole_and_a_newer_version_stays_untouched() {
 
     let mut run = upgraded("edit on trial");
     run.records["last-good"]["history.v3.json"] = json!("{}");
-    run.load();
+    run.load_history();
     assert_eq!(kinds(&steps(&run.workload, &run.observed)), LASTING);
 }
 
@@ -130,9 +132,9 @@ fn history_and_status_of_2f496c57_open_whole() {
         let is_named = |object: &&Value| object["metadata"]["name"].as_str().unwrap().ends_with(suffix);
         &objects.as_array().unwrap().iter().find(is_named).unwrap()["data"]
     };
-    let mut run = Run::changed();
+    let mut run = Run::with_edited_image();
     run.records = json!({ "last-good": data("-last-good"), "updates": data("-updates") });
-    run.load();
+    run.load_history();
     let history: Value = serde_json::from_str(data("-last-good")["history.v2.json"].as_str().unwrap()).unwrap();
     assert_eq!((json!(run.observed.history), run.observed.history_state), (history, StoredState::Current));
 

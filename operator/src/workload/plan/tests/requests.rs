@@ -2,16 +2,18 @@
 
 use crds::v1alpha1::Proof;
 
-use super::trial::{DIGEST, OTHER_DIGEST, Run, ready_pod};
+use super::trial::{DIGEST, Effect, OTHER_DIGEST, Run, ready_pod};
 use super::updates::following;
 use super::*;
 
 impl Run {
+    /// Sets an annotation on the pod, as the plugin does to request an action such as a restart.
     pub(super) fn request(&mut self, annotation: &str) {
         self.observed.pod.as_mut().unwrap().annotations_mut().insert(annotation.into(), "now".into());
     }
 
-    fn refusal(&mut self) -> String {
+    /// Requests an undo, asserts that the operator refuses it, and returns the operator's explanation.
+    fn request_refused_undo(&mut self) -> String {
         self.request(labels::UNDO);
         let Step::PatchPod(patch) = steps(&self.workload, &self.observed).remove(LASTING.len()) else {
             panic!("no refusal")
@@ -29,42 +31,42 @@ fn unchanged() -> Run {
 fn a_restart_goes_before_a_shared_change_and_ends_with_its_pod() {
     let mut run = unchanged();
     run.request(labels::RESTART);
-    assert_eq!(run.at(100), "Restart");
+    assert_eq!(run.reconcile_at_block(100), Effect::Disrupted(DisruptionReason::Restart));
     assert!(!run.next_pod().unwrap().annotations().contains_key(labels::RESTART));
     let upgrade = plan(&run.workload, &run.observed, &image("example/sidecar:2"), now());
     assert_eq!(kinds(&upgrade.steps).last(), Some(&"stop pod"));
     run.workload.spec.sidecar.log = Some("debug".into());
-    assert_eq!(run.at(101), "Edit");
+    assert_eq!(run.reconcile_at_block(101), Effect::Disrupted(DisruptionReason::Edit));
 }
 
 #[test]
 fn an_edit_is_undone_during_and_after_its_trial() {
     for is_proven in [false, true] {
         let mut run = Run::new("example/validator:2", Proof::Weights, &json!({}));
-        run.at(100);
+        run.reconcile_at_block(100);
         if is_proven {
-            assert_eq!(run.weights_at(142), "Weights");
+            assert_eq!(run.set_weights_at_block(142), Effect::Proven(Proof::Weights));
         }
         run.request(labels::UNDO);
-        assert!(run.at(143).contains("undo"));
-        assert_eq!(run.at(144), "Rollback");
+        assert!(run.reconcile_at_block(143).is_failure_with("undo"));
+        assert_eq!(run.reconcile_at_block(144), Effect::Disrupted(DisruptionReason::Rollback));
         assert_eq!(run.next_image().unwrap(), "example/validator:1");
         run.observed.pod = Some(aged(run.next_pod().unwrap(), 600, true, None));
-        assert!(run.refusal().contains("already been rolled back"));
+        assert!(run.request_refused_undo().contains("already been rolled back"));
     }
 }
 
 #[test]
 fn undo_needs_an_earlier_pod_of_the_workload_itself() {
     let mut run = unchanged();
-    assert!(run.refusal().contains("no earlier working pod"));
+    assert!(run.request_refused_undo().contains("no earlier working pod"));
     run.observed.history.previous = run.observed.history.working.clone();
-    assert!(run.refusal().contains("no earlier working pod"));
+    assert!(run.request_refused_undo().contains("no earlier working pod"));
     let previous = Arc::make_mut(&mut run.observed.history.previous.as_mut().unwrap().pod);
     previous.annotations_mut().insert(labels::SIDECAR_IMAGE.into(), "old".into());
-    assert!(run.refusal().contains("sidecar upgrade"));
+    assert!(run.request_refused_undo().contains("sidecar upgrade"));
     run.workload.spec.sidecar.log = Some("debug".into());
-    assert!(run.refusal().contains("has not reached the pod"));
+    assert!(run.request_refused_undo().contains("has not reached the pod"));
 }
 
 #[test]
@@ -86,15 +88,15 @@ fn an_update_brings_no_undone_edit_back_and_can_be_undone_itself() {
     run.workload.spec.sidecar.log = Some("debug".into());
     run.start_next_pod();
     run.request(labels::UNDO);
-    run.at(101);
+    run.reconcile_at_block(101);
     run.start_next_pod();
     run.publish("1.5.0", OTHER_DIGEST);
     run.request(labels::UPDATE_NOW);
-    run.at(102);
+    run.reconcile_at_block(102);
     let next = |run: &Run| [OTHER_DIGEST, "debug"].map(|text| json!(run.next_pod()).to_string().contains(text));
     assert_eq!(next(&run), [true, false]);
     run.prove_next_pod(140);
     run.request(labels::UNDO);
-    assert!(run.at(141).contains("undo"));
+    assert!(run.reconcile_at_block(141).is_failure_with("undo"));
     assert_eq!(next(&run), [false, false]);
 }

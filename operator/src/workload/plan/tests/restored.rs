@@ -21,7 +21,7 @@ impl Run {
         let saved = json!(Revisions::read(&data, &templates).unwrap()).to_string();
         self.records = json!({ "last-good": { REVISIONS: saved } });
         self.workload.status = crds::v1alpha1::WorkloadStatus::default();
-        self.load();
+        self.load_history();
         self.start_next_pod();
     }
 }
@@ -34,23 +34,23 @@ fn saved_commit_runs_first_and_an_undone_one_never() {
         run.prove_next_pod(block);
     }
     run.request(labels::UNDO);
-    run.at(181);
+    run.reconcile_at_block(181);
     run.prove_next_pod(220);
     run.back_up_and_restore();
-    run.at(230);
-    run.expect(0, "UpdateFailed", "undone before the backup");
+    run.reconcile_at_block(230);
+    run.assert_image_current(0, "UpdateFailed", "undone before the backup");
     run.push("d");
     assert_eq!(run.next_commits()[0], "main@b");
-    run.weights_at(260);
+    run.set_weights_at_block(260);
     assert_eq!(run.next_commits()[0], "main@d");
 }
 
 #[test]
 fn saved_digest_runs_first_also_during_a_trial_and_without_updates() {
     let (mut on_trial, mut unfollowed) = (following(json!({}), "1.5.0"), following(Value::Null, "1.5.0"));
-    on_trial.at(100);
+    on_trial.reconcile_at_block(100);
     on_trial.start_next_pod();
-    on_trial.at(101);
+    on_trial.reconcile_at_block(101);
     for (run, digest) in [(&mut on_trial, OTHER_DIGEST), (&mut unfollowed, DIGEST)] {
         run.back_up_and_restore();
         assert!(run.next_image().unwrap().ends_with(&format!("validator:1.5.0@{digest}")), "{:?}", run.next_image());
@@ -63,7 +63,7 @@ fn stored_record_of_version_1_opens() {
         "undone":[[{"template":"a","image":"a:3"}]]}"#;
     let mut run = proven(json!({}));
     run.records = json!({ "last-good": { "restored.v1.json": stored } });
-    run.load();
+    run.load_history();
     let history = &run.observed.history;
     assert_eq!(history.restored_images.as_ref().unwrap()[0].image, "db:1@sha256:1");
     assert_eq!((&*history.updates[0].image, &*history.entries[0].images[0]), ("a:2", "a:3"));
@@ -85,7 +85,7 @@ fn instructions_of_a_migration_are_removed_without_a_restart() {
     let revision = |workload: Workload, is_in_first_start| {
         let mut run = proven(json!({}));
         run.workload = Workload { spec: workload.spec, is_in_first_start, ..run.workload };
-        run.at(101);
+        run.reconcile_at_block(101);
         Revision::of(&run.next_pod().unwrap())
     };
     let finished = revision(finished, false);

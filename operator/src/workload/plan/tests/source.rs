@@ -2,7 +2,7 @@
 
 use crds::v1alpha1::Proof;
 
-use super::trial::Run;
+use super::trial::{Effect, Run};
 use super::*;
 use crate::fixtures::condition;
 use crate::model::feed::{FeedProblem, Release};
@@ -23,13 +23,14 @@ pub(super) fn with_source(change: impl FnOnce(&mut Value)) -> Workload {
 pub(super) fn proven(updates: Value) -> Run {
     let mut run = Run::new("example/validator:1", Proof::Weights, &json!({}));
     run.workload.spec = with_source(|spec| spec["updates"] = updates).spec;
-    assert_eq!(run.at(70), "", "the commit is not known yet");
+    assert_eq!(run.reconcile_at_block(70), Effect::None, "the commit is not known yet");
     run.push("a");
     run.prove_next_pod(100);
     run
 }
 
 impl Run {
+    /// Makes `commit` the head of the branch `main`, and reconciles.
     pub(super) fn push(&mut self, commit: &str) {
         self.observed
             .registry
@@ -55,14 +56,14 @@ fn commits_get_trial_rollback_and_undo_and_the_volume_keeps_those_to_go_back_to(
     run.push("c");
     assert_eq!(run.next_commits(), ["main@c", "b a"]);
     run.crash_next_pod(141);
-    run.expect(0, "UpdateFailed", &format!("{URL}:main@c was rolled back"));
+    run.assert_image_current(0, "UpdateFailed", &format!("{URL}:main@c was rolled back"));
     run.observed.registry.answers.clear();
     assert_eq!(run.next_commits(), ["main@b", "b a"]);
 
     run.push("d");
     run.prove_next_pod(180);
     run.request(labels::UNDO);
-    assert!(run.at(181).contains("undo"));
+    assert!(run.reconcile_at_block(181).is_failure_with("undo"));
     assert_eq!(run.next_commits()[0], "main@b");
 }
 
@@ -80,29 +81,29 @@ fn adopted() -> Run {
     assert_eq!(run.next_commits()[0], "HEAD@a");
     run.observed.pod = old;
     run.start_next_pod();
-    run.at(100);
+    run.reconcile_at_block(100);
     run
 }
 
 #[test]
 fn first_pod_keeps_its_commit_until_it_has_worked_or_cannot() {
-    let ends: [fn(&mut Run) -> String; 4] = [
-        |run| run.weights_at(150),
-        |run| run.at(310),
+    let ends: [fn(&mut Run) -> Effect; 4] = [
+        |run| run.set_weights_at_block(150),
+        |run| run.reconcile_at_block(310),
         |run| {
             run.observed.pod = Some(aged(run.observed.pod.take().unwrap(), 120, false, Some("CrashLoopBackOff")));
-            run.at(150)
+            run.reconcile_at_block(150)
         },
         |run| {
             run.observed.registry.version_key = Some(2);
-            run.at(150)
+            run.reconcile_at_block(150)
         },
     ];
     for (index, end) in ends.into_iter().enumerate() {
         let mut run = adopted();
         run.observed.registry.version_key = Some(1);
-        assert_eq!(run.at(145), "");
-        run.expect(0, "UpdatePending", "until the first pod is working");
+        assert_eq!(run.reconcile_at_block(145), Effect::None);
+        run.assert_image_current(0, "UpdatePending", "until the first pod is working");
         end(&mut run);
         assert_eq!(run.next_commits()[0], "main@b", "case {index}");
     }
@@ -113,7 +114,7 @@ fn weights_of_the_old_program_do_not_prove_one_that_has_just_started() {
     let mut run = adopted();
     run.observed.history.working = None;
     run.observed.pod = Some(aged(run.observed.pod.take().unwrap(), 5, true, None));
-    assert_eq!(run.weights_at(110), "");
+    assert_eq!(run.set_weights_at_block(110), Effect::None);
     run.settle(60);
     assert_eq!(run.observed.history.working.as_ref().map(|working| working.proof), Some(Proof::Weights));
 }
@@ -124,20 +125,25 @@ fn a_busy_branch_ends_only_every_other_trial() {
     for commit in ["b", "c"] {
         run.push(commit);
         run.start_next_pod();
-        run.at(101);
+        run.reconcile_at_block(101);
     }
     run.push("d");
     assert_eq!(run.next_commits()[0], "main@c");
-    run.weights_at(120);
+    run.set_weights_at_block(120);
     assert_eq!(run.next_commits(), ["main@d", "c a"]);
 
     for commit in ["e", "f"] {
         run.start_next_pod();
-        run.at(121);
+        run.reconcile_at_block(121);
         run.push(commit);
     }
     run.chain().limits.activity_cutoff = 5000;
-    assert_eq!([run.at(180), run.at(181)], ["", "Release"], "a hotfix does not wait for the end of a silent trial");
+    assert_eq!(run.reconcile_at_block(180), Effect::None);
+    assert_eq!(
+        run.reconcile_at_block(181),
+        Effect::Disrupted(DisruptionReason::Release),
+        "a hotfix does not wait for the end of a silent trial"
+    );
 }
 
 impl Run {
@@ -148,16 +154,16 @@ impl Run {
     }
 
     /// Starts the next pod, and makes its main container or an init container exit with `code`.
-    fn end_next_pod(&mut self, container: &str, code: i32, block: u64) -> String {
+    fn end_next_pod(&mut self, container: &str, code: i32, block: u64) -> Effect {
         self.start_next_pod();
         let mut pod = json!(aged(self.observed.pod.take().unwrap(), 600, false, Some("PodInitializing")));
         let list = if container == "main" { "containerStatuses" } else { "initContainerStatuses" };
-        let (state, end) =
-            (json!({ "waiting": { "reason": "CrashLoopBackOff" } }), json!({ "exitCode": code, "message": "cause" }));
+        let state = json!({ "waiting": { "reason": "CrashLoopBackOff" } });
+        let end = json!({ "exitCode": code, "message": "cause" });
         pod["status"][list] =
             json!([{ "name": container, "restartCount": 3, "state": state, "lastState": { "terminated": end } }]);
         self.observed.pod = serde_json::from_value(pod).unwrap();
-        self.at(block)
+        self.reconcile_at_block(block)
     }
 
     /// Schedules the pod on a Kubernetes node, and returns the download pod that the operator then creates.
@@ -198,11 +204,11 @@ fn a_commit_is_fetched_and_installed_before_the_stop() {
     );
     for container in [labels::FETCH, "image-0"] {
         run.end_download(download.clone(), container, 75, "log\nHTTP 503");
-        run.expect(7000, "DownloadFailed", "HTTP 503");
-        assert_eq!(run.at(101), "");
+        run.assert_image_current(7000, "DownloadFailed", "HTTP 503");
+        assert_eq!(run.reconcile_at_block(101), Effect::None);
     }
     run.end_download(download, "image-0", 0, "");
-    assert_eq!(run.at(102), "Release");
+    assert_eq!(run.reconcile_at_block(102), Effect::Disrupted(DisruptionReason::Release));
     assert!(run.observed.history.entries.iter().all(|entry| entry.cause.is_none()));
 }
 
@@ -240,15 +246,15 @@ fn a_commit_that_changes_none_of_the_paths_waits_until_the_version_key_rises() {
     let download = run.push_and_download("b");
     assert!(json!(download).to_string().contains("version.py"));
     run.end_download(download, "image-0", 0, "unchanged");
-    run.expect(90_000, "AsExpected", "main@b does not change any file in updates.paths");
-    assert_eq!(run.at(101), "");
+    run.assert_image_current(90_000, "AsExpected", "main@b does not change any file in updates.paths");
+    assert_eq!(run.reconcile_at_block(101), Effect::None);
 
     run.observed.registry.version_key = Some(2);
     assert!(kinds(&run.settle(0).steps).contains(&"remove pod"));
     let download = run.start_download();
     assert!(!json!(download).to_string().contains("version.py"));
     run.end_download(download, "image-0", 0, "");
-    assert_eq!(run.at(102), "Release");
+    assert_eq!(run.reconcile_at_block(102), Effect::Disrupted(DisruptionReason::Release));
 }
 
 #[test]
@@ -257,10 +263,14 @@ fn a_commit_that_crashes_is_tried_in_an_empty_environment_before_its_rollback() 
     let mut run = proven(json!({}));
     run.push("b");
     assert_eq!(origin(&run), "copy");
-    assert!(run.end_next_pod("main", 1, 101).starts_with("with the packages"));
-    assert_eq!([run.at(102), origin(&run), run.next_commits()[0].clone()], ["Reinstall", "empty", "main@b"]);
+    assert!(run.end_next_pod("main", 1, 101).cause().unwrap().starts_with("with the packages"));
+    assert_eq!(run.reconcile_at_block(102), Effect::Disrupted(DisruptionReason::Reinstall));
+    assert_eq!(origin(&run), "empty");
+    assert_eq!(run.next_commits()[0], "main@b");
     run.end_next_pod("main", 1, 103);
-    assert_eq!([run.at(104), origin(&run), run.next_commits()[0].clone()], ["Rollback", "", "main@a"]);
+    assert_eq!(run.reconcile_at_block(104), Effect::Disrupted(DisruptionReason::Rollback));
+    assert_eq!(origin(&run), "");
+    assert_eq!(run.next_commits()[0], "main@a");
 
     // The cause may have been an outage, and the code may need a package that the user installed.
     run.prove_next_pod(140);
@@ -306,7 +316,7 @@ fn an_installation_that_has_failed_after_an_outage_gets_no_further_start() {
         let mut synced = condition("ChainSynced", "True", "AsExpected");
         synced.last_transition_time.0 = now() - Duration::from_secs(100);
         run.workload.status.conditions.push(synced);
-        run.at(101).contains("CrashLoopBackOff")
+        run.reconcile_at_block(101).is_failure_with("CrashLoopBackOff")
     };
     for container in [labels::FETCH, labels::INSTALL] {
         assert_eq!([101, 99].map(|seconds| is_given_up(container, seconds)), [false, true], "{container}");
@@ -327,8 +337,9 @@ fn clean_follows_an_undo_and_also_a_rollback_which_it_makes_final() {
         run.prove_next_pod(140);
         run.request(labels::UNDO);
         run.request(labels::CLEAN);
-        run.at(141);
-        assert_eq!(run.at(142), if is_rolled_back { "Restart" } else { "Rollback" });
+        run.reconcile_at_block(141);
+        let expected = if is_rolled_back { DisruptionReason::Restart } else { DisruptionReason::Rollback };
+        assert_eq!(run.reconcile_at_block(142), Effect::Disrupted(expected));
         assert!(command(&run).contains("--clean=") && run.next_commits()[0] == "main@a");
 
         run.start_next_pod();
@@ -344,16 +355,18 @@ fn clean_follows_an_undo_and_also_a_rollback_which_it_makes_final() {
 fn the_first_commit_needs_no_approval_and_stays_without_updates() {
     let mut run = proven(Value::Null);
     run.push("b");
-    assert_eq!((run.at(101), &*run.next_commits()[0]), (String::new(), "main@a"));
+    assert_eq!(run.reconcile_at_block(101), Effect::None);
+    assert_eq!(run.next_commits()[0], "main@a");
 
     let mut run = proven(json!({ "requireApproval": true }));
     run.push("b");
-    run.expect(0, "AwaitingApproval", "approvedDigest to b");
+    run.assert_image_current(0, "AwaitingApproval", "approvedDigest to b");
     run.workload.spec.updates.as_mut().unwrap().approved_digest = Some("b".into());
-    run.expect(0, "Updating", "main@b");
+    run.assert_image_current(0, "Updating", "main@b");
     run.prove_next_pod(140);
     run.workload.spec.updates = None;
-    assert_eq!((run.at(141), &*run.next_commits()[0]), (String::new(), "main@b"));
+    assert_eq!(run.reconcile_at_block(141), Effect::None);
+    assert_eq!(run.next_commits()[0], "main@b");
 }
 
 #[test]
@@ -363,7 +376,8 @@ fn the_last_working_commit_runs_while_a_new_ref_is_wrong_or_fails() {
     let missing = FeedProblem { reason: reason::IMAGE_NOT_FOUND, message: "no branch".into() };
     run.observed.registry.answers.insert(labels::FETCH.into(), Err(missing));
     assert_eq!(run.settle(0).lifecycle.behind, Some((reason::SOURCE_UNRESOLVED, "no branch".into())));
-    assert_eq!((run.at(101), &*run.next_commits()[0]), (String::new(), "main@a"));
+    assert_eq!(run.reconcile_at_block(101), Effect::None);
+    assert_eq!(run.next_commits()[0], "main@a");
 
     run.push("x");
     run.crash_next_pod(102);
@@ -383,12 +397,17 @@ fn an_installation_has_a_limit_of_its_own() {
         pod["status"]["initContainerStatuses"] =
             json!([{ "name": labels::INSTALL, "restartCount": 1, "state": state }]);
         run.observed.pod = serde_json::from_value(pod).unwrap();
-        run.at(400)
+        run.reconcile_at_block(400)
     };
-    assert_eq!(result(59, json!({ "running": {} })), "");
-    assert!(result(60, json!({ "running": {} })).contains("installation"));
-    assert_eq!(result(59, json!({ "terminated": { "exitCode": 0, "finishedAt": now() } })), "");
-    assert!(result(1, json!({ "terminated": { "exitCode": 1, "message": "log\ncause\n" } })).ends_with(": cause"));
+    assert_eq!(result(59, json!({ "running": {} })), Effect::None);
+    assert!(result(60, json!({ "running": {} })).is_failure_with("installation"));
+    assert_eq!(result(59, json!({ "terminated": { "exitCode": 0, "finishedAt": now() } })), Effect::None);
+    assert!(
+        result(1, json!({ "terminated": { "exitCode": 1, "message": "log\ncause\n" } }))
+            .cause()
+            .unwrap()
+            .ends_with(": cause")
+    );
 }
 
 #[test]

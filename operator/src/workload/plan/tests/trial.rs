@@ -25,6 +25,72 @@ pub(super) struct Run {
     pub(super) records: Value,
 }
 
+/// What a reconcile does to the pod. If several apply, a failure takes precedence over a proof, and a proof over a
+/// disruption.
+#[derive(Debug, PartialEq)]
+pub(super) enum Effect {
+    /// The reconcile records neither a failure nor a proof, and does not disrupt the pod.
+    None,
+    /// The history records a new failure with this cause.
+    Failed(String),
+    /// The history records a new working pod, or new images or a new proof for the working pod.
+    Proven(Proof),
+    /// The plan's last step replaces, restarts or stops the pod.
+    Disrupted(DisruptionReason),
+}
+
+impl Effect {
+    /// Returns a failure with exactly this cause.
+    pub(super) fn failed(cause: &str) -> Self {
+        Self::Failed(cause.to_owned())
+    }
+
+    /// Returns the cause if this is a failure.
+    pub(super) fn cause(&self) -> Option<&str> {
+        match self {
+            Self::Failed(cause) => Some(cause.as_str()),
+            Self::None | Self::Proven(_) | Self::Disrupted(_) => None,
+        }
+    }
+
+    /// Returns whether this is a failure whose cause contains `words`.
+    pub(super) fn is_failure_with(&self, words: &str) -> bool {
+        self.cause().is_some_and(|cause| cause.contains(words))
+    }
+}
+
+/// Returns the cause of the first failure that is new in `after`. A failure is also new if its revision has failed once
+/// more with the same cause.
+fn new_failure_cause(before: &History, after: &History) -> Option<String> {
+    for entry in &after.entries {
+        let Some(cause) = &entry.cause else { continue };
+        let is_known = before
+            .entries
+            .iter()
+            .any(|old| old.number == entry.number && old.cause == entry.cause && old.failures >= entry.failures);
+        if !is_known {
+            return Some(cause.clone());
+        }
+    }
+    None
+}
+
+/// Returns the working pod's proof if its number, images or proof differ between the two histories.
+fn new_proof(before: &History, after: &History) -> Option<Proof> {
+    let Some(new) = &after.working else {
+        assert!(before.working.is_none(), "the history has lost its working pod");
+        return None;
+    };
+    if let Some(old) = &before.working
+        && old.number == new.number
+        && old.images == new.images
+        && old.proof == new.proof
+    {
+        return None;
+    }
+    Some(new.proof)
+}
+
 fn with_image(image: &str, watchdog: &Value) -> Workload {
     validator(|value| {
         value["spec"]["template"]["spec"]["containers"][0]["image"] = json!(image);
@@ -32,7 +98,8 @@ fn with_image(image: &str, watchdog: &Value) -> Workload {
     })
 }
 
-pub(super) fn pulled(mut pod: Pod, id: &str) -> Pod {
+/// Sets the image ID that the kubelet reports for the pod's first container.
+pub(super) fn with_image_id(mut pod: Pod, id: &str) -> Pod {
     pod.status.as_mut().unwrap().container_statuses.as_mut().unwrap()[0].image_id = id.into();
     pod
 }
@@ -70,7 +137,9 @@ impl Run {
         Self { workload, observed, records: json!({}) }
     }
 
-    pub(super) fn changed() -> Self {
+    /// Creates a run whose spec and pod have the image `example/validator:2`, so that the pod is on trial. The last
+    /// working pod has set weights.
+    pub(super) fn with_edited_image() -> Self {
         Self::new("example/validator:2", Proof::Weights, &json!({}))
     }
 
@@ -78,15 +147,18 @@ impl Run {
         Arc::make_mut(self.observed.chain.metagraph.as_mut().unwrap())
     }
 
-    pub(super) fn slow_endpoint(&mut self) {
+    /// Makes the Network report that its chain endpoint cannot serve enough requests.
+    pub(super) fn report_slow_endpoint(&mut self) {
         let status = Arc::make_mut(self.observed.network.as_mut().unwrap()).status.get_or_insert_default();
         status.conditions.push(condition("EndpointSufficient", "False", "BudgetShort"));
     }
 
-    pub(super) fn load(&mut self) {
+    /// Reads the history from the ConfigMap data in `records`.
+    pub(super) fn load_history(&mut self) {
         let stored =
             stored::read(|record| serde_json::from_value(self.records[record.suffix()].clone()).ok().map(Arc::new));
-        (self.observed.history, self.observed.history_state) = (stored.history, stored.state);
+        self.observed.history = stored.history;
+        self.observed.history_state = stored.state;
     }
 
     /// Reconciles `seconds` later, repeating until the history stops changing.
@@ -105,44 +177,39 @@ impl Run {
                     record[crds::v1alpha1::restore::REVISIONS] = restored.clone();
                 }
             }
-            self.load();
+            self.load_history();
             assert_eq!(self.observed.history, next.history, "the history has changed in its ConfigMaps");
         }
         panic!("the history keeps changing: {:#?}", self.observed.history.entries);
     }
 
-    /// Reconciles at a block, and returns what happens to the pod: the cause of a failure, a proof, or a disruption.
-    pub(super) fn at(&mut self, block: u64) -> String {
+    /// Moves the chain to `block`, reconciles until the history stops changing, and returns what happens to the pod.
+    pub(super) fn reconcile_at_block(&mut self, block: u64) -> Effect {
         self.chain().block = block;
-        let failures = |history: &History| -> Vec<_> {
-            history
-                .entries
-                .iter()
-                .filter_map(|entry| Some((entry.number, entry.failures, entry.cause.clone()?)))
-                .collect()
-        };
-        let proof =
-            |history: &History| history.working.clone().map(|working| (working.number, working.images, working.proof));
         let before = self.observed.history.clone();
-        let (last, after) = (self.settle(0).steps.pop(), &self.observed.history);
-        let failure = failures(after)
-            .into_iter()
-            .find(|new| !failures(&before).iter().any(|old| (old.0, &old.2) == (new.0, &new.2) && old.1 >= new.1));
-        match (failure, last) {
-            (Some((.., cause)), _) => cause,
-            _ if proof(after) != proof(&before) => format!("{:?}", proof(after).unwrap().2),
-            (_, Some(Step::Disrupt(disruption))) => format!("{:?}", disruption.reason),
-            _ => String::new(),
+        let last_step = self.settle(0).steps.pop();
+        let after = &self.observed.history;
+
+        if let Some(cause) = new_failure_cause(&before, after) {
+            return Effect::Failed(cause);
+        }
+        if let Some(proof) = new_proof(&before, after) {
+            return Effect::Proven(proof);
+        }
+        match last_step {
+            Some(Step::Disrupt(disruption)) => Effect::Disrupted(disruption.reason),
+            _ => Effect::None,
         }
     }
 
-    pub(super) fn weights_at(&mut self, block: u64) -> String {
+    /// Records the validator's weights on the chain at `block`, and reconciles at that block.
+    pub(super) fn set_weights_at_block(&mut self, block: u64) -> Effect {
         self.chain().neurons[0].last_update = block;
-        self.at(block)
+        self.reconcile_at_block(block)
     }
 
     /// Makes the sidecar report the results of weight commits.
-    pub(super) fn report(&mut self, applied: u64, lost_commit: Option<CommitStatus>) {
+    pub(super) fn report_commits(&mut self, applied: u64, lost_commit: Option<CommitStatus>) {
         let mechanism = MechanismStatus { applied_block: Some(applied), lost_commit, ..MechanismStatus::default() };
         let body = StatusBody { mechanisms: vec![mechanism], ..sidecar(SignerState::Held) };
         self.observed.sidecar = PollResult::Status(Arc::new(body));
@@ -159,56 +226,61 @@ impl Run {
     }
 }
 
-pub(super) const IDLE: &str = "it did not set weights in time (if it needs longer, raise watchdog.trialEpochs)";
+/// The cause of the failure if a pod on trial reaches its deadline without weights.
+pub(super) const NO_WEIGHTS: &str = "it did not set weights in time (if it needs longer, raise watchdog.trialEpochs)";
 
 #[test]
 fn a_pod_that_runs_without_weights_is_rolled_back_and_never_recorded() {
-    let mut run = Run::changed();
-    assert_eq!([100, 159, 160, 161].map(|block| run.at(block)), ["", "", IDLE, "Rollback"]);
+    let mut run = Run::with_edited_image();
+    assert_eq!(run.reconcile_at_block(100), Effect::None);
+    assert_eq!(run.reconcile_at_block(159), Effect::None);
+    assert_eq!(run.reconcile_at_block(160), Effect::failed(NO_WEIGHTS));
+    assert_eq!(run.reconcile_at_block(161), Effect::Disrupted(DisruptionReason::Rollback));
     assert_eq!(run.next_image().unwrap(), "example/validator:1");
 }
 
 #[test]
 fn an_operator_that_has_yet_to_read_the_chain_does_not_take_readiness_for_proof() {
-    let mut run = Run::changed();
-    run.at(100);
+    let mut run = Run::with_edited_image();
+    run.reconcile_at_block(100);
     let chain = std::mem::take(&mut run.observed.chain);
     assert_eq!(run.phase(), Phase::OnTrial);
     assert_eq!(run.settle(0).lifecycle.canary_state.required, Proof::Weights);
     run.observed.chain = chain;
-    assert_eq!(run.at(160), IDLE);
+    assert_eq!(run.reconcile_at_block(160), Effect::failed(NO_WEIGHTS));
 }
 
 #[test]
 fn weights_of_the_pod_itself_prove_it() {
-    let mut run = Run::changed();
-    run.at(100);
-    assert_eq!(run.weights_at(102), "", "the previous pod may have sent them");
-    assert_eq!(run.weights_at(142), "Weights");
-    assert_eq!(run.at(1000), "", "no restart unless the spec asks for it");
+    let mut run = Run::with_edited_image();
+    run.reconcile_at_block(100);
+    assert_eq!(run.set_weights_at_block(102), Effect::None, "the previous pod may have sent them");
+    assert_eq!(run.set_weights_at_block(142), Effect::Proven(Proof::Weights));
+    assert_eq!(run.reconcile_at_block(1000), Effect::None, "no restart unless the spec asks for it");
 }
 
 #[test]
 fn committed_weights_delay_the_deadline_and_prove_the_pod_when_they_are_applied() {
-    let mut run = Run::changed();
-    run.at(100);
-    run.report(90, None);
-    assert_eq!([run.weights_at(140), run.at(199)], ["", ""], "the sidecar has not found the commit yet");
+    let mut run = Run::with_edited_image();
+    run.reconcile_at_block(100);
+    run.report_commits(90, None);
+    assert_eq!(run.set_weights_at_block(140), Effect::None, "the sidecar has not found the commit yet");
+    assert_eq!(run.reconcile_at_block(199), Effect::None, "the sidecar has not found the commit yet");
     run.observed.sidecar = PollResult::Unreachable;
-    assert_eq!(run.at(199), "");
-    run.report(140, None);
-    assert_eq!(run.at(199), "Weights");
+    assert_eq!(run.reconcile_at_block(199), Effect::None);
+    run.report_commits(140, None);
+    assert_eq!(run.reconcile_at_block(199), Effect::Proven(Proof::Weights));
 }
 
 #[test]
 fn a_pod_whose_commit_the_chain_rejects_is_rolled_back() {
     let result = |mut run: Run, block: u64, rejected: bool| {
-        run.at(100);
+        run.reconcile_at_block(100);
         // The endpoint fails for a moment between commit and reveal.
         run.observed.chain.problem = Some(Problem { reason: "RateLimited", message: String::new() });
-        run.at(150);
+        run.reconcile_at_block(150);
         run.observed.chain.problem = None;
-        run.at(151);
+        run.reconcile_at_block(151);
         let problem = Some("dropped".into());
         let lost = CommitStatus {
             block,
@@ -219,40 +291,43 @@ fn a_pod_whose_commit_the_chain_rejects_is_rolled_back() {
             reason: None,
             rejected,
         };
-        run.report(90, Some(lost));
-        run.weights_at(166)
+        run.report_commits(90, Some(lost));
+        run.set_weights_at_block(166)
     };
-    assert_eq!(result(Run::changed(), 140, true), "dropped");
-    assert_eq!(result(Run::changed(), 140, false), "", "the beacon was late");
-    assert_eq!(result(Run::changed(), 102, true), "", "the previous pod may have sent it");
+    assert_eq!(result(Run::with_edited_image(), 140, true), Effect::failed("dropped"));
+    assert_eq!(result(Run::with_edited_image(), 140, false), Effect::None, "the beacon was late");
+    assert_eq!(result(Run::with_edited_image(), 102, true), Effect::None, "the previous pod may have sent it");
     assert_eq!(
         result(Run::new("example/validator:1", Proof::Weights, &json!({})), 140, true),
-        "",
+        Effect::None,
         "it is not on trial"
     );
-    let mut slow = Run::changed();
-    slow.slow_endpoint();
-    assert_eq!(result(slow, 140, true), "dropped", "a slow endpoint does not change a commit");
+    let mut slow = Run::with_edited_image();
+    slow.report_slow_endpoint();
+    assert_eq!(result(slow, 140, true), Effect::failed("dropped"), "a slow endpoint does not change a commit");
 }
 
 #[test]
 fn the_deadline_follows_the_habit_of_the_program_the_rate_limit_and_the_spec() {
     let deadline = |mut run: Run, change: fn(&mut Run)| {
         change(&mut run);
-        run.at(100);
+        run.reconcile_at_block(100);
         run.workload.status.watchdog.unwrap().deadline_block.map(|block| block - 100)
     };
-    assert_eq!(deadline(Run::changed(), |run| run.chain().limits.weights_rate_limit = 100), Some(150));
-    let unknown = |run: &mut Run| (run.workload.status.watchdog, run.chain().limits.activity_cutoff) = (None, 5000);
-    assert_eq!(deadline(Run::changed(), unknown), Some(4910));
+    assert_eq!(deadline(Run::with_edited_image(), |run| run.chain().limits.weights_rate_limit = 100), Some(150));
+    let unknown = |run: &mut Run| {
+        run.workload.status.watchdog = None;
+        run.chain().limits.activity_cutoff = 5000;
+    };
+    assert_eq!(deadline(Run::with_edited_image(), unknown), Some(4910));
     let with = |watchdog: Value| Run::new("example/validator:2", Proof::Weights, &watchdog);
     assert_eq!(deadline(with(json!({ "trialEpochs": 3, "restartAfterEpochs": 1 })), |_| {}), Some(140));
-    assert_eq!(with(json!({ "trialEpochs": 0 })).at(100), "Ready");
+    assert_eq!(with(json!({ "trialEpochs": 0 })).reconcile_at_block(100), Effect::Proven(Proof::Ready));
 
     let mut slow = Run::new("example/validator:1", Proof::Weights, &json!({}));
-    slow.at(100);
+    slow.reconcile_at_block(100);
     let intervals = [110, 310, 312].map(|block| {
-        slow.weights_at(block);
+        slow.set_weights_at_block(block);
         slow.workload.status.watchdog.as_ref().unwrap().interval_blocks.unwrap()
     });
     assert_eq!(intervals, [40, 200, 150], "only gaps within one pod count, and a short one changes little");
@@ -260,11 +335,15 @@ fn the_deadline_follows_the_habit_of_the_program_the_rate_limit_and_the_spec() {
 
 #[test]
 fn readiness_is_enough_for_a_validator_that_never_set_weights_or_cannot() {
-    assert_eq!(Run::new("example/validator:2", Proof::Ready, &json!({})).at(100), "Ready");
-    let (mut without_permit, mut unregistered) = (Run::changed(), Run::changed());
+    assert_eq!(
+        Run::new("example/validator:2", Proof::Ready, &json!({})).reconcile_at_block(100),
+        Effect::Proven(Proof::Ready)
+    );
+    let (mut without_permit, mut unregistered) = (Run::with_edited_image(), Run::with_edited_image());
     without_permit.chain().neurons[0].validator_permit = false;
     *unregistered.chain() = metagraph(&[]);
-    assert_eq!([without_permit.at(100), unregistered.at(100)], ["Ready", "Ready"]);
+    assert_eq!(without_permit.reconcile_at_block(100), Effect::Proven(Proof::Ready));
+    assert_eq!(unregistered.reconcile_at_block(100), Effect::Proven(Proof::Ready));
 }
 
 #[test]
@@ -280,38 +359,43 @@ fn a_cause_outside_the_pod_starts_the_count_again() {
     ];
     for cause in causes {
         let stalled = Run::new("example/validator:1", Proof::Weights, &json!({ "restartAfterEpochs": 1 }));
-        for (mut run, end) in [(Box::new(Run::changed()), IDLE), (Box::new(stalled), "Stalled")] {
-            run.at(100);
+        for (mut run, end) in [
+            (Box::new(Run::with_edited_image()), Effect::failed(NO_WEIGHTS)),
+            (Box::new(stalled), Effect::Disrupted(DisruptionReason::Stalled)),
+        ] {
+            run.reconcile_at_block(100);
             let well = run.observed.clone();
             cause(&mut run.observed);
-            assert_eq!(run.at(500), "");
+            assert_eq!(run.reconcile_at_block(500), Effect::None);
             assert!(run.workload.status.watchdog.as_ref().unwrap().hindrance.is_some());
             run.observed = well;
-            assert_eq!([501, 560, 561].map(|block| run.at(block)), ["", "", end]);
+            assert_eq!(run.reconcile_at_block(501), Effect::None);
+            assert_eq!(run.reconcile_at_block(560), Effect::None);
+            assert_eq!(run.reconcile_at_block(561), end);
         }
     }
 }
 
 #[test]
 fn an_endpoint_that_fails_for_moments_delays_a_rollback_only_once() {
-    let mut run = Run::changed();
+    let mut run = Run::with_edited_image();
     let mut results = (100..=200).map(|block| {
         let problem = Problem { reason: "RateLimited", message: String::new() };
         run.observed.chain.problem = (block % 20 == 19).then_some(problem);
-        (block, run.at(block))
+        (block, run.reconcile_at_block(block))
     });
-    assert_eq!(results.find(|(_, result)| !result.is_empty()), Some((180, IDLE.into())));
+    assert_eq!(results.find(|(_, effect)| *effect != Effect::None), Some((180, Effect::failed(NO_WEIGHTS))));
 }
 
 #[test]
 fn a_program_that_crashed_without_the_chain_gets_another_start() {
     let result = |chain_back_for: u64| {
-        let mut run = Run::changed();
+        let mut run = Run::with_edited_image();
         run.observed.pod = Some(aged(ready_pod(&run.workload), 590, false, Some("CrashLoopBackOff")));
         let mut synced = condition("ChainSynced", "True", "AsExpected");
         synced.last_transition_time.0 = now() - Duration::from_secs(chain_back_for);
         run.workload.status.conditions.push(synced);
-        run.at(100).contains("CrashLoopBackOff")
+        run.reconcile_at_block(100).is_failure_with("CrashLoopBackOff")
     };
     assert_eq!([1, 359, 360, 601].map(result), [false, false, true, true]);
 }
@@ -319,7 +403,7 @@ fn a_program_that_crashed_without_the_chain_gets_another_start() {
 #[test]
 fn a_sidecar_that_does_not_start_with_its_new_image_is_given_up_early() {
     let result = |seconds: i64| {
-        let mut run = Run::changed();
+        let mut run = Run::with_edited_image();
         let mut pod = aged(ready_pod(&run.workload), seconds, false, None);
         pod.annotations_mut().insert(labels::SIDECAR_CHANGED.into(), (now() - Duration::from_mins(5)).to_string());
         let stopped = json!([{
@@ -327,25 +411,25 @@ fn a_sidecar_that_does_not_start_with_its_new_image_is_given_up_early() {
         }]);
         pod.status.as_mut().unwrap().init_container_statuses = serde_json::from_value(stopped).unwrap();
         run.observed.pod = Some(pod);
-        run.at(100).contains(IMAGE)
+        run.reconcile_at_block(100).is_failure_with(IMAGE)
     };
     assert_eq!([119, 120].map(result), [false, true]);
 }
 
 #[test]
 fn weights_right_after_the_start_count_if_the_program_has_requested_them() {
-    for (seconds_after_start, result) in [(-1, ""), (9, "Weights")] {
-        let mut run = Run::changed();
+    for (seconds_after_start, result) in [(-1, Effect::None), (9, Effect::Proven(Proof::Weights))] {
+        let mut run = Run::with_edited_image();
         let container =
             &mut run.observed.pod.as_mut().unwrap().status.as_mut().unwrap().container_statuses.as_mut().unwrap()[0];
         container.state = serde_json::from_value(json!({ "running": { "startedAt": now() } })).unwrap();
-        run.at(100);
+        run.reconcile_at_block(100);
         let requested = (now().as_second() + seconds_after_start).unsigned_abs();
         let sent =
             SubmissionsStatus { weights_block: Some(102), weights_requested_s: Some(requested), ..<_>::default() };
         run.observed.sidecar =
             PollResult::Status(Arc::new(StatusBody { submissions: Some(sent), ..sidecar(SignerState::Held) }));
-        assert_eq!(run.weights_at(102), result);
+        assert_eq!(run.set_weights_at_block(102), result);
     }
 }
 
@@ -358,11 +442,18 @@ fn a_miner_that_answered_must_answer_again() {
             state.map(|state| ServingStatus { state, detail: String::new(), since_s: 0, port: 8091, requests: None });
         run.observed.sidecar = PollResult::Status(Arc::new(StatusBody { serving, ..status_body() }));
         run.observed.pod = Some(ready_pod(&run.workload));
-        [100, 174, 175].map(|block| run.at(block))
+        [100, 174, 175].map(|block| run.reconcile_at_block(block))
     };
-    assert_eq!(run(Some(ServingState::Listening)), ["Axon", "", ""]);
-    assert_eq!(run(None), ["Axon", "", ""], "the sidecar of an earlier release has no verdict");
-    assert_eq!(run(Some(ServingState::Starting)), ["", "", "its axon did not answer in time"]);
+    assert_eq!(run(Some(ServingState::Listening)), [Effect::Proven(Proof::Axon), Effect::None, Effect::None]);
+    assert_eq!(
+        run(None),
+        [Effect::Proven(Proof::Axon), Effect::None, Effect::None],
+        "the sidecar of an earlier release has no verdict"
+    );
+    assert_eq!(
+        run(Some(ServingState::Starting)),
+        [Effect::None, Effect::None, Effect::failed("its axon did not answer in time")]
+    );
 }
 
 #[test]
@@ -382,11 +473,14 @@ fn a_miner_with_clearly_more_server_errors_fails_its_trial() {
             Some(ServingStatus { state, detail: String::new(), since_s: 0, port: 8091, requests: Some(requests) });
         run.observed.sidecar = PollResult::Status(Arc::new(StatusBody { serving, ..status_body() }));
         run.observed.pod = Some(ready_pod(&run.workload));
-        [100, 175].map(|block| run.at(block))
+        [100, 175].map(|block| run.reconcile_at_block(block))
     };
-    assert_eq!(run(0, (8, 12)), ["", "it fails significantly more requests from validators than the old pod did"]);
+    assert_eq!(
+        run(0, (8, 12)),
+        [Effect::None, Effect::failed("it fails significantly more requests from validators than the old pod did")]
+    );
     for (old, new) in [(0, (2, 3)), (0, (5, 50)), (30, (8, 12))] {
-        assert_eq!(run(old, new), ["Axon", ""], "{old} {new:?}");
+        assert_eq!(run(old, new), [Effect::Proven(Proof::Axon), Effect::None], "{old} {new:?}");
     }
 }
 
@@ -394,28 +488,34 @@ fn a_miner_with_clearly_more_server_errors_fails_its_trial() {
 fn the_recorded_digest_returns_if_the_tag_moves_to_a_broken_image() {
     let mut run = Run::new("example/validator:1", Proof::Ready, &json!({}));
     let good = format!("docker.io/example/validator@{DIGEST}");
-    run.observed.pod = Some(pulled(ready_pod(&run.workload), &good));
-    assert_eq!([run.at(100), run.at(101)], ["Ready", ""], "the record of an earlier release gets the digest");
+    run.observed.pod = Some(with_image_id(ready_pod(&run.workload), &good));
+    assert_eq!(
+        run.reconcile_at_block(100),
+        Effect::Proven(Proof::Ready),
+        "the record of an earlier release gets the digest"
+    );
+    assert_eq!(run.reconcile_at_block(101), Effect::None);
 
     let crashing = aged(ready_pod(&run.workload), 60, false, Some("CrashLoopBackOff"));
-    run.observed.pod = Some(pulled(crashing, &format!("docker.io/example/validator@{OTHER_DIGEST}")));
-    assert!(run.at(102).contains("CrashLoopBackOff"));
-    assert_eq!((run.at(103), run.next_image().unwrap()), ("Rollback".into(), format!("example/validator:1@{DIGEST}")));
+    run.observed.pod = Some(with_image_id(crashing, &format!("docker.io/example/validator@{OTHER_DIGEST}")));
+    assert!(run.reconcile_at_block(102).is_failure_with("CrashLoopBackOff"));
+    assert_eq!(run.reconcile_at_block(103), Effect::Disrupted(DisruptionReason::Rollback));
+    assert_eq!(run.next_image().unwrap(), format!("example/validator:1@{DIGEST}"));
     assert_eq!(run.observed.history.shared_failure(), None, "other nodes are not held back");
-    run.observed.pod = Some(pulled(aged(run.next_pod().unwrap(), 600, true, None), &good));
-    assert_eq!(run.at(104), "");
+    run.observed.pod = Some(with_image_id(aged(run.next_pod().unwrap(), 600, true, None), &good));
+    assert_eq!(run.reconcile_at_block(104), Effect::None);
 }
 
 #[test]
 fn an_image_that_was_copied_to_the_kube_node_is_not_pinned() {
     for id in [DIGEST.to_owned(), format!("docker.io/library/import-2026-01-01@{DIGEST}")] {
-        assert!(crate::model::images::of(&pulled(ready_pod(&validator(|_| {})), &id)).is_empty(), "{id}");
+        assert!(crate::model::images::of(&with_image_id(ready_pod(&validator(|_| {})), &id)).is_empty(), "{id}");
     }
 }
 
 #[test]
 fn the_last_working_pod_returns_after_an_invalid_edit() {
-    let mut run = Run::changed();
+    let mut run = Run::with_edited_image();
     run.workload.status.hotkey = Some(hotkey(1).to_string());
     run.workload.spec.hotkey = Some("no address".into());
     run.observed.hotkey = Some(Err(bad_hotkey_file(FileCause::Missing)));
@@ -424,10 +524,12 @@ fn the_last_working_pod_returns_after_an_invalid_edit() {
     assert_eq!(run.next_image(), None);
 
     // The pod on trial is still judged if the spec becomes invalid during the trial.
-    let mut run = Run::changed();
+    let mut run = Run::with_edited_image();
     run.workload = validator(|value| value["spec"]["template"]["spec"]["containers"][0]["name"] = json!("sidecar"));
     assert_eq!(invalid(&run.workload, &run.observed).0, reason::INVALID_FIELD);
-    assert_eq!([100, 160, 161].map(|block| run.at(block)), ["", IDLE, "Rollback"]);
+    assert_eq!(run.reconcile_at_block(100), Effect::None);
+    assert_eq!(run.reconcile_at_block(160), Effect::failed(NO_WEIGHTS));
+    assert_eq!(run.reconcile_at_block(161), Effect::Disrupted(DisruptionReason::Rollback));
     assert_eq!(run.next_image().unwrap(), "example/validator:1");
 }
 
@@ -447,7 +549,8 @@ fn an_evicted_pod_gets_no_sidecar_that_is_not_proven() {
 
 #[test]
 fn a_side_container_fails_a_release_only_if_it_has_changed() {
-    let result = |proof: Proof, shipper: &str| {
+    // Returns the effects other than `Effect::None` of the start, and of the first weights.
+    let effects = |proof: Proof, shipper: &str| {
         let with = |image: &str, shipper: &str| {
             validator(|value| {
                 value["spec"]["template"]["spec"]["containers"] =
@@ -466,11 +569,12 @@ fn a_side_container_fails_a_release_only_if_it_has_changed() {
         let status = crate::workload::status::workload_status(&run.workload, &run.observed, &<_>::default(), now());
         let side = status.problems.iter().find(|problem| problem.reason == reason::SIDE_CONTAINER_FAILING);
         assert_eq!(side.unwrap().health, crds::v1alpha1::problems::Health::Warning);
-        run.at(100) + &run.weights_at(140)
+        let all = [run.reconcile_at_block(100), run.set_weights_at_block(140)];
+        all.into_iter().filter(|effect| *effect != Effect::None).collect::<Vec<_>>()
     };
-    assert_eq!(result(Proof::Weights, "logs:1"), "Weights");
-    assert!(result(Proof::Ready, "logs:1").starts_with("Ready"));
-    assert!(result(Proof::Weights, "logs:2").starts_with("container `logs`"));
+    assert_eq!(effects(Proof::Weights, "logs:1"), [Effect::Proven(Proof::Weights)]);
+    assert_eq!(effects(Proof::Ready, "logs:1")[0], Effect::Proven(Proof::Ready));
+    assert!(effects(Proof::Weights, "logs:2")[0].cause().unwrap().starts_with("container `logs`"));
 }
 
 #[test]
@@ -480,8 +584,8 @@ fn only_weights_that_the_own_sidecar_has_sent_are_measured() {
     // Each pair is the block of the last weights on the chain, and the last one that the sidecar reports. The operator
     // sees new weights on the chain first.
     for (block, sent) in [(100, 0), (110, 0), (111, 0), (200, 0), (200, 200), (205, 200), (260, 260)] {
-        run.submissions(SubmissionsStatus { weights_block: Some(sent), ..<_>::default() });
-        run.weights_at(block);
+        run.report_submissions(SubmissionsStatus { weights_block: Some(sent), ..<_>::default() });
+        run.set_weights_at_block(block);
     }
     let status = run.workload.status.watchdog.unwrap();
     assert_eq!((status.warm_up_blocks, status.interval_blocks), (Some(100), Some(60)));
@@ -490,8 +594,8 @@ fn only_weights_that_the_own_sidecar_has_sent_are_measured() {
 #[test]
 fn release_that_exits_after_each_round_is_not_rolled_back_during_the_backoff() {
     for (exit_code, seconds, is_failing) in [(0, 70, false), (0, 5, true), (1, 70, true)] {
-        let mut run = Run::changed();
-        run.at(100);
+        let mut run = Run::with_edited_image();
+        run.reconcile_at_block(100);
         let mut pod = aged(run.observed.pod.take().unwrap(), 120, false, Some("CrashLoopBackOff"));
         let ended = now() - Duration::from_mins(2);
         let end =
@@ -499,6 +603,6 @@ fn release_that_exits_after_each_round_is_not_rolled_back_during_the_backoff() {
         let container = &mut pod.status.as_mut().unwrap().container_statuses.as_mut().unwrap()[0];
         container.last_state = serde_json::from_value(json!({ "terminated": end })).unwrap();
         run.observed.pod = Some(pod);
-        assert_eq!(!run.at(110).is_empty(), is_failing, "exit code {exit_code} after {seconds} s");
+        assert_eq!(run.reconcile_at_block(110) != Effect::None, is_failing, "exit code {exit_code} after {seconds} s");
     }
 }

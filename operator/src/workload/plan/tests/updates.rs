@@ -2,37 +2,43 @@
 
 use crds::v1alpha1::Proof;
 
-use super::trial::{DIGEST, IDLE, OTHER_DIGEST, Run, pulled, ready_pod};
+use super::trial::{DIGEST, Effect, NO_WEIGHTS, OTHER_DIGEST, Run, ready_pod, with_image_id};
 use super::*;
+use crate::model::conditions::Verdict;
 use crate::model::feed::{FeedProblem, Release};
 
 /// Returns a proven pod with `DIGEST` and recent weights, while the registry has `OTHER_DIGEST` under `tag`.
 pub(super) fn following(updates: Value, tag: &str) -> Run {
     let mut run = Run::new("example/validator:1.5.0", Proof::Ready, &json!({}));
-    run.observed.pod = Some(pulled(ready_pod(&run.workload), &format!("docker.io/example/validator@{DIGEST}")));
-    assert_eq!([run.weights_at(60), run.weights_at(100)], ["Ready", "Weights"]);
+    run.observed.pod = Some(with_image_id(ready_pod(&run.workload), &format!("docker.io/example/validator@{DIGEST}")));
+    assert_eq!(run.set_weights_at_block(60), Effect::Proven(Proof::Ready));
+    assert_eq!(run.set_weights_at_block(100), Effect::Proven(Proof::Weights));
     run.workload.spec.updates = serde_json::from_value(updates).unwrap();
     run.publish(tag, OTHER_DIGEST);
     run
 }
 
 impl Run {
+    /// Makes the registry report `digest` under `tag` for the main container's image.
     pub(super) fn publish(&mut self, tag: &str, digest: &str) {
         self.observed.registry.answers.insert("main".into(), Ok(Release { tag: tag.into(), digest: digest.into() }));
     }
 
-    /// Reconciles `seconds` later, and returns the reason and message of `ImageCurrent`.
-    fn update_after(&mut self, seconds: u64) -> String {
+    /// Reconciles `seconds` later, and returns the condition `ImageCurrent`.
+    fn image_current_after(&mut self, seconds: u64) -> Verdict {
         let (_, verdict) = self.settle(seconds).lifecycle.updates.unwrap();
-        format!("{}: {}", verdict.reason, verdict.message)
+        verdict
     }
 
+    /// Reconciles `seconds` later, and asserts that the condition `ImageCurrent` has this reason, and `words` in its
+    /// message.
     #[track_caller]
-    pub(super) fn expect(&mut self, seconds: u64, reason: &str, words: &str) {
-        let found = self.update_after(seconds);
-        assert!(found.starts_with(reason) && found.contains(words), "{found}");
+    pub(super) fn assert_image_current(&mut self, seconds: u64, reason: &str, words: &str) {
+        let found = self.image_current_after(seconds);
+        assert!(found.reason == reason && found.message.contains(words), "{found:?}");
     }
 
+    /// Replaces the pod with the one that the operator would create next, ready for ten minutes.
     pub(super) fn start_next_pod(&mut self) {
         let mut pod = aged(self.next_pod().unwrap(), 600, true, None);
         pod.metadata.creation_timestamp = ready_pod(&validator(|_| {})).metadata.creation_timestamp;
@@ -45,36 +51,40 @@ impl Run {
 fn to_turn_updates_on_pins_the_image_and_replaces_no_pod() {
     let mut run = following(json!({}), "1.5.0");
     run.publish("1.5.0", DIGEST);
-    run.expect(0, "AsExpected", "");
+    run.assert_image_current(0, "AsExpected", "");
     assert_eq!(kinds(&steps(&run.workload, &run.observed)), LASTING);
     assert!(run.next_image().unwrap().ends_with(DIGEST));
 
     run.observed.history.working.as_mut().unwrap().images.clear();
-    run.observed.pod = Some(pulled(ready_pod(&run.workload), &format!("mirror.example/validator@{DIGEST}")));
-    run.expect(0, "AsExpected", "");
+    run.observed.pod = Some(with_image_id(ready_pod(&run.workload), &format!("mirror.example/validator@{DIGEST}")));
+    run.assert_image_current(0, "AsExpected", "");
 }
 
 #[test]
 fn an_update_waits_for_no_weights() {
     for block in [100, 120, 900] {
-        assert_eq!(following(json!({}), "1.5.0").at(block), "Release");
+        assert_eq!(
+            following(json!({}), "1.5.0").reconcile_at_block(block),
+            Effect::Disrupted(DisruptionReason::Release)
+        );
     }
 }
 
 #[test]
 fn a_good_update_stays_until_the_template_names_another_image() {
     let mut run = following(json!({ "versions": "^1" }), "v1.6.0");
-    run.expect(0, "Updating", "");
-    assert_eq!(run.at(101), "Release");
+    run.assert_image_current(0, "Updating", "");
+    assert_eq!(run.reconcile_at_block(101), Effect::Disrupted(DisruptionReason::Release));
     let updated = format!("docker.io/example/validator:v1.6.0@{OTHER_DIGEST}");
     run.start_next_pod();
-    assert_eq!([run.at(102), run.weights_at(140)], ["", "Weights"]);
-    run.expect(0, "AsExpected", "");
+    assert_eq!(run.reconcile_at_block(102), Effect::None);
+    assert_eq!(run.set_weights_at_block(140), Effect::Proven(Proof::Weights));
+    run.assert_image_current(0, "AsExpected", "");
     run.observed.history.updates.clear();
     assert_eq!(run.next_image().unwrap(), updated, "a lost record is no reason to run old code");
 
     run.publish("1.5.0", DIGEST);
-    run.expect(0, "ImageNotFound", "no longer has the tag `v1.6.0`");
+    run.assert_image_current(0, "ImageNotFound", "no longer has the tag `v1.6.0`");
     assert_eq!(run.next_image().unwrap(), updated);
     run.workload.spec.template = validator(|_| {}).spec.template;
     assert_eq!(run.next_image().unwrap(), "example/validator:1");
@@ -83,18 +93,19 @@ fn a_good_update_stays_until_the_template_names_another_image() {
 #[test]
 fn a_failed_digest_pauses_and_the_next_one_does_not() {
     let mut run = following(json!({}), "1.5.0");
-    run.expect(0, "Updating", "");
+    run.assert_image_current(0, "Updating", "");
     run.start_next_pod();
-    assert_eq!([run.at(101), run.at(161)], ["", IDLE]);
-    run.expect(0, "UpdateFailed", "kubectl mycelium retry");
-    assert_eq!(run.at(162), "Rollback");
+    assert_eq!(run.reconcile_at_block(101), Effect::None);
+    assert_eq!(run.reconcile_at_block(161), Effect::failed(NO_WEIGHTS));
+    run.assert_image_current(0, "UpdateFailed", "kubectl mycelium retry");
+    assert_eq!(run.reconcile_at_block(162), Effect::Disrupted(DisruptionReason::Rollback));
     assert!(run.next_image().unwrap().ends_with(DIGEST));
     run.start_next_pod();
-    run.at(163);
-    run.weights_at(180);
-    run.expect(1_000_000, "UpdateFailed", IDLE);
+    run.reconcile_at_block(163);
+    run.set_weights_at_block(180);
+    run.assert_image_current(1_000_000, "UpdateFailed", NO_WEIGHTS);
     run.publish("1.5.0", &OTHER_DIGEST.replace("22", "33"));
-    run.expect(0, "Updating", "3333");
+    run.assert_image_current(0, "Updating", "3333");
 }
 
 #[test]
@@ -113,8 +124,8 @@ fn a_release_waits_for_its_download_however_that_goes() {
     ] {
         download.status = serde_json::from_value(status).unwrap();
         run.observed.download = Some(download.clone());
-        run.expect(9000, reason, words);
-        assert_eq!(run.at(100) == "Release", reason == "Updating");
+        run.assert_image_current(9000, reason, words);
+        assert_eq!(run.reconcile_at_block(100) == Effect::Disrupted(DisruptionReason::Release), reason == "Updating");
     }
 }
 
@@ -122,24 +133,24 @@ fn a_release_waits_for_its_download_however_that_goes() {
 fn a_request_ends_the_delay_but_is_no_approval() {
     let mut run = following(json!({ "delaySeconds": 9000, "requireApproval": true }), "1.5.0");
     run.request(labels::UPDATE_NOW);
-    run.expect(0, "AwaitingApproval", "");
+    run.assert_image_current(0, "AwaitingApproval", "");
     run.workload.spec.updates.as_mut().unwrap().approved_digest = Some(OTHER_DIGEST.into());
-    assert_eq!(run.at(116), "Release");
+    assert_eq!(run.reconcile_at_block(116), Effect::Disrupted(DisruptionReason::Release));
 }
 
 #[test]
 fn a_hotfix_ends_the_trial_before_it_and_a_withdrawn_release_ends_its_retries() {
     let mut run = following(json!({}), "1.5.0");
-    run.expect(0, "Updating", "");
+    run.assert_image_current(0, "Updating", "");
     run.start_next_pod();
-    run.at(120);
+    run.reconcile_at_block(120);
     run.publish("1.5.0", &OTHER_DIGEST.replace("22", "33"));
-    assert_eq!(run.at(121), "Release");
+    assert_eq!(run.reconcile_at_block(121), Effect::Disrupted(DisruptionReason::Release));
     run.crash_next_pod(122);
     run.prove_next_pod(160);
     run.publish("1.5.0", DIGEST);
-    run.expect(0, "AsExpected", "");
-    assert_eq!(run.weights_at(9000), "");
+    run.assert_image_current(0, "AsExpected", "");
+    assert_eq!(run.set_weights_at_block(9000), Effect::None);
 }
 
 #[test]
@@ -157,7 +168,7 @@ fn all_uses_of_an_image_move_together_and_other_images_only_if_they_are_listed()
         run.observed.registry.answers.insert("proxy".into(), Ok(proxy));
         let digest = run.settle(0).lifecycle.updates.unwrap().0.available_digest;
         run.workload.spec.updates.as_mut().unwrap().approved_digest.clone_from(&digest);
-        run.expect(0, "Updating", "");
+        run.assert_image_current(0, "Updating", "");
         let pod = run.next_pod().unwrap();
         let new = crate::resources::pod::program_containers(&pod)
             .filter(|one| one.image.as_ref().unwrap().ends_with(OTHER_DIGEST));
@@ -170,14 +181,14 @@ fn all_uses_of_an_image_move_together_and_other_images_only_if_they_are_listed()
 #[test]
 fn an_update_waits_for_delay_window_and_approval() {
     let mut run = following(json!({ "delaySeconds": 100 }), "1.5.0");
-    run.expect(0, "UpdatePending", "until 1970-01-02T03:48:20Z");
-    run.expect(99, "UpdatePending", "");
-    run.expect(100, "Updating", "");
+    run.assert_image_current(0, "UpdatePending", "until 1970-01-02T03:48:20Z");
+    run.assert_image_current(99, "UpdatePending", "");
+    run.assert_image_current(100, "Updating", "");
 
     let mut run = following(json!({ "requireApproval": true, "approvedDigest": DIGEST }), "1.5.0");
-    run.expect(0, "AwaitingApproval", OTHER_DIGEST);
+    run.assert_image_current(0, "AwaitingApproval", OTHER_DIGEST);
     run.workload.spec.updates.as_mut().unwrap().approved_digest = Some(OTHER_DIGEST.into());
-    run.expect(0, "Updating", "");
+    run.assert_image_current(0, "Updating", "");
 
     // It is Friday, 03:46.
     for (days, start, end, is_open) in [
@@ -189,7 +200,7 @@ fn an_update_waits_for_delay_window_and_approval() {
         (json!(["Fri"]), "00:00", "00:00", true),
     ] {
         let mut run = following(json!({ "window": { "days": days, "start": start, "end": end } }), "1.5.0");
-        assert_eq!(run.update_after(0).starts_with("Updating"), is_open, "{days} {start} {end}");
+        assert_eq!(run.image_current_after(0).reason == "Updating", is_open, "{days} {start} {end}");
     }
 }
 
@@ -200,7 +211,7 @@ fn a_release_and_an_edit_meet_and_neither_blocks_the_other() {
         (json!(run.next_pod()).to_string().contains("debug"), run.next_image().unwrap().ends_with(OTHER_DIGEST))
     };
     let mut run = following(json!({}), "1.5.0");
-    run.expect(0, "Updating", "");
+    run.assert_image_current(0, "Updating", "");
     run.crash_next_pod(101);
     run.prove_next_pod(140);
     run.workload.spec.sidecar.log = Some("debug".into());
@@ -219,13 +230,14 @@ fn a_release_and_an_edit_meet_and_neither_blocks_the_other() {
         }
         run.prove_next_pod(140);
         run.publish("1.5.0", OTHER_DIGEST);
-        run.expect(0, "Updating", "");
+        run.assert_image_current(0, "Updating", "");
         if !is_undone {
             assert_eq!(next(&run), (true, true));
             run.crash_next_pod(141);
         }
         run.prove_next_pod(180);
-        assert_eq!((next(&run), run.at(181)), ((false, true), String::new()));
+        assert_eq!(next(&run), (false, true));
+        assert_eq!(run.reconcile_at_block(181), Effect::None);
     }
 }
 
@@ -237,7 +249,7 @@ fn bad_settings_and_a_bad_registry_leave_the_pod_alone() {
         (json!({ "additionalImages": [{ "container": "typo" }] }), "updates.additionalImages[0].container"),
     ] {
         let mut run = following(updates, "1.5.0");
-        run.expect(0, "InvalidField", words);
+        run.assert_image_current(0, "InvalidField", words);
         assert_eq!(kinds(&steps(&run.workload, &run.observed)), LASTING);
     }
     let mut run = following(json!({}), "1.5.0");
@@ -245,22 +257,23 @@ fn bad_settings_and_a_bad_registry_leave_the_pod_alone() {
         .registry
         .answers
         .insert("main".into(), Err(FeedProblem { reason: reason::REGISTRY_UNREACHABLE, message: "down".into() }));
-    run.expect(0, "RegistryUnreachable", "down");
+    run.assert_image_current(0, "RegistryUnreachable", "down");
     assert_eq!(kinds(&steps(&run.workload, &run.observed)), LASTING);
 }
 
 #[test]
 fn a_proven_update_that_is_undone_is_not_installed_again() {
     let mut run = following(json!({}), "1.5.0");
-    run.expect(0, "Updating", "");
+    run.assert_image_current(0, "Updating", "");
     run.start_next_pod();
-    assert_eq!([run.at(102), run.weights_at(140)], ["", "Weights"]);
+    assert_eq!(run.reconcile_at_block(102), Effect::None);
+    assert_eq!(run.set_weights_at_block(140), Effect::Proven(Proof::Weights));
     run.request(labels::UNDO);
-    assert!(run.at(141).contains("undo"));
-    run.expect(0, "UpdateFailed", "undo");
-    assert_eq!(run.at(142), "Rollback");
+    assert!(run.reconcile_at_block(141).is_failure_with("undo"));
+    run.assert_image_current(0, "UpdateFailed", "undo");
+    assert_eq!(run.reconcile_at_block(142), Effect::Disrupted(DisruptionReason::Rollback));
     assert!(run.next_image().unwrap().ends_with(DIGEST));
     run.start_next_pod();
-    run.weights_at(180);
-    run.expect(1_000_000, "UpdateFailed", "undo");
+    run.set_weights_at_block(180);
+    run.assert_image_current(1_000_000, "UpdateFailed", "undo");
 }
