@@ -34,28 +34,42 @@ fn participant<'a>(key: &'a WorkloadKey, report: &'a Report, canary_state: &'a C
     Participant { key, report, canary_state, request: None, granted: None, excused: None }
 }
 
-/// Returns the decision on an upgrade request of `own` at `second`, in a cluster with one other workload.
-fn answer(own: &CanaryState, other: &CanaryState, granted: Option<&DisruptionRequest>, second: i64) -> &'static str {
+/// Returns the condition reason with which an upgrade request of `own` must wait at `second`, or `None` if it may go.
+/// The cluster has one other workload.
+fn reason_to_wait(
+    own: &CanaryState,
+    other: &CanaryState,
+    granted: Option<&DisruptionRequest>,
+    second: i64,
+) -> Option<&'static str> {
     let keys = [key(), WorkloadKey { name: "other".into(), ..key() }];
-    let (report, request) = (report(), upgrade());
+    let report = report();
+    let request = upgrade();
     let own = Participant { request: Some(&request), ..participant(&keys[0], &report, own) };
     let other = Participant { granted, ..participant(&keys[1], &report, other) };
     let canaries = Canaries::new([Participant { ..own }, other].into_iter(), at(second));
-    canaries.wait_reason(&own, Known { cluster: true, network: true }).map_or("Go", |(reason, _)| reason)
+    canaries.wait_reason(&own, Known { cluster: true, network: true }).map(|(reason, _)| reason)
 }
 
 #[test]
 fn one_workload_goes_first_and_the_others_follow_its_result() {
     let old = workload(OLD, Proof::Weights);
-    assert_eq!(answer(&old, &old, None, 0), "Go");
-    assert_eq!(answer(&old, &old, Some(&upgrade()), 1), "AwaitingCanary", "its pod shows nothing yet");
+    assert_eq!(reason_to_wait(&old, &old, None, 0), None);
+    assert_eq!(reason_to_wait(&old, &old, Some(&upgrade()), 1), Some("AwaitingCanary"), "its pod shows nothing yet");
     // The other Network has other settings.
     let other = workload("m7 sidecar:1", Proof::Weights);
     let trying = CanaryState { running: "m7 sidecar:2".into(), ..other.clone() };
-    assert_eq!(answer(&old, &trying, None, 9000), "AwaitingCanary");
-    assert_eq!(answer(&old, &CanaryState { is_judged: false, ..trying }, None, 9000), "Go", "it would never finish");
-    assert_eq!(answer(&old, &CanaryState { failed: Some("m7 sidecar:2".into()), ..other }, None, 9000), "HeldBack");
-    assert_eq!(answer(&old, &workload("m7 sidecar:2", Proof::Weights), None, 9000), "Go");
+    assert_eq!(reason_to_wait(&old, &trying, None, 9000), Some("AwaitingCanary"));
+    assert_eq!(
+        reason_to_wait(&old, &CanaryState { is_judged: false, ..trying }, None, 9000),
+        None,
+        "it would never finish"
+    );
+    assert_eq!(
+        reason_to_wait(&old, &CanaryState { failed: Some("m7 sidecar:2".into()), ..other }, None, 9000),
+        Some("HeldBack")
+    );
+    assert_eq!(reason_to_wait(&old, &workload("m7 sidecar:2", Proof::Weights), None, 9000), None);
 }
 
 #[test]
@@ -69,16 +83,26 @@ fn only_weights_convince_a_validator_that_sets_weights() {
 #[test]
 fn a_whole_revision_that_has_failed_holds_back_although_its_parts_are_proven() {
     let (old, proven) = (workload(OLD, Proof::Weights), workload(NEW, Proof::Weights));
-    assert_eq!(answer(&old, &CanaryState { failed: Some(NEW.into()), ..proven.clone() }, None, 0), "HeldBack");
-    assert_eq!(answer(&old, &CanaryState { failed: Some("m1 sidecar:3".into()), ..proven }, None, 0), "Go");
+    assert_eq!(
+        reason_to_wait(&old, &CanaryState { failed: Some(NEW.into()), ..proven.clone() }, None, 0),
+        Some("HeldBack")
+    );
+    assert_eq!(reason_to_wait(&old, &CanaryState { failed: Some("m1 sidecar:3".into()), ..proven }, None, 0), None);
 }
 
 #[test]
 fn a_workload_that_does_not_work_is_the_last_choice_for_the_first_try() {
     let old = workload(OLD, Proof::Weights);
     let idle = CanaryState { health: Health::Idle, ..old.clone() };
-    assert_eq!([answer(&idle, &old, None, 299), answer(&idle, &old, None, 300)], ["AwaitingCanary", "Go"]);
-    assert_eq!(answer(&CanaryState { is_judged: false, ..old.clone() }, &old, None, 9000), "AwaitingCanary");
-    let unproven = |health| answer(&CanaryState { proven: None, health, ..old.clone() }, &old, Some(&upgrade()), 0);
-    assert_eq!([Health::Down, Health::Idle].map(unproven), ["Go", "AwaitingCanary"]);
+    assert_eq!(
+        [reason_to_wait(&idle, &old, None, 299), reason_to_wait(&idle, &old, None, 300)],
+        [Some("AwaitingCanary"), None]
+    );
+    assert_eq!(
+        reason_to_wait(&CanaryState { is_judged: false, ..old.clone() }, &old, None, 9000),
+        Some("AwaitingCanary")
+    );
+    let unproven =
+        |health| reason_to_wait(&CanaryState { proven: None, health, ..old.clone() }, &old, Some(&upgrade()), 0);
+    assert_eq!([Health::Down, Health::Idle].map(unproven), [None, Some("AwaitingCanary")]);
 }

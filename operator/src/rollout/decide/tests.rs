@@ -42,16 +42,25 @@ fn three() -> Vec<WorkloadView> {
     vec![validator(1, Vote::Voter), validator(2, Vote::Voter), validator(3, Vote::Leader)]
 }
 
-/// Returns the decision for each workload with a request, sorted by name: `Go`, or the reason to wait.
-fn answers_at(now: Timestamp, group: Group, workloads: &[WorkloadView]) -> Vec<&'static str> {
-    let word = |decision| match decision {
-        Decision::Go => "Go",
-        Decision::Wait { reason, .. } => reason,
-    };
-    decide(&POLICY, group, workloads, now).into_values().map(word).collect()
+/// A [`Decision`] without its message.
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Answer {
+    Go,
+    /// The workload must wait, with this condition reason.
+    Wait(&'static str),
 }
 
-fn answers(workloads: &[WorkloadView]) -> Vec<&'static str> {
+/// Returns the decision for each workload with a request, sorted by name.
+fn answers_at(now: Timestamp, group: Group, workloads: &[WorkloadView]) -> Vec<Answer> {
+    let without_message = |decision| match decision {
+        Decision::Go => Answer::Go,
+        Decision::Wait { reason, .. } => Answer::Wait(reason),
+    };
+    decide(&POLICY, group, workloads, now).into_values().map(without_message).collect()
+}
+
+/// Returns the decisions at second 0, in a group of three voters that has a leader.
+fn answers(workloads: &[WorkloadView]) -> Vec<Answer> {
     answers_at(at(0), GROUP, workloads)
 }
 
@@ -67,7 +76,10 @@ fn all_want(reason: DisruptionReason, change: impl FnOnce(&mut Vec<WorkloadView>
 
 #[test]
 fn validators_restart_one_at_a_time_from_the_lightest() {
-    assert_eq!(answers(&all_want(DisruptionReason::Upgrade, |_| {})), ["Go", "OneAtATime", "OneAtATime"]);
+    assert_eq!(
+        answers(&all_want(DisruptionReason::Upgrade, |_| {})),
+        [Answer::Go, Answer::Wait("OneAtATime"), Answer::Wait("OneAtATime")]
+    );
 }
 
 #[test]
@@ -75,10 +87,10 @@ fn with_voters_of_other_owners_the_group_decides_the_turn() {
     let alone = |has_turn, reason| {
         answers(&[WorkloadView { has_turn, request: Some(request(reason)), ..validator(1, Vote::Voter) }])
     };
-    assert_eq!(alone(None, DisruptionReason::Upgrade), ["QuorumAtRisk"]);
-    assert_eq!(alone(Some(false), DisruptionReason::Upgrade), ["AwaitingTurn"]);
-    assert_eq!(alone(Some(true), DisruptionReason::Upgrade), ["Go"]);
-    assert_eq!(alone(Some(false), DisruptionReason::Edit), ["AwaitingTurn"]);
+    assert_eq!(alone(None, DisruptionReason::Upgrade), [Answer::Wait("QuorumAtRisk")]);
+    assert_eq!(alone(Some(false), DisruptionReason::Upgrade), [Answer::Wait("AwaitingTurn")]);
+    assert_eq!(alone(Some(true), DisruptionReason::Upgrade), [Answer::Go]);
+    assert_eq!(alone(Some(false), DisruptionReason::Edit), [Answer::Wait("AwaitingTurn")]);
 }
 
 #[test]
@@ -90,10 +102,13 @@ fn the_next_validator_waits_until_the_last_one_is_back_and_has_caught_up() {
         });
         answers(&workloads)[0]
     };
-    assert_eq!(after(|_| {}), "Go");
-    assert_eq!(after(|first| (first.pod, first.since, first.caught_up) = (PodState::Down, at(0), false)), "OneAtATime");
-    assert_eq!(after(|first| first.since = at(-9)), "Settling");
-    assert_eq!(after(|first| (first.since, first.caught_up) = (at(-60), false)), "QuorumAtRisk");
+    assert_eq!(after(|_| {}), Answer::Go);
+    assert_eq!(
+        after(|first| (first.pod, first.since, first.caught_up) = (PodState::Down, at(0), false)),
+        Answer::Wait("OneAtATime")
+    );
+    assert_eq!(after(|first| first.since = at(-9)), Answer::Wait("Settling"));
+    assert_eq!(after(|first| (first.since, first.caught_up) = (at(-60), false)), Answer::Wait("QuorumAtRisk"));
 }
 
 #[test]
@@ -105,8 +120,8 @@ fn a_validator_that_stays_down_delays_the_others_for_five_minutes_only() {
         healthy.request = Some(request(DisruptionReason::Upgrade));
         answers(&[broken, healthy])[0]
     };
-    assert_eq!(clients(299), "OneAtATime");
-    assert_eq!(clients(300), "Go");
+    assert_eq!(clients(299), Answer::Wait("OneAtATime"));
+    assert_eq!(clients(300), Answer::Go);
 }
 
 #[test]
@@ -114,16 +129,24 @@ fn the_majority_outlasts_every_upgrade() {
     let workloads = all_want(DisruptionReason::Upgrade, |workloads| {
         (workloads[0].pod, workloads[0].since, workloads[0].caught_up) = (PodState::Down, at(-100_000), false);
     });
-    assert_eq!(answers(&workloads), ["Go", "OneAtATime", "OneAtATime"], "what is down goes first");
+    assert_eq!(
+        answers(&workloads),
+        [Answer::Go, Answer::Wait("OneAtATime"), Answer::Wait("OneAtATime")],
+        "what is down goes first"
+    );
     let without_wish = all_want(DisruptionReason::Upgrade, |workloads| {
         (workloads[0].pod, workloads[0].since, workloads[0].caught_up, workloads[0].request) =
             (PodState::Down, at(-100_000), false, None);
     });
-    assert_eq!(answers(&without_wish), ["QuorumAtRisk", "OneAtATime"]);
+    assert_eq!(answers(&without_wish), [Answer::Wait("QuorumAtRisk"), Answer::Wait("OneAtATime")]);
     let leaderless = Group { led: false, ..GROUP };
-    assert_eq!(answers_at(at(0), leaderless, &without_wish)[0], "Go", "without a leader there is nothing to lose");
+    assert_eq!(
+        answers_at(at(0), leaderless, &without_wish)[0],
+        Answer::Go,
+        "without a leader there is nothing to lose"
+    );
     let alone = [WorkloadView { request: Some(request(DisruptionReason::Upgrade)), ..validator(1, Vote::Leader) }];
-    assert_eq!(answers_at(at(0), Group { voters: 1, ..GROUP }, &alone), ["Go"]);
+    assert_eq!(answers_at(at(0), Group { voters: 1, ..GROUP }, &alone), [Answer::Go]);
 }
 
 #[test]
@@ -132,7 +155,7 @@ fn a_sidecar_that_votes_beside_a_failing_container_keeps_its_vote_while_it_is_ne
         workloads[0].pod = PodState::Down;
         (workloads[1].caught_up, workloads[1].request) = (false, None);
     });
-    assert_eq!(answers(&workloads)[0], "QuorumAtRisk");
+    assert_eq!(answers(&workloads)[0], Answer::Wait("QuorumAtRisk"));
 }
 
 #[test]
@@ -141,16 +164,25 @@ fn the_leader_goes_last() {
         workloads[0].request = None;
         workloads[0].since = at(-1);
     });
-    assert_eq!(answers(&workloads), ["Settling", "OneAtATime"]);
+    assert_eq!(answers(&workloads), [Answer::Wait("Settling"), Answer::Wait("OneAtATime")]);
 }
 
 #[test]
 fn users_wait_for_a_change_of_their_own_workload_for_a_minute_at_most() {
     let at_second = |reason: DisruptionReason, second: i64| answers_at(at(second), GROUP, &all_want(reason, |_| {}));
-    assert_eq!(at_second(DisruptionReason::Edit, 59), ["Go", "OneAtATime", "OneAtATime"]);
-    assert_eq!(at_second(DisruptionReason::Edit, 60), ["Go"; 3]);
-    assert_eq!(at_second(DisruptionReason::Upgrade, 1000), ["Go", "OneAtATime", "OneAtATime"]);
-    assert_eq!(at_second(DisruptionReason::Restart, 1000), ["Go", "OneAtATime", "OneAtATime"]);
+    assert_eq!(
+        at_second(DisruptionReason::Edit, 59),
+        [Answer::Go, Answer::Wait("OneAtATime"), Answer::Wait("OneAtATime")]
+    );
+    assert_eq!(at_second(DisruptionReason::Edit, 60), [Answer::Go; 3]);
+    assert_eq!(
+        at_second(DisruptionReason::Upgrade, 1000),
+        [Answer::Go, Answer::Wait("OneAtATime"), Answer::Wait("OneAtATime")]
+    );
+    assert_eq!(
+        at_second(DisruptionReason::Restart, 1000),
+        [Answer::Go, Answer::Wait("OneAtATime"), Answer::Wait("OneAtATime")]
+    );
 }
 
 #[test]
@@ -161,12 +193,18 @@ fn deleted_validators_leave_the_group_first_unless_all_are_deleted() {
             change(workloads);
         })
     };
-    assert_eq!(answers(&two_of_three(|_| {})), ["LeavingGroup"; 2]);
-    assert_eq!(answers(&two_of_three(|workloads| workloads[1].vote = Vote::Learner)), ["LeavingGroup"; 2]);
-    assert_eq!(answers(&two_of_three(|workloads| workloads[1].vote = Vote::Outside)), ["Go", "LeavingGroup"]);
-    assert_eq!(answers_at(at(60), GROUP, &two_of_three(|_| {})), ["Go", "Go"]);
-    assert_eq!(answers_at(at(0), Group { led: false, ..GROUP }, &two_of_three(|_| {})), ["Go", "Go"]);
-    assert_eq!(answers(&all_want(DisruptionReason::Delete, |_| {})), ["Go"; 3]);
+    assert_eq!(answers(&two_of_three(|_| {})), [Answer::Wait("LeavingGroup"); 2]);
+    assert_eq!(
+        answers(&two_of_three(|workloads| workloads[1].vote = Vote::Learner)),
+        [Answer::Wait("LeavingGroup"); 2]
+    );
+    assert_eq!(
+        answers(&two_of_three(|workloads| workloads[1].vote = Vote::Outside)),
+        [Answer::Go, Answer::Wait("LeavingGroup")]
+    );
+    assert_eq!(answers_at(at(60), GROUP, &two_of_three(|_| {})), [Answer::Go, Answer::Go]);
+    assert_eq!(answers_at(at(0), Group { led: false, ..GROUP }, &two_of_three(|_| {})), [Answer::Go, Answer::Go]);
+    assert_eq!(answers(&all_want(DisruptionReason::Delete, |_| {})), [Answer::Go; 3]);
 }
 
 #[test]
@@ -176,15 +214,18 @@ fn validator_that_gets_another_hotkey_leaves_the_group_first_unless_it_is_alone(
         (workloads[2].request, workloads[2].vote) = (Some(request(DisruptionReason::Hotkey)), vote);
         workloads
     };
-    assert_eq!(answers(&leader(Vote::Leader)), ["LeavingGroup"]);
-    assert_eq!(answers(&leader(Vote::Outside)), ["Go"]);
-    assert_eq!(answers(&leader(Vote::Leader)[2..]), ["Go"]);
+    assert_eq!(answers(&leader(Vote::Leader)), [Answer::Wait("LeavingGroup")]);
+    assert_eq!(answers(&leader(Vote::Outside)), [Answer::Go]);
+    assert_eq!(answers(&leader(Vote::Leader)[2..]), [Answer::Go]);
 }
 
 #[test]
 fn nobody_goes_before_the_operator_knows_the_group() {
     let unknown = Group::default();
-    assert_eq!(answers_at(at(0), unknown, &all_want(DisruptionReason::Upgrade, |_| {}))[0], "QuorumAtRisk");
+    assert_eq!(
+        answers_at(at(0), unknown, &all_want(DisruptionReason::Upgrade, |_| {}))[0],
+        Answer::Wait("QuorumAtRisk")
+    );
 }
 
 #[test]
@@ -197,7 +238,7 @@ fn a_tenth_of_the_miners_restarts_at_the_same_time() {
         for workload in workloads.iter_mut().take(down) {
             (workload.pod, workload.since, workload.request) = (PodState::Down, at(0), None);
         }
-        answers(&workloads).into_iter().filter(|answer| *answer == "Go").count()
+        answers(&workloads).into_iter().filter(|answer| *answer == Answer::Go).count()
     };
     assert_eq!(going(3, 0), 1);
     assert_eq!(going(30, 0), 3);
