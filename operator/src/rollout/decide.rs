@@ -95,11 +95,12 @@ impl DisruptionReason {
         self != Self::Restart && !self.can_wait_for_long(kind)
     }
 
-    /// Returns whether the disruption may have to wait for another workload's trial.
+    /// Returns whether the disruption may have to wait until another workload has tried the same change.
     pub(crate) fn can_wait_for_long(self, kind: Kind) -> bool {
         self == Self::Upgrade || (kind == Kind::Miner && self.is_own_change())
     }
 
+    /// Returns whether the disruption applies an edit or a release of the workload itself.
     pub(crate) fn is_own_change(self) -> bool {
         matches!(self, Self::Edit | Self::Release)
     }
@@ -124,7 +125,7 @@ impl DisruptionReason {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct DisruptionRequest {
     pub(crate) reason: DisruptionReason,
-    /// The shared revision that the workload will have after a [`DisruptionReason::Upgrade`].
+    /// The Network settings and sidecar image that the workload will have after a [`DisruptionReason::Upgrade`].
     pub(crate) revision: SharedRevision,
     pub(crate) since: Timestamp,
 }
@@ -169,13 +170,19 @@ pub(crate) struct WorkloadView {
     /// Whether the group lets this validator restart now. `None` unless its voters have several owners.
     pub(crate) has_turn: Option<bool>,
     pub(crate) stake: Tao,
-    /// Why the request must wait for a canary, which can belong to any Network.
+    /// Why the request must wait for a canary: a workload, of any Network, that tries the same change first.
     pub(crate) canary: Option<WaitReason>,
 }
 
 impl WorkloadView {
     fn votes(&self) -> bool {
         self.vote >= Vote::Voter
+    }
+
+    /// Returns whether the workload should have a pod, and has not asked to be deleted or suspended.
+    fn needs_group(&self) -> bool {
+        let is_stopping = self.request.as_ref().is_some_and(|request| request.reason.stops_workload());
+        self.pod != PodState::Unwanted && !is_stopping
     }
 }
 
@@ -201,6 +208,10 @@ pub(crate) enum Decision {
 
 /// Returns a decision for every workload that has a [`DisruptionRequest`]. The decisions are consistent: all workloads
 /// with [`Decision::Go`] can be disrupted at the same time.
+///
+/// 1. Sorts the requests from the least to the most important workload: by readiness, role in the Raft group, reason
+///    for the disruption, and stake.
+/// 2. Decides each request in that order. Workloads that have already been allowed count as down for the later ones.
 pub(crate) fn decide(
     policy: &Policy,
     group: Group,
@@ -212,6 +223,7 @@ pub(crate) fn decide(
     waiting.sort_by_key(|(workload, request)| {
         (workload.pod == PodState::Ready, workload.vote, request.reason, workload.stake, &workload.key)
     });
+
     let mut round = Round { policy, group, workloads, now, going: Vec::new() };
     let mut decisions = BTreeMap::new();
     for (workload, request) in waiting {
@@ -240,6 +252,15 @@ pub(crate) type WaitReason = (&'static str, String);
 
 impl Round<'_> {
     /// Returns why a workload must wait, or `None` if it can be disrupted now.
+    ///
+    /// The first rule that applies decides:
+    ///
+    /// 1. New shared settings or a new sidecar image wait while the Network's rollout is paused.
+    /// 2. A change waits for its canary.
+    /// 3. A request that is limited by [`Policy::max_delay`] is granted once it has waited that long.
+    /// 4. A miner waits only while too many other miners are down.
+    /// 5. A validator that is not ready, or is being stopped, waits only for the group's quorum and for its turn.
+    /// 6. Any other validator also waits for other validators to restart and settle.
     fn wait_reason(&self, workload: &WorkloadView, request: &DisruptionRequest) -> Option<WaitReason> {
         if self.policy.paused && request.reason == DisruptionReason::Upgrade {
             let message = "the Network has spec.rollout.paused: set it to false to continue the rollout";
@@ -254,15 +275,15 @@ impl Round<'_> {
         if workload.key.kind == Kind::Miner {
             return self.too_many_miners(workload, request);
         }
-        let majority = || self.quorum_at_risk(workload, request);
+
         if workload.pod != PodState::Ready || request.reason.stops_workload() {
             // Only the vote is at stake here: a sidecar can vote even while the user's container is failing.
-            return majority().or_else(|| self.not_its_turn(workload, request));
+            return self.quorum_at_risk(workload, request).or_else(|| self.not_its_turn(workload, request));
         }
         self.other_disrupted(workload)
             .or_else(|| self.leader_too_early(workload, request))
-            .or_else(majority)
-            .or_else(|| self.settling(workload))
+            .or_else(|| self.quorum_at_risk(workload, request))
+            .or_else(|| self.other_settling(workload))
             .or_else(|| self.not_its_turn(workload, request))
     }
 
@@ -270,35 +291,48 @@ impl Round<'_> {
         Duration::try_from(self.now.duration_since(since)).unwrap_or_default()
     }
 
+    /// Returns the Network's other workloads of the same kind.
     fn others<'b>(&'b self, workload: &'b WorkloadView) -> impl Iterator<Item = &'b WorkloadView> {
         self.workloads.iter().filter(|other| other.key != workload.key && other.key.kind == workload.key.kind)
     }
 
+    /// Returns whether the workload has been allowed earlier in this round.
     fn is_going(&self, workload: &WorkloadView) -> bool {
         self.going.iter().any(|going| going.key == workload.key)
     }
 
+    /// Returns whether the workload has been allowed in this round, or has been down for less than `limit`.
+    fn is_restarting(&self, workload: &WorkloadView, limit: Duration) -> bool {
+        self.is_going(workload) || (workload.pod == PodState::Down && self.age(workload.since) < limit)
+    }
+
+    /// Makes a serving miner wait while as many other miners are restarting as the policy allows.
     fn too_many_miners(&self, workload: &WorkloadView, request: &DisruptionRequest) -> Option<WaitReason> {
         if workload.is_idle || request.reason.stops_workload() {
             return None;
         }
-        let miners = self.others(workload).filter(|other| other.pod != PodState::Unwanted).count() + 1;
-        let down = |other: &&WorkloadView| {
+
+        let mut restarting = 0;
+        for other in self.others(workload) {
             let limit = if other.is_changing { self.policy.loading_max } else { self.policy.stuck };
-            self.is_going(other) || (other.pod == PodState::Down && self.age(other.since) < limit)
-        };
-        let down = self.others(workload).filter(down).count();
+            if self.is_restarting(other, limit) {
+                restarting += 1;
+            }
+        }
+
+        let miners = self.others(workload).filter(|other| other.pod != PodState::Unwanted).count() + 1;
         let allowed = self.policy.miners_max.unwrap_or(miners * self.policy.miners_at_once / 100).max(1);
+        if restarting < allowed {
+            return None;
+        }
         let message =
-            || format!("other miners are restarting, and only {allowed} of {miners} may restart at the same time");
-        (down >= allowed).then(|| (reason::ONE_AT_A_TIME, message()))
+            format!("other miners are restarting, and only {allowed} of {miners} may restart at the same time");
+        Some((reason::ONE_AT_A_TIME, message))
     }
 
+    /// Makes a validator wait while another validator is restarting.
     fn other_disrupted(&self, workload: &WorkloadView) -> Option<WaitReason> {
-        let interrupted = |other: &&WorkloadView| {
-            self.is_going(other) || (other.pod == PodState::Down && self.age(other.since) < self.policy.stuck)
-        };
-        let other = self.others(workload).find(interrupted)?;
+        let other = self.others(workload).find(|other| self.is_restarting(other, self.policy.stuck))?;
         Some((
             reason::ONE_AT_A_TIME,
             format!("the pod of {} is restarting, and this pod restarts afterwards", other.key),
@@ -318,60 +352,74 @@ impl Round<'_> {
         Some((reason::ONE_AT_A_TIME, format!("{} restarts first, because this validator leads the group", other.key)))
     }
 
+    /// Makes a validator wait if the Raft group could lose its quorum without the validator's vote.
     fn quorum_at_risk(&self, workload: &WorkloadView, request: &DisruptionRequest) -> Option<WaitReason> {
-        let needs_group = |other: &WorkloadView| {
-            other.pod != PodState::Unwanted
-                && !other.request.as_ref().is_some_and(|request| request.reason.stops_workload())
-        };
-        if (request.reason.stops_workload() || request.reason.leaves_group()) && !self.others(workload).any(needs_group)
-        {
+        let stops_voting = request.reason.stops_workload() || request.reason.leaves_group();
+        if stops_voting && !self.others(workload).any(WorkloadView::needs_group) {
             return None;
         }
+
         if !self.group.known {
+            if self.age(request.since) >= self.policy.stuck {
+                return None;
+            }
             let message = "the operator has not reached every sidecar of the group yet";
-            return (self.age(request.since) < self.policy.stuck).then(|| (reason::QUORUM_AT_RISK, message.to_owned()));
+            return Some((reason::QUORUM_AT_RISK, message.to_owned()));
         }
+
         if request.reason.leaves_group() {
+            let is_member = self.group.led && workload.vote != Vote::Outside;
+            if !is_member {
+                return None;
+            }
             // The others may need this vote until the leader has removed the member, and a leader must first transfer
             // its leadership.
             let message = "the pod keeps running until the other validators have removed this one from their group";
-            let is_member = self.group.led && workload.vote != Vote::Outside;
-            return is_member.then(|| (reason::LEAVING_GROUP, message.to_owned()));
+            return Some((reason::LEAVING_GROUP, message.to_owned()));
         }
-        // Without a leader there is no quorum to lose, and with one or two voters every disruption stops the group.
+
         // Voters of other owners are not among the workloads, so in that case the group checks its own quorum.
-        if !self.is_needed(workload) || workload.has_turn.is_some() {
+        let has_several_owners = workload.has_turn.is_some();
+        if has_several_owners || !self.counts_for_quorum(workload) {
             return None;
         }
-        let stays = |other: &&WorkloadView| other.votes() && other.caught_up && !self.is_going(other);
+
+        let keeps_voting = |other: &&WorkloadView| other.votes() && other.caught_up && !self.is_going(other);
         let standbys: usize = self.workloads.iter().map(|workload| workload.standby_votes).sum();
-        let (staying, voters) = (self.others(workload).filter(stays).count() + standbys, self.group.voters);
-        (staying * 2 <= voters).then(|| {
-            let message =
-                format!("without this validator only {staying} of {voters} voters of the group would be left");
-            (reason::QUORUM_AT_RISK, message)
-        })
+        let staying = self.others(workload).filter(keeps_voting).count() + standbys;
+        let voters = self.group.voters;
+        if staying * 2 > voters {
+            return None;
+        }
+        let message = format!("without this validator only {staying} of {voters} voters of the group would be left");
+        Some((reason::QUORUM_AT_RISK, message))
     }
 
-    fn is_needed(&self, workload: &WorkloadView) -> bool {
+    /// Returns whether the validator is an up-to-date voter of a group whose quorum can be protected. Without a leader
+    /// there is no quorum to lose, and with one or two voters every disruption stops the group.
+    fn counts_for_quorum(&self, workload: &WorkloadView) -> bool {
         workload.votes() && workload.caught_up && self.group.led && self.group.voters >= 3
     }
 
     /// Makes a validator wait for its turn in a group with several owners. This is checked last, so that a validator
     /// does not hold the turn while it waits for something else.
     fn not_its_turn(&self, workload: &WorkloadView, request: &DisruptionRequest) -> Option<WaitReason> {
-        let waits = workload.has_turn == Some(false) && self.is_needed(workload) && !request.reason.leaves_group();
+        let lacks_turn = workload.has_turn == Some(false);
+        if !lacks_turn || !self.counts_for_quorum(workload) || request.reason.leaves_group() {
+            return None;
+        }
         let message = "the voters of all owners restart one after the other, and this validator waits for its turn";
-        waits.then(|| (reason::AWAITING_TURN, message.to_owned()))
+        Some((reason::AWAITING_TURN, message.to_owned()))
     }
 
-    fn settling(&self, workload: &WorkloadView) -> Option<WaitReason> {
-        let settling = |other: &&WorkloadView| {
+    /// Makes a validator wait while another has only just become ready, or is still catching up with the Raft log.
+    fn other_settling(&self, workload: &WorkloadView) -> Option<WaitReason> {
+        let is_settling = |other: &&WorkloadView| {
             let ready_for = self.age(other.since);
-            let behind = other.votes() && !other.caught_up && ready_for < self.policy.stuck;
-            other.pod == PodState::Ready && (ready_for < self.policy.settle || behind)
+            let is_catching_up = other.votes() && !other.caught_up && ready_for < self.policy.stuck;
+            other.pod == PodState::Ready && (ready_for < self.policy.settle || is_catching_up)
         };
-        let other = self.others(workload).find(settling)?;
+        let other = self.others(workload).find(is_settling)?;
         Some((reason::SETTLING, format!("{} has just restarted, and this pod restarts afterwards", other.key)))
     }
 }
@@ -395,8 +443,12 @@ pub(crate) fn budgets(validators: &[Evictable]) -> BTreeMap<String, u32> {
     for validator in validators {
         *budgets.entry(validator.namespace.clone()).or_default() += 1;
     }
-    let one = validators.iter().min_by_key(|validator| (validator.up, !validator.leaving, &validator.namespace));
-    if let Some(budget) = one.and_then(|one| budgets.get_mut(&one.namespace)) {
+
+    // Prefer a validator that is already down, and then one whose Kubernetes node is being drained.
+    let evictable = validators.iter().min_by_key(|validator| (validator.up, !validator.leaving, &validator.namespace));
+    if let Some(evictable) = evictable
+        && let Some(budget) = budgets.get_mut(&evictable.namespace)
+    {
         *budget -= 1;
     }
     budgets

@@ -53,8 +53,21 @@ pub(crate) struct Report {
     pub(crate) standbys: Vec<bool>,
 }
 
+impl Report {
+    /// Returns whether the two reports differ in anything that a Network's reconcile depends on.
+    fn differs_for_network(&self, other: &Self) -> bool {
+        self.pod != other.pod
+            || self.hotkey != other.hotkey
+            || self.cordoned != other.cordoned
+            || self.standbys != other.standbys
+            || self.network != other.network
+    }
+}
+
+/// What the operator remembers about a workload between reconciles.
 struct WorkloadState {
     report: Report,
+    /// When the pod entered its current state.
     since: Timestamp,
     request: Option<DisruptionRequest>,
     /// Time of the last [`Decision::Go`], until the pod shows its effect.
@@ -71,19 +84,108 @@ struct WorkloadState {
 }
 
 impl WorkloadState {
+    /// Returns the state of a workload that reports for the first time.
+    fn new(report: Report, now: Timestamp) -> Self {
+        Self {
+            since: report.ready_since.unwrap_or(now),
+            report,
+            request: None,
+            allowed_at: None,
+            awaits_turn: false,
+            canary_state: CanaryState::default(),
+            granted: None,
+            is_changing: false,
+            excused: None,
+        }
+    }
+
+    /// Replaces the workload's report. Returns whether the Network must be reconciled.
+    fn update(&mut self, mut report: Report, now: Timestamp) -> bool {
+        // The kubelet takes a moment to restart a sidecar. The pod still looks ready until then, but must count as
+        // down.
+        if self.is_disruption_pending(&report, now) {
+            report.pod = PodState::Down;
+            report.ready_since = None;
+        } else {
+            self.allowed_at = None;
+        }
+
+        if let Some(ready_since) = report.ready_since {
+            self.since = ready_since;
+        } else if report.pod != self.report.pod {
+            self.since = now;
+        }
+        if report.pod != PodState::Down {
+            self.is_changing = false;
+        }
+
+        let has_changed = report.differs_for_network(&self.report);
+        self.report = report;
+        has_changed
+    }
+
+    /// Returns whether a disruption was granted less than [`EFFECT_MAX`] ago, and `report` says that the pod has been
+    /// ready ever since.
+    fn is_disruption_pending(&self, report: &Report, now: Timestamp) -> bool {
+        let Some(allowed_at) = self.allowed_at else { return false };
+        let Some(ready_since) = report.ready_since else { return false };
+        let is_recent = Duration::try_from(now.duration_since(allowed_at)).is_ok_and(|age| age < EFFECT_MAX);
+        ready_since <= allowed_at && is_recent
+    }
+
+    /// Grants the workload's request. From now on, the workload counts as down.
     fn allow(&mut self, now: Timestamp) {
         self.granted = self.request.take().map(|request| DisruptionRequest { since: now, ..request });
+
         if self.granted.as_ref().is_some_and(|granted| granted.reason.is_own_change()) {
             // A miner that is still loading its previous change does not count as broken.
             let is_broken = self.report.is_idle && !self.is_changing;
-            self.excused =
-                self.canary_state.changes.wanted.as_ref().filter(|_| is_broken).map(|wanted| wanted.id.clone());
+            self.excused = match &self.canary_state.changes.wanted {
+                Some(wanted) if is_broken => Some(wanted.id.clone()),
+                _ => None,
+            };
         }
+
         // Keep the old time for an idle miner, so that one that has been down for long does not delay the others again.
         if !self.report.is_idle {
-            (self.since, self.is_changing) = (now, true);
+            self.since = now;
+            self.is_changing = true;
         }
-        (self.report.pod, self.allowed_at) = (PodState::Down, Some(now));
+        self.report.pod = PodState::Down;
+        self.allowed_at = Some(now);
+    }
+
+    /// Returns the workload as input for [`decide`]. `newest` is the most recent status of the Raft group from any
+    /// sidecar that knows a leader, and `own` is the status from this workload's sidecar.
+    fn view(
+        &self,
+        key: &WorkloadKey,
+        newest: Option<&GroupStatus>,
+        own: Option<&GroupStatus>,
+        stake: Tao,
+    ) -> WorkloadView {
+        let mut view = WorkloadView {
+            key: key.clone(),
+            request: self.request.clone(),
+            pod: self.report.pod,
+            since: self.since,
+            is_idle: self.report.is_idle,
+            is_changing: self.is_changing,
+            vote: Vote::Outside,
+            caught_up: false,
+            standby_votes: 0,
+            has_turn: own.and_then(|own| own.restart_turn),
+            stake,
+            canary: None,
+        };
+        if let Some(newest) = newest {
+            if let Some(hotkey) = &self.report.hotkey {
+                view.vote = vote(newest, hotkey);
+            }
+            view.caught_up = own.is_some_and(|own| has_caught_up(newest, own));
+            view.standby_votes = standby_votes(newest, &self.report);
+        }
+        view
     }
 
     fn participant<'a>(&'a self, key: &'a WorkloadKey) -> Participant<'a> {
@@ -104,41 +206,13 @@ pub(crate) struct Disruptions(Mutex<HashMap<WorkloadKey, WorkloadState>>);
 
 impl Disruptions {
     /// Stores a workload's report. Returns whether the Network must be reconciled.
-    pub(crate) fn report(&self, key: &WorkloadKey, mut report: Report, now: Timestamp) -> bool {
+    pub(crate) fn report(&self, key: &WorkloadKey, report: Report, now: Timestamp) -> bool {
         let mut workloads = self.0.lock();
-        let before = workloads.remove(key);
-        // The kubelet takes a moment to restart a sidecar. The pod still looks ready until then, but must count as
-        // down.
-        let allowed_at = before.as_ref().and_then(|before| before.allowed_at).filter(|allowed_at| {
-            let unchanged = report.ready_since.is_some_and(|since| since <= *allowed_at);
-            unchanged && Duration::try_from(now.duration_since(*allowed_at)).is_ok_and(|age| age < EFFECT_MAX)
-        });
-        if allowed_at.is_some() {
-            (report.pod, report.ready_since) = (PodState::Down, None);
+        if let Some(workload) = workloads.get_mut(key) {
+            return workload.update(report, now);
         }
-        let same = before.as_ref().filter(|before| before.report.pod == report.pod);
-        let since = report.ready_since.or(same.map(|before| before.since)).unwrap_or(now);
-        let seen = |report: &Report| {
-            (report.pod, report.hotkey, report.cordoned, report.standbys.clone(), report.network.clone())
-        };
-        let changed = before.as_ref().is_none_or(|before| seen(&before.report) != seen(&report));
-        let is_changing = report.pod == PodState::Down && before.as_ref().is_some_and(|before| before.is_changing);
-        let kept = before
-            .map(|before| (before.request, before.awaits_turn, before.canary_state, before.granted, before.excused));
-        let (request, awaits_turn, canary_state, granted, excused) = kept.unwrap_or_default();
-        let state = WorkloadState {
-            report,
-            since,
-            request,
-            allowed_at,
-            awaits_turn,
-            canary_state,
-            granted,
-            is_changing,
-            excused,
-        };
-        workloads.insert(key.clone(), state);
-        changed
+        workloads.insert(key.clone(), WorkloadState::new(report, now));
+        true
     }
 
     /// Stores the canary state of a workload. Does nothing if the workload has not reported yet.
@@ -148,13 +222,16 @@ impl Disruptions {
         }
     }
 
-    /// Returns the shared changes that a new pod of the workload may have: the proven ones, and those for which its
-    /// last pod was deleted.
+    /// Returns the shared changes (Network settings and sidecar images) that a new pod of the workload may have: those
+    /// that have already worked on some workload, and those for which its last pod was deleted.
     pub(crate) fn cleared_changes(&self, key: &WorkloadKey, required: Proof, now: Timestamp) -> BTreeSet<String> {
         let workloads = self.0.lock();
         let mut cleared = canaries(&workloads, now).cleared_for(required);
-        let granted = workloads.get(key).and_then(|workload| workload.granted.as_ref());
-        cleared.extend(granted.iter().flat_map(|granted| granted.revision.parts()).map(str::to_owned));
+        if let Some(workload) = workloads.get(key)
+            && let Some(granted) = &workload.granted
+        {
+            cleared.extend(granted.revision.parts().map(str::to_owned));
+        }
         cleared
     }
 
@@ -169,7 +246,7 @@ impl Disruptions {
         self.0.lock().get(key).is_some_and(|workload| workload.awaits_turn && workload.request.is_some())
     }
 
-    /// Withdraws the workload's request.
+    /// Withdraws the workload's disruption request.
     pub(crate) fn withdraw(&self, key: &WorkloadKey) {
         if let Some(workload) = self.0.lock().get_mut(key) {
             workload.request = None;
@@ -200,6 +277,10 @@ pub(crate) struct Rollout<'a> {
 impl Rollout<'_> {
     /// Asks whether a workload that has reported may be disrupted now. After [`Decision::Go`], the workload counts as
     /// down.
+    ///
+    /// 1. Stores the request. Repeating a request does not reset the time that it has waited.
+    /// 2. Decides all requests of the workload's Network together.
+    /// 3. Grants the request if it may go. Otherwise, triggers a reconcile of the other workloads that may go.
     pub(crate) fn request(
         &self,
         key: &WorkloadKey,
@@ -209,33 +290,53 @@ impl Rollout<'_> {
     ) -> Decision {
         let mut workloads = self.disruptions.0.lock();
         let Some(workload) = workloads.get_mut(key) else { return Decision::Go };
-        let same = workload.request.take().filter(|request| request.reason == reason && request.revision == revision);
-        workload.request = Some(same.unwrap_or(DisruptionRequest { reason, revision, since: now }));
+        let is_repeated =
+            workload.request.as_ref().is_some_and(|request| request.reason == reason && request.revision == revision);
+        if !is_repeated {
+            workload.request = Some(DisruptionRequest { reason, revision, since: now });
+        }
+
         let network = workload.report.network.clone();
-        let (group, mut views) = self.views(&workloads, &network);
-        let canaries = canaries(&workloads, now);
+        let mut decisions = self.decide_network(&workloads, &network, now);
+        let decision = decisions.remove(key).unwrap_or(Decision::Go);
+
+        if let Some(workload) = workloads.get_mut(key) {
+            workload.awaits_turn = matches!(decision, Decision::Wait { reason: reason::AWAITING_TURN, .. });
+            if decision == Decision::Go {
+                workload.allow(now);
+                return decision;
+            }
+        }
+        for (other, other_decision) in &decisions {
+            if *other_decision == Decision::Go {
+                self.triggers.workload(other);
+            }
+        }
+        decision
+    }
+
+    /// Returns a decision for every disruption request in a Network. `workloads` covers all Networks, because the
+    /// canary that tries a change first can belong to any of them.
+    fn decide_network(
+        &self,
+        workloads: &HashMap<WorkloadKey, WorkloadState>,
+        network: &str,
+        now: Timestamp,
+    ) -> BTreeMap<WorkloadKey, Decision> {
+        let (group, mut views) = self.views(workloads, network);
+
+        let canaries = canaries(workloads, now);
         let have_reported = |keys: Vec<WorkloadKey>| keys.iter().all(|key| workloads.contains_key(key));
         let known = Known {
             cluster: have_reported(self.stores.all_keys()),
-            network: have_reported(self.stores.keys_of(&network)),
+            network: have_reported(self.stores.keys_of(network)),
         };
         for view in &mut views {
             view.canary = canaries.wait_reason(&workloads[&view.key].participant(&view.key), known);
         }
-        let mut decisions = decide(&Policy::of(self.stores.network(&network).as_deref()), group, &views, now);
-        let decision = decisions.remove(key).unwrap_or(Decision::Go);
-        if let Some(workload) = workloads.get_mut(key) {
-            workload.awaits_turn = matches!(decision, Decision::Wait { reason: reason::AWAITING_TURN, .. });
-        }
-        if decision == Decision::Go
-            && let Some(workload) = workloads.get_mut(key)
-        {
-            workload.allow(now);
-        } else {
-            let others = decisions.iter().filter(|(_, decision)| **decision == Decision::Go);
-            others.for_each(|(other, _)| self.triggers.workload(other));
-        }
-        decision
+
+        let policy = Policy::of(self.stores.network(network).as_deref());
+        decide(&policy, group, &views, now)
     }
 
     /// Returns how many validators evictions must leave running in each namespace, or `None` until the operator knows
@@ -243,60 +344,61 @@ impl Rollout<'_> {
     pub(crate) fn eviction_budgets(&self, network: &str, now: Timestamp) -> Option<BTreeMap<String, u32>> {
         let workloads = self.disruptions.0.lock();
         let (group, views) = self.views(&workloads, network);
-        let given_up = |view: &WorkloadView| {
-            let down_for = Duration::try_from(now.duration_since(view.since)).unwrap_or_default();
-            view.pod == PodState::Down && view.vote < Vote::Voter && down_for >= Policy::DEFAULT.stuck
-        };
-        let counts = |view: &&WorkloadView| {
-            view.key.kind == Kind::Validator && view.pod != PodState::Unwanted && !given_up(view)
-        };
-        let pods = views.iter().filter(counts).filter_map(|view| Some((view, &workloads.get(&view.key)?.report)));
-        let pods = pods.flat_map(|(view, report)| {
+        if !group.known {
+            return None;
+        }
+
+        let mut pods = Vec::new();
+        for view in views.iter().filter(|view| counts_for_evictions(view, now)) {
+            let Some(WorkloadState { report, .. }) = workloads.get(&view.key) else { continue };
             let evictable =
                 |up: bool| Evictable { namespace: view.key.namespace.clone(), up, leaving: report.cordoned };
-            report.standbys.iter().copied().chain([view.pod == PodState::Ready]).map(evictable)
-        });
-        group.known.then(|| budgets(&pods.collect::<Vec<_>>()))
+            for is_ready in &report.standbys {
+                pods.push(evictable(*is_ready));
+            }
+            pods.push(evictable(view.pod == PodState::Ready));
+        }
+        Some(budgets(&pods))
     }
 
     /// Returns the group and the workloads of a Network as input for [`decide`].
     fn views(&self, workloads: &HashMap<WorkloadKey, WorkloadState>, network: &str) -> (Group, Vec<WorkloadView>) {
         let workloads: HashMap<_, _> =
             workloads.iter().filter(|(_, workload)| workload.report.network == network).collect();
-        let validators = || workloads.iter().filter(|(key, _)| key.kind == Kind::Validator);
+        let validators = workloads.keys().filter(|key| key.kind == Kind::Validator);
         let polls: HashMap<&WorkloadKey, PollResult> =
-            validators().map(|(key, _)| (*key, self.sidecars.last_poll(key))).collect();
-        let reports = polls.values().filter_map(|poll| poll.body()?.group.as_ref());
-        let led = reports.filter(|group| group.leader.is_some());
-        let newest = led.max_by_key(|group| (group.term, group.role == GroupRole::Leader));
+            validators.map(|key| (*key, self.sidecars.last_poll(key))).collect();
+
+        // Each sidecar has its own view of the group. Use the one from the latest Raft term, preferably the leader's.
+        let statuses = polls.values().filter_map(|poll| poll.body()?.group.as_ref());
+        let with_leader = statuses.filter(|group| group.leader.is_some());
+        let newest = with_leader.max_by_key(|group| (group.term, group.role == GroupRole::Leader));
+
         let all_reported = self.stores.keys_of(network).iter().all(|key| workloads.contains_key(key));
+        let all_polled = !polls.values().any(|poll| matches!(poll, PollResult::NotPolled));
         let group = Group {
-            known: all_reported && !polls.values().any(|poll| matches!(poll, PollResult::NotPolled)),
+            known: all_reported && all_polled,
             led: newest.is_some(),
             voters: newest.map_or(0, |group| group.voters.len()),
         };
+
         let chain = self.stores.network(network).map(|network| self.chains.state(&network)).unwrap_or_default();
-        let view = |(key, workload): (&&WorkloadKey, &&WorkloadState)| {
-            let hotkey = workload.report.hotkey;
-            let neuron = hotkey.and_then(|hotkey| chain.metagraph.as_ref()?.by_hotkey(&hotkey));
+        let views = workloads.iter().map(|(key, workload)| {
             let own = polls.get(*key).and_then(|poll| poll.body()?.group.as_ref());
-            WorkloadView {
-                key: (*key).clone(),
-                request: workload.request.clone(),
-                pod: workload.report.pod,
-                since: workload.since,
-                is_idle: workload.report.is_idle,
-                is_changing: workload.is_changing,
-                vote: newest.zip(hotkey).map_or(Vote::Outside, |(group, hotkey)| vote(group, &hotkey)),
-                caught_up: newest.zip(own).is_some_and(|(newest, own)| has_caught_up(newest, own)),
-                standby_votes: newest.map_or(0, |group| standby_votes(group, &workload.report)),
-                has_turn: own.and_then(|own| own.restart_turn),
-                stake: neuron.map_or(Tao::ZERO, |neuron| neuron.total_stake),
-                canary: None,
-            }
-        };
-        (group, workloads.iter().map(view).collect())
+            let neuron = workload.report.hotkey.and_then(|hotkey| chain.metagraph.as_ref()?.by_hotkey(&hotkey));
+            let stake = neuron.map_or(Tao::ZERO, |neuron| neuron.total_stake);
+            workload.view(key, newest, own, stake)
+        });
+        (group, views.collect())
     }
+}
+
+/// Returns whether a workload is a validator that eviction budgets cover. A validator without a vote is left out once
+/// it has been down for [`Policy::stuck`], so that it does not block the eviction of the others.
+fn counts_for_evictions(view: &WorkloadView, now: Timestamp) -> bool {
+    let down_for = Duration::try_from(now.duration_since(view.since)).unwrap_or_default();
+    let is_stuck = view.pod == PodState::Down && view.vote < Vote::Voter && down_for >= Policy::DEFAULT.stuck;
+    view.key.kind == Kind::Validator && view.pod != PodState::Unwanted && !is_stuck
 }
 
 fn canaries(workloads: &HashMap<WorkloadKey, WorkloadState>, now: Timestamp) -> Canaries<'_> {
@@ -319,7 +421,8 @@ fn vote(group: &GroupStatus, hotkey: &Hotkey) -> Vote {
 /// assumes the worst case: that the active replica and all standbys that are down do.
 fn standby_votes(group: &GroupStatus, report: &Report) -> usize {
     let votes = group.voters.iter().filter(|voter| Some(**voter) == report.hotkey).count();
-    votes.saturating_sub(1 + report.standbys.iter().filter(|is_ready| !**is_ready).count())
+    let standbys_down = report.standbys.iter().filter(|is_ready| !**is_ready).count();
+    votes.saturating_sub(1 + standbys_down)
 }
 
 fn has_caught_up(newest: &GroupStatus, own: &GroupStatus) -> bool {

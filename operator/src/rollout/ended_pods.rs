@@ -30,12 +30,17 @@ impl EndedPods {
     /// replaced immediately.
     pub(crate) fn wait(&self, workload: &WorkloadKey, uid: Option<String>, life: Duration, now: Instant) -> Duration {
         let mut workloads = self.0.lock();
-        let known = workloads.get(workload);
-        if let Some(known) = known.filter(|known| known.uid == uid) {
-            return known.replace_at.saturating_duration_since(now);
+        let previous = workloads.get(workload);
+        if let Some(previous) = previous
+            && previous.uid == uid
+        {
+            return previous.replace_at.saturating_duration_since(now);
         }
-        let failures = known.map_or(0, |before| before.failures + 1);
-        let failures = if life < LIFE_MIN { failures } else { 0 };
+
+        let failures = match previous {
+            Some(previous) if life < LIFE_MIN => previous.failures + 1,
+            _ => 0,
+        };
         let wait = match failures {
             0 => Duration::ZERO,
             count => REPLACE_FIRST.saturating_mul(1 << (count - 1).min(10)).min(REPLACE_LAST),
@@ -44,7 +49,7 @@ impl EndedPods {
         wait
     }
 
-    /// Removes the record of a deleted workload.
+    /// Forgets the terminated pod of a deleted workload.
     pub(crate) fn forget(&self, workload: &WorkloadKey) {
         self.0.lock().remove(workload);
     }

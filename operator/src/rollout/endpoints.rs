@@ -38,8 +38,8 @@ impl EndpointList {
         hash(json!([self.urls, self.is_default]))
     }
 
-    /// Returns the list to use after the endpoints of `wanted` have been probed. While any of them are `silent`, the
-    /// current endpoints are kept, up to `ENDPOINTS_MAX` in total.
+    /// Returns the list to use after the endpoints of `wanted` have been probed. `silent` lists those that did not
+    /// respond. While there are any, the current endpoints are kept, up to `ENDPOINTS_MAX` in total.
     pub(crate) fn next(&self, wanted: &Self, silent: &[String]) -> Self {
         if silent.is_empty() {
             return wanted.clone();
@@ -67,6 +67,12 @@ impl Endpoints {
     }
 
     /// Returns the list whose hash is recorded in the status, or `wanted` if that list cannot be found.
+    ///
+    /// The list is looked for in this order:
+    ///
+    /// 1. `wanted` itself.
+    /// 2. The list in memory.
+    /// 3. The Network's ConfigMap in each namespace.
     pub(crate) async fn in_force(
         &self,
         (client, caches): (&Client, &Caches),
@@ -74,27 +80,43 @@ impl Endpoints {
         wanted: EndpointList,
     ) -> Result<EndpointList, Error> {
         let recorded = network.status.as_ref().and_then(|status| status.chain.as_ref()?.endpoints_hash.clone());
-        let Some(recorded) = recorded.filter(|recorded| *recorded != wanted.hash()) else { return Ok(wanted) };
-        if let Some(known) = self.0.lock().get(&network.name_any()).filter(|known| known.hash() == recorded) {
+        let Some(recorded) = recorded else { return Ok(wanted) };
+        if wanted.hash() == recorded {
+            return Ok(wanted);
+        }
+
+        if let Some(known) = self.0.lock().get(&network.name_any())
+            && known.hash() == recorded
+        {
             return Ok(known.clone());
         }
+
         let name = config_map::name(&network.name_any());
         for namespace in caches.config_maps.namespaces_with(&name) {
             let api: Api<ConfigMap> = Api::namespaced(client.clone(), &namespace);
             let found = api.get_opt(&name).await.during(|| format!("get ConfigMap {namespace}/{name}"))?;
             let urls = found.as_ref().and_then(urls_in).unwrap_or_default();
-            // URLs in the file can also contain the gateway key id, which is not part of the hashed list.
-            let without_id =
-                urls.iter().map(|url| Endpoint::from(url.as_str()).with_key_id(None).url().into()).collect();
-            for urls in [without_id, urls] {
-                let lists = [false, true].map(|is_default| EndpointList { urls: urls.clone(), is_default });
-                if let Some(list) = lists.into_iter().find(|list| list.hash() == recorded) {
-                    return Ok(list);
-                }
+            if let Some(list) = list_with_hash(urls, &recorded) {
+                return Ok(list);
             }
         }
         Ok(wanted)
     }
+}
+
+/// Rebuilds the list with the `recorded` hash from the URLs in a ConfigMap. Returns `None` if the URLs do not match it.
+fn list_with_hash(urls: Vec<String>, recorded: &str) -> Option<EndpointList> {
+    // URLs in the file can also contain the gateway key id, which is not part of the hashed list.
+    let without_id = urls.iter().map(|url| Endpoint::from(url.as_str()).with_key_id(None).url().into()).collect();
+    for urls in [without_id, urls] {
+        for is_default in [false, true] {
+            let list = EndpointList { urls: urls.clone(), is_default };
+            if list.hash() == recorded {
+                return Some(list);
+            }
+        }
+    }
+    None
 }
 
 fn urls_in(config_map: &ConfigMap) -> Option<Vec<String>> {
