@@ -1,4 +1,4 @@
-//! Determines the address at which peers reach a workload's axon. Pure.
+//! Determines the address at which peers reach a workload's axon. This module has no I/O.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -16,6 +16,10 @@ pub(crate) fn is_of_kube_node(axon: &AxonSpec) -> bool {
 
 /// Finds the address to publish for the axon, and checks that peers can use it.
 ///
+/// 1. Takes the IP address from `axon.address` or, depending on the exposure, from the Service or the Kubernetes node.
+/// 2. Checks that the address is public, unless the Network allows private addresses.
+/// 3. Adds the external port.
+///
 /// # Errors
 /// Returns a message that explains why there is no usable address yet.
 pub(crate) fn find(
@@ -26,40 +30,50 @@ pub(crate) fn find(
     kube_node: Option<&Node>,
 ) -> Result<SocketAddr, String> {
     let allow_private = network.spec.allows_private_addresses();
-    let waits = |what: &str| format!("axon.publish: {what}");
-    let spec = service.and_then(|service| service.spec.as_ref());
-    let of_kube_node = || {
-        kube_node_ip(pod, kube_node, allow_private)
-            .ok_or_else(|| waits("the pod is not scheduled on a Kubernetes node yet"))
-    };
     let ip = match axon.exposure {
-        AxonExposure::None => return Err(waits("the axon is not exposed")),
+        AxonExposure::None => return Err(no_address("the axon is not exposed")),
         exposure if exposure == AxonExposure::Static || axon.address.is_some() => {
-            let address = axon.address.as_deref().and_then(|address| address.parse().ok());
-            address.ok_or_else(|| waits("axon.address is not an IP address"))?
+            ip_in_spec(axon).ok_or_else(|| no_address("axon.address is not an IP address"))?
         }
         AxonExposure::ClusterIP => {
-            let address = spec.and_then(|spec| spec.cluster_ip.as_ref()?.parse().ok());
-            address.ok_or_else(|| waits("the Service has no address yet"))?
+            let address = service.and_then(|service| service.spec.as_ref()?.cluster_ip.as_ref()?.parse().ok());
+            address.ok_or_else(|| no_address("the Service has no address yet"))?
         }
-        AxonExposure::Static | AxonExposure::LoadBalancer => {
-            let status = service.and_then(|service| service.status.as_ref()?.load_balancer.as_ref()?.ingress.as_ref());
-            let entry = status.and_then(|entries| entries.first());
-            let entry = entry.ok_or_else(|| waits("the load balancer has no address yet"))?;
-            let address = entry.ip.as_ref().and_then(|ip| ip.parse().ok());
-            let name = entry.hostname.as_deref().unwrap_or_default();
-            let only_name = || {
-                waits(&format!(
-                    "the load balancer has only a name (`{name}`), but the chain stores IP addresses: \
-                     give the load balancer a fixed IP address with axon.serviceAnnotations, and enter it in axon.address"
-                ))
-            };
-            address.ok_or_else(only_name)?
-        }
-        AxonExposure::HostPort | AxonExposure::NodePort => of_kube_node()?,
+        AxonExposure::Static | AxonExposure::LoadBalancer => load_balancer_ip(service)?,
+        AxonExposure::HostPort | AxonExposure::NodePort => kube_node_ip(pod, kube_node, allow_private)
+            .ok_or_else(|| no_address("the pod is not scheduled on a Kubernetes node yet"))?,
     };
+
     let ip = check_public_ip("axon.publish", ip, allow_private).map_err(|error| error.to_string())?;
-    Ok(SocketAddr::new(ip, outer_port(axon, service).ok_or_else(|| waits("the Service has no port yet"))?))
+    let port = outer_port(axon, service).ok_or_else(|| no_address("the Service has no port yet"))?;
+    Ok(SocketAddr::new(ip, port))
+}
+
+/// Returns the message that explains why there is no address to publish.
+fn no_address(what: &str) -> String {
+    format!("axon.publish: {what}")
+}
+
+/// Returns `axon.address`, if it is set and is an IP address.
+fn ip_in_spec(axon: &AxonSpec) -> Option<IpAddr> {
+    axon.address.as_deref()?.parse().ok()
+}
+
+/// Returns the IP address of the Service's load balancer, or a message that explains why it has none.
+fn load_balancer_ip(service: Option<&Service>) -> Result<IpAddr, String> {
+    let entry = service.and_then(|service| service.status.as_ref()?.load_balancer.as_ref()?.ingress.as_ref()?.first());
+    let Some(entry) = entry else { return Err(no_address("the load balancer has no address yet")) };
+    if let Some(ip) = &entry.ip
+        && let Ok(ip) = ip.parse::<IpAddr>()
+    {
+        return Ok(ip);
+    }
+
+    let name = entry.hostname.as_deref().unwrap_or_default();
+    Err(no_address(&format!(
+        "the load balancer has only a name (`{name}`), but the chain stores IP addresses: \
+         give the load balancer a fixed IP address with axon.serviceAnnotations, and enter it in axon.address"
+    )))
 }
 
 /// Returns the external port, which peers connect to.
@@ -67,7 +81,8 @@ pub(crate) fn outer_port(axon: &AxonSpec, service: Option<&Service>) -> Option<u
     let port = match (axon.external_port, axon.exposure) {
         (Some(port), _) => port,
         (None, AxonExposure::NodePort) => {
-            service.and_then(|service| service.spec.as_ref()?.ports.as_ref()?.first()?.node_port).or(axon.node_port)?
+            let assigned = service.and_then(|service| service.spec.as_ref()?.ports.as_ref()?.first()?.node_port);
+            assigned.or(axon.node_port)?
         }
         (None, _) => axon.port,
     };
@@ -84,22 +99,41 @@ pub(crate) fn correction(
     pod: Option<&Pod>,
 ) -> AxonCorrection {
     let axon = &spec.axon;
-    let submits = spec.wallet.as_ref().is_some_and(|wallet| wallet.mode == WalletMode::Sidecar);
-    if !submits || axon.publish || axon.exposure == AxonExposure::None {
+    let sidecar_submits = spec.wallet.as_ref().is_some_and(|wallet| wallet.mode == WalletMode::Sidecar);
+    if !sidecar_submits || axon.publish || axon.exposure == AxonExposure::None {
         return AxonCorrection::default();
     }
+    AxonCorrection { ip: corrected_ip(axon, network, pod), ports: corrected_ports(axon, service) }
+}
+
+/// Returns the IP address that replaces the one from the user's code, if any.
+fn corrected_ip(axon: &AxonSpec, network: Option<&Network>, pod: Option<&Pod>) -> Option<IpAddr> {
     // `Static` requires an address even if the user's code deliberately publishes a placeholder, so the address does
     // not imply that the user wants a correction.
-    let is_chosen = !matches!(axon.exposure, AxonExposure::Static | AxonExposure::LoadBalancer);
-    let mut ip = axon.address.as_deref().and_then(|address| address.parse().ok());
+    if matches!(axon.exposure, AxonExposure::Static | AxonExposure::LoadBalancer) {
+        return None;
+    }
+    if let Some(ip) = ip_in_spec(axon) {
+        return Some(ip);
+    }
+
     // If the Network allows private addresses, the hook gives the user's code the pod's IP address. A NodePort is not
     // open on that address, so use the address of the Kubernetes node.
-    let is_private = network.is_some_and(|network| network.spec.allows_private_addresses());
-    if ip.is_none() && axon.exposure == AxonExposure::NodePort && is_private {
-        ip = kube_node_ip(pod, None, true);
+    let allow_private = network.is_some_and(|network| network.spec.allows_private_addresses());
+    if axon.exposure == AxonExposure::NodePort && allow_private {
+        return kube_node_ip(pod, None, true);
     }
-    let ports = u16::try_from(axon.program_port()).ok().zip(outer_port(axon, service));
-    AxonCorrection { ip: if is_chosen { ip } else { None }, ports: ports.filter(|(inner, outer)| inner != outer) }
+    None
+}
+
+/// Returns the port that the user's code listens on and the external port, if they differ.
+fn corrected_ports(axon: &AxonSpec, service: Option<&Service>) -> Option<(u16, u16)> {
+    let inner = u16::try_from(axon.program_port()).ok()?;
+    let outer = outer_port(axon, service)?;
+    if inner == outer {
+        return None;
+    }
+    Some((inner, outer))
 }
 
 /// Returns the public IP address of a Kubernetes node, or its internal one if `allow_private` is set.
@@ -109,9 +143,15 @@ fn kube_node_ip(pod: Option<&Pod>, kube_node: Option<&Node>, allow_private: bool
         let mut addresses = addresses.into_iter().flatten().filter(|address| address.type_ == wanted);
         addresses.find_map(|address| address.address.parse().ok())
     };
+
+    if !allow_private && let Some(external) = of_type("ExternalIP") {
+        return Some(external);
+    }
     // A Kubernetes node that has a public address on its own interface reports only an `InternalIP`.
-    let internal = || of_type("InternalIP").or_else(|| pod?.status.as_ref()?.host_ip.as_ref()?.parse().ok());
-    if allow_private { internal() } else { of_type("ExternalIP").or_else(internal) }
+    if let Some(internal) = of_type("InternalIP") {
+        return Some(internal);
+    }
+    pod?.status.as_ref()?.host_ip.as_ref()?.parse().ok()
 }
 
 #[cfg(test)]

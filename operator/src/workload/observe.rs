@@ -85,7 +85,8 @@ pub(crate) struct Observed {
     pub(crate) download: Option<Box<Pod>>,
     /// Whether the axon address that is published on the chain accepts connections.
     pub(crate) is_axon_reachable: Option<bool>,
-    /// The shared changes that the next pod is allowed to include. Only set while there is no pod.
+    /// The shared changes (Network settings and sidecar images) that the next pod is allowed to include. Only set while
+    /// there is no pod.
     pub(crate) cleared_changes: Option<BTreeSet<String>>,
     /// The rejection from the last dry run of the next pod, if it was rejected.
     pub(crate) refusal: Option<Refusal>,
@@ -102,8 +103,13 @@ pub(crate) struct Observed {
 
 /// Returns the running pod's hotkey or, if there is no pod, the next pod's hotkey.
 pub(super) fn hotkey(workload: &Workload, observed: &Observed) -> Option<Hotkey> {
-    let asked_for = || observed.hotkey.as_ref()?.as_ref().ok().copied();
-    observed.old_hotkey.or_else(asked_for).or_else(|| workload.recorded_hotkey())
+    if let Some(old_hotkey) = observed.old_hotkey {
+        return Some(old_hotkey);
+    }
+    if let Some(Ok(in_spec)) = &observed.hotkey {
+        return Some(*in_spec);
+    }
+    workload.recorded_hotkey()
 }
 
 /// Returns whether there is current evidence that the hotkey's owner has authorised this workload.
@@ -114,10 +120,13 @@ pub(super) fn proves_hotkey(workload: &Workload, observed: &Observed) -> bool {
     if observed.has_secret && observed.old_hotkey.is_none() {
         return true;
     }
-    let Some(sidecar) = observed.sidecar.body().filter(|body| Some(body.hotkey) == hotkey(workload, observed)) else {
+
+    let Some(sidecar) = observed.sidecar.body() else { return false };
+    if Some(sidecar.hotkey) != hotkey(workload, observed) {
         return false;
-    };
-    let has_weights = sidecar.submissions.as_ref().is_some_and(|all| all.weights_block > Some(0));
+    }
+    let weights_block = sidecar.submissions.as_ref().and_then(|submissions| submissions.weights_block);
+    let has_weights = weights_block.is_some_and(|block| block > 0);
     has_weights || sidecar.signer.as_ref().is_some_and(|signer| signer.has_proved_hotkey)
 }
 
@@ -127,34 +136,39 @@ pub(super) fn neuron<'a>(workload: &Workload, observed: &'a Observed) -> Option<
 }
 
 /// Reads the current state of everything that belongs to a workload.
+///
+/// 1. Finds the Network and the hotkey. The key files are only read if the hotkey is not cached.
+/// 2. Finds the axon's Service and the pod, and registers the sidecar's address for polling.
+/// 3. Finds the reservations of earlier hotkeys, the volumes and the replicas.
+/// 4. Determines the axon address to publish.
+/// 5. Finds out who has reserved the hotkey.
+/// 6. Adds the remaining cached state, the history of revisions, and the newest releases.
 pub(crate) async fn observe(ctx: &Context, workload: &Workload) -> Result<Observed, Error> {
     let namespace = &workload.key.namespace;
     let name = workload.key.object_name();
     let network = ctx.network_of_workloads(&workload.spec.network).await?;
-    let sidecar = ctx.sidecars.last_poll(&workload.key);
-    // A restarted sidecar uses the hotkey that is currently in the Secret. If that differs from the cached hotkey, the
-    // Secret must be read again.
-    let is_confirmed = |known: &FoundHotkey| sidecar.body().is_none_or(|body| body.hotkey == known.hotkey);
-    let known = ctx.hotkeys.get(workload).filter(is_confirmed);
-    let hotkey = match known {
-        Some(known) => Ok(known),
+    let cached = cached_hotkey(ctx, workload);
+    let hotkey = match cached {
+        Some(cached) => Ok(cached),
         None => key_files::read_hotkey(ctx, workload, network.as_deref())
             .await?
             .inspect(|hotkey| ctx.hotkeys.put(workload, *hotkey)),
     };
     let has_secret = hotkey.as_ref().is_ok_and(|found| found.has_secret);
     let hotkey = hotkey.map(|found| found.hotkey);
+
     let axon_service = ctx.caches.services.get(namespace, &service::axon_service_name(&workload.key)).flatten();
     let axon_service = axon_service.map(|service| service.read());
     let pod = ctx.caches.pods.get(namespace, &name).map(|pod| pod.read());
     // Register the address first, so that a sidecar that has not been polled yet is not reported as unreachable.
     ctx.sidecars.locate(&workload.key, pod.as_ref().and_then(sidecar_address));
+
     // Fall back to the hotkey in the status, so that a workload loses nothing because its Secret is missing.
     let wanted = hotkey.as_ref().ok().copied().or_else(|| workload.recorded_hotkey());
     // A reservation can only become outdated after an edit, which causes the Secret to be read again, or when the pod
     // is gone.
     let outdated = match &wanted {
-        Some(hotkey) if known.is_none() || pod.is_none() => {
+        Some(hotkey) if cached.is_none() || pod.is_none() => {
             reservations::outdated(ctx, workload, hotkey, pod.as_ref()).await?
         }
         _ => Vec::new(),
@@ -162,37 +176,48 @@ pub(crate) async fn observe(ctx: &Context, workload: &Workload) -> Result<Observ
     let volumes::Volume { claim_name, old_claim, old_hotkey } =
         volumes::volume(ctx, workload, wanted.as_ref(), pod.as_ref());
     let placement = placement::placement(ctx, workload, &claim_name, pod.as_ref()).await?;
+
     let kube_node = kube_node_of(ctx, workload, pod.as_ref()).await?;
-    let axon = network.as_deref().filter(|_| workload.spec.axon.publish).map(|network| {
-        axon_address::find(&workload.spec.axon, network, axon_service.as_ref(), pod.as_ref(), kube_node.as_ref())
-    });
-    let config = ctx.config_version(&workload.spec.network, &workload.key);
-    let found = wanted.map(|hotkey| FoundHotkey { hotkey, has_secret });
-    let (reservation, shared_reservation) = match network.as_deref().zip(found) {
-        Some((network, found)) => (
-            reservations::reservation_of(ctx, workload, network, Some(NetUid(network.spec.netuid)), found).await?,
-            reservations::reservation_of(ctx, workload, network, None, found).await?,
-        ),
-        None => Default::default(),
+    let axon = match network.as_deref() {
+        Some(network) if workload.spec.axon.publish => Some(axon_address::find(
+            &workload.spec.axon,
+            network,
+            axon_service.as_ref(),
+            pod.as_ref(),
+            kube_node.as_ref(),
+        )),
+        _ => None,
     };
+    let config = ctx.config_version(&workload.spec.network, &workload.key);
+
+    let mut reservation = Reservation::Unknown;
+    let mut shared_reservation = Reservation::Unknown;
+    if let Some(network) = network.as_deref()
+        && let Some(hotkey) = wanted
+    {
+        let found = FoundHotkey { hotkey, has_secret };
+        let netuid = NetUid(network.spec.netuid);
+        reservation = reservations::reservation_of(ctx, workload, network, Some(netuid), found).await?;
+        shared_reservation = reservations::reservation_of(ctx, workload, network, None, found).await?;
+    }
+
     let observed = Observed {
         unlabelled_claim: volumes::unlabelled_claim(ctx, workload, wanted.as_ref()),
         chain: network.as_ref().map(|network| ctx.chains.state(network)).unwrap_or_default(),
         hotkey: Some(hotkey),
         has_secret,
         old_hotkey,
-        reservation_owner: network
-            .as_deref()
-            .zip(old_hotkey.or(wanted))
-            .and_then(|(network, hotkey)| reservations::as_owner(ctx, workload, network, &hotkey)),
+        reservation_owner: match (network.as_deref(), old_hotkey.or(wanted)) {
+            (Some(network), Some(hotkey)) => reservations::as_owner(ctx, workload, network, &hotkey),
+            _ => None,
+        },
         reservation,
         shared_reservation,
         outdated,
         account_created: ctx.caches.service_accounts.get(namespace, &name).flatten(),
         axon,
         has_settings: ctx.caches.config_maps.get(namespace, &settings::name(&workload.key)).is_some(),
-        restart: (workload.key.kind == Kind::Validator && network.as_deref().is_some_and(Network::shares_group))
-            .then(|| ctx.disruptions.awaits_turn(&workload.key)),
+        restart: awaits_restart_turn(ctx, workload, network.as_deref()),
         axon_service,
         is_axon_reachable: ctx.axons.is_reachable(&workload.key),
         network_problem: ctx.stores.network_problem(&workload.spec.network),
@@ -206,7 +231,29 @@ pub(crate) async fn observe(ctx: &Context, workload: &Workload) -> Result<Observ
         network,
         ..Observed::default()
     };
-    Ok(updates::complete(ctx, workload, lifecycle::complete(ctx, workload, observed)))
+    let observed = lifecycle::complete(ctx, workload, observed);
+    Ok(updates::complete(ctx, workload, observed))
+}
+
+/// Returns the cached hotkey, unless the sidecar reports a different one.
+///
+/// A restarted sidecar uses the hotkey that is currently in the Secret. If that differs from the cached hotkey, the
+/// Secret must be read again.
+fn cached_hotkey(ctx: &Context, workload: &Workload) -> Option<FoundHotkey> {
+    let sidecar = ctx.sidecars.last_poll(&workload.key);
+    let cached = ctx.hotkeys.get(workload)?;
+    if sidecar.body().is_some_and(|body| body.hotkey != cached.hotkey) {
+        return None;
+    }
+    Some(cached)
+}
+
+/// Returns whether a validator is waiting for its turn to restart, or `None` unless its group has several owners.
+fn awaits_restart_turn(ctx: &Context, workload: &Workload, network: Option<&Network>) -> Option<bool> {
+    if workload.key.kind == Kind::Validator && network.is_some_and(Network::shares_group) {
+        return Some(ctx.disruptions.awaits_turn(&workload.key));
+    }
+    None
 }
 
 /// Returns the pod's IP address, unless the pod is terminating.

@@ -31,10 +31,15 @@ struct Port {
 }
 
 /// Returns a message if the pod has to wait because one of its new host ports is in use.
+///
+/// 1. Finds the host ports that neither the current pod nor the last working pod has.
+/// 2. Finds the Kubernetes nodes that the pod can run on. If the current pod runs on one of them, only that one counts.
+/// 3. Tries to connect to each of these ports on each of these Kubernetes nodes.
 pub(super) async fn of_pod(caches: &Caches, observed: &Observed, pod: &Pod) -> Option<String> {
     let spec = pod.spec.as_ref()?;
     let working = observed.history.working.iter().map(|working| &*working.pod);
     let earlier: Vec<&Pod> = observed.pod.iter().chain(working).collect();
+
     // A pod that waits for its data does not open ports until `kubectl mycelium start`, which checks them itself. Until
     // then, the process that is being migrated still uses them.
     let waits_for_data = spec.volumes.iter().flatten().any(|volume| volume.name == FIRST_START_VOLUME);
@@ -42,23 +47,26 @@ pub(super) async fn of_pod(caches: &Caches, observed: &Observed, pod: &Pod) -> O
     if spec.host_network == Some(true) || (waits_for_data && earlier.is_empty()) {
         return None;
     }
+
     let mut ports = host_ports(pod);
     ports.retain(|port| !earlier.iter().any(|pod| has_host_port(pod, *port)));
     if ports.is_empty() {
         return None;
     }
+
     let mut kube_nodes =
         caches.kube_nodes.select(|kube_node| kube_node.is_available() && kube_node.is_selected_by(spec));
-    let current = observed.pod.as_ref().and_then(kube_node::name_of);
-    if kube_nodes.iter().any(|kube_node| Some(&*kube_node.name) == current) {
-        kube_nodes.retain(|kube_node| Some(&*kube_node.name) == current);
+    if let Some(current) = observed.pod.as_ref().and_then(kube_node::name_of)
+        && kube_nodes.iter().any(|kube_node| kube_node.name == current)
+    {
+        kube_nodes.retain(|kube_node| kube_node.name == current);
     }
+
     let message = conflict(caches, &kube_nodes, &ports).await?;
-    Some(if kube_nodes.len() > 1 {
-        format!("{message}, or select other Kubernetes nodes in the template")
-    } else {
-        message
-    })
+    if kube_nodes.len() > 1 {
+        return Some(format!("{message}, or select other Kubernetes nodes in the template"));
+    }
+    Some(message)
 }
 
 /// Returns a message if the axon's Service has to wait because its new port is in use.
@@ -85,15 +93,22 @@ fn service_port(service: &Service) -> Option<i32> {
     }
 }
 
+/// Returns the TCP host ports of all containers of a pod.
 fn host_ports(pod: &Pod) -> Vec<Port> {
     let containers =
         pod.spec.iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
-    let of_kube_node = |port: &ContainerPort| {
-        let address = port.host_ip.as_ref().and_then(|ip| ip.parse::<IpAddr>().ok());
-        Some(Port { number: port.host_port?, address: address.filter(|ip| !ip.is_unspecified()) })
-    };
     let ports = containers.flat_map(|container| container.ports.iter().flatten());
-    ports.filter(|port| port.protocol.as_deref().unwrap_or("TCP") == "TCP").filter_map(of_kube_node).collect()
+    ports.filter_map(tcp_host_port).collect()
+}
+
+/// Returns the port that a container port opens on the Kubernetes node, if it is a TCP port with a `hostPort`.
+fn tcp_host_port(port: &ContainerPort) -> Option<Port> {
+    if port.protocol.as_deref().unwrap_or("TCP") != "TCP" {
+        return None;
+    }
+    let number = port.host_port?;
+    let address = port.host_ip.as_ref().and_then(|ip| ip.parse::<IpAddr>().ok());
+    Some(Port { number, address: address.filter(|ip| !ip.is_unspecified()) })
 }
 
 fn has_host_port(pod: &Pod, port: Port) -> bool {
@@ -110,11 +125,13 @@ async fn conflict(caches: &Caches, kube_nodes: &[KubeNode], ports: &[Port]) -> O
             targets.extend(addresses.map(|ip| (kube_node.name.clone(), *ip, *port)));
         }
     }
-    let mut results = futures::stream::iter(targets).map(answering).buffered(CONCURRENCY);
+
+    let mut results = futures::stream::iter(targets).map(try_connect).buffered(CONCURRENCY);
     while let Some(result) = results.next().await {
         let Some((name, port)) = result else { continue };
         let has_port = |pod: &Pod| kube_node::name_of(pod) == Some(&name) && has_host_port(pod, port);
-        if caches.pods.select(|pod| has_port(&pod.read())).is_empty() {
+        let pods_with_port = caches.pods.select(|pod| has_port(&pod.read()));
+        if pods_with_port.is_empty() {
             return Some(format!(
                 "another process is listening on port {} of the Kubernetes node `{name}`, \
                  and would lose its connections: stop that process, or choose another port",
@@ -125,7 +142,8 @@ async fn conflict(caches: &Caches, kube_nodes: &[KubeNode], ports: &[Port]) -> O
     None
 }
 
-async fn answering((kube_node, ip, port): (String, IpAddr, Port)) -> Option<(String, Port)> {
+/// Returns the name of the Kubernetes node and the port if something accepts a connection there.
+async fn try_connect((kube_node, ip, port): (String, IpAddr, Port)) -> Option<(String, Port)> {
     let address = SocketAddr::new(ip, port.number.try_into().ok()?);
     timeout(DEADLINE, TcpStream::connect(address)).await.ok()?.ok()?;
     Some((kube_node, port))

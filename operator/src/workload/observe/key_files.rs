@@ -61,34 +61,47 @@ pub(crate) enum FileCause {
 
 /// Checks all files that the sidecar mounts, and returns the hotkey's address if they are usable. Private keys never
 /// leave this function.
+///
+/// 1. Starts with the address in `spec.hotkey`, if there is one.
+/// 2. Reads and checks the key files, then the configuration files, and stops at the first problem.
+/// 3. Returns the address from the hotkey file or the spec. It is a problem if neither gives one.
 pub(super) async fn read_hotkey(
     ctx: &Context,
     workload: &Workload,
     network: Option<&Network>,
 ) -> Result<Result<FoundHotkey, FileProblem>, Error> {
+    let mut files = workload.spec.key_files();
+    if let Some(network) = network {
+        files.extend(workload.spec.config_files(network));
+    }
+
     let mut has_secret = false;
     let mut hotkey = workload.spec.hotkey.as_ref().and_then(|hotkey| hotkey.parse().ok());
-    let from_config_maps = network.map(|network| workload.spec.config_files(network));
-    for file in workload.spec.key_files().into_iter().chain(from_config_maps.unwrap_or_default()) {
-        let used = match read_file(ctx, &workload.key.namespace, &file).await? {
-            Ok(content) => {
-                has_secret |= file.name == HOTKEY_FILE && keys::parse_hotkey(&content).is_ok();
-                check_file(workload, &file, &content, hotkey)
-            }
-            Err(cause) => Err(cause),
+    for file in files {
+        let content = match read_file(ctx, &workload.key.namespace, &file).await? {
+            Ok(content) => content,
+            Err(cause) => return Ok(Err(FileProblem { file, cause })),
         };
-        match used {
+        if file.name == HOTKEY_FILE && keys::parse_hotkey(&content).is_ok() {
+            has_secret = true;
+        }
+        match check_file(workload, &file, &content, hotkey) {
             Ok(found) => hotkey = found,
             Err(cause) => return Ok(Err(FileProblem { file, cause })),
         }
     }
-    Ok(hotkey.map(|hotkey| FoundHotkey { hotkey, has_secret }).ok_or_else(|| {
+
+    let Some(hotkey) = hotkey else {
         let file =
             File { field: "hotkey", kind: "Secret", object: String::new(), key: String::new(), name: HOTKEY_FILE };
-        FileProblem { file, cause: FileCause::Malformed("enter the SS58 address of the hotkey".into()) }
-    }))
+        let cause = FileCause::Malformed("enter the SS58 address of the hotkey".into());
+        return Ok(Err(FileProblem { file, cause }));
+    };
+    Ok(Ok(FoundHotkey { hotkey, has_secret }))
 }
 
+/// Reads a file from its Secret or ConfigMap. The outer error is a failed API request, and the inner error is a missing
+/// object or key.
 async fn read_file(ctx: &Context, namespace: &str, file: &File) -> Result<Result<Vec<u8>, FileCause>, Error> {
     let mut data = if file.kind == "Secret" {
         let Some(secret) = super::get::<Secret>(ctx, namespace, &file.object).await? else {

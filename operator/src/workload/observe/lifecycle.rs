@@ -1,5 +1,5 @@
-//! Observes what the lifecycle needs besides the pod: the history, the download pod, and the shared changes that other
-//! workloads have cleared.
+//! Observes what the lifecycle needs besides the pod: the history of revisions, the pod that downloads the next images,
+//! and the shared changes (Network settings and sidecar images) that the next pod may include.
 
 use super::{Observed, neuron};
 use crate::clock;
@@ -10,15 +10,25 @@ use crate::model::workload::Workload;
 use crate::resources::record::Record;
 use crate::resources::{claim, download};
 
+/// Adds the lifecycle's inputs to `observed`.
+///
+/// 1. Reads the history from its `ConfigMap`s, without the pods that used another hotkey's volume.
+/// 2. Finds the download pod, and the rejection from the last dry run of the next pod.
+/// 3. If a workload that has worked before has no pod, finds the shared changes that its next pod may include.
 pub(super) fn complete(ctx: &Context, workload: &Workload, mut observed: Observed) -> Observed {
-    let get = |record: Record| {
+    let read_record = |record: Record| {
         let stored = ctx.caches.config_maps.get(&workload.key.namespace, &record.name(&workload.key))??;
-        // Ignore records that belong to an earlier workload with the same name.
-        stored.owner.is_none_or(|uid| uid == workload.uid).then_some(stored.data)
+        // Ignore ConfigMaps that belong to an earlier workload with the same name.
+        if stored.owner.is_some_and(|uid| uid != workload.uid) {
+            return None;
+        }
+        Some(stored.data)
     };
-    let stored = stored::read(get);
-    (observed.history, observed.history_state) = (stored.history, stored.state);
+    let stored = stored::read(read_record);
+    observed.history = stored.history;
+    observed.history_state = stored.state;
     observed.history.retain_pods(|pod| claim::mounted(pod).map(base_name) == Some(&observed.claim_name));
+
     observed.download =
         ctx.caches.pods.get(&workload.key.namespace, &download::name(&workload.key)).map(|pod| Box::new(pod.read()));
     observed.refusal = ctx.dry_runs.last_refusal(&workload.key);

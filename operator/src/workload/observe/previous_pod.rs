@@ -19,10 +19,11 @@ const LAST_WEIGHTS_MAX: Duration = Duration::from_mins(3);
 /// were still seen more than `LAST_WEIGHTS_MAX` after its return.
 pub(super) fn without_ended(mut poll: PollResult, kube_node: impl Fn(&str) -> KubeNode) -> PollResult {
     let Some(signer) = poll.body().and_then(|body| body.signer.as_ref()) else { return poll };
-    let has_ended = signer.previous_pod.as_ref().is_some_and(|previous| {
-        let end = kube_node(&previous.machine).ready_since.map(|back| back + LAST_WEIGHTS_MAX);
-        end.is_some_and(|end| previous.weights_seen_s <= end.as_second().unsigned_abs())
-    });
+    let Some(previous) = &signer.previous_pod else { return poll };
+    let Some(ready_since) = kube_node(&previous.machine).ready_since else { return poll };
+
+    let last_weights_by = ready_since + LAST_WEIGHTS_MAX;
+    let has_ended = previous.weights_seen_s <= last_weights_by.as_second().unsigned_abs();
     if has_ended
         && signer.reason == reason::PREVIOUS_POD_ACTIVE
         && let PollResult::Status(body) = &mut poll

@@ -29,7 +29,7 @@ pub(crate) enum Reservation {
     /// This workload holds the reservation.
     Held,
     /// The reservation can be taken over. Either its holder no longer exists, as after restoring manifests, or the
-    /// holder has not proved the hotkey while this workload has the private key.
+    /// holder has not proved that it can sign with the hotkey, while this workload has the private key.
     Abandoned { name: String, uid: Option<String> },
     /// Another workload holds the reservation.
     Taken(ReservationHolder),
@@ -49,14 +49,22 @@ pub(super) async fn outdated(
     let wanted = wanted.to_string();
     let is_other = |held: &Reserved| held.spec.holder.uid == workload.uid && held.spec.hotkey != wanted;
     let mut others = ctx.caches.reservations.select(is_other);
+
     let mounted = pod.and_then(claim::mounted);
-    let runs = |hotkey: Hotkey| mounted == Some(claim_of(ctx, workload, &hotkey).0.as_str());
-    others.retain(|held| !held.spec.hotkey.parse().is_ok_and(runs));
+    let is_used_by_pod = |hotkey: Hotkey| {
+        let (claim_name, _) = claim_of(ctx, workload, &hotkey);
+        mounted == Some(claim_name.as_str())
+    };
+    others.retain(|held| !held.spec.hotkey.parse().is_ok_and(is_used_by_pod));
+
     // Confirm with the API server that the pod is gone, so that a stale cache cannot cause a hotkey to be released.
-    let is_hidden = !others.is_empty()
-        && pod.is_none()
-        && super::get::<Pod>(ctx, &workload.key.namespace, &workload.key.object_name()).await?.is_some();
-    Ok(if is_hidden { Vec::new() } else { others })
+    if !others.is_empty() && pod.is_none() {
+        let live_pod = super::get::<Pod>(ctx, &workload.key.namespace, &workload.key.object_name()).await?;
+        if live_pod.is_some() {
+            return Ok(Vec::new());
+        }
+    }
+    Ok(others)
 }
 
 /// Returns whether both the holder of a reservation and its pod no longer exist.
@@ -69,10 +77,12 @@ pub(crate) async fn is_gone(ctx: &Context, holder: &ReservationHolder) -> Result
         let found = found.during(|| format!("get {} {}/{}", holder.kind, holder.namespace, holder.name))?;
         Ok(found.and_then(|found| found.metadata.uid))
     }
+
     let key = WorkloadKey::of_holder(holder);
     if ctx.stores.has_holder(holder) {
         return Ok(false);
     }
+
     let uid = match key.kind {
         Kind::Miner => uid::<Miner>(ctx, holder).await,
         Kind::Validator => uid::<Validator>(ctx, holder).await,
@@ -85,12 +95,14 @@ pub(crate) async fn is_gone(ctx: &Context, holder: &ReservationHolder) -> Result
     if uid.as_ref() == Some(&holder.uid) {
         return Ok(false);
     }
-    let pod = super::get::<Pod>(ctx, &key.namespace, &key.object_name()).await?;
-    Ok(!pod.is_some_and(|pod| pod.owner_references().iter().any(|owner| owner.uid == holder.uid)))
+
+    let Some(pod) = super::get::<Pod>(ctx, &key.namespace, &key.object_name()).await? else { return Ok(true) };
+    let belongs_to_holder = pod.owner_references().iter().any(|owner| owner.uid == holder.uid);
+    Ok(!belongs_to_holder)
 }
 
-/// Returns whether the holder's status says that it has not proved the hotkey. A holder whose status does not say
-/// either way, for example because an earlier release wrote it, keeps its reservation.
+/// Returns whether the holder's status says that it has not proved that it can sign with the hotkey. A holder whose
+/// status does not say either way, for example because an earlier release wrote it, keeps its reservation.
 fn is_unproved(ctx: &Context, holder: &ReservationHolder, hotkey: &Hotkey) -> bool {
     let is_unproved = |status: &WorkloadStatus| {
         let reserved = status.condition(c::HOTKEY_RESERVED);
@@ -100,6 +112,12 @@ fn is_unproved(ctx: &Context, holder: &ReservationHolder, hotkey: &Hotkey) -> bo
     ctx.stores.has_holder(holder) && ctx.stores.keys_with(is_unproved).contains(&WorkloadKey::of_holder(holder))
 }
 
+/// Returns the state of a hotkey's reservation on the subnet `netuid`. Without a `netuid`, this reads the shared
+/// reservation, with which an earlier release reserved the hotkey on all subnets.
+///
+/// 1. Computes the reservation's name, which needs the chain's genesis hash.
+/// 2. Checks whether the reservation is free, or is held by this workload.
+/// 3. Checks whether it can be taken over from its holder.
 pub(super) async fn reservation_of(
     ctx: &Context,
     workload: &Workload,
@@ -107,19 +125,24 @@ pub(super) async fn reservation_of(
     netuid: Option<NetUid>,
     FoundHotkey { hotkey, has_secret }: FoundHotkey,
 ) -> Result<Reservation, Error> {
-    let wrong = ctx.chains.state(network).problem.is_some_and(|problem| problem.reason == GENESIS_MISMATCH);
-    let known = genesis(network).filter(|_| !wrong || confirmed_genesis(network).is_some());
-    let Some(genesis) = known else { return Ok(Reservation::Unknown) };
+    let is_wrong_chain = ctx.chains.state(network).problem.is_some_and(|problem| problem.reason == GENESIS_MISMATCH);
+    if is_wrong_chain && confirmed_genesis(network).is_none() {
+        return Ok(Reservation::Unknown);
+    }
+    let Some(genesis) = genesis(network) else { return Ok(Reservation::Unknown) };
     let name = reservation::name(genesis, netuid, &hotkey);
-    Ok(match ctx.caches.reservations.get("", &name) {
-        None => Reservation::Free,
-        Some(found) if found.spec.holder.uid == workload.uid => Reservation::Held,
-        Some(found) if has_secret && netuid.is_some() && is_unproved(ctx, &found.spec.holder, &hotkey) => {
-            Reservation::Abandoned { name, uid: found.uid }
-        }
-        Some(found) if is_gone(ctx, &found.spec.holder).await? => Reservation::Abandoned { name, uid: found.uid },
-        Some(found) => Reservation::Taken(found.spec.holder),
-    })
+
+    let Some(found) = ctx.caches.reservations.get("", &name) else { return Ok(Reservation::Free) };
+    let holder = found.spec.holder;
+    if holder.uid == workload.uid {
+        return Ok(Reservation::Held);
+    }
+
+    let has_better_proof = has_secret && netuid.is_some() && is_unproved(ctx, &holder, &hotkey);
+    if has_better_proof || is_gone(ctx, &holder).await? {
+        return Ok(Reservation::Abandoned { name, uid: found.uid });
+    }
+    Ok(Reservation::Taken(holder))
 }
 
 /// Returns an owner reference to the hotkey's reservation on the subnet, if the workload holds it.
@@ -130,7 +153,10 @@ pub(super) fn as_owner(
     hotkey: &Hotkey,
 ) -> Option<OwnerReference> {
     let name = reservation::name(genesis(network)?, Some(NetUid(network.spec.netuid)), hotkey);
-    let held = ctx.caches.reservations.get("", &name).filter(|held| held.spec.holder.uid == workload.uid)?;
+    let held = ctx.caches.reservations.get("", &name)?;
+    if held.spec.holder.uid != workload.uid {
+        return None;
+    }
     Some(OwnerReference {
         api_version: HotkeyReservation::api_version(&()).into(),
         kind: HotkeyReservation::kind(&()).into(),

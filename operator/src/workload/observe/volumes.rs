@@ -12,25 +12,30 @@ use crate::resources::claim;
 
 /// Returns the PVCs with this base name, across all replicas and generations.
 pub(super) fn claims_named(ctx: &Context, workload: &Workload, base: &str) -> Vec<PersistentVolumeClaim> {
-    let (claims, namespace) = (&ctx.caches.claims, &workload.key.namespace);
+    let claims = &ctx.caches.claims;
+    let namespace = &workload.key.namespace;
     let all = claims.get(namespace, base).into_iter().chain(claims.with_prefix(namespace, &format!("{base}.")));
     all.map(|claim| claim.read()).collect()
 }
 
 /// Returns the base name of the workload's PVCs for a hotkey, and one of those PVCs if any exists.
+///
+/// The workload's first hotkey uses the plain name. Each later hotkey has a name of its own.
 pub(super) fn claim_of(ctx: &Context, workload: &Workload, hotkey: &Hotkey) -> (String, Option<PersistentVolumeClaim>) {
-    let get = |name: &str| claims_named(ctx, workload, name).into_iter().next();
-    let (first, later) = (workload.key.claim_name(), claim::later_name(&workload.key, hotkey));
-    if let Some(claim) = get(&later) {
-        return (later, Some(claim));
+    let any_claim = |name: &str| claims_named(ctx, workload, name).into_iter().next();
+
+    let later_name = claim::later_name(&workload.key, hotkey);
+    if let Some(claim) = any_claim(&later_name) {
+        return (later_name, Some(claim));
     }
-    let is_of_another = |claim: &PersistentVolumeClaim| {
-        claim::hotkey(claim).or_else(|| workload.recorded_hotkey()).is_some_and(|of| of != *hotkey)
-    };
-    match get(&first) {
-        Some(claim) if is_of_another(&claim) => (later, None),
-        claim => (first, claim),
+
+    let first_name = workload.key.claim_name();
+    let Some(first_claim) = any_claim(&first_name) else { return (first_name, None) };
+    let first_hotkey = claim::hotkey(&first_claim).or_else(|| workload.recorded_hotkey());
+    if first_hotkey.is_some_and(|first_hotkey| first_hotkey != *hotkey) {
+        return (later_name, None);
     }
+    (first_name, Some(first_claim))
 }
 
 /// Returns the name and hotkey of the previous hotkey's PVC if it lacks the hotkey label.
@@ -41,9 +46,16 @@ pub(super) fn unlabelled_claim(
     workload: &Workload,
     wanted: Option<&Hotkey>,
 ) -> Option<(String, Hotkey)> {
-    let recorded = workload.recorded_hotkey().filter(|recorded| Some(recorded) != wanted)?;
+    let recorded = workload.recorded_hotkey()?;
+    if wanted == Some(&recorded) {
+        return None;
+    }
+
     let (name, claim) = claim_of(ctx, workload, &recorded);
-    (!claim?.labels().contains_key(labels::HOTKEY)).then_some((name, recorded))
+    if claim?.labels().contains_key(labels::HOTKEY) {
+        return None;
+    }
+    Some((name, recorded))
 }
 
 /// The base name of the PVCs for the hotkey in the spec. If the running pod uses a different hotkey, this also contains
@@ -54,11 +66,17 @@ pub(super) struct Volume {
     pub(super) old_hotkey: Option<Hotkey>,
 }
 
+/// Finds the PVCs of the `wanted` hotkey, and checks whether the running pod still mounts those of another hotkey.
 pub(super) fn volume(ctx: &Context, workload: &Workload, wanted: Option<&Hotkey>, pod: Option<&Pod>) -> Volume {
-    let claim_name = wanted.map_or_else(|| workload.key.claim_name(), |hotkey| claim_of(ctx, workload, hotkey).0);
-    let Some(mounted) = pod.and_then(claim::mounted).filter(|mounted| base_name(mounted) != claim_name) else {
-        return Volume { claim_name, old_claim: None, old_hotkey: None };
+    let claim_name = match wanted {
+        Some(hotkey) => claim_of(ctx, workload, hotkey).0,
+        None => workload.key.claim_name(),
     };
+    let mounted = match pod.and_then(claim::mounted) {
+        Some(mounted) if base_name(mounted) != claim_name => mounted,
+        _ => return Volume { claim_name, old_claim: None, old_hotkey: None },
+    };
+
     let old_claim = ctx.caches.claims.get(&workload.key.namespace, mounted).map(|claim| claim.read());
     let old_hotkey = old_claim.as_ref().and_then(claim::hotkey).or_else(|| workload.recorded_hotkey());
     Volume { claim_name, old_claim, old_hotkey }
