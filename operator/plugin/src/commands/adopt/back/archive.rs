@@ -17,6 +17,7 @@ pub(super) type Entry<'a> = tar::Entry<'a, GzDecoder<File>>;
 /// The entries in the pod's directory. `None` marks an unchanged file, whose content is not in the archive.
 pub(super) type Listing = BTreeMap<PathBuf, Option<Item>>;
 
+/// A compressed tar archive of one directory in the pod, downloaded to a temporary file.
 pub(super) struct Archive {
     pub(super) file: TempPath,
     /// The common prefix of the entry names.
@@ -24,7 +25,8 @@ pub(super) struct Archive {
 }
 
 impl Archive {
-    /// Visits the entries below the prefix, and fails if the archive is damaged.
+    /// Calls `visit` for each entry below the prefix, with its path relative to the prefix. Skips paths that contain
+    /// `..`, and fails if the archive is damaged.
     pub(super) fn visit(&self, mut visit: impl FnMut(&Path, &mut Entry) -> Result<()>) -> Result<()> {
         let mut archive = tar::Archive::new(GzDecoder::new(File::open(&self.file)?));
         for entry in archive.entries()? {
@@ -36,10 +38,13 @@ impl Archive {
                 visit(path, &mut entry)?;
             }
         }
+
+        // Read to the end, where gzip verifies its checksum.
         io::copy(&mut archive.into_inner(), &mut io::sink())?;
         Ok(())
     }
 
+    /// Lists the entries, with the checksum of each file. Fails if a path appears twice.
     pub(super) fn list(&self) -> Result<Listing> {
         let mut listing = Listing::new();
         self.visit(|path, entry| {
@@ -51,11 +56,8 @@ impl Archive {
                 }
                 _ => None,
             };
-            anyhow::ensure!(
-                listing.insert(path.into(), item).is_none(),
-                "the archive contains `{}` twice",
-                path.display()
-            );
+            let previous = listing.insert(path.into(), item);
+            anyhow::ensure!(previous.is_none(), "the archive contains `{}` twice", path.display());
             Ok(())
         })?;
         Ok(listing)

@@ -30,6 +30,7 @@ for path in sys.argv[2:]:
     ],
 ];
 
+/// The entries of a directory in a container. The tar header holds an entry's owner and mode.
 type Listing = BTreeMap<PathBuf, (Existing, tar::Header)>;
 
 /// A directory in a container.
@@ -40,43 +41,58 @@ pub(super) struct Directory<'a> {
 
 impl Directory<'_> {
     /// Applies the changes. Before changing anything, saves every file that it replaces or removes in `aside`.
+    ///
+    /// 1. Lists the directory, and decides which changes to make.
+    /// 2. Saves the affected files.
+    /// 3. Removes paths from the container's volumes, and then any remaining files from its writable layer.
+    /// 4. Warns about files that could not be removed, and leaves them out of the returned removals.
+    /// 5. Writes the pod's files.
     pub(super) fn put(&self, archive: &Archive, comparison: &Comparison, aside: &Path) -> Result<Changes> {
         let mut listing = self.list()?;
         let existing = |path: &Path| listing.get(path).map_or(Existing::Nothing, |(existing, _)| *existing);
         let mut changes = comparison.changes(Path::new(self.root), &existing);
+
         if listing.keys().any(|path| changes.affect(path)) {
-            self.visit(
-                |path, entry| if changes.affect(&path) { archive::save(entry, &aside.join(path)) } else { Ok(()) },
-            )?;
+            self.visit(|path, entry| {
+                if changes.affect(&path) {
+                    archive::save(entry, &aside.join(path))?;
+                }
+                Ok(())
+            })?;
         }
+
         if !changes.remove.is_empty() {
             self.remove_from_volumes(&changes)?;
             listing = self.list()?;
         }
-        let is_file = |path: &&PathBuf| listing.get(*path).is_some_and(|(kind, _)| *kind != Existing::Directory);
-        let in_layer: Vec<_> = changes.remove.iter().filter(is_file).collect();
+        let in_layer: Vec<_> = changes.remove.iter().filter(|path| has_file(&listing, path)).collect();
         if !in_layer.is_empty() {
             for path in in_layer {
                 self.remove_from_layer(path)?;
             }
             listing = self.list()?;
         }
-        let remaining: Vec<_> = changes.remove.extract_if(.., |path| listing.contains_key(path)).collect();
-        for path in remaining.iter().filter(|path| listing[*path].0 != Existing::Directory) {
-            if !changes.write.contains(path) && !changes.empty.contains(path) {
-                let (file, name) = (Path::new(self.root).join(path), self.container);
+
+        let not_removed: Vec<_> = changes.remove.extract_if(.., |path| listing.contains_key(path)).collect();
+        for path in &not_removed {
+            let is_overwritten = changes.write.contains(path) || changes.empty.contains(path);
+            if has_file(&listing, path) && !is_overwritten {
+                let file = Path::new(self.root).join(path);
+                let name = self.container;
                 say(&format!(
                     "warning: the pod has deleted `{}`, but Docker cannot remove it from `{name}`",
                     file.display()
                 ));
             }
         }
+
         if !changes.write.is_empty() {
             self.write(archive, &changes, &listing)?;
         }
         Ok(changes)
     }
 
+    /// Calls `visit` for each entry in the directory, with its relative path.
     fn visit(&self, mut visit: impl FnMut(PathBuf, &mut tar::Entry<ChildStdout>) -> Result<()>) -> Result<()> {
         let read = |input| {
             let mut archive = tar::Archive::new(input);
@@ -147,21 +163,29 @@ impl Directory<'_> {
         Ok(())
     }
 
+    /// Truncates the journals and writes the pod's files from `returned`, with a single `docker cp`. A file that
+    /// already exists keeps its owner and mode.
     fn write(&self, returned: &Archive, changes: &Changes, listing: &Listing) -> Result<()> {
         let Self { container, root } = *self;
         // `docker cp` creates the directories in an archive, but not the destination directory.
-        let (destination, start) = if listing.is_empty() { ("/", root.trim_start_matches('/')) } else { (root, "") };
+        let is_missing = listing.is_empty();
+        let destination = if is_missing { "/" } else { root };
+        let prefix = if is_missing { root.trim_start_matches('/') } else { "" };
+
         let mut archive = tar::Builder::new(tempfile::tempfile_in(returned.file.with_file_name(""))?);
-        for (journal, (_, header)) in listing.iter().filter(|(path, _)| changes.empty.contains(*path)) {
+        for journal in &changes.empty {
+            let Some((_, header)) = listing.get(journal) else { continue };
             let mut header = header.clone();
             header.set_size(0);
             archive.append_data(&mut header, journal, io::empty())?;
         }
+
         returned.visit(|path, entry| {
             if !changes.write.contains(path) {
                 return Ok(());
             }
-            let (name, mut header) = (Path::new(start).join(path), entry.header().clone());
+            let name = Path::new(prefix).join(path);
+            let mut header = entry.header().clone();
             header.set_mode(header.mode()? & 0o777);
             if let Some((_, old)) = listing.get(path) {
                 header.set_mode(old.mode()?);
@@ -174,17 +198,24 @@ impl Directory<'_> {
             }
             Ok(())
         })?;
+
         let output = self.extract(archive, destination)?;
         ensure!(output.status.success(), "cannot write `{root}` of `{container}`: {}", own_errors(&output.stderr));
         Ok(())
     }
 
+    /// Unpacks `archive` in the container with `docker cp`. The caller must check the exit status.
     fn extract(&self, archive: tar::Builder<File>, destination: &str) -> Result<Output> {
         let mut input = archive.into_inner()?;
         input.rewind()?;
         let destination = format!("{}:{destination}", self.container);
         Ok(Command::new("docker").args(["cp", "--", "-", &destination]).stdin(input).output()?)
     }
+}
+
+/// Returns whether the listing has anything other than a directory at `path`.
+fn has_file(listing: &Listing, path: &Path) -> bool {
+    listing.get(path).is_some_and(|(kind, _)| *kind != Existing::Directory)
 }
 
 #[cfg(test)]

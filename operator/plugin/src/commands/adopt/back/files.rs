@@ -23,9 +23,10 @@ use crate::commands::adopt::worker::say;
 use crate::commands::copy::{is_package_metadata, split_container, written};
 use crate::commands::import::{DataOrigin, Transfer};
 
-/// The maximum number of diverted files listed for each directory.
+/// The maximum number of files that are listed as not copied back, for each directory.
 const LISTED_MAX: usize = 20;
 
+/// Where a directory from the pod is copied back to.
 enum Destination<'a> {
     Host(&'a Path),
     Container(container::Directory<'a>),
@@ -33,6 +34,7 @@ enum Destination<'a> {
     Nowhere,
 }
 
+/// A directory that has been downloaded from the pod, but not yet applied to its destination.
 struct Download<'a> {
     /// `[CONTAINER:]PATH` in the pod.
     path: &'a str,
@@ -42,14 +44,25 @@ struct Download<'a> {
 }
 
 /// Copies the files back, and returns the value for [`Migration::returned_generation`]. That value is `None` if the
-/// migration has no file inventories, because data may then be left behind.
+/// migration has no inventories (lists of the files that it copied), because data may then be left behind.
+///
+/// 1. Recreates any removed containers, so that files can be written to them.
+/// 2. Downloads each directory that was copied to the pod.
+/// 3. Downloads the data in the pod's other persistent directories.
+/// 4. Applies each download. Replaced files, and pod files that cannot be copied back, are saved in the migration's
+///    directory.
+/// 5. Flushes everything to disk.
 pub(in crate::commands::adopt) fn return_files(kubectl: &Kubectl, record: &Migration) -> Result<Option<i64>> {
     record.old.recreate()?;
     let target = Target::find(kubectl, &record.node)?;
-    let (mut downloads, mut is_complete) = (Vec::new(), true);
+
+    let mut downloads = Vec::new();
+    let mut is_complete = true;
     for (index, transfer) in record.transfers.iter().enumerate() {
         let inventory = record.inventory(index)?;
-        is_complete &= inventory.is_some();
+        if inventory.is_none() {
+            is_complete = false;
+        }
         let mut download = download(&target, record, &transfer.to, destination(record, transfer)?, inventory)?;
         download.comparison.excluded.extend(transfer.excluded.iter().map(PathBuf::from));
         if transfer.to == WORK_TREE {
@@ -58,8 +71,10 @@ pub(in crate::commands::adopt) fn return_files(kubectl: &Kubectl, record: &Migra
         }
         downloads.push(download);
     }
+
     for path in &record.not_copied {
         let mut download = download(&target, record, path, (Destination::Nowhere, false), Some(Inventory::new()))?;
+        // The empty path excludes every file, so all of them are saved instead of being copied back.
         download.comparison.excluded.push(PathBuf::new());
         downloads.push(download);
     }
@@ -67,10 +82,11 @@ pub(in crate::commands::adopt) fn return_files(kubectl: &Kubectl, record: &Migra
     let time = Timestamp::now().strftime("%Y%m%d-%H%M%S");
     for (number, download) in (1..).zip(&downloads) {
         let name = Path::new(download.path).file_name().unwrap_or_default();
-        let place = |kind: &str| record.path(&format!("{kind}-{time}/{number}")).map(|path| path.join(name));
-        let changes = download.apply(&place("replaced")?)?;
-        download.divert(&changes, &place("new")?)?;
+        let saved_in = |kind: &str| record.path(&format!("{kind}-{time}/{number}")).map(|path| path.join(name));
+        let changes = download.apply(&saved_in("replaced")?)?;
+        download.divert(&changes, &saved_in("new")?)?;
     }
+
     rustix::fs::sync();
     Ok(if is_complete { target.workload.metadata.generation } else { None })
 }
@@ -81,24 +97,29 @@ pub(in crate::commands::adopt) fn return_files(kubectl: &Kubectl, record: &Migra
 /// is mounted on its own, which Docker cannot replace.
 fn destination<'a>(record: &'a Migration, transfer: &'a Transfer) -> Result<(Destination<'a>, bool)> {
     let containers = if let StoppedApps::Compose(containers) = &record.old { &containers[..] } else { &[] };
-    let inside =
+    let in_container =
         |old: &'a compose::Stopped, root| Destination::Container(container::Directory { container: &old.name, root });
     match &transfer.from {
         DataOrigin::Container { service, path } => {
             let old = compose::container_of(containers, service)?;
-            Ok((inside(old, path), old.is_replaced()?))
+            Ok((in_container(old, path), old.is_replaced()?))
         }
         DataOrigin::Host(path) => {
             let (name, root) = split_container(&transfer.to).unwrap_or_default();
-            match containers.iter().find(|old| old.moved.as_ref().is_some_and(|moved| moved.container == name)) {
-                Some(old) if !path.is_file() => Ok((inside(old, root), false)),
-                // The user may have deleted the directory since the migration.
-                _ => Ok((Destination::Host(path), !path.exists())),
+            let is_source = |old: &&compose::Stopped| old.moved.as_ref().is_some_and(|moved| moved.container == name);
+            if let Some(old) = containers.iter().find(is_source)
+                && !path.is_file()
+            {
+                return Ok((in_container(old, root), false));
             }
+            // The user may have deleted the directory since the migration.
+            Ok((Destination::Host(path), !path.exists()))
         }
     }
 }
 
+/// Downloads the pod's changes to `path` into a temporary archive, or all its files if the destination is new.
+/// `inventory` lists the files as they were copied to the pod.
 fn download<'a>(
     target: &Target,
     record: &Migration,
@@ -120,6 +141,7 @@ fn download<'a>(
         since: if is_new { 0 } else { record.copied_at.context("the migration has copied nothing")? },
         compare: compare.as_ref(),
     };
+
     let (output, file) = NamedTempFile::new_in(record::directory(record.name())?)?.into_parts();
     let archive = Archive { file, prefix: written::fetch(target, &pod, &request, &output, &MOUNT)? };
     let comparison =
@@ -128,6 +150,7 @@ fn download<'a>(
 }
 
 impl Download<'_> {
+    /// Applies the pod's changes to the destination, and reports the result. Replaced files are saved in `aside`.
     fn apply(&self, aside: &Path) -> Result<Changes> {
         let changes = match &self.destination {
             Destination::Host(root) => host_files::put(&self.archive, &self.comparison, root, aside)?,
@@ -145,13 +168,18 @@ impl Download<'_> {
         Ok(changes)
     }
 
+    /// Saves the pod's files that were not copied back in `directory`, and lists them with the reasons.
     fn divert(&self, changes: &Changes, directory: &Path) -> Result<()> {
         if changes.divert.is_empty() {
             return Ok(());
         }
         self.archive.visit(|path, entry| {
-            if changes.divert.contains_key(path) { archive::save(entry, &below(directory, path)) } else { Ok(()) }
+            if changes.divert.contains_key(path) {
+                archive::save(entry, &below(directory, path))?;
+            }
+            Ok(())
         })?;
+
         say(&format!("These files from the pod were not copied back, and are saved in {}:", directory.display()));
         for (path, reason) in changes.divert.iter().take(LISTED_MAX) {
             say(&format!("  {}: {reason}", below(Path::new(self.path), path).display()));

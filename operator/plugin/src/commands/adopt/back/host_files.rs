@@ -13,6 +13,12 @@ use super::archive::{Archive, Entry, below};
 use super::changes::{Changes, Comparison, Existing};
 
 /// Applies the changes to `root`. Before changing anything, saves every file that it replaces or removes in `aside`.
+///
+/// 1. Decides which changes to make.
+/// 2. Saves the affected files.
+/// 3. Removes paths, with the contents of a directory before the directory itself.
+/// 4. Truncates the SQLite journals that the pod does not have.
+/// 5. Writes the pod's files.
 pub(super) fn put(archive: &Archive, comparison: &Comparison, root: &Path, aside: &Path) -> Result<Changes> {
     let existing = |path: &Path| match fs::symlink_metadata(below(root, path)) {
         Err(_) => Existing::Nothing,
@@ -21,13 +27,16 @@ pub(super) fn put(archive: &Archive, comparison: &Comparison, root: &Path, aside
         Ok(_) => Existing::Link,
     };
     let changes = comparison.changes(root, &existing);
+
     for path in changes.write.iter().chain(&changes.remove).chain(&changes.empty) {
-        let (file, copy) = (below(root, path), below(aside, path));
+        let file = below(root, path);
+        let copy = below(aside, path);
         let is_below_link = path.ancestors().skip(1).any(|part| existing(part) == Existing::Link);
         if !is_below_link && (file.is_symlink() || file.is_file()) {
             save(&file, &copy).with_context(|| format!("cannot save `{}` as `{}`", file.display(), copy.display()))?;
         }
     }
+
     for path in changes.remove.iter().rev() {
         let file = below(root, path);
         if existing(path) == Existing::Directory {
@@ -37,9 +46,11 @@ pub(super) fn put(archive: &Archive, comparison: &Comparison, root: &Path, aside
             fs::remove_file(&file).with_context(|| format!("cannot remove `{}`", file.display()))?;
         }
     }
+
     for journal in changes.empty.difference(&changes.remove) {
         File::create(below(root, journal))?;
     }
+
     archive.visit(|path, entry| {
         let file = below(root, path);
         if changes.write.contains(path) {
@@ -50,18 +61,26 @@ pub(super) fn put(archive: &Archive, comparison: &Comparison, root: &Path, aside
     Ok(changes)
 }
 
+/// Copies a file or symlink to `copy`, unless that already exists.
 fn save(file: &Path, copy: &Path) -> Result<()> {
     fs::create_dir_all(copy.parent().context("it has no directory")?)?;
-    match fs::read_link(file) {
-        _ if copy.symlink_metadata().is_ok() => {}
-        Ok(target) => symlink(target, copy)?,
-        Err(_) => drop(fs::copy(file, copy)?),
+    let link = fs::read_link(file);
+    if copy.symlink_metadata().is_ok() {
+        return Ok(());
+    }
+
+    if let Ok(target) = link {
+        symlink(target, copy)?;
+    } else {
+        fs::copy(file, copy)?;
     }
     Ok(())
 }
 
+/// Writes an archive entry to `file`. An existing file is replaced atomically, and keeps its mode.
 fn write(file: &Path, entry: &mut Entry) -> Result<()> {
-    let (directory, mut mode) = (file.parent().context("it has no directory")?, entry.header().mode()? & 0o777);
+    let directory = file.parent().context("it has no directory")?;
+    let mut mode = entry.header().mode()? & 0o777;
     fs::create_dir_all(directory)?;
     if entry.header().entry_type().is_dir() {
         fs::create_dir_all(file)?;
@@ -70,6 +89,7 @@ fn write(file: &Path, entry: &mut Entry) -> Result<()> {
     if entry.header().entry_type().is_symlink() {
         return Ok(symlink(entry.link_name()?.unwrap_or_default(), file)?);
     }
+
     let mut new = NamedTempFile::new_in(directory)?;
     io::copy(entry, &mut new)?;
     if let Ok(old) = file.metadata() {
