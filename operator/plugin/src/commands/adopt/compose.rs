@@ -22,6 +22,7 @@ use crate::{host, output};
 /// The output of `docker inspect` for a container.
 struct Container(Value);
 
+/// A running Compose service that can be migrated.
 pub(super) struct Service {
     /// The names that select this service: `PROJECT/SERVICE`, the service name and the container name.
     pub(super) names: Vec<String>,
@@ -39,10 +40,12 @@ fn inspect(kind: &str, name: &str) -> Result<Value> {
     Ok(serde_json::from_str::<Value>(&docker(&[kind, "inspect", "--", name])?)?[0].take())
 }
 
+/// Iterates over a JSON array. Any other value counts as empty.
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
+/// Returns a JSON string. Any other value counts as empty.
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
@@ -52,6 +55,7 @@ impl Container {
         text(&self.0["Name"]).trim_start_matches('/')
     }
 
+    /// Returns the Compose label `name`, or an empty string if it is missing.
     fn label(&self, name: &str) -> &str {
         text(&self.0["Config"]["Labels"][format!("com.docker.compose.{name}")])
     }
@@ -77,7 +81,8 @@ impl Container {
     }
 
     fn pid(&self) -> Option<u32> {
-        self.0["State"]["Pid"].as_u64()?.try_into().ok().filter(|pid| *pid > 0)
+        let pid = u32::try_from(self.0["State"]["Pid"].as_u64()?).ok()?;
+        if pid > 0 { Some(pid) } else { None }
     }
 
     /// Returns each `depends_on` service with its condition.
@@ -85,12 +90,20 @@ impl Container {
         let entries = self.label("depends_on").split(',').filter(|entry| !entry.is_empty());
         entries.map(|entry| {
             let mut parts = entry.split(':');
-            (parts.next().unwrap_or_default(), parts.next().unwrap_or("service_started"))
+            let service = parts.next().unwrap_or_default();
+            let condition = parts.next().unwrap_or("service_started");
+            (service, condition)
         })
+    }
+
+    /// Returns whether the container waits for `service` with this `depends_on` condition.
+    fn waits_for(&self, service: &str, condition: &str) -> bool {
+        self.dependencies().any(|dependency| dependency == (service, condition))
     }
 }
 
 impl Service {
+    /// Lists the running Compose services, except Watchtowers. The list is empty if Docker is not available.
     pub(super) fn all() -> Result<Vec<Self>> {
         if host::find("docker").is_none() {
             return Ok(Vec::new());
@@ -102,38 +115,43 @@ impl Service {
         if ids.is_empty() {
             return Ok(Vec::new());
         }
+
         // Ignore the exit status: if a container has just been removed, Docker fails but still prints the others.
         let listed = Command::new("docker").args(["container", "inspect"]).args(ids.lines()).output()?.stdout;
         let all: Rc<[Container]> = serde_json::from_slice::<Vec<Value>>(&listed)?.into_iter().map(Container).collect();
-        let service = |(index, one): (usize, &Container)| {
-            let names =
-                vec![format!("{}/{}", one.label("project"), one.service()), one.service().into(), one.name().into()];
-            Self { names, index, all: all.clone() }
-        };
-        let is_program = |one: &Container| one.is_service() && one.runs() && !one.is_watchtower();
-        Ok(all.iter().enumerate().filter(|(_, one)| is_program(one)).map(service).collect())
+
+        let mut services = Vec::new();
+        for (index, container) in all.iter().enumerate() {
+            if container.is_service() && container.runs() && !container.is_watchtower() {
+                let full_name = format!("{}/{}", container.label("project"), container.service());
+                let names = vec![full_name, container.service().into(), container.name().into()];
+                services.push(Self { names, index, all: all.clone() });
+            }
+        }
+        Ok(services)
     }
 
+    /// Returns this service's container.
     fn own(&self) -> &Container {
         &self.all[self.index]
     }
 
     /// Returns the project's running containers, and the one-off jobs that they depend on.
     fn project(&self) -> Vec<&Container> {
-        let is_own = |one: &&Container| one.is_service() && one.label("project") == self.own().label("project");
-        let own: Vec<&Container> = self.all.iter().filter(is_own).collect();
+        let project = self.own().label("project");
+        let members: Vec<&Container> =
+            self.all.iter().filter(|one| one.is_service() && one.label("project") == project).collect();
         let is_awaited = |job: &Container| {
-            own.iter().any(|one| {
-                one.runs() && one.dependencies().any(|found| found == (job.service(), "service_completed_successfully"))
-            })
+            members.iter().any(|one| one.runs() && one.waits_for(job.service(), "service_completed_successfully"))
         };
-        own.iter().copied().filter(|one| one.runs() || is_awaited(one)).collect()
+        members.iter().copied().filter(|one| one.runs() || is_awaited(one)).collect()
     }
 
     pub(super) fn describe(&self) -> String {
         format!("{}: {}", text(&self.own().0["State"]["Status"]), text(&self.own().0["Config"]["Image"]))
     }
 
+    /// Describes the project for `import`, without the containers that `--stop` names.
     pub(super) fn running(&self, args: &Args) -> Result<Running> {
         let mut project = self.project();
         project.retain(|one| !args.stop.iter().any(|name| name == one.name() || name == one.service()));
@@ -141,11 +159,16 @@ impl Service {
         // belongs to another project or is passed to `--stop`.
         project.retain(|one| !one.is_watchtower());
         project.extend(self.all.iter().filter(|one| one.runs() && one.is_watchtower()));
-        // A container that shares another container's network namespace has no sockets of its own.
-        let with_network =
-            project.iter().filter(|one| !text(&one.0["HostConfig"]["NetworkMode"]).starts_with("container:"));
-        let pids: BTreeMap<_, _> =
-            with_network.filter_map(|one| Some((one.service().to_owned(), one.pid()?))).collect();
+
+        let mut pids = BTreeMap::new();
+        for container in &project {
+            // A container that shares another container's network namespace has no sockets of its own.
+            let shares_network = text(&container.0["HostConfig"]["NetworkMode"]).starts_with("container:");
+            if !shares_network && let Some(pid) = container.pid() {
+                pids.insert(container.service().to_owned(), pid);
+            }
+        }
+
         let directory = self.own().label("project.working_dir").into();
         Ok(Running {
             name: self.own().service().into(),
@@ -155,6 +178,7 @@ impl Service {
     }
 }
 
+/// Returns the old container of a service that was migrated to the pod.
 pub(super) fn container_of<'a>(containers: &'a [Stopped], service: &str) -> Result<&'a Stopped> {
     let found = containers.iter().find(|one| one.moved.is_some() && one.service == service);
     found.with_context(|| format!("the migration does not include a service named `{service}`"))
@@ -162,7 +186,11 @@ pub(super) fn container_of<'a>(containers: &'a [Stopped], service: &str) -> Resu
 
 /// Returns the validator's or miner's container. `name` is the migration's name, `PROJECT/SERVICE`.
 pub(super) fn program<'a>(containers: &'a [Stopped], name: &str) -> Result<&'a Stopped> {
-    container_of(containers, name.split_once('/').map_or(name, |(_, service)| service))
+    let service = match name.split_once('/') {
+        Some((_, service)) => service,
+        None => name,
+    };
+    container_of(containers, service)
 }
 
 /// Returns the ID of a container's image.
@@ -180,12 +208,15 @@ pub(super) fn read_directory<T>(
     let mut command = Command::new("docker");
     command.args(["cp", "--", &format!("{container}:{path}/."), "-"]).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().context("cannot run docker")?;
+
     let result = read(child.stdout.take().context("docker has no output")?);
     let mut message = String::new();
     BufReader::new(child.stderr.take().context("docker has no output")?.take(4096)).read_line(&mut message)?;
     let has_succeeded = child.wait()?.success();
     let value = result?;
-    if !has_succeeded && (message.contains("Could not find the file") || message.contains("No such container:path")) {
+
+    let is_missing = message.contains("Could not find the file") || message.contains("No such container:path");
+    if !has_succeeded && is_missing {
         return Ok(None);
     }
     ensure!(has_succeeded, "cannot read `{path}` of `{container}`: {}", message.trim());

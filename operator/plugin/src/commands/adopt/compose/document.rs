@@ -12,19 +12,21 @@ use super::{Container, inspect, items, text};
 /// Docker's default size for `/dev/shm`.
 const SHARED_MEMORY: u64 = 64 << 20;
 
+/// Returns a Compose file with one service for each container, and the networks that they use.
 pub(super) fn of(project: &[&Container]) -> Result<Value> {
-    let (mut services, mut networks) = (Map::new(), Map::new());
+    let mut services = Map::new();
+    let mut networks = Map::new();
     for container in project {
-        let mut service = service(container, &inspect("image", text(&container.0["Image"]))?["Config"], project);
+        let image = inspect("image", text(&container.0["Image"]))?;
+        let mut service = service(container, &image["Config"], project);
         escape(&mut service);
         for name in service["networks"].as_object().into_iter().flat_map(Map::keys) {
             networks.insert(name.clone(), json!({ "name": name }));
         }
+
         let name = container.service();
-        ensure!(
-            services.insert(name.into(), service).is_none(),
-            "`{name}` runs several containers, but only one can be migrated: scale it to 1"
-        );
+        let previous = services.insert(name.into(), service);
+        ensure!(previous.is_none(), "`{name}` runs several containers, but only one can be migrated: scale it to 1");
     }
     Ok(json!({ "services": services, "networks": networks }))
 }
@@ -47,29 +49,34 @@ fn is_empty(value: &Value) -> bool {
     value.is_null() || [json!(false), json!(0), json!(""), json!([]), json!({})].contains(value)
 }
 
+/// Describes a container as a Compose service. `image` is the configuration of its image.
 fn service(container: &Container, image: &Value, project: &[&Container]) -> Value {
-    let (config, host) = (&container.0["Config"], &container.0["HostConfig"]);
-    let own = |field: &str| if config[field] == image[field] { &Value::Null } else { &config[field] };
+    let config = &container.0["Config"];
+    let host = &container.0["HostConfig"];
+
+    // Returns a setting only if it differs from the image's.
+    let overridden = |field: &str| if config[field] == image[field] { &Value::Null } else { &config[field] };
     let if_host = |field: &str| host[field].as_str().filter(|mode| *mode == "host");
-    let is_there = |name: &str| project.iter().any(|one| one.service() == name);
-    let dependencies = container.dependencies().filter(|(name, _)| is_there(name));
-    let is_awaited =
-        project.iter().any(|one| one.dependencies().any(|found| found == (container.service(), "service_healthy")));
+    let is_in_project = |name: &str| project.iter().any(|one| one.service() == name);
+    let dependencies = container.dependencies().filter(|(name, _)| is_in_project(name));
+    let is_awaited = project.iter().any(|one| one.waits_for(container.service(), "service_healthy"));
     let labels = entries(&config["Labels"]).filter(|(name, _)| name.contains("watchtower"));
     let networks = entries(&container.0["NetworkSettings"]["Networks"]).filter(|(name, _)| *name != "host");
     let gpus = items(&host["DeviceRequests"]).map(|request| {
         json!({ "count": request["Count"].as_u64().filter(|count| *count > 0), "device_ids": request["DeviceIDs"] })
     });
+    let is_inherited = |variable: &Value| items(&image["Env"]).any(|inherited| inherited == variable);
+
     without_empty(json!({
         "image": config["Image"],
         "container_name": container.name(),
-        "entrypoint": own("Entrypoint"),
+        "entrypoint": overridden("Entrypoint"),
         // Overriding the entrypoint discards the image's command, so the command must then be explicit.
-        "command": if own("Entrypoint").is_null() { own("Cmd") } else { &config["Cmd"] },
-        "working_dir": own("WorkingDir"),
-        "user": own("User"),
-        "environment": items(&config["Env"]).filter(|entry| !items(&image["Env"]).any(|own| own == *entry)).collect::<Vec<_>>(),
-        "healthcheck": health(if is_awaited { &config["Healthcheck"] } else { own("Healthcheck") }),
+        "command": if overridden("Entrypoint").is_null() { overridden("Cmd") } else { &config["Cmd"] },
+        "working_dir": overridden("WorkingDir"),
+        "user": overridden("User"),
+        "environment": items(&config["Env"]).filter(|variable| !is_inherited(variable)).collect::<Vec<_>>(),
+        "healthcheck": health(if is_awaited { &config["Healthcheck"] } else { overridden("Healthcheck") }),
         "labels": labels.map(|(name, value)| (name.clone(), value.clone())).collect::<Map<_, _>>(),
         "depends_on": dependencies.map(|(name, condition)| (name.to_owned(), json!({ "condition": condition }))).collect::<Map<_, _>>(),
         "restart": if container.runs() { "always" } else { "no" },
@@ -99,6 +106,7 @@ fn service(container: &Container, image: &Value, project: &[&Container]) -> Valu
     }))
 }
 
+/// Removes the fields of an object that are null, false, zero or empty.
 fn without_empty(mut value: Value) -> Value {
     if let Some(fields) = value.as_object_mut() {
         fields.retain(|_, field| !is_empty(field));
@@ -108,12 +116,11 @@ fn without_empty(mut value: Value) -> Value {
 
 /// Returns the container's network aliases, without the short container ID that older Docker versions add.
 fn aliases<'a>(network: &'a Value, container: &Container) -> Vec<&'a str> {
-    items(&network["Aliases"])
-        .map(text)
-        .filter(|alias| alias.len() != 12 || !text(&container.0["Id"]).starts_with(alias))
-        .collect()
+    let is_short_id = |alias: &str| alias.len() == 12 && text(&container.0["Id"]).starts_with(alias);
+    items(&network["Aliases"]).map(text).filter(|alias| !is_short_id(alias)).collect()
 }
 
+/// Converts a Docker health check to Compose's format. Returns null if it is missing or disabled.
 fn health(check: &Value) -> Value {
     if check["Test"][0].is_null() || check["Test"][0] == "NONE" {
         return Value::Null;
@@ -124,6 +131,7 @@ fn health(check: &Value) -> Value {
     )
 }
 
+/// Converts a mount to Compose's format. Returns `None` unless it is a bind mount, a volume or a tmpfs.
 fn volume(mount: &Value, container: &Container) -> Option<Value> {
     let name = text(&mount["Name"]);
     let is_anonymous = name.len() == 64 && name.chars().all(|c| c.is_ascii_hexdigit());
@@ -137,13 +145,13 @@ fn volume(mount: &Value, container: &Container) -> Option<Value> {
     Some(without_empty(fields))
 }
 
+/// Formats the published ports as `HOST_IP:HOST_PORT:CONTAINER_PORT`.
 fn ports(bindings: &Value) -> Vec<String> {
     let mut ports = Vec::new();
     for (target, bindings) in entries(bindings) {
-        ports.extend(
-            items(bindings)
-                .map(|binding| format!("{}:{}:{target}", text(&binding["HostIp"]), text(&binding["HostPort"]))),
-        );
+        for binding in items(bindings) {
+            ports.push(format!("{}:{}:{target}", text(&binding["HostIp"]), text(&binding["HostPort"])));
+        }
     }
     ports
 }

@@ -19,11 +19,18 @@ const SYSTEM: &str =
 /// The maximum number of paths that one check lists.
 const LISTED_MAX: usize = 10;
 
+/// Checks the files of the validator's or miner's own container. Each of these fails a preflight check:
+///
+/// 1. Data outside its volumes, in a directory that `--keep-path` can preserve.
+/// 2. Data outside its volumes, in a place where no volume can be mounted.
+/// 3. A `--keep-path` that contains the working directory, if the image receives updates.
 pub(super) fn check_program(program: &Container, imported: &Imported, summary: &mut PlanSummary) -> Result<()> {
-    let (changes, name) = (docker(&["diff", "--", program.name()])?, shell([program.name()]));
+    let changes = docker(&["diff", "--", program.name()])?;
+    let name = shell([program.name()]);
     let code = Path::new("/").join(text(&program.0["Config"]["WorkingDir"]));
     let files = lost_files(&changes, &kept_paths(program, imported));
     let (movable, stuck): (Vec<_>, Vec<_>) = files.into_iter().partition(|file| can_keep_directory(file, &code));
+
     if !movable.is_empty() {
         let flags: Vec<_> = top_directories(&movable).iter().map(|directory| flag("--keep-path", directory)).collect();
         let question = format!(
@@ -34,6 +41,7 @@ pub(super) fn check_program(program: &Container, imported: &Imported, summary: &
         );
         summary.check(Check::Files, &question, "If the remaining files are not needed");
     }
+
     if !stuck.is_empty() {
         let names: Vec<_> = stuck.iter().take(LISTED_MAX).map(|file| file.to_string_lossy()).collect();
         let question = format!(
@@ -45,8 +53,8 @@ pub(super) fn check_program(program: &Container, imported: &Imported, summary: &
         summary.check(Check::Files, &question, "If these files are not needed");
     }
 
-    let hiding = summary.args.import.keep_path.iter().find(|kept| code.starts_with(kept));
-    if let Some(kept) = hiding.filter(|_| imported.resource.spec.updates.is_some()) {
+    let has_updates = imported.resource.spec.updates.is_some();
+    if has_updates && let Some(kept) = summary.args.import.keep_path.iter().find(|kept| code.starts_with(kept)) {
         let question = format!(
             "`{kept}` contains the container's working directory. A volume there hides the code of every later image, so \
              the old code would keep running after each update: keep only a directory without code"
@@ -62,7 +70,9 @@ pub(super) fn check_supporting(container: &Container, imported: &Imported, summa
     let changes = docker(&["diff", "--", container.name()])?;
     let directories = top_directories(&lost_files(&changes, &kept_paths(container, imported)));
     if !directories.is_empty() {
-        let (service, name, directories) = (container.service(), shell([container.name()]), directories.join(", "));
+        let service = container.service();
+        let name = shell([container.name()]);
+        let directories = directories.join(", ");
         let question = format!(
             "`{service}` has written files in {directories}, outside its volumes, which would not be migrated. \
              `docker diff {name}` lists them.\n\
@@ -92,20 +102,20 @@ fn lost_files<'a>(changes: &'a str, kept: &[&str]) -> Vec<&'a Path> {
     let all: BTreeSet<&Path> = changes.lines().filter_map(|line| line.get(2..)).map(Path::new).collect();
     let parents: BTreeSet<&Path> = all.iter().filter_map(|path| path.parent()).collect();
     let is_lost = |path: &&Path| {
-        !parents.contains(path)
-            && !kept.iter().any(|kept| path.starts_with(kept) || Path::new(kept).starts_with(path))
-            && !SYSTEM.split(' ').any(|system| path.starts_with(system))
-            && is_worth_keeping(path)
+        let has_changed_children = parents.contains(path);
+        let is_kept = kept.iter().any(|kept| path.starts_with(kept) || Path::new(kept).starts_with(path));
+        let is_system = SYSTEM.split(' ').any(|system| path.starts_with(system));
+        !has_changed_children && !is_kept && !is_system && is_worth_keeping(path)
     };
+
     let written = changes.lines().filter(|line| !line.starts_with('D')).filter_map(|line| line.get(2..));
     written.map(Path::new).filter(is_lost).collect()
 }
 
 /// Returns whether `--keep-path` accepts the file's directory, and a volume there would not hide the `code` directory.
 fn can_keep_directory(file: &Path, code: &Path) -> bool {
-    file.parent().is_some_and(|directory| {
-        !code.starts_with(directory) && container_directory(&directory.to_string_lossy()).is_ok()
-    })
+    let Some(directory) = file.parent() else { return false };
+    !code.starts_with(directory) && container_directory(&directory.to_string_lossy()).is_ok()
 }
 
 /// Returns the files' directories, omitting any that is nested in another.

@@ -1,5 +1,5 @@
-//! Locates a container's Python, so that it loads the hook. Without the hook, the migrated code would run but could not
-//! sign.
+//! Locates a container's Python, so that it loads the hook: the Python code that forwards signing requests to the
+//! sidecar. Without the hook, the migrated code would run but could not sign.
 
 use anyhow::Result;
 use crds::v1alpha1::PYTHON_PREFIXES;
@@ -28,7 +28,9 @@ struct Python {
     is_hidden: bool,
 }
 
-pub(super) fn reach(program: &Container, spec: &mut ImportedSpec, summary: &mut PlanSummary) -> Result<()> {
+/// Changes the spec, if necessary, so that the container's Python loads the hook. A container without Python fails a
+/// preflight check.
+pub(super) fn configure(program: &Container, spec: &mut ImportedSpec, summary: &mut PlanSummary) -> Result<()> {
     if !spec.has_hook() {
         return Ok(());
     }
@@ -40,7 +42,7 @@ pub(super) fn reach(program: &Container, spec: &mut ImportedSpec, summary: &mut 
         summary.check(Check::Libraries, &question, "If it signs through the sidecar's API");
         return Ok(());
     };
-    if let Some(way) = add_way(&python, spec) {
+    if let Some(way) = add_setting(&python, spec) {
         summary.row("hook", format!("is loaded by the Python in {} through {way}", python.prefix));
     }
     Ok(())
@@ -52,18 +54,25 @@ fn find(container: &str) -> Result<Option<Python>> {
     let processes = docker(&["top", "--", container, "-eo", "pid,args"])?;
     let programs = processes.lines().filter_map(|line| line.split_whitespace().nth(1));
     let running = programs.filter(|path| path.rsplit('/').next().is_some_and(|name| name.starts_with("python")));
-    Ok(running.chain(["python3", "python"]).find_map(|python| {
-        serde_json::from_str(&docker(&["exec", "--", container, python, "-S", "-c", PROBE]).ok()?).ok()
-    }))
+
+    for interpreter in running.chain(["python3", "python"]) {
+        if let Ok(output) = docker(&["exec", "--", container, interpreter, "-S", "-c", PROBE])
+            && let Ok(python) = serde_json::from_str::<Python>(&output)
+        {
+            return Ok(Some(python));
+        }
+    }
+    Ok(None)
 }
 
 /// Configures the spec so that this Python loads the hook, and returns the name of the added setting, if any. A prefix
 /// is preferred, because `PYTHONPATH` would also override the value in every later image.
-fn add_way(python: &Python, spec: &mut ImportedSpec) -> Option<&'static str> {
+fn add_setting(python: &Python, spec: &mut ImportedSpec) -> Option<&'static str> {
     let program = spec.containers().next()?;
     if program.env.iter().flatten().any(|variable| variable.name == "PYTHONPATH") {
         return None;
     }
+
     // uv's prefixes contain the Python version, which can change with a new release.
     if python.is_hidden || python.prefix.contains("/cpython-") {
         let variable =
@@ -71,6 +80,7 @@ fn add_way(python: &Python, spec: &mut ImportedSpec) -> Option<&'static str> {
         program.env.get_or_insert_default().push(variable);
         return Some("PYTHONPATH");
     }
+
     if PYTHON_PREFIXES.contains(&python.prefix.as_str()) {
         return None;
     }
@@ -90,7 +100,7 @@ mod tests {
     fn added(python: &Python) -> Value {
         let spec = json!({ "wallet": {}, "template": { "spec": { "containers": [{}] } } });
         let mut spec = serde_json::from_value(spec).unwrap();
-        add_way(python, &mut spec);
+        add_setting(python, &mut spec);
         let spec = json!(spec);
         json!([spec["wallet"]["pythonPrefixes"], spec["template"]["spec"]["containers"][0]["env"]])
     }

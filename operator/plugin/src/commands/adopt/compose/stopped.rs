@@ -22,7 +22,7 @@ pub(in crate::commands::adopt) struct Stopped {
     /// Whether the container was running. False for a one-off job that had already finished.
     runs: bool,
     pub(in crate::commands::adopt) moved: Option<Moved>,
-    /// `None` in a version 1 record, and for a container that is not a Compose service.
+    /// `None` in a version 1 migration record, and for a container that is not a Compose service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     recipe: Option<Recipe>,
 }
@@ -79,16 +79,24 @@ impl Stopped {
             (name, Some(retries @ 1..)) => format!("{name}:{retries}"),
             (name, _) => name.into(),
         };
-        let (name, id, service) =
-            (container.name().into(), text(&container.0["Id"]).into(), container.service().into());
-        let recipe = container.is_service().then(|| Recipe::of(container));
-        Self { name, id, service, restart, runs: container.runs(), moved, recipe }
+        let recipe = if container.is_service() { Some(Recipe::of(container)) } else { None };
+        Self {
+            name: container.name().into(),
+            id: text(&container.0["Id"]).into(),
+            service: container.service().into(),
+            restart,
+            runs: container.runs(),
+            moved,
+            recipe,
+        }
     }
 
+    /// Returns the container that has this name now, which may be a different one, or `None` if there is none.
     fn find(&self) -> Result<Option<Container>> {
         match inspect("container", &self.name) {
+            Ok(found) => Ok(Some(Container(found))),
             Err(error) if error.to_string().to_lowercase().contains("no such") => Ok(None),
-            found => Ok(Some(Container(found?))),
+            Err(error) => Err(error),
         }
     }
 
@@ -96,6 +104,7 @@ impl Stopped {
         Ok(self.find()?.is_some())
     }
 
+    /// Returns whether the container was removed, or another container has taken its name.
     pub(in crate::commands::adopt) fn is_replaced(&self) -> Result<bool> {
         Ok(self.find()?.is_none_or(|now| now.0["Id"] != self.id))
     }
@@ -103,22 +112,23 @@ impl Stopped {
     /// Returns how the container has run since it was started at `started`.
     pub(in crate::commands::adopt) fn run(&self, started: Timestamp) -> Result<Run> {
         // A restart resets the exit code, so only Docker's events show a normal exit.
-        let (since, until) = (format!("--since={started}"), format!("--until={}", Timestamp::now()));
-        let (container, format) = (
-            format!("--filter=container={}", self.name),
-            "--format={{.Action}} {{.Actor.Attributes.name}} {{.Actor.Attributes.exitCode}}",
-        );
+        let since = format!("--since={started}");
+        let until = format!("--until={}", Timestamp::now());
+        let container = format!("--filter=container={}", self.name);
+        let format = "--format={{.Action}} {{.Actor.Attributes.name}} {{.Actor.Attributes.exitCode}}";
         let events =
             docker(&["events", &since, &until, &container, "--filter=event=die", "--filter=event=kill", format])?;
         if has_completed(&events, &self.name) {
             return Ok(Run::Completed);
         }
+
         // An updater may be replacing the container.
         let Some(now) = self.find()? else { return Ok(Run::Restarting) };
         let state = &now.0["State"];
+        let has_crashed = !events.contains("kill ") && state["ExitCode"] != 0;
         Ok(match text(&state["Status"]) {
             "running" => Run::Since(text(&state["StartedAt"]).parse()?),
-            "exited" | "dead" if !events.contains("kill ") && state["ExitCode"] != 0 => Run::Failed,
+            "exited" | "dead" if has_crashed => Run::Failed,
             _ => Run::Restarting,
         })
     }
@@ -132,16 +142,23 @@ impl Stopped {
     /// Returns the shell commands that switch this container to the pod's image. Returns `None` if the container
     /// already has that image, or will have it once recreated.
     pub(in crate::commands::adopt) fn commands_for(&self, image: &str) -> Result<Option<String>> {
-        let digest = |image: &str| image.rsplit('@').next().unwrap_or_default().to_owned();
-        let now = self.find()?.as_ref().map(Recipe::of);
-        let Some(recipe) = now.as_ref().or(self.recipe.as_ref()) else { return Ok(None) };
-        let present = inspect("image", if now.is_some() { &recipe.image_id } else { &recipe.tag }).unwrap_or_default();
-        let is_first = self.moved.as_ref().is_some_and(|moved| digest(&moved.image) == digest(image));
-        let is_unchanged =
-            !self.is_replaced()? || self.recipe.as_ref().is_some_and(|old| present["Id"] == old.image_id);
-        if (is_first && is_unchanged) || items(&present["RepoDigests"]).any(|one| digest(text(one)) == digest(image)) {
+        let current_recipe = self.find()?.as_ref().map(Recipe::of);
+        let (recipe, local_name) = match (&current_recipe, &self.recipe) {
+            (Some(current), _) => (current, &current.image_id),
+            // A recreated container gets the image that the tag refers to now.
+            (None, Some(saved)) => (saved, &saved.tag),
+            (None, None) => return Ok(None),
+        };
+        let local_image = inspect("image", local_name).unwrap_or_default();
+
+        let pod_has_original = self.moved.as_ref().is_some_and(|moved| digest(&moved.image) == digest(image));
+        let docker_has_original =
+            !self.is_replaced()? || self.recipe.as_ref().is_some_and(|saved| local_image["Id"] == saved.image_id);
+        let has_same_digest = items(&local_image["RepoDigests"]).any(|pulled| digest(text(pulled)) == digest(image));
+        if (pod_has_original && docker_has_original) || has_same_digest {
             return Ok(None);
         }
+
         let commands = [vec!["pull", image], vec!["tag", image, &recipe.tag], recipe.args()];
         Ok(Some(commands.map(|args| format!("docker {}", shell(args))).join(" && ")))
     }
@@ -156,6 +173,7 @@ impl Stopped {
                 "the container `{name}` was removed: create it without starting it, such as with `{command}` in its project"
             );
         };
+
         let fix = format!("run `docker {}` with the project's environment variables", shell(recipe.args()));
         docker(&recipe.args()).with_context(|| format!("cannot create the removed container `{name}` ({fix})"))?;
         if Container(inspect("container", name)?).label("config-hash") != recipe.config_hash {
@@ -166,10 +184,16 @@ impl Stopped {
     }
 }
 
+/// Returns the digest of an image reference, or the whole reference if it has none.
+fn digest(image: &str) -> &str {
+    image.rsplit('@').next().unwrap_or_default()
+}
+
 /// Returns whether the events show an exit with code 0 that was not caused by `docker stop`. The name is compared again
 /// here, because Docker's filter also matches longer names.
 fn has_completed(events: &str, name: &str) -> bool {
-    let (kill, exit) = (format!("kill {name} "), format!("die {name} "));
+    let kill = format!("kill {name} ");
+    let exit = format!("die {name} ");
     let mut is_killed = false;
     for event in events.lines() {
         if event.starts_with(&kill) {
@@ -184,6 +208,8 @@ fn has_completed(events: &str, name: &str) -> bool {
     false
 }
 
+/// Returns the state of the migrated services: running if any of them runs, and otherwise removed if any container was
+/// removed or replaced.
 pub(in crate::commands::adopt) fn state(containers: &[Stopped]) -> Result<OldState> {
     let mut state = OldState::Stopped;
     for old in containers.iter().filter(|old| old.moved.is_some()) {
@@ -196,6 +222,7 @@ pub(in crate::commands::adopt) fn state(containers: &[Stopped]) -> Result<OldSta
     Ok(state)
 }
 
+/// Fails if the container of a migrated service was removed or replaced after the plan was made.
 pub(in crate::commands::adopt) fn check_unchanged(containers: &[Stopped]) -> Result<()> {
     for old in containers.iter().filter(|old| old.moved.is_some()) {
         ensure!(!old.is_replaced()?, "`{}` was replaced after the plan was made: repeat the command", old.name);
@@ -203,6 +230,7 @@ pub(in crate::commands::adopt) fn check_unchanged(containers: &[Stopped]) -> Res
     Ok(())
 }
 
+/// Disables the restart policy of each container and stops it, in the order of the list.
 pub(in crate::commands::adopt) fn stop(containers: &[Stopped]) -> Result<()> {
     for old in containers {
         if old.exists()? {
@@ -224,15 +252,18 @@ pub(in crate::commands::adopt) fn recreate(containers: &[Stopped]) -> Result<()>
     Ok(())
 }
 
+/// Recreates removed containers, restores the restart policies, and starts the containers that were running.
+/// Dependencies start first, and updaters last.
 pub(in crate::commands::adopt) fn start(containers: &[Stopped]) -> Result<()> {
     recreate(containers)?;
     for old in containers.iter().rev() {
-        // Only warn, because the validator can run without its updater.
-        if !old.exists()?
-            && let Err(error) = old.create()
-        {
-            say(&format!("warning: `{}` was not started: {error:#}", old.name));
-            continue;
+        if !old.exists()? {
+            let created = old.create();
+            // Only warn, because the validator can run without its updater.
+            if let Err(error) = created {
+                say(&format!("warning: `{}` was not started: {error:#}", old.name));
+                continue;
+            }
         }
         docker(&["update", &format!("--restart={}", old.restart), "--", &old.name])?;
         if old.runs {
