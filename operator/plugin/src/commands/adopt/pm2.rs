@@ -12,7 +12,7 @@ use std::process::Command;
 use std::rc::Rc;
 use std::{env, fs};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -29,6 +29,7 @@ use crate::output::flag;
 
 const DUMP: &str = "dump.pm2";
 
+/// An app that pm2 manages.
 pub(super) struct App {
     pub(super) name: String,
     index: usize,
@@ -46,10 +47,15 @@ pub(super) struct Stopped {
     pub(super) code: Option<(PathBuf, String)>,
 }
 
+/// Returns the directory in which pm2 stores its own files.
 fn home() -> Result<PathBuf> {
-    env::var_os("PM2_HOME").map_or_else(|| Ok(host::home()?.join(".pm2")), |path| Ok(path.into()))
+    if let Some(path) = env::var_os("PM2_HOME") {
+        return Ok(path.into());
+    }
+    Ok(host::home()?.join(".pm2"))
 }
 
+/// Returns the entries that `pm2 jlist` prints.
 fn list() -> Result<Vec<Value>> {
     let text = host::run(Command::new("pm2").arg("jlist"))?;
     // pm2 can print messages around the list.
@@ -66,6 +72,7 @@ fn name(definition: &Value) -> &str {
     definition["name"].as_str().unwrap_or_default()
 }
 
+/// Reads the apps that pm2 restores after a reboot.
 fn read_dump() -> Result<Vec<Value>> {
     let path = home()?.join(DUMP);
     if !path.exists() {
@@ -81,31 +88,36 @@ pub(super) fn state(name: &str) -> Result<OldState> {
 }
 
 impl App {
+    /// Lists pm2's apps, without its modules.
     pub(super) fn all() -> Result<Vec<Self>> {
         // Avoid running pm2 without a daemon, because any pm2 command would start one.
         if !home()?.join("pm2.pid").exists() {
             return Ok(Vec::new());
         }
         let all: Rc<[Value]> = list()?.into_iter().filter(|entry| entry["pm2_env"]["pmx_module"] != true).collect();
-        Ok(all
-            .iter()
-            .enumerate()
-            .map(|(index, entry)| Self { name: name(entry).into(), index, all: all.clone() })
-            .collect())
+        let mut apps = Vec::new();
+        for (index, entry) in all.iter().enumerate() {
+            apps.push(Self { name: name(entry).into(), index, all: all.clone() });
+        }
+        Ok(apps)
     }
 
+    /// Returns the app's settings and status.
     fn definition(&self) -> &Value {
         &self.all[self.index]["pm2_env"]
     }
 
     fn pid(&self) -> Result<u32> {
-        let pid = self.all[self.index]["pid"].as_u64().and_then(|pid| pid.try_into().ok()).filter(|pid| *pid > 0);
-        pid.with_context(|| {
-            format!(
-                "`{}` is not running, so its packages and connections cannot be detected: start it, or use `import`",
-                self.name
-            )
-        })
+        if let Some(pid) = self.all[self.index]["pid"].as_u64()
+            && let Ok(pid) = u32::try_from(pid)
+            && pid > 0
+        {
+            return Ok(pid);
+        }
+        bail!(
+            "`{}` is not running, so its packages and connections cannot be detected: start it, or use `import`",
+            self.name
+        )
     }
 
     pub(super) fn describe(&self) -> String {
@@ -113,11 +125,18 @@ impl App {
         format!("{}: {}", field("status"), field("pm_exec_path"))
     }
 
+    /// Describes pm2's apps for `import`. Fails if this app is not running.
     pub(super) fn running(&self) -> Result<Running> {
         self.pid()?;
         Ok(Running { name: self.name.clone(), text: serde_json::to_string(&*self.all)?, project: None })
     }
 
+    /// Adds findings from the running app to the plan, and returns the apps that the migration stops.
+    ///
+    /// 1. Detects whether the app listens on a port that other machines can reach.
+    /// 2. Pins the first pod to the app's git commit and packages.
+    /// 3. Checks for data that would not be copied.
+    /// 4. Captures the definitions of the updaters and the migrated apps, so that a revert can restore them.
     pub(super) fn examine(&self, imported: &mut Imported, summary: &mut PlanSummary) -> Result<Stopped> {
         let pid = self.pid()?;
         summary.serves = Sockets::of(pid).fixed_servers().any(|server| !server.ip().is_loopback());
@@ -129,9 +148,15 @@ impl App {
         Stopped::new(&self.all, &names, code)
     }
 
+    /// Returns the git clone that contains the app's working directory, or else the one that contains its script.
     fn clone_directory(&self) -> Option<PathBuf> {
         let path = |field: &str| self.definition()[field].as_str().map(Path::new);
-        path("pm_cwd").and_then(clone_of).or_else(|| clone_of(path("pm_exec_path")?.parent()?))
+        if let Some(directory) = path("pm_cwd")
+            && let Some(clone) = clone_of(directory)
+        {
+            return Some(clone);
+        }
+        clone_of(path("pm_exec_path")?.parent()?)
     }
 }
 
@@ -154,8 +179,10 @@ pub(super) fn updaters_of(service: &Mentions<'_>, summary: &mut PlanSummary) -> 
             summary.check(Check::Updaters, &question, "If it does not");
         }
     }
+
+    let Some(first) = stopped.first() else { return Ok(None) };
     let names: Vec<_> = stopped.iter().map(|app| app.name.clone()).collect();
-    stopped.first().map(|app| Stopped::new(&app.all, &names, None)).transpose()
+    Ok(Some(Stopped::new(&first.all, &names, None)?))
 }
 
 impl Stopped {
@@ -163,16 +190,18 @@ impl Stopped {
     fn new(all: &[Value], names: &[String], code: Option<(PathBuf, String)>) -> Result<Self> {
         let mut definitions = Vec::new();
         for wanted in names {
-            let mut found = all.iter().filter(|entry| name(entry) == wanted);
-            let mut definition =
-                found.next().with_context(|| format!("--stop: no pm2 app named `{wanted}`"))?["pm2_env"].clone();
-            ensure!(found.next().is_none(), "several pm2 apps are named `{wanted}`: give each a unique name");
+            let found: Vec<&Value> = all.iter().filter(|entry| name(entry) == wanted).collect();
+            let entry = found.first().with_context(|| format!("--stop: no pm2 app named `{wanted}`"))?;
+            ensure!(found.len() == 1, "several pm2 apps are named `{wanted}`: give each a unique name");
+
+            let mut definition = entry["pm2_env"].clone();
             // Drop the same fields as `pm2 save`.
             if let Some(fields) = definition.as_object_mut() {
                 fields.retain(|field, _| !["instances", "pm_id", "prev_restart_delay"].contains(&field.as_str()));
             }
             definitions.push(definition);
         }
+
         let dumped = read_dump()?.into_iter().filter(|entry| names.iter().any(|own| own == name(entry))).collect();
         Ok(Self { definitions, dumped, code })
     }
@@ -186,11 +215,18 @@ impl Stopped {
     pub(super) fn required_files(&self, app: &str) -> Vec<(&'static str, PathBuf)> {
         let Some(definition) = self.definitions.iter().find(|one| name(one) == app) else { return Vec::new() };
         let fields = [("directory", "pm_cwd"), ("script", "pm_exec_path"), ("interpreter", "exec_interpreter")];
-        let paths =
-            fields.into_iter().filter_map(|(what, field)| Some((what, PathBuf::from(definition[field].as_str()?))));
-        paths.filter(|(_, path)| path.is_absolute()).collect()
+        let mut files = Vec::new();
+        for (description, field) in fields {
+            if let Some(path) = definition[field].as_str()
+                && Path::new(path).is_absolute()
+            {
+                files.push((description, PathBuf::from(path)));
+            }
+        }
+        files
     }
 
+    /// Fails if the clone has moved to another git commit since the plan was made.
     pub(super) fn check_unchanged(&self) -> Result<()> {
         let Some((clone, commit)) = &self.code else { return Ok(()) };
         ensure!(
@@ -206,19 +242,29 @@ impl Stopped {
         let before = read_dump()?;
         let others = before.iter().filter(|entry| !self.names().contains(&name(entry)));
         let after: Vec<Value> = others.chain(entries).cloned().collect();
-        if after == before { Ok(()) } else { record::write(&home()?.join(DUMP), &after) }
+        if after == before {
+            return Ok(());
+        }
+        record::write(&home()?.join(DUMP), &after)
     }
 
+    /// Removes the apps from `dump.pm2`, so that a reboot does not start them, and then deletes them from pm2.
     pub(super) fn stop(&self) -> Result<()> {
         self.change_dump(&[])?;
-        for own in self.names() {
-            for entry in list()?.iter().filter(|entry| name(entry) == own) {
+        for app in self.names() {
+            for entry in list()?.iter().filter(|entry| name(entry) == app) {
                 delete(entry)?;
             }
         }
         Ok(())
     }
 
+    /// Restores the apps in pm2.
+    ///
+    /// 1. Deletes any app with one of their names that is not online.
+    /// 2. Starts the saved definitions with `pm2 resurrect`, with the updaters last.
+    /// 3. Checks that pm2 lists every app.
+    /// 4. Restores the apps' entries in `dump.pm2`.
     pub(super) fn start(&self) -> Result<()> {
         // Listing also starts the pm2 daemon, which must not inherit `PM2_DUMP_FILE_PATH` from the command below.
         for entry in list()?.iter().filter(|entry| self.names().contains(&name(entry))) {
@@ -227,6 +273,7 @@ impl Stopped {
                 delete(entry)?;
             }
         }
+
         let file = tempfile::NamedTempFile::new()?;
         let mut definitions: Vec<_> = self.definitions.iter().rev().cloned().collect();
         // Clear the exit code from before the migration, so that it is not attributed to this start.
@@ -238,6 +285,7 @@ impl Stopped {
         }
         serde_json::to_writer(&file, &definitions)?;
         host::run(Command::new("pm2").arg("resurrect").env("PM2_DUMP_FILE_PATH", file.path()))?;
+
         let listed = list()?;
         for own in self.names() {
             ensure!(listed.iter().any(|entry| name(entry) == own), "pm2 did not start `{own}`");

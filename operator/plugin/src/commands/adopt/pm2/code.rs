@@ -1,6 +1,6 @@
 //! Detects a running app's git commit and packages, so that its first pod uses the same ones.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -24,33 +24,50 @@ struct Environment {
     packages: Vec<Package>,
 }
 
+/// Runs git in `clone` without prompting for credentials, and returns its trimmed output.
 pub(in crate::commands::adopt) fn git(clone: &Path, args: &[&str]) -> Result<String> {
     Ok(host::run(Command::new("git").args(args).current_dir(clone).env("GIT_TERMINAL_PROMPT", "0"))?.trim().into())
 }
 
 /// Pins the first pod to the app's git commit and packages. Returns the clone and its commit, or `None` if the pod runs
 /// from an image.
+///
+/// 1. Reads the clone's commit, and checks it against `--revision`.
+/// 2. Sets that commit as the first one that the pod runs.
+/// 3. Lists the Python modules that git does not track.
+/// 4. Sets the packages of the running Python as the pod's initial requirements.
 pub(super) fn pin(pid: u32, imported: &mut Imported, summary: &mut PlanSummary) -> Result<Option<(PathBuf, String)>> {
     let spec = &mut imported.resource.spec;
     let Some(clone) = imported.decided.clone.clone() else {
-        if let Some(image) = spec.containers().next().and_then(|program| program.image.as_ref()) {
+        if let Some(program) = spec.containers().next()
+            && let Some(image) = &program.image
+        {
             summary.row("code", format!("{image}, instead of the code that is currently running"));
         }
         return Ok(None);
     };
+
     let commit = git(&clone, &["rev-parse", "HEAD"])?;
-    if summary.args.import.revision.as_ref().is_some_and(|revision| *revision != commit) {
+    if let Some(revision) = &summary.args.import.revision
+        && *revision != commit
+    {
         summary.ask(format!("the clone's git commit does not match --revision: pass `--revision {commit}`"));
     }
-    let releases = spec.updates.as_ref().and_then(|updates| Some(format!("the tags {}", updates.versions.as_ref()?)));
+
     let source = spec.source.get_or_insert_default();
     source.initial_commit = Some(commit.clone());
-    let followed = releases.or(source.git_ref.clone()).unwrap_or_default();
+    let followed = if let Some(updates) = &spec.updates
+        && let Some(versions) = &updates.versions
+    {
+        format!("the tags {versions}")
+    } else {
+        source.git_ref.clone().unwrap_or_default()
+    };
     summary.row("code", format!("commit {commit:.7} of {}, which follows {followed}", source.repository));
     summary.untracked_modules = untracked_modules(&clone)?;
 
     if let Some(environment) = environment(pid)? {
-        take_packages(&environment, &clone, spec, summary);
+        pin_packages(&environment, &clone, spec, summary);
     } else {
         let question = "the app has no running Python process, so its packages cannot be detected: \
             repeat the command while one is running";
@@ -59,6 +76,7 @@ pub(super) fn pin(pid: u32, imported: &mut Imported, summary: &mut PlanSummary) 
     Ok(Some((clone, commit)))
 }
 
+/// Returns the names of the untracked directories and Python files that could be imported as modules.
 fn untracked_modules(clone: &Path) -> Result<Vec<String>> {
     let listed = git(clone, &["ls-files", "-z", "--others", "--directory"])?;
     let paths = listed
@@ -74,42 +92,63 @@ fn untracked_modules(clone: &Path) -> Result<Vec<String>> {
 /// Reads the installed packages from the first Python in the app's process tree, which a script or `uv run` may have
 /// started.
 fn environment(root: u32) -> Result<Option<Environment>> {
-    let is_python = |path: &Path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("python"));
-    let found = processes::tree(root)
-        .into_iter()
-        .find_map(|pid| Some((pid, processes::link(pid, "exe").filter(|path| is_python(path))?)));
-    let Some((pid, binary)) = found else { return Ok(None) };
-    let (variables, directory) = (processes::environment(pid), processes::link(pid, "cwd").unwrap_or_default());
-    // Only `argv[0]` reveals a virtual environment, but a process can overwrite it with its title.
-    let started = processes::words(pid, "cmdline").into_iter().next().map(PathBuf::from).filter(|path| is_python(path));
-    let candidates: Vec<PathBuf> = match started {
-        Some(path) if path.components().count() > 1 => vec![directory.join(path)],
-        other => {
-            let name = other.unwrap_or("python3".into());
-            variables
-                .get("PATH")
-                .into_iter()
-                .flat_map(env::split_paths)
-                .map(|path| directory.join(path).join(&name))
-                .collect()
-        }
-    };
-    let python = candidates.into_iter().find(|path| path.is_file()).unwrap_or(binary);
+    let Some((pid, binary)) = first_python(root) else { return Ok(None) };
+    let variables = processes::environment(pid);
+    let python = interpreter(pid, &variables).unwrap_or(binary);
+
     let mut command = Command::new(&python);
     command.args(["-c", include_str!("packages.py")]).env_clear().envs(variables).current_dir("/");
     let text = host::run(&mut command).with_context(|| format!("`{}` cannot list its packages", python.display()))?;
     Ok(Some(serde_json::from_str(text.lines().last().unwrap_or_default())?))
 }
 
-fn take_packages(environment: &Environment, clone: &Path, spec: &mut ImportedSpec, summary: &mut PlanSummary) {
-    let (mut same, mut direct, mut differences) = (Vec::new(), Vec::new(), Vec::new());
+fn is_python(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("python"))
+}
+
+/// Returns the PID and the binary of the first Python in the process tree of `root`.
+fn first_python(root: u32) -> Option<(u32, PathBuf)> {
+    for pid in processes::tree(root) {
+        if let Some(binary) = processes::link(pid, "exe")
+            && is_python(&binary)
+        {
+            return Some((pid, binary));
+        }
+    }
+    None
+}
+
+/// Returns the path through which a Python process was started. `variables` are its environment variables.
+fn interpreter(pid: u32, variables: &BTreeMap<String, String>) -> Option<PathBuf> {
+    let directory = processes::link(pid, "cwd").unwrap_or_default();
+    // Only `argv[0]` reveals a virtual environment, but a process can overwrite it with its title.
+    let command = match processes::words(pid, "cmdline").first() {
+        Some(word) if is_python(Path::new(word)) => PathBuf::from(word),
+        _ => PathBuf::from("python3"),
+    };
+
+    let has_directory = command.components().count() > 1;
+    if has_directory {
+        let path = directory.join(command);
+        return if path.is_file() { Some(path) } else { None };
+    }
+    let search_path = variables.get("PATH")?;
+    env::split_paths(search_path).map(|entry| directory.join(entry).join(&command)).find(|path| path.is_file())
+}
+
+/// Pins the first pod to the app's packages and Python version. A package that the pod cannot install in the same
+/// version fails a preflight check.
+fn pin_packages(environment: &Environment, clone: &Path, spec: &mut ImportedSpec, summary: &mut PlanSummary) {
+    let mut requirements = Vec::new();
+    let mut direct = Vec::new();
+    let mut differences = Vec::new();
     for package @ Package { name, version, .. } in &environment.packages {
         let (public, build) = version.split_once('+').unwrap_or((version, ""));
         match package.origin(clone) {
             Origin::Repository => {}
             Origin::Direct(source) => {
                 direct.push(format!("{name} from {source}"));
-                same.push(format!("{name}@{source}"));
+                requirements.push(format!("{name}@{source}"));
             }
             Origin::Unreachable => {
                 differences.push(format!("{name} {version} is from a path or a URL that the pod cannot use"));
@@ -119,21 +158,24 @@ fn take_packages(environment: &Environment, clone: &Path, spec: &mut ImportedSpe
                 if !matches!(build, "" | "cpu") {
                     differences.push(format!("{name} {version} becomes {public}"));
                 }
-                same.push(format!("{name}=={public}"));
+                requirements.push(format!("{name}=={public}"));
             }
         }
     }
-    if same.len() > MAX_REQUIREMENTS {
-        differences
-            .push(format!("{} packages are above the limit of {MAX_REQUIREMENTS}", same.len() - MAX_REQUIREMENTS));
-        same.truncate(MAX_REQUIREMENTS);
+    if requirements.len() > MAX_REQUIREMENTS {
+        differences.push(format!(
+            "{} packages are above the limit of {MAX_REQUIREMENTS}",
+            requirements.len() - MAX_REQUIREMENTS
+        ));
+        requirements.truncate(MAX_REQUIREMENTS);
     }
+
     summary.row(
         "packages",
         format!(
             "Python 3.{} and {} packages, as in {}",
             environment.minor,
-            same.len(),
+            requirements.len(),
             environment.executable.display()
         ),
     );
@@ -147,11 +189,11 @@ fn take_packages(environment: &Environment, clone: &Path, spec: &mut ImportedSpe
         );
         summary.check(Check::Packages, &question, "If you have done that, or the app works without them");
     }
-    spec.source.get_or_insert_default().initial_requirements = same;
+
+    spec.source.get_or_insert_default().initial_requirements = requirements;
     for container in spec.containers() {
-        if container.image.as_ref().is_some_and(|image| image.starts_with("python:3."))
-            && summary.args.import.image.is_empty()
-        {
+        let is_python_image = container.image.as_ref().is_some_and(|image| image.starts_with("python:3."));
+        if is_python_image && summary.args.import.image.is_empty() {
             container.image = Some(format!("python:3.{}", environment.minor));
         }
     }

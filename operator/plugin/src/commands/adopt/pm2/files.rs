@@ -34,6 +34,12 @@ fn is_in(path: &Path, directories: &[impl AsRef<Path>]) -> bool {
 }
 
 impl App {
+    /// Fails a preflight check for each path that the app uses for data, but that is not copied.
+    ///
+    /// 1. Finds the paths that the app's settings name.
+    /// 2. Searches the home directory for paths that the app's code names.
+    /// 3. Finds the files that the app has open for writing.
+    /// 4. Reports all of these, and mentions other paths in the home directory that have changed since the app started.
     pub(super) fn check_files(&self, imported: &Imported, summary: &mut PlanSummary) -> Result<()> {
         let home = &host::home()?;
         let started = self.definition()["pm_uptime"].as_i64().unwrap_or_default() / 1000;
@@ -47,7 +53,9 @@ impl App {
         let settled = settled_paths(imported, summary, home, &known);
         for (path, setting) in imported.decided.named_paths.iter().filter(|(path, _)| !is_in(path, &settled)) {
             match content(path, home, started) {
-                Content::Data => drop(lost.insert(to_copy(path, home), format!("{setting} names"))),
+                Content::Data => {
+                    lost.insert(to_copy(path, home), format!("{setting} names"));
+                }
                 Content::Other => {
                     summary.row("check", format!("{setting} names {}, which is not copied", path.display()));
                 }
@@ -56,20 +64,25 @@ impl App {
         }
 
         let uses = format!("`{}` uses", self.name);
-        let mut for_home = known.clone();
+        let mut known_in_home = known.clone();
         // In the pod, a symlink in the home directory would not lead to a directory that has its own volume.
         let own_volumes = imported.transfers.iter().filter(|one| one.to.contains(':')).filter_map(Transfer::local);
         for directory in own_volumes.filter(|directory| !directory.starts_with(home)) {
-            for_home.retain(|path| path != directory || is_linked(directory, &settled, home));
+            if !is_linked(directory, &settled, home) {
+                known_in_home.retain(|path| path != directory);
+            }
         }
-        for_home.extend(lost.keys().filter(|path| path.starts_with(home)).flat_map(fs::canonicalize));
-        let found = self.search_home(home, for_home, started);
-        lost.extend(found.named.into_iter().map(|path| (path, uses.clone())));
+        known_in_home.extend(lost.keys().filter(|path| path.starts_with(home)).flat_map(fs::canonicalize));
+        let found = self.search_home(home, known_in_home, started);
+        for path in found.named {
+            lost.insert(path, uses.clone());
+        }
 
         known.extend(lost.keys().flat_map(fs::canonicalize));
         for file in processes::written(self.pid()?) {
             let is_data = file.is_file() && Class::of_path(&file, false) == Class::Data;
-            if is_data && !is_in(&file, &known) && !is_in(&file, &TRANSIENT) && !is_in(&file, &TEMPORARY) {
+            let is_scratch = is_in(&file, &TRANSIENT) || is_in(&file, &TEMPORARY);
+            if is_data && !is_in(&file, &known) && !is_scratch {
                 lost.insert(to_copy(&file, home), uses.clone());
             }
         }
@@ -78,6 +91,7 @@ impl App {
             let question = describe(path, sign, imported.decided.clone.is_some());
             summary.check(Check::Files, &question, "If it does not need any files outside the copied directories");
         }
+
         let changed: Vec<_> = found.changed.iter().filter(|path| !lost.contains_key(*path)).collect();
         for path in changed.iter().take(SUGGESTED_MAX) {
             let text = "has changed since the app started. If the app stores data there, pass it to --copy";
@@ -89,6 +103,7 @@ impl App {
         Ok(())
     }
 
+    /// Searches the home directory for this app's data, ignoring the `known` paths and the files of other apps.
     fn search_home(&self, home: &Path, mut known: Vec<PathBuf>, started: i64) -> home::Candidates {
         let mut other_clones = BTreeSet::new();
         for other in (0..self.all.len()).filter(|index| *index != self.index) {
@@ -97,18 +112,19 @@ impl App {
             known.extend(other.pid().into_iter().flat_map(processes::written));
             known.extend(other.definition()["pm_exec_path"].as_str().map(PathBuf::from));
         }
+
         let own_code = self.clone_directory().map(|clone| home::references(&clone)).unwrap_or_default();
         let other_code = other_clones.iter().map(|clone| home::references(clone) + "\n").collect();
         home::Search { home, known, own_code, other_code, started }.run()
     }
 }
 
-/// Returns the paths that exist under the same name in the pod, or that the user has dismissed.
+/// Returns the paths that exist under the same name in the pod, or that `--copy` or `--leave-out` names.
 fn settled_paths(imported: &Imported, summary: &PlanSummary, home: &Path, copied: &[PathBuf]) -> Vec<PathBuf> {
     let usual = [".bittensor", ".cache"].map(|name| home.join(name));
     let is_copied = |path: &PathBuf| fs::canonicalize(path).is_ok_and(|real| copied.contains(&real));
-    let of_flags = summary.args.copy.iter().chain(&summary.args.leave_out).map(|path| normalised(path));
-    usual.into_iter().filter(is_copied).chain(imported.decided.clone.clone()).chain(of_flags).collect()
+    let from_flags = summary.args.copy.iter().chain(&summary.args.leave_out).map(|path| normalised(path));
+    usual.into_iter().filter(is_copied).chain(imported.decided.clone.clone()).chain(from_flags).collect()
 }
 
 /// Returns whether one of the `settled` paths is a symlink in the home directory that leads to `directory`.
@@ -128,21 +144,21 @@ enum Content {
 
 /// Classifies the contents of a path that a setting names. `started` is the Unix time at which the app started.
 fn content(path: &Path, home: &Path, started: i64) -> Content {
-    let is_of_python =
+    let belongs_to_python =
         path.ancestors().any(|above| above.join("pyvenv.cfg").exists() || above.join("conda-meta").exists());
-    let top = path.strip_prefix(home).ok().and_then(|below| below.iter().next());
-    let is_of_tool = top.is_some_and(|name| {
-        name != ".local" && name != ".config" && name != ".cache" && home::is_tool(&name.to_string_lossy())
-    });
+    let belongs_to_tool = is_in_tool_directory(path, home);
     let is_shared = home.starts_with(path) || TEMPORARY.iter().any(|shared| path == Path::new(shared));
-    if is_of_python || is_of_tool || is_shared || is_in(path, &TRANSIENT) {
+    if belongs_to_python || belongs_to_tool || is_shared || is_in(path, &TRANSIENT) {
         return Content::Irrelevant;
     }
+
     let Ok(metadata) = fs::metadata(path) else { return Content::Irrelevant };
     let last_change = home::last_change(path, &[]);
     if is_in(path, &SYSTEM) {
-        return if last_change >= Some(started) { Content::Data } else { Content::Irrelevant };
+        let has_changed = last_change.is_some_and(|time| time >= started);
+        return if has_changed { Content::Data } else { Content::Irrelevant };
     }
+
     let is_program = metadata.is_file() && metadata.permissions().mode() & 0o111 != 0 && path.extension().is_none();
     // An empty directory counts: the app may not have written scores yet, and the pod would lose them on every restart.
     let is_empty = !path.starts_with(home) && fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none());
@@ -150,16 +166,31 @@ fn content(path: &Path, home: &Path, started: i64) -> Content {
     if has_data && !is_program { Content::Data } else { Content::Other }
 }
 
+/// Returns whether `path` is in an entry of the home directory that belongs to a shell, an editor or another tool.
+/// `.local`, `.config` and `.cache` do not count, because any program can use them.
+fn is_in_tool_directory(path: &Path, home: &Path) -> bool {
+    let Ok(relative) = path.strip_prefix(home) else { return false };
+    let Some(name) = relative.iter().next() else { return false };
+    name != ".local" && name != ".config" && name != ".cache" && home::is_tool(&name.to_string_lossy())
+}
+
 /// Returns the path to copy. For a file this is its directory, because a database consists of several files, unless
 /// that would copy the whole home directory.
 fn to_copy(path: &Path, home: &Path) -> PathBuf {
-    path.parent().filter(|directory| path.is_file() && !home.starts_with(directory)).unwrap_or(path).into()
+    if let Some(directory) = path.parent()
+        && path.is_file()
+        && !home.starts_with(directory)
+    {
+        return directory.into();
+    }
+    path.into()
 }
 
 /// Formats the failed check, suggesting only the flags that `adopt` accepts for this path.
 fn describe(path: &Path, sign: &str, runs_from_git: bool) -> String {
     let name = path.to_string_lossy();
-    let (copy, leave_out) = (flag("--copy", &name), flag("--leave-out", &name));
+    let copy = flag("--copy", &name);
+    let leave_out = flag("--leave-out", &name);
     match copy_obstacle(path, runs_from_git) {
         None => format!("{sign} `{name}`, which is not copied: pass `{copy}` or `{leave_out}`"),
         Some(obstacle) => {

@@ -3,6 +3,7 @@
 //! Most validators close a file after each write, so their open files reveal little. Two other signs are used: the
 //! app's code names the directory, or a file in it has changed since the app started.
 
+use std::cmp::Reverse;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -31,8 +32,10 @@ pub(super) struct Search<'a> {
     pub(super) started: i64,
 }
 
+/// The paths in the home directory that may contain the app's state.
 #[derive(Default)]
 pub(super) struct Candidates {
+    /// The paths that the app's code names.
     pub(super) named: Vec<PathBuf>,
     /// The paths that have changed since the app started, most recent first.
     pub(super) changed: Vec<PathBuf>,
@@ -45,7 +48,7 @@ pub(super) fn references(clone: &Path) -> String {
 }
 
 /// Returns whether `code` contains `name` as a path component or as a whole string.
-fn names(code: &str, name: &str) -> bool {
+fn mentions(code: &str, name: &str) -> bool {
     let is_edge = |c: char| "/\"'".contains(c);
     // Paths such as `~/.bittensor/data` say nothing about `~/data`.
     let mut lines = code.lines().filter(|line| !line.contains(".bittensor") && !line.contains(".cache"));
@@ -55,25 +58,34 @@ fn names(code: &str, name: &str) -> bool {
     })
 }
 
+/// Returns whether a file or directory with this name belongs to a shell, an editor or another tool.
 pub(super) fn is_tool(name: &str) -> bool {
-    let mut rests = TOOLS.split(' ').filter_map(|tool| name.trim_start_matches('.').strip_prefix(tool));
-    rests.any(|rest| rest.is_empty() || (name.starts_with('.') && rest.starts_with(['.', '-', '_'])))
-        || name == "nohup.out"
+    if name == "nohup.out" {
+        return true;
+    }
+    let is_hidden = name.starts_with('.');
+    let mut suffixes = TOOLS.split(' ').filter_map(|tool| name.trim_start_matches('.').strip_prefix(tool));
+    suffixes.any(|suffix| suffix.is_empty() || (is_hidden && suffix.starts_with(['.', '-', '_'])))
 }
 
 /// Returns the Unix modification time of the newest data file under `path`. Ignores git repositories, virtual
 /// environments and `known` paths.
 pub(super) fn last_change(path: &Path, known: &[PathBuf]) -> Option<i64> {
-    let (mut newest, mut count) = (None, 0);
     let mut root = Entry::root(&path.canonicalize().ok()?, path).ok()?;
     root.class = Class::of_path(path, root.metadata.is_dir());
+
+    let mut newest: Option<i64> = None;
+    let mut count = 0;
     let mut visit = |entry: &Entry| {
         count += 1;
         let is_known = known.iter().any(|known| entry.local.starts_with(known))
             || [".git", "pyvenv.cfg"].iter().any(|mark| entry.local.join(mark).exists());
         let is_data = count <= ENTRIES_MAX && entry.class == Class::Data && !is_known;
         if is_data && entry.metadata.is_file() {
-            newest = newest.max(Some(entry.modified().0));
+            let (modified, _) = entry.modified();
+            if newest.is_none_or(|time| modified > time) {
+                newest = Some(modified);
+            }
         }
         Ok::<_, ReadError>(is_data)
     };
@@ -82,20 +94,25 @@ pub(super) fn last_change(path: &Path, known: &[PathBuf]) -> Option<i64> {
 }
 
 impl Search<'_> {
+    /// Examines each entry of the [`SHARED`] directories, except those of tools and those that only other apps name.
     pub(super) fn run(&self) -> Candidates {
-        let (mut found, mut changed) = (Candidates::default(), Vec::new());
+        let mut found = Candidates::default();
+        let mut changed = Vec::new();
         for entry in SHARED.iter().flat_map(|shared| fs::read_dir(self.home.join(shared))).flatten().flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
-            let is_named = names(&self.own_code, &name);
-            if is_tool(&name) || (!is_named && names(&self.other_code, &name)) {
+            let is_named = mentions(&self.own_code, &name);
+            if is_tool(&name) || (!is_named && mentions(&self.other_code, &name)) {
                 continue;
             }
-            match last_change(&entry.path(), &self.known) {
-                Some(_) if is_named => found.named.push(entry.path()),
-                Some(time) if time >= self.started => changed.push((-time, entry.path())),
-                _ => {}
+
+            let Some(time) = last_change(&entry.path(), &self.known) else { continue };
+            if is_named {
+                found.named.push(entry.path());
+            } else if time >= self.started {
+                changed.push((Reverse(time), entry.path()));
             }
         }
+
         found.named.sort();
         changed.sort();
         found.changed = changed.into_iter().map(|(_, path)| path).collect();

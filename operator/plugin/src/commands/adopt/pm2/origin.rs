@@ -20,6 +20,7 @@ pub(super) struct Package {
     subdirectory: Option<String>,
 }
 
+/// Where the pod can install a package from.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Origin {
     Index,
@@ -31,6 +32,7 @@ pub(super) enum Origin {
 }
 
 impl Package {
+    /// Returns where the pod can install this package from. `clone` is the subnet's git clone.
     pub(super) fn origin(&self, clone: &Path) -> Origin {
         let Some(url) = self.origin.as_deref() else { return Origin::Index };
         let path = PathBuf::from(&*percent_decode_str(url.trim_start_matches("file://")).decode_utf8_lossy());
@@ -43,14 +45,16 @@ impl Package {
             (Err(_), Some(commit)) => Some(of_git(url, commit, subdirectory)),
             (Err(_), None) => Some(url.into()),
         };
-        let is_required = || git(clone, &["grep", "-qF", "-e", url.trim_end_matches(".git"), "--", ":!*.md"]).is_ok();
-        match source {
-            Some(source) if is_valid(&source) && self.name.len() + source.len() < MAX_REQUIREMENT_LENGTH => {
-                Origin::Direct(source)
-            }
-            _ if is_required() => Origin::Repository,
-            _ => Origin::Unreachable,
+        if let Some(source) = source
+            && is_valid(&source)
+            && self.name.len() + source.len() < MAX_REQUIREMENT_LENGTH
+        {
+            return Origin::Direct(source);
         }
+
+        let is_named_in_repository =
+            git(clone, &["grep", "-qF", "-e", url.trim_end_matches(".git"), "--", ":!*.md"]).is_ok();
+        if is_named_in_repository { Origin::Repository } else { Origin::Unreachable }
     }
 }
 
@@ -61,15 +65,22 @@ fn of_path(path: &Path, clone: &Path) -> Option<String> {
     let is_project =
         |path: &&Path| path.is_file() || ["pyproject.toml", "setup.py"].iter().any(|file| path.join(file).exists());
     let path = path.ancestors().take(2).find(is_project)?;
-    if let Ok(below) = path.strip_prefix(clone)
-        && !git(clone, &["ls-files", "--recurse-submodules", "--", path.to_str()?]).ok()?.is_empty()
-    {
-        return Some(format!("./{}", below.to_str()?));
+
+    if let Ok(relative) = path.strip_prefix(clone) {
+        let tracked = git(clone, &["ls-files", "--recurse-submodules", "--", path.to_str()?]).ok()?;
+        if !tracked.is_empty() {
+            return Some(format!("./{}", relative.to_str()?));
+        }
     }
-    let other = clone_of(path).filter(|other| other != clone)?;
+
+    let other = clone_of(path)?;
+    if other == clone {
+        return None;
+    }
+    // This fails if the other clone has uncommitted changes.
     git(&other, &["diff", "--quiet", "HEAD"]).ok()?;
-    let (url, commit) =
-        (git(&other, &["config", "remote.origin.url"]).ok()?, git(&other, &["rev-parse", "HEAD"]).ok()?);
+    let url = git(&other, &["config", "remote.origin.url"]).ok()?;
+    let commit = git(&other, &["rev-parse", "HEAD"]).ok()?;
     Some(of_git(&url, &commit, path.strip_prefix(&other).ok()?.to_str()?))
 }
 

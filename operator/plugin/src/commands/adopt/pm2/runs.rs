@@ -18,16 +18,21 @@ fn find(app: &str) -> Result<Value> {
     list()?.into_iter().find(|entry| name(entry) == app).with_context(|| format!("pm2 has no app `{app}`"))
 }
 
+/// Returns whether the app is running, has exited normally, is being restarted, or has failed.
 pub(in crate::commands::adopt) fn run(app: &str) -> Result<Run> {
     let entry = find(app)?;
-    let (definition, daemon_log) = (&entry["pm2_env"], tail(&home()?.join("pm2.log")).unwrap_or_default());
+    let definition = &entry["pm2_env"];
+    let daemon_log = tail(&home()?.join("pm2.log")).unwrap_or_default();
     if definition["exit_code"] == 0 && !was_killed(&daemon_log, app, &entry["pm_id"].to_string()) {
         return Ok(Run::Completed);
     }
+
+    let has_process = entry["pid"].as_u64().is_some_and(|pid| pid > 0);
     Ok(match definition["status"].as_str() {
-        Some("online") if entry["pid"].as_u64() > Some(0) => Run::Since(Timestamp::from_millisecond(
-            definition["pm_uptime"].as_i64().context("the app has no start time")?,
-        )?),
+        Some("online") if has_process => {
+            let started = definition["pm_uptime"].as_i64().context("the app has no start time")?;
+            Run::Since(Timestamp::from_millisecond(started)?)
+        }
         Some("errored") => Run::Failed,
         _ => Run::Restarting,
     })
@@ -38,11 +43,17 @@ pub(in crate::commands::adopt) fn run(app: &str) -> Result<Run> {
 /// pm2 also records exit code 0 after a signal, such as a segmentation fault or an updater's `pm2 restart`. Only the
 /// daemon's log distinguishes those from a normal exit, which it logs with `SIGINT`.
 fn was_killed(daemon_log: &str, app: &str, id: &str) -> bool {
-    let (exit, stop) = (format!("App [{app}:{id}] exited with code"), format!("Stopping app:{app} id:{id}"));
-    let events = daemon_log.lines().rev().filter(|line| line.contains(&exit) || line.ends_with(&stop));
-    let mut events = events.skip_while(|line| line.ends_with(&stop));
+    let exit = format!("App [{app}:{id}] exited with code");
+    let stop = format!("Stopping app:{app} id:{id}");
+    let newest_first = daemon_log.lines().rev().filter(|line| line.contains(&exit) || line.ends_with(&stop));
+    let mut events = newest_first.skip_while(|line| line.ends_with(&stop));
+
     let Some(last_exit) = events.next() else { return false };
-    !last_exit.ends_with("[0] via signal [SIGINT]") || events.next().is_some_and(|line| line.ends_with(&stop))
+    if !last_exit.ends_with("[0] via signal [SIGINT]") {
+        return true;
+    }
+    let event_before = events.next();
+    event_before.is_some_and(|line| line.ends_with(&stop))
 }
 
 /// Returns the last lines of the app's stdout log, followed by those of its stderr log.
@@ -51,8 +62,10 @@ pub(in crate::commands::adopt) fn log(app: &str) -> Result<String> {
     let mut files: Vec<_> =
         ["pm_out_log_path", "pm_err_log_path"].iter().filter_map(|field| entry["pm2_env"][field].as_str()).collect();
     files.dedup();
+
     let mut result = Vec::new();
-    for text in files.into_iter().flat_map(|file| tail(Path::new(file))) {
+    for file in files {
+        let Ok(text) = tail(Path::new(file)) else { continue };
         let lines: Vec<_> = text.lines().map(String::from).collect();
         result.extend_from_slice(&lines[lines.len().saturating_sub(LOG_LINES)..]);
     }
@@ -60,7 +73,8 @@ pub(in crate::commands::adopt) fn log(app: &str) -> Result<String> {
 }
 
 fn tail(path: &Path) -> Result<String> {
-    let (mut file, mut bytes) = (File::open(path)?, Vec::new());
+    let mut file = File::open(path)?;
+    let mut bytes = Vec::new();
     file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(TAIL_BYTES)))?;
     file.take(TAIL_BYTES).read_to_end(&mut bytes)?;
     Ok(String::from_utf8_lossy(&bytes).into())

@@ -13,8 +13,14 @@ use crate::output::flag;
 
 /// Returns the apps to stop: the updaters that only serve this app, and those named by `--stop`. Any other possible
 /// updater fails a preflight check.
+///
+/// 1. Examines the unrelated apps. One that runs in the same git clone is a neighbour, which shares the updaters. Any
+///    other fails a check if its script may restart the migrated app.
+/// 2. Adds each updater that `import` has found, unless it is uncertain or a neighbour needs it. Then the user decides.
+/// 3. Checks the crontab.
 pub(super) fn to_stop(all: &[Value], imported: &Imported, summary: &mut PlanSummary) -> Vec<String> {
-    let (decided, args) = (&imported.decided, summary.args);
+    let decided = &imported.decided;
+    let args = summary.args;
     let program = decided.services[0].0.as_str();
     let is_moved = |app: &str| decided.services.iter().any(|(name, _)| name == app);
     let is_updater = |app: &str| decided.updaters.iter().any(|(name, _)| name == app);
@@ -22,18 +28,19 @@ pub(super) fn to_stop(all: &[Value], imported: &Imported, summary: &mut PlanSumm
 
     let mut neighbours = Vec::new();
     for entry in all.iter().filter(|entry| entry["pm2_env"]["status"] != "stopped") {
-        let (app, definition) = (name(entry), &entry["pm2_env"]);
+        let app = name(entry);
+        let definition = &entry["pm2_env"];
         if is_moved(app) || is_updater(app) || args.stop.iter().any(|stopped| stopped == app) {
             continue;
         }
+
         let directory = Path::new(definition["pm_cwd"].as_str().unwrap_or_default());
         let script = Script::of_app(definition);
-        if decided.clone.is_some() && clone_of(directory) == decided.clone {
+        let shares_clone = decided.clone.is_some() && clone_of(directory) == decided.clone;
+        let is_skipped = args.import.skip.iter().any(|skipped| skipped == app);
+        if shares_clone {
             neighbours.push(app);
-        } else if !script.is_program()
-            && script.may_restart(&old)
-            && !args.import.skip.iter().any(|skipped| skipped == app)
-        {
+        } else if !script.is_program() && script.may_restart(&old) && !is_skipped {
             let question = format!(
                 "`{app}` may restart `{program}`: remove `{program}` from its script, or pass `{}`",
                 flag("--stop", app)
@@ -44,7 +51,9 @@ pub(super) fn to_stop(all: &[Value], imported: &Imported, summary: &mut PlanSumm
 
     let mut names = args.stop.clone();
     for (app, is_certain) in decided.updaters.iter().filter(|(app, _)| !args.stop.contains(app)) {
-        let [stop, service, skip] = ["--stop", "--service", "--skip"].map(|name| flag(name, app));
+        let stop = flag("--stop", app);
+        let service = flag("--service", app);
+        let skip = flag("--skip", app);
         if !is_certain {
             summary.ask(format!(
                 "`{app}` runs in the same directory. If it is an updater, pass `{stop}`.\n\
