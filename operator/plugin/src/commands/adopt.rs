@@ -146,6 +146,12 @@ impl Args {
     }
 }
 
+/// Runs `adopt` in the first of these modes that applies:
+///
+/// 1. Without a name, lists the apps and the migrations.
+/// 2. With `--worker`, acts as the background process of a migration.
+/// 3. With `--back`, reverts the migration with that name.
+/// 4. Otherwise, resumes the migration with that name, or starts one for the app with that name.
 pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
     let Some(name) = args.import.input.as_ref().map(|name| name.to_string_lossy()) else {
         ensure!(
@@ -157,25 +163,33 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
     if args.worker {
         return worker::run(kubectl, &name);
     }
-    let mut moved = Migration::all()?;
+
+    let is_selected = |names: &[String]| names.iter().any(|own| *own == name);
+    let mut migrations = Migration::all()?;
     // Before the app is stopped and after a revert, the name refers to the app rather than to its migration.
-    moved.retain(|one| !one.stage.is_on_host() && one.names.iter().any(|own| *own == name));
+    migrations.retain(|migration| !migration.stage.is_on_host() && is_selected(&migration.names));
     if args.back {
-        return back::run(kubectl, args, &only(moved, &name, Migration::name)?);
+        return back::run(kubectl, args, &exactly_one(migrations, &name, Migration::name)?);
     }
+
     let mut apps = App::all()?;
-    apps.retain(|app| app.names().iter().any(|own| *own == name) && moved.iter().all(|one| one.name() != app.name()));
-    match (moved.len(), apps.len()) {
-        (1, 0) => resume(kubectl, args, moved.remove(0)),
-        (0, _) => start(kubectl, args, &only(apps, &name, App::name)?),
+    apps.retain(|app| is_selected(app.names()) && !has_migration(app, &migrations));
+    match (migrations.len(), apps.len()) {
+        (1, 0) => resume(kubectl, args, migrations.remove(0)),
+        (0, _) => start(kubectl, args, &exactly_one(apps, &name, App::name)?),
         _ => {
-            let names: Vec<_> = moved.iter().map(Migration::name).chain(apps.iter().map(App::name)).collect();
+            let names: Vec<_> = migrations.iter().map(Migration::name).chain(apps.iter().map(App::name)).collect();
             bail!("`{name}` is ambiguous: use `{}`", names.join("` or `"))
         }
     }
 }
 
-fn only<T>(mut found: Vec<T>, name: &str, name_of: fn(&T) -> &str) -> Result<T> {
+fn has_migration(app: &App, migrations: &[Migration]) -> bool {
+    migrations.iter().any(|migration| migration.name() == app.name())
+}
+
+/// Returns the single app or migration that `name` has matched. Fails if there are several, or none.
+fn exactly_one<T>(mut found: Vec<T>, name: &str, name_of: fn(&T) -> &str) -> Result<T> {
     let names: Vec<_> = found.iter().map(name_of).collect();
     ensure!(names.len() < 2, "`{name}` is ambiguous: use `{}`", names.join("` or `"));
     found.pop().with_context(|| {
@@ -183,18 +197,32 @@ fn only<T>(mut found: Vec<T>, name: &str, name_of: fn(&T) -> &str) -> Result<T> 
     })
 }
 
+/// Prints a table of the apps on this host, followed by the migrations that have taken an app off it.
 fn list() -> Result<ExitCode> {
-    let (on_host, moves): (Vec<_>, Vec<_>) = Migration::all()?.into_iter().partition(|one| one.stage.is_on_host());
+    let (on_host, off_host): (Vec<_>, Vec<_>) =
+        Migration::all()?.into_iter().partition(|migration| migration.stage.is_on_host());
+
     let mut rows = vec![["NAME", "UNDER", "STATE"].map(String::from).to_vec()];
-    for app in App::all()?.iter().filter(|app| moves.iter().all(|one| one.name() != app.name())) {
-        let reverted = on_host.iter().find(|one| one.name() == app.name() && one.failure.is_some());
-        rows.push(vec![app.name().into(), app.manager().into(), reverted.map_or(app.describe(), Migration::describe)]);
+    for app in App::all()? {
+        if has_migration(&app, &off_host) {
+            continue;
+        }
+        let reverted = on_host.iter().find(|migration| migration.name() == app.name() && migration.failure.is_some());
+        let mut state = app.describe();
+        if let Some(migration) = reverted {
+            state = migration.describe();
+        }
+        rows.push(vec![app.name().into(), app.manager().into(), state]);
     }
-    rows.extend(moves.iter().map(|one| vec![one.name().into(), "Mycelium".into(), one.describe()]));
+    for migration in &off_host {
+        rows.push(vec![migration.name().into(), "Mycelium".into(), migration.describe()]);
+    }
+
     if rows.len() == 1 {
         output::note("No pm2 apps or Compose services found. Run this command as the user who started them.");
         return Ok(ExitCode::SUCCESS);
     }
+
     for cell in rows.iter_mut().flatten() {
         *cell = output::line(cell);
     }
@@ -202,29 +230,41 @@ fn list() -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Starts a new migration:
+///
+/// 1. Makes and shows the plan, and asks for confirmation.
+/// 2. Prepares the pod while the old validator is still running.
+/// 3. Starts the worker, the background process that does the rest, and shows its log.
 fn start(kubectl: &Kubectl, args: &Args, app: &App) -> Result<ExitCode> {
     let mut plan = plan::make(kubectl, args, app)?;
     plan.summary.show()?;
     if args.dry_run {
         return Ok(ExitCode::SUCCESS);
     }
+
     host::confirm(args.yes)?;
     let lock = record::lock(app.name())?
         .context("another `adopt` is already running for this app or service: wait for it to finish")?;
     preparation::run(kubectl, args, &mut plan).context("the old process is still running")?;
     plan.record.enter(Stage::Switching)?;
     drop(lock);
+
     if let Some(deadline) = plan.record.deadline() {
         output::note(&format!("The deadline for the pod is {}.", output::time(deadline.time)));
     }
     follow::run(kubectl, &plan.record, Stage::Migrated)
 }
 
+/// Prints the state of an existing migration, and continues it unless it has succeeded.
+///
+/// If the migration has finished without passing the comparison of weights, they are compared again. Otherwise, this
+/// shows the log of the worker. `--revert-after` changes the deadline only in the stage `Started`.
 fn resume(kubectl: &Kubectl, args: &Args, mut record: Migration) -> Result<ExitCode> {
     output::print(&(output::line(&format!("{}: {}", record.name(), record.describe())) + "\n"))?;
     if args.dry_run || record.has_succeeded() {
         return Ok(ExitCode::SUCCESS);
     }
+
     if record.stage == Stage::Migrated {
         let _lock = record::wait_for_lock(record.name())?;
         record = record.reload()?;
@@ -232,6 +272,7 @@ fn resume(kubectl: &Kubectl, args: &Args, mut record: Migration) -> Result<ExitC
         record.enter(record.stage)?;
         return verify::conclude(&record).map(|()| ExitCode::SUCCESS);
     }
+
     if let Some(duration) = args.revert_after
         && record.stage == Stage::Started
     {

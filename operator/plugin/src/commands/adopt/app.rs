@@ -57,6 +57,7 @@ impl App {
         }
     }
 
+    /// Describes the running process in the form that `import` converts into a Validator or Miner.
     pub(super) fn running(&self, args: &Args) -> Result<Running> {
         match self {
             Self::Pm2(app) => app.running(),

@@ -2,7 +2,7 @@
 
 use std::env;
 use std::io::{self, BufRead as _, BufReader};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread;
 
@@ -19,6 +19,7 @@ use crate::output::own_errors;
 
 const SIDECAR: &str = "mycelium-sidecar";
 
+/// The chain endpoint that the pod will use, in a form that this host can reach.
 pub(super) struct Chain {
     /// How the plan and error messages refer to the endpoint.
     pub(super) description: String,
@@ -69,21 +70,18 @@ impl Chain {
             let endpoint = Endpoint::from(url.as_str());
             return Ok(Self { description: endpoint.to_string(), endpoint, is_local, forward: None, metrics: None });
         }
-        let selector = "--selector=app.kubernetes.io/name=mycelium,app.kubernetes.io/component=gateway";
-        let services: List<Service> = kubectl.get(&["services", "--all-namespaces", selector])?;
-        // Take the first name in sort order. The standby gateway has a longer name, so it sorts later.
-        let gateway = services
-            .items
-            .into_iter()
-            .filter_map(|service| service.metadata.name.zip(service.metadata.namespace))
-            .min();
-        let (name, namespace) = gateway
-            .context("the cluster has no gateway: use --network to select a Network that has its own endpoints")?;
+        Self::through_gateway(kubectl, is_local)
+    }
+
+    /// Forwards a local port to the cluster's gateway, until the result is dropped.
+    fn through_gateway(kubectl: &Kubectl, is_local: bool) -> Result<Self> {
+        let (name, namespace) = find_gateway(kubectl)?;
         let mut command =
             kubectl.in_namespace(&namespace).command(&["port-forward", &format!("service/{name}"), ":9944"]);
         let mut forward = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
-        let (mut output, mut line) =
-            (BufReader::new(forward.stdout.take().context("kubectl has no output")?), String::new());
+
+        let mut output = BufReader::new(forward.stdout.take().context("kubectl has no output")?);
+        let mut line = String::new();
         output.read_line(&mut line)?;
         // "Forwarding from 127.0.0.1:PORT -> 9944"
         let Some(address) = line.split(' ').nth(2) else {
@@ -91,9 +89,14 @@ impl Chain {
         };
         // Keep draining the output: kubectl prints a line for each connection, and exits if the pipe is closed.
         thread::spawn(move || io::copy(&mut output, &mut io::sink()));
-        let (description, endpoint) = ("the cluster's gateway".into(), format!("ws://{address}").into());
-        let metrics = Some(format!("/api/v1/namespaces/{namespace}/services/{name}:9944/proxy/metrics"));
-        Ok(Self { description, endpoint, is_local, forward: Some(forward), metrics })
+
+        Ok(Self {
+            description: "the cluster's gateway".into(),
+            endpoint: format!("ws://{address}").into(),
+            is_local,
+            forward: Some(forward),
+            metrics: Some(format!("/api/v1/namespaces/{namespace}/services/{name}:9944/proxy/metrics")),
+        })
     }
 
     /// Returns whether the pod is known to use an endpoint that matches `is_of_kind`.
@@ -114,16 +117,19 @@ impl Chain {
     /// Builds a `mycelium-sidecar` command. The endpoint URL can contain an API key, so it is passed in an environment
     /// variable.
     fn sidecar(&self, command: &str) -> Command {
-        let beside = env::current_exe().ok().map(|own| own.with_file_name(SIDECAR)).filter(|path| path.is_file());
-        let mut sidecar = Command::new(beside.unwrap_or(SIDECAR.into()));
+        let mut sidecar = Command::new(sidecar_binary());
         sidecar.arg(command).env("MYCELIUM_ENDPOINTS", self.endpoint.url());
         sidecar
     }
 
+    /// Looks up the address of a hotkey file, and the subnets on which it is registered. `netuid` limits the search.
     pub(super) fn registrations(&self, hotkey: &Path, netuid: Option<u16>) -> Result<Registrations> {
         let mut command = self.sidecar("subnets");
         command.arg("--hotkey-file").arg(hotkey);
-        command.arg("--output=json").args(netuid.map(|netuid| format!("--netuid={netuid}")));
+        command.arg("--output=json");
+        if let Some(netuid) = netuid {
+            command.arg(format!("--netuid={netuid}"));
+        }
         Ok(serde_json::from_str(&host::run(&mut command)?)?)
     }
 
@@ -152,4 +158,25 @@ impl Drop for Chain {
             forward.kill().and_then(|()| forward.wait()).ok();
         }
     }
+}
+
+/// Returns the name and namespace of the gateway's Service.
+fn find_gateway(kubectl: &Kubectl) -> Result<(String, String)> {
+    let selector = "--selector=app.kubernetes.io/name=mycelium,app.kubernetes.io/component=gateway";
+    let services: List<Service> = kubectl.get(&["services", "--all-namespaces", selector])?;
+    let gateways =
+        services.items.into_iter().filter_map(|service| Some((service.metadata.name?, service.metadata.namespace?)));
+    // Take the first name in sort order. The standby gateway has a longer name, so it sorts later.
+    gateways.min().context("the cluster has no gateway: use --network to select a Network that has its own endpoints")
+}
+
+/// Returns the `mycelium-sidecar` in the plugin's own directory, or else the bare name, which is looked up in `PATH`.
+fn sidecar_binary() -> PathBuf {
+    if let Ok(plugin) = env::current_exe() {
+        let beside_plugin = plugin.with_file_name(SIDECAR);
+        if beside_plugin.is_file() {
+            return beside_plugin;
+        }
+    }
+    SIDECAR.into()
 }

@@ -20,6 +20,7 @@ const CHECKS_MAX: usize = 10;
 /// The maximum number of scan attempts. Docker's archive of a running container can be cut short when a file changes.
 const SCANS_MAX: usize = 3;
 
+/// Fails if `--copy` is used for a Compose service, or names a path that cannot be read.
 pub(super) fn check_copy_flags(app: &App, args: &Args) -> Result<()> {
     for path in &args.copy {
         ensure!(
@@ -38,33 +39,40 @@ pub(super) fn apply_flags(transfers: &mut Vec<Transfer>, app: &App, args: &Args)
             *path = fs::canonicalize(&path).unwrap_or(path.clone());
         }
     }
-    let is_pm2 = matches!(app, App::Pm2(_));
+
     for path in &args.copy {
-        add(transfers, path).with_context(|| format!("--copy {}", path.display()))?;
+        add_copy(transfers, path).with_context(|| format!("--copy {}", path.display()))?;
     }
+
+    let is_pm2 = matches!(app, App::Pm2(_));
     for path in &args.leave_out {
+        let is_excluded = exclude(transfers, path).is_some();
         // `--leave-out` can also dismiss a directory that the plan only suggests copying for a pm2 app.
         ensure!(
-            exclude(transfers, path).is_some() || (is_pm2 && path.exists()),
+            is_excluded || (is_pm2 && path.exists()),
             "--leave-out has no effect on `{}`, which does not exist or is not copied: remove the flag",
             path.display()
         );
     }
+
+    // An empty excluded path stands for the copied directory itself.
     let dropped = transfers.extract_if(.., |transfer| transfer.excluded.iter().any(String::is_empty));
     Ok(dropped.map(|transfer| transfer.to).collect())
 }
 
 /// Adds a transfer for a `--copy` path, unless one already covers it. A symlink in a copied directory is replaced by a
 /// directory with its target's contents.
-fn add(transfers: &mut Vec<Transfer>, path: &Path) -> Result<()> {
-    let (from, whole) = (fs::canonicalize(path).context("cannot read it")?, normalised(path));
+fn add_copy(transfers: &mut Vec<Transfer>, path: &Path) -> Result<()> {
+    let from = fs::canonicalize(path).context("cannot read it")?;
+    let absolute = normalised(path);
     let has_own_volume =
-        |transfer: &Transfer| transfer.to.split_once(':').is_some_and(|(_, to)| Path::new(to) == whole);
+        |transfer: &Transfer| transfer.to.split_once(':').is_some_and(|(_, to)| Path::new(to) == absolute);
     if transfers.iter().any(has_own_volume) {
         return Ok(());
     }
+
     let in_copy = if path.is_symlink() { exclude_at(transfers, &without_symlinks_above(path)?) } else { None };
-    let in_home = whole.strip_prefix(host::home()?).ok().map(|below| Path::new("~").join(below));
+    let in_home = absolute.strip_prefix(host::home()?).ok().map(|below| Path::new("~").join(below));
     // Any other path is inside a directory that is already copied.
     let Some(to) = in_copy.or(in_home) else { return Ok(()) };
     let to = to.display().to_string();
@@ -72,28 +80,49 @@ fn add(transfers: &mut Vec<Transfer>, path: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Resolves the symlinks in the directories above `path`, but not `path` itself. Fails if `path` does not exist.
 fn without_symlinks_above(path: &Path) -> Result<PathBuf> {
-    let whole = std::path::absolute(path)?;
-    whole.symlink_metadata()?;
-    let (directory, name) = whole.parent().zip(whole.file_name()).context("it has no name")?;
+    let absolute = std::path::absolute(path)?;
+    absolute.symlink_metadata()?;
+    let directory = absolute.parent().context("it has no name")?;
+    let name = absolute.file_name().context("it has no name")?;
     Ok(fs::canonicalize(directory)?.join(name))
 }
 
 /// Excludes `path`, which is either a host path or `SERVICE:PATH`, and returns its path in the pod.
 fn exclude(transfers: &mut [Transfer], path: &Path) -> Option<PathBuf> {
-    let in_container = path.is_relative().then(|| path.to_owned());
-    let forms = [without_symlinks_above(path).ok(), fs::canonicalize(path).ok(), in_container];
-    forms.into_iter().flatten().find_map(|form| exclude_at(transfers, &form))
+    let mut spellings = Vec::new();
+    if let Ok(unresolved) = without_symlinks_above(path) {
+        spellings.push(unresolved);
+    }
+    if let Ok(resolved) = fs::canonicalize(path) {
+        spellings.push(resolved);
+    }
+    // `SERVICE:PATH` looks like a relative path.
+    if path.is_relative() {
+        spellings.push(path.to_owned());
+    }
+
+    for spelling in spellings {
+        if let Some(in_pod) = exclude_at(transfers, &spelling) {
+            return Some(in_pod);
+        }
+    }
+    None
 }
 
 /// Excludes a path from the innermost copied directory that contains it, and returns its path in the pod.
 fn exclude_at(transfers: &mut [Transfer], path: &Path) -> Option<PathBuf> {
-    let containing = transfers.iter_mut().filter_map(|one| Some((path.strip_prefix(origin(one)).ok()?, one)));
+    let containing = transfers.iter_mut().filter_map(|transfer| {
+        let below = path.strip_prefix(origin(transfer)).ok()?;
+        Some((below, transfer))
+    });
     let (below, transfer) = containing.min_by_key(|(below, _)| below.iter().count())?;
     transfer.excluded.push(below.display().to_string());
     Some(Path::new(&transfer.to).join(below))
 }
 
+/// Returns a transfer's source as the user would write it: a host path, or `SERVICE:PATH`.
 fn origin(transfer: &Transfer) -> PathBuf {
     match &transfer.from {
         DataOrigin::Host(path) => path.clone(),
@@ -101,9 +130,14 @@ fn origin(transfer: &Transfer) -> PathBuf {
     }
 }
 
-/// Scans each directory with the same rules as the copy, and adds the results to the plan.
+/// Scans each directory with the same rules as the copy, and adds the results to the plan:
+///
+/// 1. Adds a failed check if the directory contains the migration's saved state, which includes secrets.
+/// 2. Lists the directory with its size, and adds a failed check for any data that the copy would lose.
+/// 3. After the last directory, lists what is skipped because it is harmless or named by `--leave-out`.
 pub(super) fn plan(record: &Migration, summary: &mut PlanSummary) -> Result<()> {
-    let (records, mut skipped) = (record::root()?, Vec::new());
+    let records = record::root()?;
+    let mut skipped = Vec::new();
     for transfer in &record.transfers {
         let name = origin(transfer).display().to_string();
         if records.starts_with(&name) {
@@ -111,11 +145,8 @@ pub(super) fn plan(record: &Migration, summary: &mut PlanSummary) -> Result<()> 
                 "`{name}` would contain the record of this migration, with its secrets: set XDG_STATE_HOME to another directory"
             ));
         }
-        let mut scanned = transfer::scan(record, transfer);
-        for _ in 1..SCANS_MAX {
-            scanned = scanned.or_else(|_| transfer::scan(record, transfer));
-        }
-        match scanned {
+
+        match scan_with_retries(record, transfer) {
             Ok(None) => {}
             Ok(Some(report)) => {
                 let files = if report.files == 1 { "file" } else { "files" };
@@ -123,8 +154,10 @@ pub(super) fn plan(record: &Migration, summary: &mut PlanSummary) -> Result<()> 
                 for check in failed_checks(transfer, &report) {
                     summary.ask(check);
                 }
-                let harmless = report.omitted.iter().filter(|one| one.cause.is_harmless()).take(CHECKS_MAX);
-                skipped.extend(harmless.map(|one| format!("{}: {}", one.path.display(), one.cause)));
+                let harmless = report.omitted.iter().filter(|omission| omission.cause.is_harmless());
+                for omission in harmless.take(CHECKS_MAX) {
+                    skipped.push(format!("{}: {}", omission.path.display(), omission.cause));
+                }
             }
             Err(error) if transfer.local().is_some() => {
                 summary.ask(format!("{error:#}.\nIf it is not needed, pass it to --leave-out"));
@@ -135,6 +168,7 @@ pub(super) fn plan(record: &Migration, summary: &mut PlanSummary) -> Result<()> 
             ),
         }
     }
+
     skipped.extend(summary.args.leave_out.iter().map(|path| format!("{}: --leave-out", path.display())));
     for text in skipped {
         summary.row("skips", text);
@@ -142,12 +176,23 @@ pub(super) fn plan(record: &Migration, summary: &mut PlanSummary) -> Result<()> 
     Ok(())
 }
 
+/// Scans a directory up to [`SCANS_MAX`] times, and returns the first success or the last error.
+fn scan_with_retries(record: &Migration, transfer: &Transfer) -> Result<Option<Report>> {
+    for _ in 1..SCANS_MAX {
+        if let Ok(report) = transfer::scan(record, transfer) {
+            return Ok(report);
+        }
+    }
+    transfer::scan(record, transfer)
+}
+
 /// Returns a failed check for each piece of data that a copy would leave out, with the flags that resolve it.
 pub(super) fn failed_checks(transfer: &Transfer, report: &Report) -> Vec<String> {
-    let lost: Vec<&Omission> = report.omitted.iter().filter(|one| one.may_lose_data()).collect();
+    let lost: Vec<&Omission> = report.omitted.iter().filter(|omission| omission.may_lose_data()).collect();
     let mut checks: Vec<_> = lost.iter().take(CHECKS_MAX).map(|omission| describe(transfer, omission)).collect();
     if lost.len() > CHECKS_MAX {
-        let (count, name) = (lost.len() - CHECKS_MAX, origin(transfer));
+        let count = lost.len() - CHECKS_MAX;
+        let name = origin(transfer);
         checks.push(format!(
             "{count} more files in `{}` would be left out. Each flag also takes a directory",
             name.display()

@@ -25,13 +25,19 @@ pub(super) struct Hotkey {
 }
 
 impl Hotkey {
-    /// Reads a hotkey file. Fails unless the key is registered as a hotkey, which also rules out a renamed coldkey.
+    /// Reads a hotkey file, and makes sure that no coldkey enters the cluster:
+    ///
+    /// 1. Rejects a file whose path is that of a coldkey.
+    /// 2. Reads the file, and rejects it if it is encrypted.
+    /// 3. Checks that the key is registered as a hotkey, which also rules out a renamed coldkey.
+    /// 4. Rejects a hotkey that is its own coldkey.
     pub(super) fn read(file: &Path, chain: &Chain, netuid: Option<u16>) -> Result<Self> {
         let name = file.display();
         let unreadable = || format!("cannot read the hotkey `{name}`: pass `--wallet WALLET/HOTKEY` or --hotkey-file");
         let real = fs::canonicalize(file).with_context(unreadable)?;
         let is_coldkey = keys::at_path(&real) == Some(Kind::Coldkey) && !real.ends_with("hotkeys/coldkey");
         ensure!(!is_coldkey, "`{name}` is a coldkey, which must never enter the cluster: use a hotkey");
+
         let mut content = Vec::new();
         File::open(&real)
             .and_then(|file| file.take(keys::SEARCHED_BYTES).read_to_end(&mut content))
@@ -45,7 +51,10 @@ impl Hotkey {
         let found = found.with_context(|| format!("cannot look up the hotkey `{name}` at {}", chain.description))?;
         let address = found.hotkey;
         if found.subnets.is_empty() {
-            let subnet = netuid.map_or("any subnet".into(), |netuid| format!("subnet {netuid}"));
+            let subnet = match netuid {
+                Some(netuid) => format!("subnet {netuid}"),
+                None => "any subnet".into(),
+            };
             bail!(
                 "{address} of `{name}` is not registered on {subnet} at {}: check --wallet, --netuid and --network",
                 chain.description
@@ -66,6 +75,7 @@ impl Hotkey {
             let data = [("hotkey".into(), ByteString(self.content.clone()))];
             return Ok(Some(Secret { metadata, data: Some(data.into()), ..Secret::default() }));
         };
+
         let content = existing.data.unwrap_or_default().remove("hotkey").unwrap_or_default().0;
         let address = serde_json::from_slice::<Value>(&content).unwrap_or_default()["ss58Address"].take();
         ensure!(

@@ -22,6 +22,7 @@ use super::hotkey::{self, Hotkey};
 use super::record::{self, Migration, Stage};
 use super::{Args, Check, data};
 use crate::cluster::kubectl::{Kubectl, List};
+use crate::cluster::state_gate;
 use crate::cluster::workload::Workload;
 use crate::commands::import::{Imported, Running, is_own_node, is_testnet, normalised};
 use crate::output;
@@ -38,9 +39,11 @@ pub(super) struct PlanSummary<'a> {
     pub(super) untracked_modules: Vec<String>,
     /// The ID of each image that is not in a registry, with the name that it will have in the cluster.
     pub(super) local_images: Vec<(String, String)>,
+    /// Whether the old validator or miner listens on a port.
     pub(super) serves: bool,
 }
 
+/// Everything that is needed to carry out a migration once the user has confirmed it.
 pub(super) struct Plan<'a> {
     pub(super) summary: PlanSummary<'a>,
     pub(super) record: Migration,
@@ -72,19 +75,29 @@ impl<'a> PlanSummary<'a> {
         self.rows.push((label, text.into()));
     }
 
+    /// Records a failed preflight check, which prevents the migration from starting.
     pub(super) fn ask(&mut self, question: impl Into<String>) {
         self.questions.push(question.into());
     }
 
     /// Records a failed check, unless `--skip-check` names it. `condition` tells the user when it is safe to skip.
     pub(super) fn check(&mut self, check: Check, question: &str, condition: &str) {
-        if let Some(name) = check.to_possible_value().filter(|_| !self.args.skips(check)) {
+        if !self.args.skips(check)
+            && let Some(name) = check.to_possible_value()
+        {
             self.ask(format!("{question}.\n{condition}, pass --skip-check={}", name.get_name()));
         }
     }
 
-    fn answer<T>(&mut self, result: Result<T>) -> Option<T> {
-        result.map_err(|error| self.ask(format!("{error:#}"))).ok()
+    /// Returns the value of `result`, or records its error as a failed check.
+    fn value_or_ask<T>(&mut self, result: Result<T>) -> Option<T> {
+        match result {
+            Ok(value) => Some(value),
+            Err(error) => {
+                self.ask(format!("{error:#}"));
+                None
+            }
+        }
     }
 
     /// Prints the plan, and returns an error if any preflight check has failed.
@@ -92,27 +105,39 @@ impl<'a> PlanSummary<'a> {
         let mut lines = vec!["Plan:".to_owned()];
         let mut previous = "";
         for (label, text) in &self.rows {
-            lines.push(format!("  {:<10}{}", if *label == previous { "" } else { label }, output::line(text)));
+            let shown_label = if *label == previous { "" } else { *label };
+            lines.push(format!("  {:<10}{}", shown_label, output::line(text)));
             previous = label;
         }
         lines.extend(self.warnings.iter().map(|warning| output::line(warning)));
+
         if !self.questions.is_empty() {
             lines.push("Failed preflight checks:".into());
         }
         for (number, question) in (1..).zip(&self.questions) {
             lines.push(format!("  {number}. {}", output::lines(question).replace('\n', "\n     ")));
         }
+
         output::print(&(lines.join("\n") + "\n"))?;
         ensure!(self.questions.is_empty(), "nothing was changed: resolve the failed checks, and repeat the command");
         Ok(())
     }
 }
 
+/// Plans the migration of `app`. Failed preflight checks are collected in the summary, so that all are shown at once.
+///
+/// 1. Pins the kubectl context and namespace.
+/// 2. Converts the app with `import`, and finds its hotkey, subnet and role.
+/// 3. Applies `--copy` and `--leave-out`, and examines the app on the host.
+/// 4. Collects the objects to create.
+/// 5. Builds the record, the migration's saved state, and scans the data to copy.
+/// 6. Reads the chain to compute the pod's deadline.
+/// 7. Finds the objects that an earlier attempt has left.
 pub(super) fn make<'a>(kubectl: &Kubectl, args: &'a Args, app: &App) -> Result<Plan<'a>> {
     let config: Value = serde_json::from_str(&kubectl.run(&["config", "view", "--minify", "--output=json"])?)?;
     let context = config["current-context"].as_str().unwrap_or_default();
-    let of_context = config["contexts"][0]["context"]["namespace"].as_str();
-    let namespace = kubectl.namespace.as_deref().or(of_context).unwrap_or("default");
+    let context_namespace = config["contexts"][0]["context"]["namespace"].as_str();
+    let namespace = kubectl.namespace.as_deref().or(context_namespace).unwrap_or("default");
     let kubectl = &kubectl.with_context(context).in_namespace(namespace);
     let workloads = Workload::list(kubectl, false)?;
 
@@ -121,7 +146,9 @@ pub(super) fn make<'a>(kubectl: &Kubectl, args: &'a Args, app: &App) -> Result<P
     let (mut imported, chain, hotkey) = identify(&app.running(args)?, &mut summary)?;
     summary.warnings.append(&mut imported.warnings);
     summary.questions.append(&mut imported.questions);
-    describe_workload(&imported, hotkey.as_ref(), &chain, &mut summary);
+    describe_workload(&imported, hotkey.as_ref(), &mut summary);
+    describe_endpoint(&imported, &chain, &mut summary);
+
     let mut not_copied = data::apply_flags(&mut imported.transfers, app, args)?;
     let (old, pm2_updaters) = app.examine(&mut imported, &mut summary)?;
     if old.checkout().is_some() {
@@ -130,17 +157,21 @@ pub(super) fn make<'a>(kubectl: &Kubectl, args: &'a Args, app: &App) -> Result<P
     describe_pod(&mut imported, &mut summary);
 
     let mut objects = imported.objects;
-    if find_network(kubectl, &imported.decided.network)?.is_none() {
-        objects.splice(0..0, imported.network);
+    let has_network = find_network(kubectl, &imported.decided.network)?.is_some();
+    if !has_network && let Some(network) = imported.network {
+        objects.insert(0, network);
     }
     for (name, file) in &imported.files {
-        let create =
-            ["create", "secret", "generic", name, &format!("--from-file={file}"), "--dry-run=client", "--output=json"];
-        let secret = kubectl.run(&create).and_then(|text| Ok(serde_json::from_str(&text)?));
-        objects.splice(0..0, summary.answer(secret));
+        let secret = summary.value_or_ask(secret_from_file(kubectl, name, file));
+        if let Some(secret) = secret {
+            objects.insert(0, secret);
+        }
     }
-    let secret =
-        hotkey.as_ref().and_then(|hotkey| summary.answer(hotkey.secret(kubectl, &imported.hotkey_secret))).flatten();
+    let secret = match &hotkey {
+        Some(hotkey) => summary.value_or_ask(hotkey.secret(kubectl, &imported.hotkey_secret)).flatten(),
+        None => None,
+    };
+
     let mut record = Migration {
         version: record::VERSION,
         names: app.names().to_vec(),
@@ -165,18 +196,28 @@ pub(super) fn make<'a>(kubectl: &Kubectl, args: &'a Args, app: &App) -> Result<P
     };
     data::plan(&record, &mut summary)?;
     summary.row("stops", record.stopped_names());
+
     let hotkey = hotkey.zip(imported.decided.netuid);
     if let Some((Hotkey { address, .. }, netuid)) = &hotkey {
-        let (network, is_validator) = (imported.decided.network, record.is_validator());
+        let network = imported.decided.network;
+        let is_validator = record.is_validator();
         let subject = Subject { network, netuid: *netuid, hotkey: address.clone(), is_validator };
         record.baseline = Some(Baseline::read(kubectl, subject, args.revert_after)?);
         describe_deadline(&record, &mut summary);
     }
+
     let resource = json!(imported.resource);
     let leftovers = leftovers(&record, &resource, &workloads, &mut summary)?;
     objects.push(resource);
     summary.row("record", record::directory(app.name())?.display().to_string());
     Ok(Plan { summary, record, objects, hotkey, secret, chain, leftovers })
+}
+
+/// Returns the manifest of a Secret with a file's content, without creating it. `file` is a `--from-file` value.
+fn secret_from_file(kubectl: &Kubectl, name: &str, file: &str) -> Result<Value> {
+    let create =
+        ["create", "secret", "generic", name, &format!("--from-file={file}"), "--dry-run=client", "--output=json"];
+    Ok(serde_json::from_str(&kubectl.run(&create)?)?)
 }
 
 fn find_network(kubectl: &Kubectl, name: &str) -> Result<Option<Network>> {
@@ -185,9 +226,11 @@ fn find_network(kubectl: &Kubectl, name: &str) -> Result<Option<Network>> {
 
 /// Runs the import twice: first to find the hotkey, and then with the netuid and role that the chain shows for it.
 fn identify(running: &Running, summary: &mut PlanSummary) -> Result<(Imported, Chain, Option<Hotkey>)> {
-    let (kubectl, mut flags) = (summary.kubectl.clone(), summary.args.import.clone());
+    let kubectl = summary.kubectl.clone();
+    let mut flags = summary.args.import.clone();
     flags.copied = summary.args.copy.iter().map(|path| normalised(path)).collect();
     let first = running.import(&kubectl, &flags)?;
+
     let name = &first.decided.network;
     let network = find_network(&kubectl, name)?;
     ensure!(
@@ -195,9 +238,12 @@ fn identify(running: &Running, summary: &mut PlanSummary) -> Result<(Imported, C
         "--network: no Network resource named `{name}`: this flag selects a Network in the cluster, \
          not a chain such as finney. Create the Network, or remove the flag"
     );
-    let of_network = network.as_ref().map(|network| network.spec.netuid);
-    flags.netuid = first.decided.netuid.or(of_network);
-    if let Some(other) = of_network.filter(|other| Some(*other) != flags.netuid) {
+    let network_netuid = network.as_ref().map(|network| network.spec.netuid);
+    flags.netuid = first.decided.netuid.or(network_netuid);
+    if let Some(other) = network_netuid
+        && let Some(own) = first.decided.netuid
+        && other != own
+    {
         summary.ask(format!(
             "the Network `{name}` is for subnet {other}, but this app or service is not: \
              choose another Network with --network"
@@ -207,24 +253,26 @@ fn identify(running: &Running, summary: &mut PlanSummary) -> Result<(Imported, C
 
     let file = summary.args.hotkey_file.as_ref().or(first.hotkey_file.as_ref());
     let file = file.context("cannot determine the hotkey from the command line: pass `--wallet WALLET/HOTKEY`, and --hotkey-file if the wallet is in a volume");
-    let hotkey = summary.answer(file.and_then(|file| Hotkey::read(file, &chain, flags.netuid)));
-    match hotkey.as_ref().map(|hotkey| &hotkey.subnets[..]) {
-        Some([only]) => {
+    let hotkey = summary.value_or_ask(file.and_then(|file| Hotkey::read(file, &chain, flags.netuid)));
+    if let Some(hotkey) = &hotkey {
+        if let [only] = hotkey.subnets.as_slice() {
             flags.netuid = Some(only.netuid);
             flags.role = first.decided.role.or(hotkey::role(&only.neuron));
-        }
-        Some(all) => {
-            let netuids: Vec<_> = all.iter().map(|subnet| subnet.netuid.to_string()).collect();
+        } else {
+            let netuids: Vec<_> = hotkey.subnets.iter().map(|subnet| subnet.netuid.to_string()).collect();
             summary.row("subnets", format!("the hotkey is registered on {}", netuids.join(", ")));
         }
-        None => {}
     }
+
     Ok((running.import(&kubectl, &flags)?, chain, hotkey))
 }
 
-fn describe_workload(imported: &Imported, hotkey: Option<&Hotkey>, chain: &Chain, summary: &mut PlanSummary) {
+/// Adds the Validator or Miner and its hotkey to the plan.
+fn describe_workload(imported: &Imported, hotkey: Option<&Hotkey>, summary: &mut PlanSummary) {
     let decided = &imported.decided;
-    if let Some(netuid) = decided.netuid.filter(|_| decided.role.is_some()) {
+    if let Some(netuid) = decided.netuid
+        && decided.role.is_some()
+    {
         let namespace = summary.kubectl.namespace.clone().unwrap_or_default();
         summary.row("resource", format!("{} on subnet {netuid}, in the namespace {namespace}", imported.workload));
     }
@@ -236,10 +284,17 @@ fn describe_workload(imported: &Imported, hotkey: Option<&Hotkey>, chain: &Chain
         };
         summary.row("hotkey", format!("{} ({}): {holder}", hotkey.address, decided.wallet));
     }
+}
+
+/// Adds the chain endpoints before and after the migration to the plan, and checks that the pod does not leave testnet
+/// or the user's own subtensor node.
+fn describe_endpoint(imported: &Imported, chain: &Chain, summary: &mut PlanSummary) {
+    let decided = &imported.decided;
     let named: BTreeSet<_> = decided.endpoints.iter().map(|url| Endpoint::from(url.as_str()).to_string()).collect();
     let before =
         if named.is_empty() { "the subnet's default endpoint".into() } else { Vec::from_iter(named).join(" or ") };
     summary.row("chain", format!("{before} now, {} after the migration", chain.description));
+
     let leaves = |is_of_kind: fn(&str) -> bool| {
         decided.endpoints.iter().any(|url| is_of_kind(url)) && !chain.uses(is_of_kind, &summary.kubectl)
     };
@@ -254,16 +309,20 @@ fn describe_workload(imported: &Imported, hotkey: Option<&Hotkey>, chain: &Chain
     }
 }
 
+/// Adds the pod's ports and updates to the plan. Also marks the resource as being before its first start, and makes
+/// its updates wait until the first pod works.
 fn describe_pod(imported: &mut Imported, summary: &mut PlanSummary) {
     for port in &imported.ports {
         summary.row("opens", port);
     }
     imported.resource.metadata.annotations.get_or_insert_default().insert(FIRST_START.into(), "true".into());
+
     if let Some(updates) = &mut imported.resource.spec.updates {
         updates.wait_for_first_pod = true;
         summary.row("updates", "enabled once the first pod is working");
         return;
     }
+
     let fix = if imported.decided.clone.is_some() {
         "`--ref BRANCH` in place of --revision".into()
     } else if summary.local_images.is_empty() {
@@ -277,9 +336,10 @@ fn describe_pod(imported: &mut Imported, summary: &mut PlanSummary) {
     );
 }
 
+/// Tells the user in which cases the migration will be reverted automatically.
 fn describe_deadline(record: &Migration, summary: &mut PlanSummary) {
-    let (work, lack) = if record.is_validator() { ("set weights", "current weights") } else { ("served", "axon") };
     if let Some(deadline) = record.deadline() {
+        let work = if record.is_validator() { "set weights" } else { "served" };
         let time = output::duration(output::seconds_since(Timestamp::now(), deadline.time) + 1);
         summary.row(
             "reverts",
@@ -291,6 +351,7 @@ fn describe_deadline(record: &Migration, summary: &mut PlanSummary) {
     } else if summary.args.revert_after.is_some() {
         summary.row("reverts", "only if the pod crashes");
     } else {
+        let lack = if record.is_validator() { "current weights" } else { "axon" };
         summary.row(
             "reverts",
             format!("only if the pod crashes, because the hotkey has no {lack}. --revert-after sets a deadline"),
@@ -306,52 +367,83 @@ fn leftovers(
     workloads: &[Workload],
     summary: &mut PlanSummary,
 ) -> Result<Vec<String>> {
-    let earlier = Migration::find(record.name())?;
-    let earlier = earlier.filter(|one| (&one.context, &one.namespace) == (&record.context, &record.namespace));
     let mut leftovers = Vec::new();
-    if let Some(earlier) = earlier {
+    if let Some(earlier) = Migration::find(record.name())?
+        && earlier.context == record.context
+        && earlier.namespace == record.namespace
+    {
         if let Some(failure) = &earlier.failure {
             summary.warnings.push(format!("warning: the earlier attempt was reverted: {failure}"));
         }
-        let saved = fs::read(earlier.path(record::RESOURCES)?).unwrap_or_default();
-        let is_same = serde_json::from_slice(&saved).is_ok_and(|saved: List<Value>| saved.items.contains(resource));
+        let is_same_resource = has_planned(&earlier, resource)?;
         let workload = workloads.iter().find(|workload| workload.reference() == earlier.node);
-        if let Some(workload) = workload
-            && !workload.is_suspended()
-            && !crate::cluster::state_gate::is_closed(&summary.kubectl, workload)?
-        {
-            summary.ask(format!(
-                "{} from an earlier migration is running alongside the old process: suspend or delete it",
-                earlier.node
-            ));
+        if let Some(workload) = workload {
+            check_not_running(&earlier, workload, summary)?;
         }
-        if earlier.stage == Stage::Preparing && is_same && workload.is_some() {
-            return Ok(leftovers);
+
+        let can_continue = earlier.stage == Stage::Preparing && is_same_resource && workload.is_some();
+        if can_continue {
+            return Ok(Vec::new());
         }
-        leftovers.extend(workload.map(Workload::reference));
+
+        if let Some(workload) = workload {
+            leftovers.push(workload.reference());
+        }
         let claims = claims(&summary.kubectl, &earlier)?;
-        let has_returned = workload.is_some_and(|workload| workload.metadata.generation == earlier.returned_generation);
-        if earlier.copied_at.is_some() && !has_returned && !claims.is_empty() && !summary.args.delete_volumes {
-            summary.ask(format!(
-                "the pod of the earlier attempt may have written data that is only on {}.\n\
-                 While {} exists, `kubectl mycelium backup all DIRECTORY` can save it. To delete it, pass --delete-volumes",
- claims.join(" and "), earlier.node
-            ));
-        }
+        check_no_data_is_lost(&earlier, workload, &claims, summary);
         leftovers.extend(claims);
     }
-    let taken = workloads
-        .iter()
-        .map(Workload::reference)
-        .filter(|name| *name == record.node)
-        .chain(claims(&summary.kubectl, record)?);
-    for name in taken.filter(|name| !leftovers.contains(name)) {
-        summary.ask(format!("{name} already exists: delete it, or choose another name with --name"));
+
+    let mut taken: Vec<_> = workloads.iter().map(Workload::reference).filter(|name| *name == record.node).collect();
+    taken.extend(claims(&summary.kubectl, record)?);
+    for name in taken {
+        if !leftovers.contains(&name) {
+            summary.ask(format!("{name} already exists: delete it, or choose another name with --name"));
+        }
     }
+
     if !leftovers.is_empty() {
         summary.row("deletes", format!("{}, left over from the earlier attempt", leftovers.join(", ")));
     }
     Ok(leftovers)
+}
+
+/// Returns whether the objects that an earlier attempt has saved include exactly this resource.
+fn has_planned(earlier: &Migration, resource: &Value) -> Result<bool> {
+    let saved = fs::read(earlier.path(record::RESOURCES)?).unwrap_or_default();
+    Ok(serde_json::from_slice(&saved).is_ok_and(|saved: List<Value>| saved.items.contains(resource)))
+}
+
+/// Adds a failed check unless the workload of an earlier attempt is suspended, or is still waiting for its data.
+fn check_not_running(earlier: &Migration, workload: &Workload, summary: &mut PlanSummary) -> Result<()> {
+    if workload.is_suspended() || state_gate::is_closed(&summary.kubectl, workload)? {
+        return Ok(());
+    }
+    summary.ask(format!(
+        "{} from an earlier migration is running alongside the old process: suspend or delete it",
+        earlier.node
+    ));
+    Ok(())
+}
+
+/// Adds a failed check if `claims`, the PVCs of an earlier attempt, may contain data that was never copied back to the
+/// host. `--delete-volumes` overrules the check.
+fn check_no_data_is_lost(
+    earlier: &Migration,
+    workload: Option<&Workload>,
+    claims: &[String],
+    summary: &mut PlanSummary,
+) {
+    let may_have_run = earlier.copied_at.is_some();
+    let is_copied_back = workload.is_some_and(|workload| workload.metadata.generation == earlier.returned_generation);
+    if may_have_run && !is_copied_back && !claims.is_empty() && !summary.args.delete_volumes {
+        summary.ask(format!(
+            "the pod of the earlier attempt may have written data that is only on {}.\n\
+             While {} exists, `kubectl mycelium backup all DIRECTORY` can save it. To delete it, pass --delete-volumes",
+            claims.join(" and "),
+            earlier.node
+        ));
+    }
 }
 
 /// Returns the existing PVCs that hold the data of a migration's workload.

@@ -21,39 +21,62 @@ use crate::{host, output};
 /// Time limit for downloading and installing everything that the pod needs.
 const INSTALLATION: Timeout = Timeout::new(Duration::from_hours(2));
 
+/// Prepares the pod without starting the subnet's code, so that the later downtime is short:
+///
+/// 1. Runs `doctor` for the hotkey.
+/// 2. Deletes the objects left by an earlier attempt.
+/// 3. Saves the planned objects and the migration's state on the host.
+/// 4. Imports local images, creates the hotkey's Secret, and applies the objects.
+/// 5. Downloads and installs what the pod needs, and copies the models in `~/.cache`.
+/// 6. Reads the baseline, the chain state that the pod is later compared with, again.
+/// 7. Checks that no updater has changed the old validator's code in the meantime.
 pub(super) fn run(kubectl: &Kubectl, args: &Args, plan: &mut Plan) -> Result<()> {
     let kubectl = &plan.record.kubectl(kubectl);
     doctor(args, plan)?;
-    if !plan.leftovers.is_empty() {
-        let names = plan.leftovers.iter().map(String::as_str);
-        let delete: Vec<&str> =
-            ["delete", "--ignore-not-found", "--cascade=foreground", "--timeout=5m"].into_iter().chain(names).collect();
-        output::print(&kubectl.run(&delete)?)?;
-    }
+    delete_leftovers(kubectl, plan)?;
+
     let resources = plan.record.path(record::RESOURCES)?;
     record::write(&resources, &json!({ "apiVersion": "v1", "kind": "List", "items": plan.objects }))?;
     plan.record.enter(Stage::Preparing)?;
+
     load_images(kubectl, plan)?;
-    if let Some(secret) = &plan.secret {
-        create(kubectl, &json!(secret)).or_else(|error| {
-            // A migration for another subnet may have created the Secret since the plan was made.
-            let (hotkey, _) = plan.hotkey.as_ref().context("the plan has no hotkey")?;
-            let missing = hotkey.secret(kubectl, secret.metadata.name.as_deref().unwrap_or_default())?;
-            if missing.is_some() { Err(error) } else { Ok(()) }
-        })?;
-    }
+    create_hotkey_secret(kubectl, plan)?;
     output::print(&kubectl.run(&["apply", &format!("--filename={}", resources.display())])?)?;
 
     prepare_pod(kubectl, args, plan)?;
     transfer::copy_downloads(kubectl, &plan.record)?;
     plan.record.pod = kubectl.get(&["pod", &plan.record.pod_name()])?;
+
     // Read the baseline again, because the installation may have taken hours.
-    if let Some(planned) = plan.record.baseline.take() {
+    let planned = plan.record.baseline.take();
+    if let Some(planned) = planned {
         plan.record.baseline = Some(Baseline::read(kubectl, planned.subject, args.revert_after)?);
     }
     plan.record.old.check_unchanged()
 }
 
+fn delete_leftovers(kubectl: &Kubectl, plan: &Plan) -> Result<()> {
+    if plan.leftovers.is_empty() {
+        return Ok(());
+    }
+    let mut delete = vec!["delete", "--ignore-not-found", "--cascade=foreground", "--timeout=5m"];
+    delete.extend(plan.leftovers.iter().map(String::as_str));
+    output::print(&kubectl.run(&delete)?)
+}
+
+/// Creates the hotkey's Secret, unless it already exists with the same hotkey.
+fn create_hotkey_secret(kubectl: &Kubectl, plan: &Plan) -> Result<()> {
+    let Some(secret) = &plan.secret else { return Ok(()) };
+    let Err(error) = create(kubectl, &json!(secret)) else { return Ok(()) };
+
+    // A migration for another subnet may have created the Secret since the plan was made.
+    let (hotkey, _) = plan.hotkey.as_ref().context("the plan has no hotkey")?;
+    let name = secret.metadata.name.as_deref().unwrap_or_default();
+    let is_still_missing = hotkey.secret(kubectl, name)?.is_some();
+    if is_still_missing { Err(error) } else { Ok(()) }
+}
+
+/// Downloads and installs what the pod needs, and checks its libraries and packages. Adds the fix to any error.
 fn prepare_pod(kubectl: &Kubectl, args: &Args, plan: &Plan) -> Result<()> {
     let check = load_check::Flags {
         skip_libraries: args.skips(Check::Libraries),
@@ -82,6 +105,7 @@ fn doctor(args: &Args, plan: &Plan) -> Result<()> {
     plan.chain.doctor(&hotkey.file, (kind, *netuid), plan.summary.python.as_deref())
 }
 
+/// Imports the images that are in no registry from the host's Docker into the cluster.
 fn load_images(kubectl: &Kubectl, plan: &Plan) -> Result<()> {
     for (id, name) in &plan.summary.local_images {
         output::note(&output::line(&format!("importing {name}")));

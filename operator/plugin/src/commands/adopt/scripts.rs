@@ -33,28 +33,30 @@ pub(super) struct Script {
 }
 
 impl Script {
+    /// Reads a shell command that runs in `directory`:
+    ///
+    /// 1. Expands the home directory, and splits the command into words.
+    /// 2. Treats each word as a path, relative to the directory of the last `cd`.
+    /// 3. Appends the start of each file to the command's text, and collects the paths that exist.
     fn of(line: &str, directory: &Path, home: &Path) -> Self {
-        let with_home = |text: &str| {
-            let home = home.to_string_lossy();
-            text.replace("${HOME}", &home).replace("$HOME", &home).replace("~/", &format!("{home}/"))
-        };
-        let line = with_home(line);
-        let spaced = line.replace([';', '&', '|', '(', ')', '<', '>'], " ");
-        let mut words = shlex::split(&spaced).unwrap_or_default();
-        // Also split inside quotes, because the whole command may be quoted, as after `bash -c`.
-        words.extend(spaced.split([' ', '\t', '"', '\'']).filter(|word| !word.is_empty()).map(String::from));
+        let line = expand_home(line, home);
+        let words = split_words(&line);
 
-        let (mut script, mut current) = (Self { text: line, paths: vec![directory.into()] }, directory.to_owned());
+        let mut script = Self { text: line, paths: vec![directory.into()] };
+        let mut working_directory = directory.to_owned();
         let mut previous = "";
         for word in &words {
-            let path = normalised(&current.join(word));
+            let path = normalised(&working_directory.join(word));
             if path.is_file() {
-                script.text.extend(["\n", &with_home(&start_of(&path)).replace('"', "")]);
+                script.text.push('\n');
+                script.text.push_str(&expand_home(&start_of(&path), home).replace('"', ""));
             }
             if previous == "cd" && path.is_dir() {
-                current.clone_from(&path);
+                working_directory.clone_from(&path);
             }
-            script.paths.extend(path.canonicalize());
+            if let Ok(real) = path.canonicalize() {
+                script.paths.push(real);
+            }
             previous = word;
         }
         script
@@ -74,14 +76,32 @@ impl Script {
         self.text.contains("--wallet") || self.text.contains("import bittensor")
     }
 
+    /// Returns whether the script mentions both the old validator and a command that can start it.
     pub(super) fn may_restart(&self, old: &Mentions<'_>) -> bool {
-        let names_directory = |directory: &Path| {
-            let real = directory.canonicalize().unwrap_or(directory.into());
-            mentions(&self.text, &directory.to_string_lossy()) || self.paths.iter().any(|path| path.starts_with(&real))
-        };
-        let names_old = mentions(&self.text, old.name) || old.directory.is_some_and(names_directory);
+        let names_old =
+            mentions(&self.text, old.name) || old.directory.is_some_and(|directory| self.refers_to(directory));
         names_old && old.managers.iter().any(|manager| mentions(&self.text, manager))
     }
+
+    /// Returns whether the script mentions `directory`, or uses a path inside it.
+    fn refers_to(&self, directory: &Path) -> bool {
+        let real = directory.canonicalize().unwrap_or(directory.into());
+        mentions(&self.text, &directory.to_string_lossy()) || self.paths.iter().any(|path| path.starts_with(&real))
+    }
+}
+
+fn expand_home(text: &str, home: &Path) -> String {
+    let home = home.to_string_lossy();
+    text.replace("${HOME}", &home).replace("$HOME", &home).replace("~/", &format!("{home}/"))
+}
+
+/// Returns the words of a shell command, without its operators. A word can appear twice.
+fn split_words(line: &str) -> Vec<String> {
+    let spaced = line.replace([';', '&', '|', '(', ')', '<', '>'], " ");
+    let mut words = shlex::split(&spaced).unwrap_or_default();
+    // Also split inside quotes, because the whole command may be quoted, as after `bash -c`.
+    words.extend(spaced.split([' ', '\t', '"', '\'']).filter(|word| !word.is_empty()).map(String::from));
+    words
 }
 
 /// Returns whether `text` contains a name or path as a whole word.
@@ -91,12 +111,14 @@ fn mentions(text: &str, word: &str) -> bool {
         .any(|(at, _)| !text[..at].ends_with(is_part) && !text[at + word.len()..].starts_with(is_part))
 }
 
+/// Returns the first [`SEARCHED_BYTES`] of a file, or as much of them as can be read.
 fn start_of(file: &Path) -> String {
     let mut bytes = Vec::new();
     File::open(file).and_then(|file| file.take(SEARCHED_BYTES).read_to_end(&mut bytes)).ok();
     String::from_utf8_lossy(&bytes).into()
 }
 
+/// Adds a failed check for each line of the user's crontab that may restart the old validator.
 pub(super) fn check_crontab(old: &Mentions<'_>, summary: &mut PlanSummary) {
     let jobs = host::run(Command::new("crontab").arg("-l")).unwrap_or_default();
     for number in restarting_lines(&jobs, old, &host::home().unwrap_or_default()) {
@@ -106,8 +128,14 @@ pub(super) fn check_crontab(old: &Mentions<'_>, summary: &mut PlanSummary) {
 }
 
 fn restarting_lines(crontab: &str, old: &Mentions<'_>, home: &Path) -> Vec<usize> {
-    let jobs = (1..).zip(crontab.lines()).filter(|(_, job)| !job.trim_start().starts_with('#'));
-    jobs.filter(|(_, job)| Script::of(job, home, home).may_restart(old)).map(|(number, _)| number).collect()
+    let mut numbers = Vec::new();
+    for (number, job) in (1..).zip(crontab.lines()) {
+        let is_comment = job.trim_start().starts_with('#');
+        if !is_comment && Script::of(job, home, home).may_restart(old) {
+            numbers.push(number);
+        }
+    }
+    numbers
 }
 
 #[cfg(test)]

@@ -23,7 +23,8 @@ pub(super) const MOUNT: Timeout = Timeout::new(Duration::from_mins(10));
 pub(super) fn scan(record: &Migration, transfer: &Transfer) -> Result<Option<Report>> {
     let request = request(record, transfer, Pass::Everything);
     let scanned = with_input(record, transfer, |input| {
-        if !request.from.as_deref().is_some_and(Path::exists) && input.fill_buf()?.is_empty() {
+        let exists_on_host = request.from.as_deref().is_some_and(Path::exists);
+        if !exists_on_host && input.fill_buf()?.is_empty() {
             ensure!(transfer.is_optional, "there is nothing to copy to {}: create the directory", transfer.to);
             return Ok(None);
         }
@@ -44,16 +45,25 @@ pub(super) fn copy_downloads(kubectl: &Kubectl, record: &Migration) -> Result<()
 }
 
 /// Runs the final copy. Fails if any data is left out, because the plan did not show that loss to the user.
+///
+/// For each directory:
+///
+/// 1. Copies what [`copy_downloads`] has not already copied.
+/// 2. Fails if data was left out, and prints a note for each log or cache that was.
+/// 3. Adds the copied files to the directory's inventory, the saved list of files that the pod received.
 pub(super) fn copy_all(kubectl: &Kubectl, record: &Migration) -> Result<()> {
     for (index, transfer) in record.transfers.iter().enumerate() {
         let earlier = record.inventory(index)?;
-        let mut report = send(kubectl, record, transfer, Pass::Rest(earlier.clone().unwrap_or_default().into()))?;
+        let rest = Pass::Rest(earlier.clone().unwrap_or_default().into());
+        let mut report = send(kubectl, record, transfer, rest)?;
+
         if let Some(check) = data::failed_checks(transfer, &report).first() {
             bail!("the copy skipped data that the plan did not list as skipped. {}", check.replace('\n', " "));
         }
         for omission in report.omitted.iter().filter(|omission| !omission.cause.is_harmless()) {
             say(&format!("note: the log or cache `{}` is left out: {}", omission.path.display(), omission.cause));
         }
+
         if let Some(mut inventory) = earlier {
             inventory.append(&mut report.copied);
             record.save_inventory(index, &inventory)?;
@@ -62,8 +72,10 @@ pub(super) fn copy_all(kubectl: &Kubectl, record: &Migration) -> Result<()> {
     Ok(())
 }
 
+/// Copies one directory to the volumes of the workload, which must still be waiting for its data.
 fn send(kubectl: &Kubectl, record: &Migration, transfer: &Transfer, pass: Pass) -> Result<Report> {
-    let (target, request) = (first_start::find_held(kubectl, &record.node)?, request(record, transfer, pass));
+    let target = first_start::find_held(kubectl, &record.node)?;
+    let request = request(record, transfer, pass);
     let copied = with_input(record, transfer, |input| copy::copy(&target, &request, input, &MOUNT).map_err(with_fix));
     Ok(copied?.unwrap_or_default())
 }
@@ -92,18 +104,20 @@ fn request(record: &Migration, transfer: &Transfer, pass: Pass) -> Request {
     }
 }
 
-/// Calls `read` with the archive of a container's directory, or with empty input for a host directory.
+/// Calls `read` with the archive of a container's directory, or with empty input for a host directory. Returns `None`
+/// if the container lacks an optional directory.
 fn with_input<T>(
     record: &Migration,
     transfer: &Transfer,
     read: impl FnOnce(&mut dyn BufRead) -> Result<T>,
 ) -> Result<Option<T>> {
-    let (DataOrigin::Container { service, path }, StoppedApps::Compose(containers)) = (&transfer.from, &record.old)
-    else {
-        return read(&mut io::empty()).map(Some);
-    };
-    let container = &compose::container_of(containers, service)?.name;
-    let result = compose::read_directory(container, path, |archive| read(&mut BufReader::new(archive)))?;
-    ensure!(result.is_some() || transfer.is_optional, "`{container}` has no directory `{path}`");
-    Ok(result)
+    if let DataOrigin::Container { service, path } = &transfer.from
+        && let StoppedApps::Compose(containers) = &record.old
+    {
+        let container = &compose::container_of(containers, service)?.name;
+        let result = compose::read_directory(container, path, |archive| read(&mut BufReader::new(archive)))?;
+        ensure!(result.is_some() || transfer.is_optional, "`{container}` has no directory `{path}`");
+        return Ok(result);
+    }
+    read(&mut io::empty()).map(Some)
 }
