@@ -5,8 +5,9 @@ use std::time::Duration;
 use anyhow::Result;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+use sidecar_util::Neuron;
 
-use super::chain::{Chain, SubnetWeights};
+use super::chain::{Chain, MechanismWeights, SubnetWeights};
 use super::deadline::Deadline;
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::workload::Workload;
@@ -22,6 +23,7 @@ pub(super) struct Subject {
     pub(super) is_validator: bool,
 }
 
+/// What the chain showed before the old validator was stopped. The pod is later compared with it.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Baseline {
     pub(super) subject: Subject,
@@ -44,6 +46,7 @@ pub(super) struct HotkeyState {
     pub(super) mechanisms: Vec<Mechanism>,
 }
 
+/// A hotkey's state in one mechanism, which is one of a subnet's competitions and has its own weights.
 #[derive(Clone, Default)]
 pub(super) struct Mechanism {
     /// The block of the hotkey's last weights or weight commit, or `None` if they have expired.
@@ -59,10 +62,12 @@ pub(super) struct Mechanism {
 impl Subject {
     /// Builds the subject from the workload's status, for migrations that an earlier release began without a baseline.
     pub(super) fn of(workload: &Workload) -> Option<Self> {
-        let (netuid, hotkey) = workload.status.netuid.zip(workload.status.hotkey.clone())?;
+        let netuid = workload.status.netuid?;
+        let hotkey = workload.status.hotkey.clone()?;
         Some(Self { network: workload.network().into(), netuid, hotkey, is_validator: workload.is_validator() })
     }
 
+    /// Reads the hotkey's current state from the chain.
     pub(super) fn read(&self, kubectl: &Kubectl) -> Result<HotkeyState> {
         let network = kubectl.find(&format!("network/{}", self.network))?;
         Ok(self.hotkey_state(&Chain::of(kubectl, network.as_ref())?.weights(self.netuid)?))
@@ -72,29 +77,45 @@ impl Subject {
         let age_limit = subnet.age_limit.unwrap_or(subnet.activity_cutoff / 2);
         let mut hotkey_state = HotkeyState { block: subnet.block, age_limit, ..HotkeyState::default() };
         let lifetime = hotkey_state.lifetime();
+        let is_recent = |block: u64| block.saturating_add(lifetime) >= subnet.block;
+
         for mechanism in &subnet.mechanisms {
-            let Some(own) = mechanism.neurons.iter().find(|one| one.hotkey.to_string() == self.hotkey) else { break };
-            let is_recent = |block: u64| block.saturating_add(lifetime) >= subnet.block;
-            let (mut found, mut votes) = (Mechanism::default(), Vec::new());
-            for row in &mechanism.rows {
-                let shares = row.shares().into_iter().map(|(uid, share)| (uid.0, share)).collect();
-                match mechanism.neurons.get(usize::from(row.uid.0)).filter(|one| is_recent(one.last_update)) {
-                    Some(neuron) if neuron.uid == own.uid => found.weights = shares,
-                    Some(neuron) if neuron.validator_permit => votes.push((neuron.total_stake.as_f64(), shares)),
-                    _ => {}
-                }
-            }
-            found.consensus = mechanism.neurons.iter().map(|one| (one.uid.0, median(&votes, one.uid.0))).collect();
-            found.consensus.retain(|_, share| *share > 0.0);
-            if own.last_update > own.registered_at && is_recent(own.last_update) {
-                found.last_update = Some(own.last_update);
-            }
-            found.is_unpaid = mechanism.is_paid == Some(false);
+            let own = mechanism.neurons.iter().find(|neuron| neuron.hotkey.to_string() == self.hotkey);
+            let Some(own) = own else { break };
             hotkey_state.has_permit = own.validator_permit;
             hotkey_state.has_axon = own.axon.is_some();
-            hotkey_state.mechanisms.push(found);
+            hotkey_state.mechanisms.push(Mechanism::of(own, mechanism, is_recent));
         }
         hotkey_state
+    }
+}
+
+impl Mechanism {
+    /// Extracts the state of the neuron `own` from a mechanism's weights. Weights only count if `is_recent` accepts
+    /// the block of their last update.
+    fn of(own: &Neuron, mechanism: &MechanismWeights, is_recent: impl Fn(u64) -> bool) -> Self {
+        let mut weights = Shares::new();
+        let mut votes = Vec::new();
+        for row in &mechanism.rows {
+            let Some(neuron) = mechanism.neurons.get(usize::from(row.uid.0)) else { continue };
+            if !is_recent(neuron.last_update) {
+                continue;
+            }
+            let shares: Shares = row.shares().into_iter().map(|(uid, share)| (uid.0, share)).collect();
+            if neuron.uid == own.uid {
+                weights = shares;
+            } else if neuron.validator_permit {
+                votes.push((neuron.total_stake.as_f64(), shares));
+            }
+        }
+
+        let mut consensus: Shares =
+            mechanism.neurons.iter().map(|neuron| (neuron.uid.0, median(&votes, neuron.uid.0))).collect();
+        consensus.retain(|_, share| *share > 0.0);
+
+        let has_set_weights = own.last_update > own.registered_at;
+        let last_update = if has_set_weights && is_recent(own.last_update) { Some(own.last_update) } else { None };
+        Self { last_update, weights, consensus, is_unpaid: mechanism.is_paid == Some(false) }
     }
 }
 
@@ -108,8 +129,11 @@ impl HotkeyState {
     /// Returns the block of the current weights that will expire first. Mechanisms without emissions count only if no
     /// other mechanism has current weights.
     pub(super) fn oldest_update(&self) -> Option<u64> {
-        let paid = self.mechanisms.iter().filter(|one| !one.is_unpaid).filter_map(|one| one.last_update).min();
-        paid.or_else(|| self.mechanisms.iter().filter_map(|one| one.last_update).min())
+        let paid = self.mechanisms.iter().filter(|mechanism| !mechanism.is_unpaid);
+        if let Some(block) = paid.filter_map(|mechanism| mechanism.last_update).min() {
+            return Some(block);
+        }
+        self.mechanisms.iter().filter_map(|mechanism| mechanism.last_update).min()
     }
 
     /// Iterates over the mechanisms with their IDs.
@@ -119,6 +143,7 @@ impl HotkeyState {
 }
 
 impl Baseline {
+    /// Reads the baseline from the chain, and computes the pod's deadline from now.
     pub(super) fn read(kubectl: &Kubectl, subject: Subject, revert_after: Option<Duration>) -> Result<Self> {
         let hotkey_state = subject.read(kubectl)?;
         let deadline = Deadline::new(&hotkey_state, subject.is_validator, revert_after);

@@ -49,6 +49,7 @@ impl Deadline {
         Self::after(Timestamp::now(), hotkey_state.block, duration)
     }
 
+    /// Returns the deadline that lies `duration` after `time` and `block`, or `None` if `duration` is zero or too long.
     pub(super) fn after(time: Timestamp, block: u64, duration: Duration) -> Option<Self> {
         if duration.is_zero() {
             return None;
@@ -56,6 +57,7 @@ impl Deadline {
         Some(Self { time: time.checked_add(duration).ok()?, block: block + duration.as_secs() / BLOCK_SECONDS })
     }
 
+    /// Returns whether the deadline's time has passed. The block is checked separately, by [`excuse`].
     pub(super) fn has_passed(self) -> bool {
         Timestamp::now() >= self.time
     }
@@ -75,27 +77,47 @@ fn excuse(baseline: &Baseline, now: &HotkeyState, status: &WorkloadStatus) -> Op
     if !now.has_permit {
         return Some("the hotkey has no validator permit");
     }
+    if has_pending_commit(baseline, now, status) {
+        return Some("the pod has committed weights, which are not confirmed yet");
+    }
+    None
+}
+
+/// Returns whether the pod has recently committed weights, and the chain has rejected none of its commits.
+fn has_pending_commit(baseline: &Baseline, now: &HotkeyState, status: &WorkloadStatus) -> bool {
     let watchdog = status.watchdog.clone().unwrap_or_default();
     let started = watchdog.started_block.unwrap_or(baseline.block);
     let is_recent = |block: u64| block > started && now.block.saturating_sub(block) < now.age_limit;
+
     // Another program with the same hotkey may serve the other mechanisms.
-    let mut own = now.numbered().filter(|(number, _)| watchdog.serves(*number));
-    let has_committed = own.any(|(_, mechanism)| mechanism.last_update.is_some_and(is_recent));
+    let mut served = now.numbered().filter(|(number, _)| watchdog.serves(*number));
+    let has_committed = served.any(|(_, mechanism)| mechanism.last_update.is_some_and(is_recent));
+
     // Only rejections count. A weight commit that merely expired says nothing about the next one.
-    let mut lost = status.lost_commits.iter().filter(|lost| watchdog.serves(lost.mechanism));
-    let is_rejected = lost.any(|lost| lost.block > started && lost.reason.is_some());
-    (has_committed && !is_rejected).then_some("the pod has committed weights, which are not confirmed yet")
+    let mut lost_commits = status.lost_commits.iter().filter(|commit| watchdog.serves(commit.mechanism));
+    let is_rejected = lost_commits.any(|commit| commit.block > started && commit.reason.is_some());
+
+    has_committed && !is_rejected
 }
 
-/// Tracks whether the pod is overdue. If the record has a baseline, the chain is only read after the deadline.
+/// Tracks whether the pod is overdue. The chain is only read after the deadline, unless the migration lacks a
+/// [`Baseline`], the chain state from before the old validator stopped.
 #[derive(Default)]
 pub(super) struct Watch {
     last_read: Option<Instant>,
     failed_reads: u32,
+    /// The reason to keep waiting that was last printed.
     excuse: Option<&'static str>,
 }
 
 impl Watch {
+    /// Returns whether the deadline has passed, and there is no reason to keep waiting for the pod:
+    ///
+    /// 1. Returns `false` if the chain was read less than [`READ_INTERVAL`] ago.
+    /// 2. If the migration has no baseline, and so no deadline, tries to read one and returns `false`.
+    /// 3. Once the deadline has passed, reads the chain. Only [`FAILED_READS_MAX`] failed reads in a row count against
+    ///    the pod.
+    /// 4. Looks for a reason to keep waiting, and prints it if it has changed.
     pub(super) fn is_overdue(
         &mut self,
         kubectl: &Kubectl,
@@ -105,17 +127,22 @@ impl Watch {
         if self.last_read.is_some_and(|time| time.elapsed() < READ_INTERVAL) {
             return false;
         }
+
         let Some(baseline) = &record.baseline else {
             // An earlier release began this migration without a baseline. The pod has not set weights yet, so the chain
             // still shows the old validator's.
             self.last_read = Some(Instant::now());
-            record.baseline =
-                workload.and_then(Subject::of).and_then(|subject| Baseline::read(kubectl, subject, None).ok());
+            if let Some(workload) = workload
+                && let Some(subject) = Subject::of(workload)
+            {
+                record.baseline = Baseline::read(kubectl, subject, None).ok();
+            }
             return false;
         };
         if !baseline.deadline.is_some_and(Deadline::has_passed) {
             return false;
         }
+
         self.last_read = Some(Instant::now());
         let now = match baseline.subject.read(kubectl) {
             Ok(now) => now,
@@ -127,13 +154,14 @@ impl Watch {
             }
         };
         self.failed_reads = 0;
-        let excuse = excuse(baseline, &now, &workload.map(|workload| workload.status.clone()).unwrap_or_default());
-        if let Some(reason) = excuse
-            && self.excuse.replace(reason) != excuse
-        {
+
+        let status = workload.map(|workload| workload.status.clone()).unwrap_or_default();
+        let Some(reason) = excuse(baseline, &now, &status) else { return true };
+        if self.excuse != Some(reason) {
+            self.excuse = Some(reason);
             say(&format!("The deadline has passed, but the migration is not reverted yet, because {reason}."));
         }
-        excuse.is_none()
+        false
     }
 }
 

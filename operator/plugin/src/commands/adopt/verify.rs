@@ -49,42 +49,64 @@ impl Verdict {
     }
 }
 
-/// Compares the weights, prints the comparison and returns the verdict.
+/// Compares the weights, prints the comparison and returns the verdict. A miner has no weights, so it always passes.
+///
+/// 1. Reads the hotkey's weights from the chain.
+/// 2. Waits briefly if some of the subnet's mechanisms still show the old validator's weights.
+/// 3. Reads from the Validator's status which mechanisms the pod serves, and compares their weights.
 pub(super) fn run(kubectl: &Kubectl, record: &Migration) -> Verdict {
     if !record.is_validator() {
         return Verdict::Works;
     }
-    let read = || match &record.baseline {
-        Some(baseline) => baseline.subject.read(kubectl),
-        None => Subject::of(&Workload::find(kubectl, &record.node)?).context("its status has no hotkey")?.read(kubectl),
-    };
-    let Ok(mut hotkey_state) = READ.retry(read) else { return Verdict::Unknown };
+
+    let Ok(mut hotkey_state) = READ.retry(|| read_hotkey_state(kubectl, record)) else { return Verdict::Unknown };
+
     let baseline = record.baseline.as_ref();
     if !unchanged(&hotkey_state, baseline).is_empty() {
         // Ignore a timeout, because the comparison reports the mechanisms that still have no new weights.
         let _ = OTHER_MECHANISMS.retry(|| {
-            hotkey_state = read()?;
+            hotkey_state = read_hotkey_state(kubectl, record)?;
             ensure!(unchanged(&hotkey_state, baseline).is_empty(), "for weights in the other mechanisms");
             Ok(())
         });
     }
+
     let Ok(workload) = READ.retry(|| Workload::find(kubectl, &record.node)) else { return Verdict::Unknown };
     compare(&hotkey_state, baseline, &workload.status.watchdog.unwrap_or_default())
 }
 
+/// Reads the chain state of the migration's hotkey. A migration that an earlier release began has no baseline to name
+/// the hotkey, so the workload's status is used instead.
+fn read_hotkey_state(kubectl: &Kubectl, record: &Migration) -> Result<HotkeyState> {
+    if let Some(baseline) = &record.baseline {
+        return baseline.subject.read(kubectl);
+    }
+    let workload = Workload::find(kubectl, &record.node)?;
+    Subject::of(&workload).context("its status has no hotkey")?.read(kubectl)
+}
+
 /// Returns the mechanisms with emissions that still show the old validator's weights.
 fn unchanged(hotkey_state: &HotkeyState, baseline: Option<&Baseline>) -> Vec<u8> {
+    let Some(baseline) = baseline else { return Vec::new() };
     // The operator has seen the pod's weights in at least one mechanism, so a single mechanism needs no check.
-    let Some(baseline) = baseline.filter(|_| hotkey_state.mechanisms.len() > 1) else { return Vec::new() };
+    if hotkey_state.mechanisms.len() <= 1 {
+        return Vec::new();
+    }
     let is_old = |now: &Mechanism| now.last_update.is_some_and(|block| block <= baseline.block);
     hotkey_state.numbered().filter(|(_, now)| !now.is_unpaid && is_old(now)).map(|(number, _)| number).collect()
 }
 
+/// Compares each mechanism in which the hotkey has weights, and returns the combined verdict. Mechanisms without
+/// emissions are ignored if the pod serves one that has both emissions and weights.
 fn compare(hotkey_state: &HotkeyState, baseline: Option<&Baseline>, watchdog: &WatchdogStatus) -> Verdict {
-    let used = || hotkey_state.numbered().filter(|(_, now)| !now.weights.is_empty());
-    let serves_paid = used().any(|(number, now)| !now.is_unpaid && watchdog.serves(number));
+    let with_weights: Vec<_> = hotkey_state.numbered().filter(|(_, now)| !now.weights.is_empty()).collect();
+    let serves_paid = with_weights.iter().any(|(number, now)| !now.is_unpaid && watchdog.serves(*number));
+
     let mut verdicts = Vec::new();
-    for (number, now) in used().filter(|(_, now)| !now.is_unpaid || !serves_paid) {
+    for (number, now) in with_weights {
+        if now.is_unpaid && serves_paid {
+            continue;
+        }
         let place = if hotkey_state.mechanisms.len() > 1 { format!(" in mechanism {number}") } else { String::new() };
         if unchanged(hotkey_state, baseline).contains(&number) {
             say(&format!(
@@ -98,27 +120,36 @@ fn compare(hotkey_state: &HotkeyState, baseline: Option<&Baseline>, watchdog: &W
             continue;
         }
         let old = baseline.and_then(|baseline| baseline.weights.get(usize::from(number))).cloned().unwrap_or_default();
-        for (name, reference) in [("the old validator's last weights", &old), ("the other validators", &now.consensus)]
-        {
-            if let Some(overlap) = overlap(&now.weights, reference) {
-                say(&format!("Agreement{place} with {name}: {:.0}%", overlap * 100.0));
-            }
-        }
-        let verdict = judge(now, &old);
-        if verdict == Verdict::Differs {
-            output::note(&format!("The largest differences{place}:\n  {}", differences(now, &old).join("\n  ")));
-        }
-        verdicts.push(verdict);
+        verdicts.push(compare_mechanism(now, &old, &place));
     }
+
     let by_priority = [Verdict::Differs, Verdict::Unknown, Verdict::Works, Verdict::NoReference];
     by_priority.into_iter().find(|verdict| verdicts.contains(verdict)).unwrap_or(Verdict::Unknown)
 }
 
+/// Prints how well the pod's weights in one mechanism agree with the old and the other validators' weights, and
+/// returns the verdict. `place` names the mechanism in the messages.
+fn compare_mechanism(now: &Mechanism, old: &Shares, place: &str) -> Verdict {
+    for (name, reference) in [("the old validator's last weights", old), ("the other validators", &now.consensus)] {
+        if let Some(overlap) = overlap(&now.weights, reference) {
+            say(&format!("Agreement{place} with {name}: {:.0}%", overlap * 100.0));
+        }
+    }
+
+    let verdict = judge(now, old);
+    if verdict == Verdict::Differs {
+        output::note(&format!("The largest differences{place}:\n  {}", differences(now, old).join("\n  ")));
+    }
+    verdict
+}
+
 /// Prints the migration's final message, or returns it as an error if the verification did not succeed.
 pub(super) fn conclude(record: &Migration) -> Result<()> {
-    let (name, workload) = (record.name(), &record.node);
+    let name = record.name();
+    let workload = &record.node;
     let arguments = if name.starts_with('-') { shell(["--back", "--", name]) } else { shell([name, "--back"]) };
     let back = format!("To revert: kubectl mycelium adopt {arguments}");
+
     match record.verdict.unwrap_or(Verdict::Unknown) {
         Verdict::Works => say(&format!("{name} was migrated, and {workload} is working. {back}")),
         Verdict::NoReference => {
@@ -138,6 +169,7 @@ pub(super) fn conclude(record: &Migration) -> Result<()> {
     Ok(())
 }
 
+/// Returns the verdict for one mechanism. It is enough to match either the old or the other validators' weights.
 fn judge(now: &Mechanism, old: &Shares) -> Verdict {
     let overlaps = [old, &now.consensus].into_iter().filter_map(|reference| overlap(&now.weights, reference));
     match overlaps.reduce(f64::max) {
@@ -148,27 +180,43 @@ fn judge(now: &Mechanism, old: &Shares) -> Verdict {
 }
 
 /// Returns the fraction of weight that goes to the same miners, from 0 to 1, or `None` if the reference is empty.
+///
+/// If most of the reference goes to one UID, the subnet may be burning it, which would hide differences among the
+/// miners. The weights are then also compared without that UID, and the lower result counts.
 fn overlap(weights: &Shares, reference: &Shares) -> Option<f64> {
-    let without = |skipped: Option<u16>| -> f64 {
-        let (weights, reference) = (normalized(weights, skipped), normalized(reference, skipped));
-        reference.iter().map(|(uid, part)| part.min(share(&weights, *uid))).sum()
-    };
-    let (top, part) = normalized(reference, None).into_iter().max_by(|a, b| a.1.total_cmp(&b.1))?;
-    let may_burn = part > 0.5 && 1.0 - part >= REST_MIN;
-    Some(if may_burn { without(None).min(without(Some(top))) } else { without(None) })
+    let (top_uid, top_share) = normalized(reference, None).into_iter().max_by(|a, b| a.1.total_cmp(&b.1))?;
+    let overall = overlap_without(weights, reference, None);
+
+    let may_burn = top_share > 0.5 && 1.0 - top_share >= REST_MIN;
+    if !may_burn {
+        return Some(overall);
+    }
+    Some(overall.min(overlap_without(weights, reference, Some(top_uid))))
 }
 
+/// Returns the fraction of weight that goes to the same miners, ignoring the UID `skipped`.
+fn overlap_without(weights: &Shares, reference: &Shares, skipped: Option<u16>) -> f64 {
+    let weights = normalized(weights, skipped);
+    let reference = normalized(reference, skipped);
+    reference.iter().map(|(uid, part)| part.min(share(&weights, *uid))).sum()
+}
+
+/// Scales the positive shares, apart from that of the UID `skipped`, so that they add up to 1.
 fn normalized(shares: &Shares, skipped: Option<u16>) -> Shares {
     let kept = shares.iter().filter(|(uid, part)| Some(**uid) != skipped && **part > 0.0);
     let sum: f64 = kept.clone().map(|(_, part)| part).sum();
     kept.map(|(uid, part)| (*uid, part / sum)).collect()
 }
 
+/// Returns a table of the UIDs whose weights differ most from the old validator's, or from the other validators' if
+/// the old validator had none.
 fn differences(now: &Mechanism, old: &Shares) -> Vec<String> {
-    let (columns, reference) = ([&now.weights, old, &now.consensus], if old.is_empty() { &now.consensus } else { old });
+    let columns = [&now.weights, old, &now.consensus];
+    let reference = if old.is_empty() { &now.consensus } else { old };
     let mut uids = Vec::from_iter(columns.iter().flat_map(|shares| shares.keys().copied()).collect::<BTreeSet<_>>());
     let gap = |uid: u16| (share(&now.weights, uid) - share(reference, uid)).abs();
     uids.sort_by(|a, b| gap(*b).total_cmp(&gap(*a)));
+
     let mut rows = vec![["UID", "POD", "BEFORE", "OTHERS"].map(String::from).to_vec()];
     for uid in uids.into_iter().take(DIFFERENCES_SHOWN) {
         let cell = |shares: &Shares| {

@@ -19,15 +19,24 @@ impl Crashes {
     /// Returns whether the container has crashed again at least five minutes after its first crash. It therefore always
     /// gets one more attempt after that time, however long the kubelet's backoff is.
     pub(super) fn is_looping(&mut self, container: &ContainerStatus, now: Timestamp) -> bool {
-        let is_stable = running_since(container).is_some_and(|start| now.duration_since(start) >= STABLE_AFTER);
-        let crash = last_end(container).filter(|end| is_crash(end) && !is_stable);
-        let Some(crashed) = crash.and_then(|end| Some(end.finished_at.as_ref()?.0)) else {
+        let Some(crashed) = last_crash(container, now) else {
             self.0.remove(&container.name);
             return false;
         };
         let first = *self.0.entry(container.name.clone()).or_insert(crashed);
         crashed.duration_since(first) >= CRASH_LOOP_MAX
     }
+}
+
+/// Returns when the container's last run crashed. Returns `None` if that run did not crash or has no end time, or if
+/// the container has since been running for [`STABLE_AFTER`].
+fn last_crash(container: &ContainerStatus, now: Timestamp) -> Option<Timestamp> {
+    let is_stable = running_since(container).is_some_and(|start| now.duration_since(start) >= STABLE_AFTER);
+    let end = last_end(container)?;
+    if is_stable || !is_crash(end) {
+        return None;
+    }
+    Some(end.finished_at.as_ref()?.0)
 }
 
 pub(super) fn running_since(container: &ContainerStatus) -> Option<Timestamp> {
@@ -39,15 +48,21 @@ pub(super) fn has_ended_normally(container: &ContainerStatus) -> bool {
     last_end(container).is_some_and(|end| !is_crash(end))
 }
 
+/// Returns how the container's most recent finished run ended.
 pub(super) fn last_end(container: &ContainerStatus) -> Option<&ContainerStateTerminated> {
     container.state.iter().chain(&container.last_state).find_map(|state| state.terminated.as_ref())
 }
 
+/// Returns whether a run ended with an error, and is not known to have lasted for [`STABLE_AFTER`].
 fn is_crash(end: &ContainerStateTerminated) -> bool {
+    if end.exit_code == 0 {
+        return false;
+    }
+    let Some(started) = &end.started_at else { return true };
+    let Some(finished) = &end.finished_at else { return true };
     // If the process could not be created, its start time is the Unix epoch.
-    let started = end.started_at.as_ref().map(|time| time.0).filter(|time| *time > Timestamp::UNIX_EPOCH);
-    let lasted = started.zip(end.finished_at.as_ref()).map(|(started, finished)| finished.0.duration_since(started));
-    end.exit_code != 0 && lasted.is_none_or(|lasted| lasted < STABLE_AFTER)
+    let was_never_created = started.0 <= Timestamp::UNIX_EPOCH;
+    was_never_created || finished.0.duration_since(started.0) < STABLE_AFTER
 }
 
 #[cfg(test)]

@@ -39,8 +39,11 @@ pub(super) struct Pod {
     reference: String,
     /// `pod/NAME`.
     object: String,
+    /// Whether the old validator or miner listened on a port.
     serves: bool,
+    /// When the time limit [`START`] began. It begins again whenever the API server does not answer.
     started: Instant,
+    /// When the pod last existed, or the workload was last seen without a suspension by `adopt`.
     last_seen: Instant,
     crashes: Crashes,
     /// The Validator or Miner at the last observation.
@@ -64,65 +67,97 @@ impl Pod {
         }
     }
 
+    /// Returns a `Kubectl` for one group of requests, which must finish within [`REQUESTS`].
     fn kubectl(&self) -> Kubectl {
         self.kubectl.until(Instant::now() + REQUESTS)
     }
 
+    /// Returns the pod's current state, and updates the fields `workload` and `state`.
     pub(super) fn observe(&mut self, stage: Stage) -> PodState {
-        let (found, text) = self.read(stage).unwrap_or_else(|error| {
-            self.started = Instant::now();
-            (PodState::Unknown, format!("for the API server: {error:#}"))
-        });
+        let (found, text) = match self.read(stage) {
+            Ok(observed) => observed,
+            Err(error) => {
+                self.started = Instant::now();
+                (PodState::Unknown, format!("for the API server: {error:#}"))
+            }
+        };
         self.state = text;
         found
     }
 
+    /// Reads the workload and its pod, and returns their state with a description.
     fn read(&mut self, stage: Stage) -> Result<(PodState, String)> {
         let kubectl = self.kubectl();
+        // Forget the previous observation, even if the next line fails.
         self.workload = None;
         self.workload = kubectl.find(&self.reference)?;
         let pod: Option<core::Pod> = kubectl.find(&self.object)?;
-        let active = self
-            .workload
-            .clone()
-            .filter(|workload| !workload.is_suspended() || workload.annotation(REVERTED).is_none());
-        if pod.is_some() || active.is_some() {
+
+        if let Some(workload) = &self.workload
+            && !is_suspended_by_adopt(workload)
+        {
+            let target = Target { kubectl, workload: workload.clone(), pod };
+            self.last_seen = Instant::now();
+            return Ok(self.judge(&target, stage));
+        }
+
+        if pod.is_some() {
             self.last_seen = Instant::now();
         }
-        if let Some(workload) = active {
-            return Ok(self.judge(&Target { kubectl, workload, pod }, stage));
-        }
+        // Until the operator has seen the suspension, it may still create a pod.
         let is_observed = self
             .workload
             .as_ref()
             .is_none_or(|workload| workload.status.observed_generation == workload.metadata.generation);
         let is_gone = pod.is_none() && (is_observed || self.last_seen.elapsed() > OPERATOR_DELAY);
-        Ok((if is_gone { PodState::Stopped } else { PodState::Stopping }, "the pod is stopping".into()))
+        let found = if is_gone { PodState::Stopped } else { PodState::Stopping };
+        Ok((found, "the pod is stopping".into()))
     }
 
+    /// Returns the state of a pod that `adopt` has not suspended, with a description. The first rule that applies wins:
+    ///
+    /// 1. `Working` if it has set weights or served requests.
+    /// 2. `Failing` if any container is in a crash loop.
+    /// 3. `Running` if the main container has started.
+    /// 4. `Failing` in the stage `Starting`, if nothing but the sidecar runs after [`START`] and the main container has
+    ///    never exited.
+    /// 5. `Starting` otherwise.
     fn judge(&mut self, target: &Target, stage: Stage) -> (PodState, String) {
         if self.works(target) {
             return (PodState::Working, "the pod is still running".into());
         }
+
         let absent = core::Pod::default();
-        let pod = target.pod.as_ref().filter(|pod| pod.metadata.deletion_timestamp.is_none()).unwrap_or(&absent);
-        if let Some(container) = statuses(pod).find(|container| self.crashes.is_looping(container, Timestamp::now())) {
-            return (PodState::Failing, keeps_failing(pod, container));
+        let pod = match &target.pod {
+            Some(pod) if pod.metadata.deletion_timestamp.is_none() => pod,
+            _ => &absent,
+        };
+        for container in statuses(pod) {
+            let is_looping = self.crashes.is_looping(container, Timestamp::now());
+            if is_looping {
+                return (PodState::Failing, keeps_failing(pod, container));
+            }
         }
+
         if has_started(pod) {
             let why = format!("kubectl mycelium why {} --namespace {}", self.reference, target.workload.namespace());
             return (PodState::Running, format!("{}. `{why}` shows its progress", self.awaited()));
         }
+
         let text = unready_reason(pod).unwrap_or("the container is starting".into());
         // A database can take a long time before the main container starts, and crash loops are handled above.
-        let is_active = statuses(pod).any(|one| one.name != "sidecar" && crashes::running_since(one).is_some())
-            || program(pod).is_some_and(|program| crashes::last_end(program).is_some());
+        let runs_more_than_sidecar =
+            statuses(pod).any(|container| container.name != "sidecar" && crashes::running_since(container).is_some());
+        let has_main_exited = main_container(pod).is_some_and(|main| crashes::last_end(main).is_some());
+        let is_active = runs_more_than_sidecar || has_main_exited;
         if stage == Stage::Starting && self.started.elapsed() > START && !is_active {
             return (PodState::Failing, format!("the pod failed to start: {text}"));
         }
         (PodState::Starting, text)
     }
 
+    /// Returns whether the operator has seen the pod work. The status's `proof` field holds the evidence: a validator
+    /// needs weights, while any evidence will do for a miner. A miner that listened on a port must also be serving.
     fn works(&self, target: &Target) -> bool {
         let Some(watchdog) = &target.workload.status.watchdog else { return false };
         if target.workload.is_validator() {
@@ -130,7 +165,9 @@ impl Pod {
             let has_worked = watchdog.applied_block.is_some() && target.workload.status.history.len() > 1;
             return watchdog.proof == Some(Proof::Weights) || has_worked;
         }
-        watchdog.proof.is_some() && (!self.serves || target.current(SERVING).is_some_and(|one| one.status == "True"))
+
+        let is_serving = target.current(SERVING).is_some_and(|condition| condition.status == "True");
+        watchdog.proof.is_some() && (!self.serves || is_serving)
     }
 
     /// Describes what the migration is waiting for, such as `for the first weights`.
@@ -147,6 +184,7 @@ impl Pod {
         }
     }
 
+    /// Lets the pod start, if it is still being held back until its data has arrived (see [`state_gate`]).
     pub(super) fn start(&mut self, has_data: bool) -> Result<()> {
         self.started = Instant::now();
         let target = Target::find(&self.kubectl.until(self.started + START), &self.reference)?;
@@ -157,6 +195,7 @@ impl Pod {
         Ok(())
     }
 
+    /// Suspends the workload and deletes its pods, without waiting for them to go.
     pub(super) fn stop(&self) -> Result<()> {
         let kubectl = self.kubectl();
         let mut pods = vec![self.object.clone()];
@@ -164,9 +203,11 @@ impl Pod {
             self.suspend(true)?;
             pods.push(format!("pod/{}", prepare::pod_name(&workload)));
         }
+
         // Delete the pods directly, because the operator may be down.
-        let delete = ["delete", "--wait=false", "--ignore-not-found"].into_iter();
-        kubectl.run(&delete.chain(pods.iter().map(String::as_str)).collect::<Vec<_>>()).map(drop)
+        let mut delete = vec!["delete", "--wait=false", "--ignore-not-found"];
+        delete.extend(pods.iter().map(String::as_str));
+        kubectl.run(&delete).map(drop)
     }
 
     pub(super) fn resume(&self) -> Result<()> {
@@ -178,28 +219,33 @@ impl Pod {
     pub(super) fn until_running(&mut self) -> Result<()> {
         Timeout::new(START).until(|| {
             let pod = match self.kubectl().find::<core::Pod>(&self.object) {
-                Ok(pod) => pod.filter(|pod| pod.metadata.deletion_timestamp.is_none()).unwrap_or_default(),
+                Ok(Some(pod)) if pod.metadata.deletion_timestamp.is_none() => pod,
+                Ok(_) => core::Pod::default(),
                 Err(error) => return Ok(Progress::Pending(format!("for the API server: {error:#}"))),
             };
-            if let Some(container) = statuses(&pod).find(|one| self.crashes.is_looping(one, Timestamp::now())) {
-                bail!("{}", keeps_failing(&pod, container));
+            for container in statuses(&pod) {
+                let is_looping = self.crashes.is_looping(container, Timestamp::now());
+                if is_looping {
+                    bail!("{}", keeps_failing(&pod, container));
+                }
             }
-            Ok(if has_started(&pod) {
-                Progress::Done(())
-            } else {
-                Progress::Pending(format!("for {} to run again", self.reference))
-            })
+            if has_started(&pod) {
+                return Ok(Progress::Done(()));
+            }
+            Ok(Progress::Pending(format!("for {} to run again", self.reference)))
         })
     }
 
     /// Returns whether the operator has ever seen the chain apply this validator's weights.
     pub(super) fn has_set_weights(&self) -> bool {
-        let watchdog = self.workload.as_ref().and_then(|workload| workload.status.watchdog.as_ref());
-        watchdog.is_some_and(|watchdog| watchdog.applied_block.is_some())
+        let Some(workload) = &self.workload else { return false };
+        workload.status.watchdog.as_ref().is_some_and(|watchdog| watchdog.applied_block.is_some())
     }
 
     fn suspend(&self, is_on: bool) -> Result<()> {
-        let annotations = json!({ REVERTED: is_on.then_some("true") });
+        // In a merge patch, `null` removes the annotation.
+        let marker = if is_on { Some("true") } else { None };
+        let annotations = json!({ REVERTED: marker });
         let patch =
             format!("--patch={}", json!({ "metadata": { "annotations": annotations }, "spec": { "suspend": is_on } }));
         self.kubectl()
@@ -214,16 +260,19 @@ impl Pod {
     }
 }
 
+fn is_suspended_by_adopt(workload: &Workload) -> bool {
+    workload.is_suspended() && workload.annotation(REVERTED).is_some()
+}
+
 /// Returns the status of the validator's or miner's container.
-fn program(pod: &core::Pod) -> Option<&ContainerStatus> {
+fn main_container(pod: &core::Pod) -> Option<&ContainerStatus> {
     let name = &pod.spec.as_ref()?.containers.first()?.name;
     statuses(pod).find(|container| container.name == *name)
 }
 
 /// Returns whether the main container has stayed up for `RUNS_AFTER`, or has finished a round of work.
 fn has_started(pod: &core::Pod) -> bool {
-    let Some(program) = program(pod) else { return false };
-    let is_up =
-        crashes::running_since(program).is_some_and(|since| Timestamp::now().duration_since(since) >= RUNS_AFTER);
-    is_up || crashes::has_ended_normally(program)
+    let Some(main) = main_container(pod) else { return false };
+    let is_up = crashes::running_since(main).is_some_and(|since| Timestamp::now().duration_since(since) >= RUNS_AFTER);
+    is_up || crashes::has_ended_normally(main)
 }
