@@ -15,6 +15,7 @@
 
 use super::record::Stage;
 
+/// An operation on the host or the cluster that the worker, the background process of a migration, performs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
     StopOld,
@@ -56,6 +57,7 @@ pub(super) enum PodState {
     Stopped,
 }
 
+/// The state of the old validator under pm2 or Docker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum OldState {
     Running,
@@ -64,6 +66,7 @@ pub(super) enum OldState {
     Removed,
 }
 
+/// A request from a command that the worker stop what it is doing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Signal {
     CtrlC,
@@ -71,6 +74,7 @@ pub(super) enum Signal {
     TakeOver,
 }
 
+/// What the worker sees before each step.
 #[derive(Debug, Clone, Copy)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent observations")]
 pub(super) struct Observation {
@@ -95,14 +99,16 @@ pub(super) enum RevertCause {
     StepFailed,
     PodFails,
     PodStopped,
+    /// The pod has not set weights or served requests by its deadline.
     Silence,
+    /// Something has started the old validator again.
     OldRuns,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     Do(Action),
-    /// Enters a stage only if the record can be saved.
+    /// Enters a stage only if the record, the migration's state on disk, can be saved.
     Commit(Stage),
     /// Enters a stage even if the record cannot be saved, for example on a full disk. Only used where it is safe to
     /// resume from the earlier stage.
@@ -117,6 +123,14 @@ pub(super) enum Step {
     End,
 }
 
+/// Returns the next step. Until the migration has finished or is being reverted, the rules apply in this order:
+///
+/// 1. Once the final copy is done, the worker ends if another command wants to take over.
+/// 2. If there is a reason to revert (see [`revert_cause`]), the revert begins. The exception is a failing or overdue
+///    pod whose old validator cannot start: the worker then ends, and leaves the pod as it is.
+/// 3. Otherwise, the migration continues (see [`migrate`]).
+///
+/// Each stage of a revert has its own rules.
 pub(super) fn next(stage: Stage, last: Last, seen: Observation) -> Step {
     match stage {
         Stage::Starting | Stage::Started if seen.signal == Some(Signal::TakeOver) => Step::End,
@@ -128,20 +142,10 @@ pub(super) fn next(stage: Stage, last: Last, seen: Observation) -> Step {
             Some(cause) => Step::Revert(Stage::Undoing, cause),
             None => migrate(stage, last, seen.pod),
         },
-        Stage::Undoing => match last {
-            Last::Nothing => Step::Do(Action::StopPod),
-            _ if seen.pod == PodState::Stopped || !seen.is_copied => Step::Enter(Stage::Restarting),
-            _ => Step::Repeat,
-        },
+        Stage::Undoing => undo(last, seen),
         Stage::Returning => return_files(last, seen),
         Stage::Restarting => restart(last, seen),
-        Stage::Resuming => match last {
-            Last::Nothing => Step::Do(Action::ResumePod),
-            Last::Done(_) if seen.is_verified => Step::Finish(Stage::Migrated),
-            // The pod may never have started, so it must still meet its deadline.
-            Last::Done(_) => Step::Enter(Stage::Starting),
-            Last::Failed(_) | Last::NotSaved => Step::End,
-        },
+        Stage::Resuming => resume(last, seen),
         Stage::Preparing | Stage::Migrated | Stage::Reverted => Step::End,
     }
 }
@@ -155,6 +159,7 @@ pub(super) fn back(stage: Stage, with_files: bool) -> Option<Stage> {
     }
 }
 
+/// Returns why a migration in progress must be reverted, or `None` if it can continue.
 fn revert_cause(stage: Stage, last: Last, seen: Observation) -> Option<RevertCause> {
     if seen.signal.is_some() {
         return Some(RevertCause::Interrupted);
@@ -172,6 +177,7 @@ fn revert_cause(stage: Stage, last: Last, seen: Observation) -> Option<RevertCau
     }
 }
 
+/// Moves a migration forward: stops the old validator, copies its data, starts the pod, and compares its weights.
 fn migrate(stage: Stage, last: Last, pod: PodState) -> Step {
     match (stage, last, pod) {
         (Stage::Switching, Last::Nothing, _) => Step::Do(Action::StopOld),
@@ -185,6 +191,19 @@ fn migrate(stage: Stage, last: Last, pod: PodState) -> Step {
     }
 }
 
+/// Stops the pod for a revert that copies no files back. A pod that never received the final copy cannot have started,
+/// so there is no need to wait for it.
+fn undo(last: Last, seen: Observation) -> Step {
+    if last == Last::Nothing {
+        return Step::Do(Action::StopPod);
+    }
+    if seen.pod == PodState::Stopped || !seen.is_copied {
+        return Step::Enter(Stage::Restarting);
+    }
+    Step::Repeat
+}
+
+/// Stops both the old validator and the pod, and then copies the pod's files back. If that fails, the pod is resumed.
 fn return_files(last: Last, seen: Observation) -> Step {
     match last {
         Last::Nothing if seen.old == OldState::Running => Step::Do(Action::StopOld),
@@ -197,6 +216,7 @@ fn return_files(last: Last, seen: Observation) -> Step {
     }
 }
 
+/// Starts the old validator. If it does not start, goes back to the pod, provided that the pod has ever worked.
 fn restart(last: Last, seen: Observation) -> Step {
     // The pod was gone when this stage began, so there is no need to wait for an unreachable API server.
     let is_pod_back = seen.is_copied && !matches!(seen.pod, PodState::Stopped | PodState::Unknown);
@@ -207,6 +227,17 @@ fn restart(last: Last, seen: Observation) -> Step {
         // Stop the old validator before resuming the pod, because it may be crash-looping or partly started.
         Last::Failed(Action::StartOld) if seen.has_worked => Step::Do(Action::StopOld),
         Last::Done(_) => Step::Commit(Stage::Resuming),
+        Last::Failed(_) | Last::NotSaved => Step::End,
+    }
+}
+
+/// Starts the pod again after a failed revert.
+fn resume(last: Last, seen: Observation) -> Step {
+    match last {
+        Last::Nothing => Step::Do(Action::ResumePod),
+        Last::Done(_) if seen.is_verified => Step::Finish(Stage::Migrated),
+        // The pod may never have started, so it must still meet its deadline.
+        Last::Done(_) => Step::Enter(Stage::Starting),
         Last::Failed(_) | Last::NotSaved => Step::End,
     }
 }

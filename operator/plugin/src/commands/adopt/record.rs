@@ -37,14 +37,20 @@ pub(super) const INTERRUPTED: &str = "interrupted";
 /// The stage of a migration. See [`super::decide`] for the transitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Stage {
+    /// The pod is being prepared, while the old validator still runs.
     Preparing,
+    /// The old validator is being stopped, and its data copied to the pod.
     Switching,
+    /// The data is copied, and the pod is being started.
     Starting,
+    /// The pod runs, but has not yet shown that it works.
     Started,
+    /// The pod has set weights or served requests. [`Migration::verdict`] says whether the result is as expected.
     #[serde(rename = "Moved")]
     Migrated,
     /// The pod is being stopped, and the old validator will continue with its own files.
     Undoing,
+    /// The pod is being stopped, and its files copied back to the host.
     Returning,
     /// The old validator is being started, after any files have been copied back.
     Restarting,
@@ -61,6 +67,7 @@ impl Stage {
     }
 }
 
+/// The record of a migration: everything that is needed to resume or revert it, as saved on the host.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Migration {
@@ -102,11 +109,16 @@ pub(super) struct Migration {
     pub(super) hotkey_file: Option<PathBuf>,
 }
 
+/// Returns the directory that contains all migrations. A relative `XDG_STATE_HOME` is ignored.
 pub(super) fn root() -> Result<PathBuf> {
-    let state = env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
-    Ok(state.map_or_else(|| host::home().map(|home| home.join(".local/state")), Ok)?.join("mycelium/adopt"))
+    let state_home = match env::var_os("XDG_STATE_HOME").map(PathBuf::from) {
+        Some(path) if path.is_absolute() => path,
+        _ => host::home()?.join(".local/state"),
+    };
+    Ok(state_home.join("mycelium/adopt"))
 }
 
+/// Returns a migration's directory. The hash keeps names apart that are shortened to the same text.
 pub(super) fn directory(name: &str) -> Result<PathBuf> {
     Ok(root()?.join(format!("{}-{:.8x}", slug(name, 40), Sha256::digest(name))))
 }
@@ -171,7 +183,10 @@ impl Migration {
 
     pub(super) fn find(name: &str) -> Result<Option<Self>> {
         let file = directory(name)?.join(RECORD);
-        file.exists().then(|| Self::read(&file)).transpose()
+        if !file.exists() {
+            return Ok(None);
+        }
+        Self::read(&file).map(Some)
     }
 
     /// Reads the record from disk again, to pick up changes by another process.
@@ -202,6 +217,7 @@ impl Migration {
         Ok(directory(self.name())?.join(file))
     }
 
+    /// Sets the stage and saves the record. The stage changes in memory even if saving fails.
     pub(super) fn enter(&mut self, stage: Stage) -> Result<()> {
         self.stage = stage;
         write(&self.path(RECORD)?, self)
@@ -211,8 +227,12 @@ impl Migration {
     /// record.
     pub(super) fn inventory(&self, index: usize) -> Result<Option<Inventory>> {
         let file = self.inventory_file(index)?;
+        if !file.exists() {
+            return Ok(None);
+        }
         let read = || anyhow::Ok(serde_json::from_slice(&fs::read(&file)?)?);
-        file.exists().then(read).transpose().with_context(|| format!("cannot read `{}`", file.display()))
+        let inventory: Inventory = read().with_context(|| format!("cannot read `{}`", file.display()))?;
+        Ok(Some(inventory))
     }
 
     pub(super) fn save_inventory(&self, index: usize, inventory: &Inventory) -> Result<()> {

@@ -32,16 +32,19 @@ pub(super) enum Run {
 
 /// Describes each file that the old validator needs in order to start and that no longer exists.
 pub(super) fn missing(record: &Migration) -> Vec<String> {
-    let hotkey = record.hotkey_file.clone().map(|file| ("hotkey file", file));
-    let needed = hotkey.into_iter().chain(record.old.required_files(record.name()));
-    let absent = needed.filter(|(_, path)| matches!(path.try_exists(), Ok(false)));
+    let mut needed = record.old.required_files(record.name());
+    if let Some(file) = &record.hotkey_file {
+        needed.insert(0, ("hotkey file", file.clone()));
+    }
+    let absent = needed.into_iter().filter(|(_, path)| matches!(path.try_exists(), Ok(false)));
     absent.map(|(what, path)| format!("its {what} `{}` no longer exists", path.display())).collect()
 }
 
 /// Waits until the old validator, started at `started`, has run for a minute or exited normally. If it crashes instead,
 /// shows the end of its log and fails.
 pub(super) fn confirm(record: &Migration, started: Timestamp) -> Result<()> {
-    let (name, mut pacer) = (record.name(), Pacer::default());
+    let name = record.name();
+    let mut pacer = Pacer::default();
     loop {
         // Treat an error from pm2 or Docker as a restart, so that a brief outage is tolerated until the time limit.
         let run = record.old.run(name, started).unwrap_or(Run::Restarting);
@@ -51,6 +54,7 @@ pub(super) fn confirm(record: &Migration, started: Timestamp) -> Result<()> {
             None => thread::sleep(pacer.pause_for(format!("for {name} to run for a minute"))),
         }
     }
+
     if let Ok(log) = record.old.log(name) {
         output::note(&format!(
             "Last lines of the log of {}:\n{}",

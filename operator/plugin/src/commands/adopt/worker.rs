@@ -23,8 +23,9 @@ trait Host {
     fn observe(&mut self, stage: Stage) -> Observation;
     /// Performs an action, and returns whether it succeeded.
     fn perform(&mut self, action: Action) -> bool;
-    /// Saves the record with the new stage, and returns whether it was written to disk.
+    /// Saves the migration's state with the new stage, and returns whether it was written to disk.
     fn save(&mut self, stage: Stage) -> bool;
+    /// Tells the user why the migration is being reverted, and remembers the reason.
     fn explain(&mut self, cause: RevertCause);
     fn wait(&mut self);
 }
@@ -45,19 +46,23 @@ impl Worker {
         let step = decide::next(self.stage, self.last, host.observe(self.stage));
         match step {
             Step::Do(action) => {
-                self.last = if host.perform(action) { Last::Done(action) } else { Last::Failed(action) };
+                let has_succeeded = host.perform(action);
+                self.last = if has_succeeded { Last::Done(action) } else { Last::Failed(action) };
             }
             Step::Commit(stage) => {
-                if host.save(stage) {
+                let is_saved = host.save(stage);
+                if is_saved {
                     *self = Self::at(stage);
                 } else {
                     self.last = Last::NotSaved;
                 }
             }
-            Step::Enter(stage) | Step::Finish(stage) | Step::Revert(stage, _) => {
-                if let Step::Revert(_, cause) = step {
-                    host.explain(cause);
-                }
+            Step::Enter(stage) | Step::Finish(stage) => {
+                host.save(stage);
+                *self = Self::at(stage);
+            }
+            Step::Revert(stage, cause) => {
+                host.explain(cause);
                 host.save(stage);
                 *self = Self::at(stage);
             }
@@ -72,11 +77,18 @@ impl Worker {
     }
 }
 
+/// Runs the worker for the migration `name`:
+///
+/// 1. Detaches from the terminal, and waits for the migration's lock.
+/// 2. Loads the migration's saved state.
+/// 3. Takes the steps that [`decide::next`] chooses, until there are no more.
+/// 4. Prints the result.
 pub(super) fn run(kubectl: &Kubectl, name: &str) -> Result<ExitCode> {
     rustix::process::setsid()?;
     let _lock = record::wait_for_lock(name)?;
     let record = Migration::find(name)?.context("the migration has no record")?;
     relay::publish(record.path(record::PROGRESS)?);
+
     let mut worker = Worker::at(record.stage);
     let mut server = Server::new(kubectl, record);
     while worker.step(&mut server) {}
@@ -84,6 +96,7 @@ pub(super) fn run(kubectl: &Kubectl, name: &str) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Prints one line for the user. In the worker, it goes to the migration's log.
 pub(super) fn say(text: &str) {
     output::note(&output::line(text));
 }

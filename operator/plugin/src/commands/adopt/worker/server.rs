@@ -16,20 +16,23 @@ use crate::cluster::wait::{Pacer, Timeout};
 use crate::commands::adopt::deadline::{Deadline, Watch};
 use crate::commands::adopt::decide::{Action, Observation, OldState, PodState, RevertCause, Signal};
 use crate::commands::adopt::record::{INTERRUPTED, Migration, Stage, TAKEN_OVER};
-use crate::commands::adopt::{back, pm2, restart, transfer, verify};
+use crate::commands::adopt::{back, restart, transfer, verify};
 
 /// How long the state reported by pm2 or Docker is cached. Each `pm2` command has to start Node.js.
 const OLD_STATE_AGE: Duration = Duration::from_secs(30);
 /// How long to retry starting the old validator or resuming the pod, because giving up leaves neither running.
 const RETRIES: Timeout = Timeout::new(Duration::from_mins(5));
 
+/// The [`Host`] of a real migration: this machine with pm2 or Docker, and the cluster.
 pub(super) struct Server {
     kubectl: Kubectl,
     record: Migration,
     pod: Pod,
     deadline: Watch,
+    /// The old validator's cached state, with the time at which it was read.
     old: Option<(OldState, Instant)>,
     pacer: Pacer,
+    /// Whether the pod was resumed after a failed revert, and its weights have not been compared since.
     has_resumed: bool,
     has_worked: bool,
     /// Whether the last attempt to start the old validator or the pod left neither running.
@@ -42,12 +45,12 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn new(kubectl: &Kubectl, record: Migration) -> Self {
-        let (pod, deadline) = (Pod::new(kubectl, &record), Watch::default());
+        let pod = Pod::new(kubectl, &record);
         Self {
             kubectl: kubectl.clone(),
             record,
             pod,
-            deadline,
+            deadline: Watch::default(),
             old: None,
             pacer: Pacer::default(),
             has_resumed: false,
@@ -58,6 +61,7 @@ impl Server {
         }
     }
 
+    /// Returns what another process has asked of the worker, by creating files in the migration's directory.
     fn signal(&self) -> Option<Signal> {
         let exists = |file| self.record.path(file).is_ok_and(|path| path.exists());
         // A takeover creates `TAKEN_OVER` first and `INTERRUPTED` last, so it cannot be mistaken for Ctrl-C.
@@ -68,19 +72,27 @@ impl Server {
     }
 
     fn old_state(&mut self) -> OldState {
-        self.old.take_if(|(_, time)| time.elapsed() > OLD_STATE_AGE);
+        if let Some((state, read_at)) = self.old
+            && read_at.elapsed() <= OLD_STATE_AGE
+        {
+            return state;
+        }
         // If pm2 or Docker is down, assume that the old validator is stopped.
-        let read = || (self.record.old.state(self.record.name()).unwrap_or(OldState::Stopped), Instant::now());
-        self.old.get_or_insert_with(read).0
+        let state = self.record.old.state(self.record.name()).unwrap_or(OldState::Stopped);
+        self.old = Some((state, Instant::now()));
+        state
     }
 
     /// Runs the final copy. It can hang in kubectl, so it runs in a thread that can be abandoned. This is safe because
     /// the copy only writes to a pod that cannot start yet.
     fn copy(&mut self) -> Result<()> {
-        let (kubectl, record, (sender, result)) = (self.kubectl.clone(), self.record.clone(), mpsc::channel());
+        let kubectl = self.kubectl.clone();
+        let record = self.record.clone();
+        let (sender, receiver) = mpsc::channel();
         thread::spawn(move || sender.send(transfer::copy_all(&kubectl, &record)));
+
         loop {
-            match result.recv_timeout(Duration::from_millis(100)) {
+            match receiver.recv_timeout(Duration::from_millis(100)) {
                 Err(RecvTimeoutError::Timeout) => {
                     ensure!(self.signal().is_none(), "you interrupted it");
                     let is_late = self.record.deadline().is_some_and(Deadline::has_passed);
@@ -93,6 +105,7 @@ impl Server {
         Ok(())
     }
 
+    /// Stops the pm2 updaters and then the old validator, and checks that nothing has started it again.
     fn stop_old(&mut self) -> Result<()> {
         say(&format!("stopping {}", self.record.stopped_names()));
         self.old = Some((OldState::Stopped, Instant::now()));
@@ -105,27 +118,34 @@ impl Server {
         Ok(())
     }
 
+    /// Starts the old validator and then its pm2 updaters, and waits to see whether the validator keeps running.
     fn start_old(&mut self) -> Result<()> {
         let mut started = Timestamp::now();
         RETRIES.retry(|| {
             started = Timestamp::now();
             self.record.old.start()
         })?;
+
         // Only warn, because the validator can run without its updater.
-        if let Some(Err(error)) = self.record.pm2_updaters.as_ref().map(pm2::Stopped::start) {
+        if let Some(updaters) = &self.record.pm2_updaters
+            && let Err(error) = updaters.start()
+        {
             say(&format!("warning: an updater was not started: {error:#}"));
         }
+
         let result = restart::confirm(&self.record, started);
         self.is_down = result.is_err();
         result
     }
 
+    /// Reports why the revert has failed, and starts the pod again.
     fn resume_pod(&mut self) -> Result<()> {
         if let Some(error) = self.error.take() {
             say(&format!("error: {error:#}"));
         }
         say(&format!("The revert failed, so {} is being restarted.", self.record.node));
         self.record.failure = None;
+
         self.is_down = true;
         RETRIES.retry(|| self.pod.resume())?;
         // A pod that was never verified goes through the checks for a first start instead.
@@ -138,6 +158,18 @@ impl Server {
         Ok(())
     }
 
+    /// Compares the pod's weights and stores the verdict. Then removes the settings for the first start from the spec,
+    /// whatever the verdict is.
+    fn verify(&mut self) {
+        self.has_resumed = false;
+        self.record.verdict = Some(verify::run(&self.kubectl, &self.record));
+
+        let finished = Target::find(&self.kubectl, &self.record.node).and_then(|target| first_start::finish(&target));
+        if let Err(error) = finished {
+            say(&format!("warning: the spec still contains the first-start settings: {error:#}"));
+        }
+    }
+
     fn run(&mut self, action: Action) -> Result<()> {
         match action {
             Action::StopOld => self.stop_old()?,
@@ -146,14 +178,7 @@ impl Server {
                 self.copy()?;
             }
             Action::StartPod => self.pod.start(!self.record.transfers.is_empty())?,
-            Action::Verify => {
-                self.has_resumed = false;
-                self.record.verdict = Some(verify::run(&self.kubectl, &self.record));
-                let target = Target::find(&self.kubectl, &self.record.node);
-                if let Err(error) = target.and_then(|target| first_start::finish(&target)) {
-                    say(&format!("warning: the spec still contains the first-start settings: {error:#}"));
-                }
-            }
+            Action::Verify => self.verify(),
             Action::StopPod => self.pod.stop()?,
             Action::ReturnFiles => {
                 self.record.returned_generation = back::return_files(&self.kubectl, &self.record).map_err(|error| {
@@ -170,7 +195,8 @@ impl Server {
 
     /// Prints the final message, or returns it as an error.
     pub(super) fn conclude(self, stage: Stage) -> Result<()> {
-        let (name, workload) = (self.record.name(), &self.record.node);
+        let name = self.record.name();
+        let workload = &self.record.node;
         match (stage, self.error) {
             (Stage::Reverted, _) => {
                 say(&format!("{name} runs on this machine again. {workload} is suspended, and keeps its volumes."));
@@ -198,17 +224,26 @@ impl Server {
 }
 
 impl Host for Server {
+    /// Collects what the next decision depends on:
+    ///
+    /// 1. Observes the pod.
+    /// 2. Checks the deadline, if the migration is waiting for the pod to work.
+    /// 3. If the pod is failing or overdue, checks afresh whether the old validator could take over.
+    /// 4. Adds the old validator's state, and any request to interrupt the worker.
     fn observe(&mut self, stage: Stage) -> Observation {
         let pod = self.pod.observe(stage);
+
         let mut is_overdue = false;
         if matches!(stage, Stage::Starting | Stage::Started) && pod != PodState::Working {
             is_overdue = self.deadline.is_overdue(&self.kubectl, &mut self.record, self.pod.workload.as_ref());
         }
+
         self.missing.clear();
         if is_overdue || pod == PodState::Failing {
             self.old = None;
             self.missing = restart::missing(&self.record);
         }
+
         let is_verified = self.record.verdict.is_some();
         self.has_worked |= is_verified || self.pod.has_set_weights();
         Observation {
@@ -232,9 +267,10 @@ impl Host for Server {
     }
 
     fn save(&mut self, stage: Stage) -> bool {
-        if (self.record.stage, stage) == (Stage::Starting, Stage::Started) {
+        if self.record.stage == Stage::Starting && stage == Stage::Started {
             say("The pod is running. From now on, Ctrl-C only stops waiting, and does not revert the migration.");
         }
+
         let Err(error) = self.record.enter(stage) else { return true };
         say(&format!("warning: {error:#}"));
         if !matches!(stage, Stage::Started | Stage::Migrated) {
@@ -258,6 +294,7 @@ impl Host for Server {
                 self.pod.awaited()
             ),
         };
+
         say(&format!("reverting: {failure}"));
         if self.record.copied_at.is_some() {
             self.pod.show_log();
