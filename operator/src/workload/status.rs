@@ -9,8 +9,7 @@ use crds::v1alpha1::{
     neuron_status, problems,
 };
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
 use sidecar_util::http::{GroupRole, SignerState, StatusBody};
 use sidecar_util::{EpochConsensus, Metagraph, Neuron, Tao};
@@ -37,6 +36,11 @@ pub(crate) mod week;
 pub(crate) mod weights;
 
 /// Computes the status of a workload.
+///
+/// 1. Evaluates the conditions.
+/// 2. Fills in the other fields from the chain, the sidecar, the pod and the outcome of the plan.
+/// 3. Updates the history of the last week, which depends on those fields.
+/// 4. Lists the problems that the finished status shows, most urgent first.
 pub(crate) fn workload_status(
     workload: &Workload,
     observed: &Observed,
@@ -47,6 +51,7 @@ pub(crate) fn workload_status(
     let wallet = wallet::status(workload, observed, now);
     let verdicts = verdicts(workload, observed, outcome, neuron, wallet.as_ref(), now);
     let up_to_date = verdicts.iter().find(|(type_, _)| *type_ == c::UP_TO_DATE).map(|(_, verdict)| verdict.clone());
+
     let lifecycle = &outcome.lifecycle;
     let mut status = WorkloadStatus {
         observed_generation: workload.generation,
@@ -57,15 +62,7 @@ pub(crate) fn workload_status(
         conditions: conditions(&workload.status.conditions, verdicts, workload.generation, now),
         hotkey: hotkey(workload, observed).map(|hotkey| hotkey.to_string()),
         netuid: observed.network.as_ref().map(|network| network.spec.netuid),
-        // Without a metagraph, keep the last known values, unless the chain's data is known to be unreadable.
-        neuron: match &observed.chain.metagraph {
-            Some(metagraph) => neuron.map(|neuron| {
-                let neuron = weights::with_time(workload, neuron_status(neuron, metagraph), now);
-                weights::with_due(neuron, metagraph, lifecycle.watchdog.as_ref())
-            }),
-            None if observed.chain.is_unreadable() => None,
-            None => workload.status.neuron.clone(),
-        },
+        neuron: current_neuron_status(workload, observed, outcome, neuron, now),
         lost_commits: weights::lost_commits(workload, observed, neuron),
         requests: serving::requests(workload, observed, now),
         updates: updates::status(workload, outcome),
@@ -78,22 +75,53 @@ pub(crate) fn workload_status(
             PollResult::NotPolled => workload.status.group.clone(),
             answer => answer.body().and_then(group_status),
         },
-        pod: observed.pod.as_ref().map(|pod| PodStatus {
-            name: pod.name_any(),
-            phase: pod.status.as_ref().and_then(|status| status.phase.clone()),
-            node: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
-            image: images_of(pod).into_iter().next(),
-            files: crate::resources::files::result(pod),
-            pending: up_to_date.filter(|verdict| verdict.status == "False").map(|verdict| verdict.reason),
-        }),
+        pod: observed.pod.as_ref().map(|pod| pod_status(pod, up_to_date)),
         replicas: replicas::replicas(observed),
         checkpoint: checkpoint::status(workload, observed, now),
         outdated_start: checkpoint::outdated_start(workload, observed),
         wallet,
         week: None,
     };
+
     status.week = week::status(workload, observed, &status, now);
-    WorkloadStatus { problems: problems::rank(&status, workload.key.kind == Kind::Validator, now), ..status }
+    status.problems = problems::rank(&status, workload.key.kind == Kind::Validator, now);
+    status
+}
+
+/// Computes `status.neuron`, or returns `None` if the hotkey is not registered.
+fn current_neuron_status(
+    workload: &Workload,
+    observed: &Observed,
+    outcome: &Outcome,
+    neuron: Option<&Neuron>,
+    now: Timestamp,
+) -> Option<NeuronStatus> {
+    let Some(metagraph) = &observed.chain.metagraph else {
+        // Without a metagraph, keep the last known values, unless the chain's data is known to be unreadable.
+        if observed.chain.is_unreadable() {
+            return None;
+        }
+        return workload.status.neuron.clone();
+    };
+    let status = neuron_status(neuron?, metagraph);
+    let status = weights::with_time(workload, status, now);
+    Some(weights::with_due(status, metagraph, outcome.lifecycle.watchdog.as_ref()))
+}
+
+/// Computes `status.pod`. If the `UpToDate` condition is false, its reason becomes the field `pending`.
+fn pod_status(pod: &Pod, up_to_date: Option<Verdict>) -> PodStatus {
+    let pending = match up_to_date {
+        Some(verdict) if verdict.status == "False" => Some(verdict.reason),
+        _ => None,
+    };
+    PodStatus {
+        name: pod.name_any(),
+        phase: pod.status.as_ref().and_then(|status| status.phase.clone()),
+        node: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
+        image: images_of(pod).into_iter().next(),
+        files: crate::resources::files::result(pod),
+        pending,
+    }
 }
 
 fn sidecar_status(sidecar: &StatusBody) -> SidecarStatus {
@@ -129,6 +157,12 @@ fn role_name(role: GroupRole) -> &'static str {
     }
 }
 
+/// Evaluates all conditions, and returns each condition's type and verdict in the order of `status.conditions`.
+///
+/// 1. Evaluates the conditions about the spec, the chain, the group, the volumes, signing, the axon and the wallet.
+/// 2. Puts back the previous verdict where the chain or the sidecar has not been asked yet.
+/// 3. Adds `UpToDate` and `ImageCurrent`, which describe the outcome of the plan.
+/// 4. Derives `Ready` from the others, and puts it first.
 fn verdicts(
     workload: &Workload,
     observed: &Observed,
@@ -138,43 +172,57 @@ fn verdicts(
     now: Timestamp,
 ) -> Vec<(&'static str, Verdict)> {
     let blocked = blocked_reason(workload, observed);
-    let validator = workload.key.kind == Kind::Validator;
     let mut verdicts = vec![
-        (c::INVALID_SPEC, invalid(blocked.as_ref())),
-        (c::HOTKEY_RESERVED, reserved(workload, blocked.as_ref(), observed)),
-        (c::SUSPENDED, paused(workload)),
+        (c::INVALID_SPEC, invalid_spec(blocked.as_ref())),
+        (c::HOTKEY_RESERVED, hotkey_reserved(workload, blocked.as_ref(), observed)),
+        (c::SUSPENDED, suspended(workload)),
         (c::CHAIN_SYNCED, chain_synced(observed)),
         (c::REGISTERED, registered(workload, observed, neuron)),
     ];
-    if validator {
-        verdicts.push((c::STAKE_SUFFICIENT, stake_sufficient(observed, neuron)));
+
+    if workload.key.kind == Kind::Validator {
         let consensus = observed.chain.metagraph.as_ref().map(|metagraph| metagraph.epoch_consensus);
-        let consensus = consensus.unwrap_or_default();
-        verdicts.push((c::VALIDATOR_PERMIT, permit(neuron, consensus)));
+        verdicts.push((c::STAKE_SUFFICIENT, stake_sufficient(observed, neuron)));
+        verdicts.push((c::VALIDATOR_PERMIT, permit(neuron, consensus.unwrap_or_default())));
         verdicts.push((c::WEIGHTS_CURRENT, weights::weights_current(workload, observed, neuron)));
         verdicts.push((c::VOTER, voter(observed)));
-        verdicts.extend(snapshots_written(observed).map(|verdict| (c::SNAPSHOTS_WRITTEN, verdict)));
+        if let Some(verdict) = snapshots_written(observed) {
+            verdicts.push((c::SNAPSHOTS_WRITTEN, verdict));
+        }
     }
-    verdicts.push((c::VOLUME_BOUND, durable(observed)));
+
+    verdicts.push((c::VOLUME_BOUND, volume_bound(observed)));
     verdicts.extend(replicas::verdicts(workload, observed));
-    let signing = wallet::signing(observed).or_else(|| hotkey_shared(workload, observed));
-    verdicts.push((c::SIGNING, signing.unwrap_or_else(|| signer_held(observed))));
+    verdicts.push((c::SIGNING, signing(workload, observed)));
     verdicts.push((c::AXON_PUBLISHED, axon::published(workload, observed, neuron)));
-    verdicts.extend(axon::exposed(workload, observed, neuron).map(|verdict| (c::AXON_EXPOSED, verdict)));
-    verdicts.extend(serving::verdict(workload, observed).map(|verdict| (c::SERVING, verdict)));
+    if let Some(verdict) = axon::exposed(workload, observed, neuron) {
+        verdicts.push((c::AXON_EXPOSED, verdict));
+    }
+    if let Some(verdict) = serving::verdict(workload, observed) {
+        verdicts.push((c::SERVING, verdict));
+    }
     verdicts.extend(wallet::verdicts(workload, observed, wallet, now));
-    verdicts.extend(funds_exposed(workload, observed).map(|verdict| (c::FUNDS_EXPOSED, verdict)));
+    if let Some(verdict) = funds_exposed(workload, observed) {
+        verdicts.push((c::FUNDS_EXPOSED, verdict));
+    }
+
     keep_what_is_not_known_yet(&mut verdicts, workload, observed);
+
     verdicts.push((c::UP_TO_DATE, up_to_date(observed, outcome, blocked.as_ref())));
-    verdicts.extend(updates::verdict(workload, outcome));
-    let waiting = outcome.waits_for_kube_node.clone().map(|(reason, message)| Verdict::no(reason, message));
-    let ready = waiting.unwrap_or_else(|| ready::ready(&verdicts, workload, observed, now));
+    if let Some(verdict) = updates::verdict(workload, outcome) {
+        verdicts.push((c::IMAGE_CURRENT, verdict));
+    }
+
+    let ready = match &outcome.waits_for_kube_node {
+        Some((reason, message)) => Verdict::no(reason, message.clone()),
+        None => ready::ready(&verdicts, workload, observed, now),
+    };
     verdicts.insert(0, (c::READY, ready));
     verdicts
 }
 
-/// Keeps the recorded conditions that cannot be evaluated yet. Right after the operator starts, it has not read the
-/// chain or polled the sidecars.
+/// Replaces the verdicts that cannot be evaluated yet with those in the previous status. Right after the operator
+/// starts, it has not read the chain or polled the sidecars.
 fn keep_what_is_not_known_yet(verdicts: &mut [(&'static str, Verdict)], workload: &Workload, observed: &Observed) {
     const OF_CHAIN: [&str; 6] = [
         c::CHAIN_SYNCED,
@@ -184,20 +232,25 @@ fn keep_what_is_not_known_yet(verdicts: &mut [(&'static str, Verdict)], workload
         c::WEIGHTS_CURRENT,
         c::AXON_PUBLISHED,
     ];
-    let signs = hotkey_shared(workload, observed).is_none();
+    const OF_SIDECAR: [&str; 5] = [c::VOTER, c::SNAPSHOTS_WRITTEN, c::STATE_COPIED, c::WALLET_HOOK, c::SERVING];
+
+    // The operator knows without asking the sidecar that a workload waits for another one with the same hotkey.
+    let is_signing_of_sidecar = hotkey_shared(workload, observed).is_none();
     for (type_, verdict) in verdicts {
-        let chain_unknown = OF_CHAIN.contains(type_) && !observed.chain.attempted;
-        let of_sidecar = [c::VOTER, c::SNAPSHOTS_WRITTEN, c::STATE_COPIED, c::WALLET_HOOK, c::SERVING].contains(type_)
-            || (*type_ == c::SIGNING && signs);
-        let sidecar_unknown = of_sidecar && matches!(observed.sidecar, PollResult::NotPolled);
-        if chain_unknown || sidecar_unknown {
-            let on_record = workload.status.conditions.iter().find(|condition| condition.type_ == *type_);
-            *verdict = on_record.map_or_else(|| Verdict::unknown("not checked yet"), Verdict::on_record);
+        let needs_chain = OF_CHAIN.contains(type_);
+        let needs_sidecar = OF_SIDECAR.contains(type_) || (*type_ == c::SIGNING && is_signing_of_sidecar);
+        let waits_for_chain = needs_chain && !observed.chain.attempted;
+        let waits_for_sidecar = needs_sidecar && matches!(observed.sidecar, PollResult::NotPolled);
+        if waits_for_chain || waits_for_sidecar {
+            *verdict = match workload.status.condition(type_) {
+                Some(previous) => Verdict::on_record(previous),
+                None => Verdict::unknown("not checked yet"),
+            };
         }
     }
 }
 
-fn invalid(blocked: Option<&BlockedReason>) -> Verdict {
+fn invalid_spec(blocked: Option<&BlockedReason>) -> Verdict {
     match blocked {
         Some(BlockedReason::Invalid { reason, message }) => {
             Verdict { status: "True", reason: (*reason).into(), message: message.clone() }
@@ -206,7 +259,7 @@ fn invalid(blocked: Option<&BlockedReason>) -> Verdict {
     }
 }
 
-fn in_use(holder: &ReservationHolder) -> Verdict {
+fn hotkey_in_use(holder: &ReservationHolder) -> Verdict {
     let message = format!(
         "the hotkey is in use by {kind} {}/{}: use another hotkey, or delete that {kind} first",
         holder.namespace,
@@ -216,51 +269,56 @@ fn in_use(holder: &ReservationHolder) -> Verdict {
     Verdict::no(reason::HOTKEY_IN_USE, message)
 }
 
-fn reserved(workload: &Workload, blocked: Option<&BlockedReason>, observed: &Observed) -> Verdict {
+/// Returns the `HotkeyReserved` condition: whether this workload is the one that may use the hotkey on the subnet.
+fn hotkey_reserved(workload: &Workload, blocked: Option<&BlockedReason>, observed: &Observed) -> Verdict {
     // The running pod's hotkey stays reserved during a change to another hotkey.
     let is_held = observed.reservation == Reservation::Held || observed.old_hotkey.is_some();
-    match (blocked, &observed.reservation) {
-        _ if is_held && has_proved_hotkey(workload, observed) => {
-            Verdict::yes("the hotkey is reserved for this resource")
+    if is_held {
+        if has_proved_hotkey(workload, observed) {
+            return Verdict::yes("the hotkey is reserved for this resource");
         }
-        _ if is_held => Verdict {
+        return Verdict {
             reason: reason::HOTKEY_UNPROVED.into(),
             ..Verdict::yes(
                 "the hotkey is reserved for this resource, but another Validator or Miner that holds the key can take \
                  over the reservation until the sidecar signs",
             )
-        },
-        (_, Reservation::Taken(holder)) => in_use(holder),
-        (Some(BlockedReason::WaitingForChain), _) => {
-            let message = "the hotkey cannot be reserved until the chain has been read: see the condition ChainSynced";
-            Verdict { status: "Unknown", reason: reason::WAITING_FOR_CHAIN.into(), message: message.into() }
-        }
-        _ => Verdict::unknown("the hotkey is not reserved yet"),
+        };
     }
+
+    if let Reservation::Taken(holder) = &observed.reservation {
+        return hotkey_in_use(holder);
+    }
+    if matches!(blocked, Some(BlockedReason::WaitingForChain)) {
+        let message = "the hotkey cannot be reserved until the chain has been read: see the condition ChainSynced";
+        return Verdict { status: "Unknown", reason: reason::WAITING_FOR_CHAIN.into(), message: message.into() };
+    }
+    Verdict::unknown("the hotkey is not reserved yet")
 }
 
-/// Returns whether the workload proves its hotkey, or has done so before. The proof is remembered so that the workload
-/// keeps its hotkey while its pod or its remote signer is down.
+/// Returns whether the workload shows that it can sign with its hotkey, or has shown this before. The `HotkeyReserved`
+/// condition remembers the answer, so that the workload keeps its hotkey while its pod or its remote signer is down.
 fn has_proved_hotkey(workload: &Workload, observed: &Observed) -> bool {
-    let on_record =
+    let has_proved_before =
         workload.status.condition(c::HOTKEY_RESERVED).is_some_and(|held| held.reason == reason::AS_EXPECTED);
     let is_same_hotkey = workload.recorded_hotkey() == hotkey(workload, observed);
-    (on_record && is_same_hotkey) || proves_hotkey(workload, observed)
+    (has_proved_before && is_same_hotkey) || proves_hotkey(workload, observed)
 }
 
-/// Returns the `FundsExposed` condition, if it applies. The recorded condition is kept until the sidecar has read the
+/// Returns the `FundsExposed` condition, if it applies. The previous condition is kept until the sidecar has read the
 /// balance, so that replacing the pod does not cause notifications.
 fn funds_exposed(workload: &Workload, observed: &Observed) -> Option<Verdict> {
-    match observed.sidecar.body().and_then(|body| body.limits.as_ref()) {
-        Some(limits) if limits.hotkey_balance.is_some() => {
-            let warning = limits.funds_warning.clone()?;
-            Some(Verdict { reason: reason::FUNDS_EXPOSED.into(), ..Verdict::yes(warning) })
-        }
-        _ => workload.status.condition(c::FUNDS_EXPOSED).map(Verdict::on_record),
+    if let Some(sidecar) = observed.sidecar.body()
+        && let Some(limits) = &sidecar.limits
+        && limits.hotkey_balance.is_some()
+    {
+        let warning = limits.funds_warning.clone()?;
+        return Some(Verdict { reason: reason::FUNDS_EXPOSED.into(), ..Verdict::yes(warning) });
     }
+    workload.status.condition(c::FUNDS_EXPOSED).map(Verdict::on_record)
 }
 
-fn paused(workload: &Workload) -> Verdict {
+fn suspended(workload: &Workload) -> Verdict {
     if workload.spec.suspend {
         Verdict {
             status: "True",
@@ -286,6 +344,7 @@ fn registered(workload: &Workload, observed: &Observed, neuron: Option<&Neuron>)
     }
     let Some(metagraph) = &observed.chain.metagraph else { return Verdict::unknown("the chain has not been read yet") };
     let netuid = metagraph.netuid;
+
     let Some(neuron) = neuron else {
         if let Some(verdict) = unregistered::hotkey_swapped(observed, hotkey(workload, observed)) {
             return verdict;
@@ -294,6 +353,7 @@ fn registered(workload: &Workload, observed: &Observed, neuron: Option<&Neuron>)
         let message = format!("{hotkey} is not registered on subnet {netuid}: register the hotkey with its coldkey");
         return Verdict::no(reason::NOT_REGISTERED, message);
     };
+
     match &workload.spec.coldkey {
         Some(coldkey) if *coldkey != neuron.coldkey.to_string() => {
             let message = format!(
@@ -326,10 +386,12 @@ fn stake_sufficient(observed: &Observed, neuron: Option<&Neuron>) -> Verdict {
 
 /// Returns the verdict for a validator that is not expected to have a permit or set weights. Under Null consensus, only
 /// one validator does.
-fn stands_by(neuron: &Neuron, consensus: EpochConsensus) -> Option<Verdict> {
+fn excused_by_null_consensus(neuron: &Neuron, consensus: EpochConsensus) -> Option<Verdict> {
     let message = "the subnet has Null consensus: only the validator with the most stake has a permit and sets weights";
-    (consensus == EpochConsensus::Null && !neuron.validator_permit)
-        .then(|| Verdict::no(reason::NULL_CONSENSUS, message))
+    if consensus == EpochConsensus::Null && !neuron.validator_permit {
+        return Some(Verdict::no(reason::NULL_CONSENSUS, message));
+    }
+    None
 }
 
 fn permit(neuron: Option<&Neuron>, consensus: EpochConsensus) -> Verdict {
@@ -339,24 +401,30 @@ fn permit(neuron: Option<&Neuron>, consensus: EpochConsensus) -> Verdict {
     if neuron.validator_permit {
         return Verdict::yes("the hotkey has a validator permit");
     }
-    stands_by(neuron, consensus).unwrap_or_else(|| Verdict::no(reason::NO_VALIDATOR_PERMIT, problems::chain::NO_PERMIT))
+    excused_by_null_consensus(neuron, consensus)
+        .unwrap_or_else(|| Verdict::no(reason::NO_VALIDATOR_PERMIT, problems::chain::NO_PERMIT))
 }
 
-fn durable(observed: &Observed) -> Verdict {
-    let phase = |claim: &Option<PersistentVolumeClaim>| claim.as_ref()?.status.as_ref()?.phase.clone();
-    let program = observed.placement.active.program.as_ref().and_then(|volume| volume.claim.clone());
-    if let Some(deleted) =
-        program.iter().chain(&observed.claim).find(|claim| claim.metadata.deletion_timestamp.is_some())
-    {
-        let message = format!(
-            "the PersistentVolumeClaim {} is being deleted, and will be removed when the pod stops: \
-             copy its data now if you need it",
-            deleted.name_any()
-        );
-        return Verdict::no(reason::DELETING, message);
+/// Returns the `VolumeBound` condition, which covers the PVC of `spec.state` and the sidecar's PVC.
+fn volume_bound(observed: &Observed) -> Verdict {
+    let program_claim = observed.placement.active.program.as_ref().and_then(|volume| volume.claim.as_ref());
+    let sidecar_claim = observed.claim.as_ref();
+    for claim in [program_claim, sidecar_claim].into_iter().flatten() {
+        if claim.metadata.deletion_timestamp.is_some() {
+            let message = format!(
+                "the PersistentVolumeClaim {} is being deleted, and will be removed when the pod stops: \
+                 copy its data now if you need it",
+                claim.name_any()
+            );
+            return Verdict::no(reason::DELETING, message);
+        }
     }
-    let of_program = phase(&program).filter(|phase| phase != "Bound");
-    match of_program.or_else(|| phase(&observed.claim)).as_deref() {
+
+    let phase = match program_claim.and_then(claim_phase) {
+        Some("Bound") | None => sidecar_claim.and_then(claim_phase),
+        Some(unbound) => Some(unbound),
+    };
+    match phase {
         Some("Bound") => Verdict::yes("the volume is bound"),
         Some(phase) => Verdict::no(
             reason::VOLUME_PENDING,
@@ -366,25 +434,36 @@ fn durable(observed: &Observed) -> Verdict {
     }
 }
 
+fn claim_phase(claim: &PersistentVolumeClaim) -> Option<&str> {
+    claim.status.as_ref()?.phase.as_deref()
+}
+
+/// Returns the `Voter` condition: whether the validator votes in the Raft group of its Network.
 fn voter(observed: &Observed) -> Verdict {
     let Some(sidecar) = observed.sidecar.body() else { return silent() };
-    if let Some(problem) = sidecar.group.as_ref().and_then(|group| group.problem.as_ref()) {
+    if let Some(group) = &sidecar.group
+        && let Some(problem) = &group.problem
+    {
         return Verdict::no(
             reason::GROUP_FAULT,
             format!("the validator works, but not as part of the group: {problem}"),
         );
     }
+
     // Quote the Network's message, which contains the command to recover the store.
-    let mut of_network =
-        observed.network.iter().flat_map(|network| &network.status).flat_map(|status| &status.conditions);
-    if let Some(lost) =
-        of_network.find(|condition| condition.type_ == c::LEADER_ELECTED && condition.reason == reason::QUORUM_LOST)
+    if let Some(network) = &observed.network
+        && let Some(status) = &network.status
+        && let Some(lost) = status
+            .conditions
+            .iter()
+            .find(|condition| condition.type_ == c::LEADER_ELECTED && condition.reason == reason::QUORUM_LOST)
     {
         return Verdict::no(
             reason::GROUP_FAULT,
             format!("the validator works, but cannot write to the store: {}", lost.message),
         );
     }
+
     match sidecar.group.as_ref().map(|group| group.role) {
         Some(GroupRole::Leader | GroupRole::Follower | GroupRole::Candidate) => {
             Verdict::yes("the validator is a voter of the group")
@@ -411,6 +490,18 @@ fn snapshots_written(observed: &Observed) -> Option<Verdict> {
     })
 }
 
+/// Returns the `Signing` condition. The sidecar's report decides it, unless the pod has a mounted wallet or must wait
+/// for another workload with the same hotkey.
+fn signing(workload: &Workload, observed: &Observed) -> Verdict {
+    if let Some(verdict) = wallet::signing(observed) {
+        return verdict;
+    }
+    if let Some(verdict) = hotkey_shared(workload, observed) {
+        return verdict;
+    }
+    signer_verdict(observed)
+}
+
 /// Returns the `Signing` condition for a workload that is waiting for another workload's sidecar to be upgraded.
 fn hotkey_shared(workload: &Workload, observed: &Observed) -> Option<Verdict> {
     let leases = SigningLeases::of(workload, observed)?;
@@ -427,7 +518,7 @@ fn hotkey_shared(workload: &Workload, observed: &Observed) -> Option<Verdict> {
 
 /// Converts the signer state that the sidecar reports into the `Signing` condition. The transient states during startup
 /// and shutdown become `Unknown`.
-fn signer_held(observed: &Observed) -> Verdict {
+fn signer_verdict(observed: &Observed) -> Verdict {
     let Some(sidecar) = observed.sidecar.body() else { return silent() };
     let Some(signer) = &sidecar.signer else { return Verdict::unknown("the sidecar is starting") };
     let message = signer.detail.clone().unwrap_or_default();
@@ -447,38 +538,52 @@ fn signer_held(observed: &Observed) -> Verdict {
     }
 }
 
+/// Returns the verdict of a condition that cannot be evaluated because the sidecar does not respond.
 fn silent() -> Verdict {
     Verdict { reason: reason::SIDECAR_UNREACHABLE.into(), ..Verdict::unknown("the sidecar does not respond") }
 }
 
+/// Returns the `UpToDate` condition: whether the pod matches the spec and, if it does not, the first reason.
 fn up_to_date(observed: &Observed, outcome: &Outcome, blocked: Option<&BlockedReason>) -> Verdict {
-    match (&observed.pod, blocked, &outcome.rejected) {
-        (_, Some(BlockedReason::Paused), _) => Verdict {
-            reason: reason::PAUSED.into(),
-            ..Verdict::unknown("reconciliation is paused: set spec.paused to false to apply the spec")
-        },
-        (_, Some(BlockedReason::Invalid { reason, message }), _) => Verdict::no(reason, message.clone()),
-        (_, Some(BlockedReason::Taken(holder)), _) => in_use(holder),
-        (_, Some(BlockedReason::WaitingForChain), _) => {
-            Verdict::unknown("the operator is waiting for the chain: see the condition ChainSynced")
+    match blocked {
+        Some(BlockedReason::Paused) => {
+            return Verdict {
+                reason: reason::PAUSED.into(),
+                ..Verdict::unknown("reconciliation is paused: set spec.paused to false to apply the spec")
+            };
         }
-        (_, _, Some(message)) => Verdict::no(reason::REJECTED, message.clone()),
-        _ if let Some(message) = &outcome.port_in_use => Verdict::no(reason::PORT_IN_USE, message.clone()),
-        (None, Some(BlockedReason::Suspended), _) => Verdict::yes("the resource is suspended and has no pod"),
-        (None, None, _) => match &outcome.behind {
+        Some(BlockedReason::Invalid { reason, message }) => return Verdict::no(reason, message.clone()),
+        Some(BlockedReason::Taken(holder)) => return hotkey_in_use(holder),
+        Some(BlockedReason::WaitingForChain) => {
+            return Verdict::unknown("the operator is waiting for the chain: see the condition ChainSynced");
+        }
+        Some(BlockedReason::Suspended) | None => {}
+    }
+
+    if let Some(message) = &outcome.rejected {
+        return Verdict::no(reason::REJECTED, message.clone());
+    }
+    if let Some(message) = &outcome.port_in_use {
+        return Verdict::no(reason::PORT_IN_USE, message.clone());
+    }
+
+    let Some(pod) = &observed.pod else {
+        if matches!(blocked, Some(BlockedReason::Suspended)) {
+            return Verdict::yes("the resource is suspended and has no pod");
+        }
+        return match &outcome.behind {
             Some((reason::SOURCE_UNRESOLVED, message)) => Verdict::no(reason::SOURCE_UNRESOLVED, message.clone()),
             _ => Verdict::no(reason::POD_STARTING, "the pod is being created"),
-        },
-        (Some(pod), _, _) if pod.metadata.deletion_timestamp.is_some() => {
-            Verdict::no(reason::REPLACING, "the old pod is terminating")
-        }
-        (Some(_), _, _) if outcome.messages.iter().any(crate::cluster::events::EventMessage::is_pod_deletion) => {
-            Verdict::no(reason::REPLACING, "the old pod is terminating")
-        }
-        (Some(_), _, _) => match &outcome.behind {
-            Some((reason, message)) => Verdict::no(reason, message.clone()),
-            None => Verdict::yes("the pod matches the spec"),
-        },
+        };
+    };
+
+    let was_just_deleted = outcome.messages.iter().any(crate::cluster::events::EventMessage::is_pod_deletion);
+    if pod.metadata.deletion_timestamp.is_some() || was_just_deleted {
+        return Verdict::no(reason::REPLACING, "the old pod is terminating");
+    }
+    match &outcome.behind {
+        Some((reason, message)) => Verdict::no(reason, message.clone()),
+        None => Verdict::yes("the pod matches the spec"),
     }
 }
 
@@ -497,13 +602,17 @@ pub(crate) fn worth_writing(old: &WorkloadStatus, new: &WorkloadStatus, tempo: O
     if without_chain_drift(old) != without_chain_drift(new) || has_become_late(old, new) {
         return true;
     }
+
+    // Values that drift are written once per epoch.
     let block = |status: &WorkloadStatus| status.neuron.as_ref().map_or(0, |neuron| neuron.block);
-    let due = block(new).abs_diff(block(old)) >= u64::from(tempo.unwrap_or(u16::MAX));
-    due && old != new
+    let has_epoch_passed = block(new).abs_diff(block(old)) >= u64::from(tempo.unwrap_or(u16::MAX));
+    has_epoch_passed && old != new
 }
 
+/// Returns whether the chain has passed the block at which weights were due since the old status was computed.
 fn has_become_late(old: &WorkloadStatus, new: &WorkloadStatus) -> bool {
-    let Some((old, new)) = old.neuron.as_ref().zip(new.neuron.as_ref()) else { return false };
+    let Some(old) = &old.neuron else { return false };
+    let Some(new) = &new.neuron else { return false };
     old.weights_due_block.is_some_and(|due| old.block <= due && due < new.block)
 }
 
@@ -514,26 +623,41 @@ pub(crate) fn chain_changed(
     metagraph: &Metagraph,
     minimum_stake: Tao,
 ) -> bool {
+    if let Some(watchdog) = &workload.watchdog
+        && let Some(deadline) = watchdog.deadline_block
+        && metagraph.block >= deadline
+    {
+        return true;
+    }
+
+    if neuron.is_some() && week::has_new_epoch(workload.week.as_ref(), metagraph) {
+        return true;
+    }
+
+    if let Some(neuron) = neuron
+        && let Some(condition) = workload.condition(c::STAKE_SUFFICIENT)
+    {
+        let was_sufficient = condition.status == "True";
+        let is_sufficient = neuron.total_stake >= minimum_stake;
+        if is_sufficient != was_sufficient {
+            return true;
+        }
+    }
+
     let after = WorkloadStatus { neuron: neuron.map(|neuron| neuron_status(neuron, metagraph)), ..workload.clone() };
-    let sufficient = |condition: &&Condition| condition.type_ == c::STAKE_SUFFICIENT;
-    let stake_turned = workload.conditions.iter().find(sufficient).is_some_and(|condition| {
-        neuron.is_some_and(|neuron| (neuron.total_stake >= minimum_stake) != (condition.status == "True"))
-    });
-    let deadline = workload.watchdog.as_ref().and_then(|watchdog| watchdog.deadline_block);
-    let is_late = deadline.is_some_and(|deadline| metagraph.block >= deadline);
-    let is_new_epoch = neuron.is_some() && week::has_new_epoch(workload.week.as_ref(), metagraph);
-    is_late || is_new_epoch || stake_turned || worth_writing(workload, &after, Some(metagraph.tempo))
+    worth_writing(workload, &after, Some(metagraph.tempo))
 }
 
 /// Returns a copy of the status without the values that drift from block to block.
 fn without_chain_drift(status: &WorkloadStatus) -> WorkloadStatus {
     let mut status = status.clone();
     if let Some(neuron) = &mut status.neuron {
+        for mechanism in &mut neuron.mechanisms {
+            mechanism.incentive = String::new();
+            mechanism.weights_age_blocks = None;
+        }
         // Changes to the remaining fields are written immediately: the uid, owner, permit, activity, axon, risk of
         // deregistration, and the block of the last weights.
-        for mechanism in &mut neuron.mechanisms {
-            (mechanism.incentive, mechanism.weights_age_blocks) = (String::new(), None);
-        }
         *neuron = NeuronStatus {
             uid: neuron.uid,
             coldkey: std::mem::take(&mut neuron.coldkey),

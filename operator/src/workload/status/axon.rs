@@ -11,11 +11,16 @@ use sidecar_util::{Neuron, check_public_ip};
 
 use super::{Kind, Observed, Verdict, Workload};
 
+/// Returns the `AxonPublished` condition. If the chain lacks the axon, the message says who should publish it.
 pub(super) fn published(workload: &Workload, observed: &Observed, neuron: Option<&Neuron>) -> Verdict {
-    let on_chain = neuron.and_then(|neuron| neuron.axon.as_ref()).map(|axon| SocketAddr::new(axon.ip, axon.port));
-    match (neuron, &observed.axon) {
-        (Some(_), Some(Err(problem))) => return Verdict::no(reason::AXON_NOT_PUBLISHED, problem.clone()),
-        (Some(_), Some(Ok(wanted))) if on_chain != Some(*wanted) => {
+    let Some(neuron) = neuron else {
+        return Verdict::unknown("the hotkey is not registered, or the chain has not been read yet");
+    };
+
+    let on_chain = neuron.axon.as_ref().map(|axon| SocketAddr::new(axon.ip, axon.port));
+    match &observed.axon {
+        Some(Err(problem)) => return Verdict::no(reason::AXON_NOT_PUBLISHED, problem.clone()),
+        Some(Ok(wanted)) if on_chain != Some(*wanted) => {
             let message = format!(
                 "the sidecar publishes the axon {wanted} as soon as it can sign: \
                  `mycelium-sidecar submissions` in the container `sidecar` shows the progress"
@@ -24,29 +29,24 @@ pub(super) fn published(workload: &Workload, observed: &Observed, neuron: Option
         }
         _ => {}
     }
-    match neuron {
-        None => Verdict::unknown("the hotkey is not registered, or the chain has not been read yet"),
-        Some(neuron) if neuron.axon.is_some() => Verdict::yes("the axon is published on the chain"),
-        Some(_) if workload.spec.axon.exposure == AxonExposure::None => {
-            Verdict::no(reason::NOT_EXPOSED, "the axon is not exposed: spec.axon.exposure is None")
-        }
-        Some(_)
-            if observed.sidecar.serving(workload).is_some_and(|serving| serving.state == ServingState::Starting) =>
-        {
-            let message = "the miner has neither published an axon nor opened its port: \
-                if the subnet does not need an axon, set spec.axon.exposure to None";
-            Verdict::no(reason::AXON_NOT_PUBLISHED, message)
-        }
-        Some(_) if workload.spec.wallet.is_some() => Verdict::no(
-            reason::AXON_NOT_PUBLISHED,
-            "the axon is not published on the chain: the subnet's code should publish it with serve_axon, \
-             so check its log",
-        ),
-        Some(_) => Verdict::no(
-            reason::AXON_NOT_PUBLISHED,
-            "the axon is not published on the chain: set spec.axon.publish to true",
-        ),
+    if on_chain.is_some() {
+        return Verdict::yes("the axon is published on the chain");
     }
+
+    if workload.spec.axon.exposure == AxonExposure::None {
+        return Verdict::no(reason::NOT_EXPOSED, "the axon is not exposed: spec.axon.exposure is None");
+    }
+    let is_starting = observed.sidecar.serving(workload).is_some_and(|serving| serving.state == ServingState::Starting);
+    let message = if is_starting {
+        "the miner has neither published an axon nor opened its port: \
+         if the subnet does not need an axon, set spec.axon.exposure to None"
+    } else if workload.spec.wallet.is_some() {
+        "the axon is not published on the chain: the subnet's code should publish it with serve_axon, \
+         so check its log"
+    } else {
+        "the axon is not published on the chain: set spec.axon.publish to true"
+    };
+    Verdict::no(reason::AXON_NOT_PUBLISHED, message)
 }
 
 /// Returns the `AxonExposed` condition, or `None` unless the user's code has published an axon itself.
@@ -57,35 +57,48 @@ pub(super) fn exposed(workload: &Workload, observed: &Observed, neuron: Option<&
     if workload.spec.axon.publish {
         return None;
     }
+
     let on_chain = neuron?.axon.as_ref()?;
     let port = i32::from(on_chain.port);
     let is_forwarded = workload.spec.axon.external_port == Some(port);
     if is_forwarded || is_exposed(&workload.spec.axon, &workload.spec.template.spec.read(), on_chain.ip, port) {
         return Some(Verdict::yes(format!("port {port} is published on the chain, and the spec exposes it")));
     }
+
     // Validators that are based on the subnet template publish the default port without serving anything on it.
-    let is_usual = workload.key.kind == Kind::Validator && port == AxonSpec::DEFAULT_PORT;
+    let is_harmless = workload.key.kind == Kind::Validator && port == AxonSpec::DEFAULT_PORT;
     let message = format!(
         "port {port} is published on the chain, but is not exposed: if peers connect to it, \
          set spec.axon to {{exposure: HostPort, port: {port}}}, \
          or use the exposure Static if you route the traffic yourself"
     );
-    Some(Verdict::no(if is_usual { reason::NOT_EXPOSED } else { reason::PORT_CLOSED }, message))
+    Some(Verdict::no(if is_harmless { reason::NOT_EXPOSED } else { reason::PORT_CLOSED }, message))
 }
 
+/// Returns whether `spec.axon` or the pod template lets peers reach the address `ip` and `port` on the chain.
 fn is_exposed(axon: &AxonSpec, template: &PodSpec, ip: IpAddr, port: i32) -> bool {
-    let by_axon = match axon.exposure {
+    let is_exposed_by_axon = match axon.exposure {
         AxonExposure::None => false,
         AxonExposure::Static => true,
         AxonExposure::ClusterIP => axon.port == port && check_public_ip("axon", ip, false).is_err(),
-        AxonExposure::NodePort => axon.node_port.map_or(axon.port != port, |own| own == port),
+        AxonExposure::NodePort => match axon.node_port {
+            Some(node_port) => node_port == port,
+            // Kubernetes chooses the node port, so assume that any port other than axon.port is that one.
+            None => axon.port != port,
+        },
         AxonExposure::HostPort | AxonExposure::LoadBalancer => axon.port == port,
     };
-    let is_local = |own: &ContainerPort| {
-        own.host_ip.as_ref().and_then(|ip| ip.parse().ok()).is_some_and(|ip: IpAddr| ip.is_loopback())
-    };
+    if is_exposed_by_axon || template.host_network == Some(true) {
+        return true;
+    }
+
     let mut ports = template.containers.iter().flat_map(|container| container.ports.iter().flatten());
-    by_axon || template.host_network == Some(true) || ports.any(|own| own.host_port == Some(port) && !is_local(own))
+    ports.any(|declared| declared.host_port == Some(port) && !is_bound_to_loopback(declared))
+}
+
+fn is_bound_to_loopback(port: &ContainerPort) -> bool {
+    let Some(host_ip) = &port.host_ip else { return false };
+    host_ip.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
 #[cfg(test)]

@@ -27,6 +27,18 @@ const UNSIGNED_MAX: Duration = Duration::from_mins(10);
 const NEEDED: [&str; 6] =
     [c::HOTKEY_RESERVED, c::CHAIN_SYNCED, c::REGISTERED, c::STAKE_SUFFICIENT, c::VALIDATOR_PERMIT, c::WEIGHTS_CURRENT];
 
+/// Derives the `Ready` condition from the pod and the other conditions. It reports the first of these that applies:
+///
+/// 1. The spec is invalid, and the pod is not ready.
+/// 2. There is no pod, and the operator cannot create one.
+/// 3. The workload is suspended.
+/// 4. One of the conditions in [`NEEDED`] is not met.
+/// 5. The pod is being replaced.
+/// 6. The pod is not ready.
+/// 7. The miner does not serve requests.
+/// 8. Another process signs with the hotkey, or the sidecar has been unable to sign for [`UNSIGNED_MAX`].
+///
+/// If none applies, the workload is ready.
 pub(super) fn ready(
     verdicts: &[(&'static str, Verdict)],
     workload: &Workload,
@@ -34,46 +46,66 @@ pub(super) fn ready(
     now: Timestamp,
 ) -> Verdict {
     let by_type: BTreeMap<&str, &Verdict> = verdicts.iter().map(|(type_, verdict)| (*type_, verdict)).collect();
-    let copy = |verdict: &Verdict| Verdict::no(&verdict.reason, verdict.message.clone());
     let pod = pod_ready(workload, observed.pod.as_ref());
-    if let Some(invalid) = by_type.get(c::INVALID_SPEC).filter(|invalid| invalid.holds() && !pod.holds()) {
-        return copy(invalid);
+
+    if let Some(invalid) = by_type.get(c::INVALID_SPEC)
+        && invalid.holds()
+        && !pod.holds()
+    {
+        return not_ready_because(invalid);
     }
-    let refused = by_type.get(c::UP_TO_DATE).filter(|verdict| {
-        [reason::REJECTED, reason::PORT_IN_USE, reason::SOURCE_UNRESOLVED].contains(&&*verdict.reason)
-    });
-    if let Some(refused) = refused.filter(|_| observed.pod.is_none()) {
-        return copy(refused);
+    if observed.pod.is_none()
+        && let Some(up_to_date) = by_type.get(c::UP_TO_DATE)
+        && [reason::REJECTED, reason::PORT_IN_USE, reason::SOURCE_UNRESOLVED].contains(&&*up_to_date.reason)
+    {
+        return not_ready_because(up_to_date);
     }
     if workload.spec.suspend {
         return Verdict::no(reason::SUSPENDED, "the resource is suspended: set spec.suspend to false to start the pod");
     }
+
     let needed = if observed.chain.is_unreadable() { &[c::HOTKEY_RESERVED][..] } else { &NEEDED };
     let mut needed = needed.iter().filter_map(|type_| by_type.get(type_));
-    if let Some(missing) = needed.find(|verdict| !verdict.holds() && !is_tolerated(verdict)) {
+    if let Some(unmet) = needed.find(|verdict| !verdict.holds() && !is_tolerated(verdict)) {
         // If the pod cannot run, report that instead of the stale weights that result from it.
-        let is_cause = [reason::POD_FAILING, reason::POD_UNSCHEDULABLE].contains(&&*pod.reason);
-        return if is_cause && missing.reason == reason::WEIGHTS_STALE { pod } else { copy(missing) };
+        let pod_cannot_run = [reason::POD_FAILING, reason::POD_UNSCHEDULABLE].contains(&&*pod.reason);
+        if pod_cannot_run && unmet.reason == reason::WEIGHTS_STALE {
+            return pod;
+        }
+        return not_ready_because(unmet);
     }
-    if let Some(replacing) = by_type.get(c::UP_TO_DATE).filter(|verdict| verdict.reason == reason::REPLACING) {
-        return copy(replacing);
-    }
-    if pod.holds()
-        && let Some(serving) = by_type.get(c::SERVING).filter(|serving| serving.status == "False")
+
+    if let Some(up_to_date) = by_type.get(c::UP_TO_DATE)
+        && up_to_date.reason == reason::REPLACING
     {
-        return copy(serving);
+        return not_ready_because(up_to_date);
     }
-    if pod.holds()
-        && let Some(signing) = by_type.get(c::SIGNING)
+    if !pod.holds() {
+        return pod;
+    }
+
+    if let Some(serving) = by_type.get(c::SERVING)
+        && serving.status == "False"
+    {
+        return not_ready_because(serving);
+    }
+    if let Some(signing) = by_type.get(c::SIGNING)
         && signing.status == "False"
         && (signing.reason == FOREIGN_SIGNER || unsigned_for(workload, now) >= UNSIGNED_MAX)
     {
-        return copy(signing);
+        return not_ready_because(signing);
     }
-    if pod.holds() && observed.chain.is_unreadable() {
+
+    // The usual message also says that the hotkey is registered, which only the chain can confirm.
+    if observed.chain.is_unreadable() {
         return Verdict::yes("the pod is ready");
     }
     pod
+}
+
+/// Returns a false `Ready` condition with the reason and message of another condition.
+fn not_ready_because(cause: &Verdict) -> Verdict {
+    Verdict::no(&cause.reason, cause.message.clone())
 }
 
 /// Returns whether a validator is doing its job even though this condition is not met.
@@ -88,15 +120,15 @@ fn is_tolerated(verdict: &Verdict) -> bool {
 fn unsigned_for(workload: &Workload, now: Timestamp) -> Duration {
     let before =
         workload.status.conditions.iter().find(|before| before.type_ == c::SIGNING && before.status == "False");
-    let age = before.map(|before| now.duration_since(before.last_transition_time.0));
-    age.and_then(|age| Duration::try_from(age).ok()).unwrap_or_default()
+    let Some(before) = before else { return Duration::ZERO };
+    Duration::try_from(now.duration_since(before.last_transition_time.0)).unwrap_or_default()
 }
 
 fn pod_ready(workload: &Workload, pod: Option<&Pod>) -> Verdict {
     let Some(pod) = pod else { return Verdict::no(reason::POD_STARTING, "the pod is being created") };
     match pod_health::fault(pod) {
         None => Verdict::yes("the pod is ready and the hotkey is registered"),
-        Some((reason::POD_FAILING, message)) if works_beside_fault(workload, pod) => {
+        Some((reason::POD_FAILING, message)) if only_side_containers_fail(workload, pod) => {
             Verdict::no(reason::SIDE_CONTAINER_FAILING, message)
         }
         Some((reason, message)) => Verdict::no(reason, message),
@@ -107,7 +139,7 @@ fn pod_ready(workload: &Workload, pod: Option<&Pod>) -> Verdict {
 ///
 /// A validator still sets weights while its pod is not ready. A miner does not qualify, because its Service then stops
 /// sending it requests.
-fn works_beside_fault(workload: &Workload, pod: &Pod) -> bool {
+fn only_side_containers_fail(workload: &Workload, pod: &Pod) -> bool {
     let rest = pod_health::without_faults_of(pod, |container| workload.spec.is_side_container(&container.name));
     workload.key.kind == Kind::Validator && rest.as_ref().is_some_and(pod_health::is_ready)
 }

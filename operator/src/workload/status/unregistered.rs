@@ -9,19 +9,29 @@ use crate::workload::observe::Observed;
 
 /// Returns the `Registered` condition if the netuid has been reassigned to another subnet.
 pub(super) fn subnet_replaced(observed: &Observed) -> Option<Verdict> {
-    let problem = observed.chain.problem.as_ref().filter(|problem| problem.reason == reason::SUBNET_REPLACED)?;
+    let problem = observed.chain.problem.as_ref()?;
+    if problem.reason != reason::SUBNET_REPLACED {
+        return None;
+    }
     Some(Verdict::no(problem.reason, problem.message.clone()))
 }
 
 /// Returns the `Registered` condition for a hotkey without a neuron, if the sidecar reports that the hotkey was swapped
 /// or has not yet seen it lose its uid.
 pub(super) fn hotkey_swapped(observed: &Observed, hotkey: Option<Hotkey>) -> Option<Verdict> {
-    let sidecar = observed.sidecar.body().filter(|sidecar| Some(sidecar.hotkey) == hotkey)?;
+    let sidecar = observed.sidecar.body()?;
+    if Some(sidecar.hotkey) != hotkey {
+        return None;
+    }
+
     if let Some(successor) = sidecar.chain.hotkey_successor {
         return Some(Verdict::no(reason::HOTKEY_SWAPPED, HotkeySwapped { successor }.to_string()));
     }
-    let message = "the hotkey has lost its uid: wait until the sidecar has checked whether the hotkey was swapped";
-    sidecar.neuron.is_some().then(|| Verdict::no(reason::NOT_REGISTERED, message))
+    if sidecar.neuron.is_some() {
+        let message = "the hotkey has lost its uid: wait until the sidecar has checked whether the hotkey was swapped";
+        return Some(Verdict::no(reason::NOT_REGISTERED, message));
+    }
+    None
 }
 
 #[cfg(test)]

@@ -6,18 +6,24 @@ use super::Verdict;
 use crate::model::workload::Workload;
 use crate::workload::apply::Outcome;
 
-/// Returns `status.updates`. The recorded value is kept while the workload has no plan or the registry has not
+/// Returns `status.updates`. The previous value is kept while the workload has no plan or the registry has not
 /// responded yet.
 pub(super) fn status(workload: &Workload, outcome: &Outcome) -> Option<UpdatesStatus> {
     workload.spec.updates.as_ref()?;
-    outcome.lifecycle.updates.as_ref().map(|(status, _)| status).or(workload.status.updates.as_ref()).cloned()
+    match &outcome.lifecycle.updates {
+        Some((status, _)) => Some(status.clone()),
+        None => workload.status.updates.clone(),
+    }
 }
 
-pub(super) fn verdict(workload: &Workload, outcome: &Outcome) -> Option<(&'static str, Verdict)> {
+/// Returns the `ImageCurrent` condition. The previous condition is kept in the same cases as in [`status`].
+pub(super) fn verdict(workload: &Workload, outcome: &Outcome) -> Option<Verdict> {
     workload.spec.updates.as_ref()?;
-    let on_record = || {
-        workload.status.conditions.iter().find(|condition| condition.type_ == c::IMAGE_CURRENT).map(Verdict::on_record)
-    };
-    let verdict = outcome.lifecycle.updates.clone().map(|(_, verdict)| verdict).or_else(on_record);
-    Some((c::IMAGE_CURRENT, verdict.unwrap_or_else(|| Verdict::unknown("the registry has not been checked yet"))))
+    if let Some((_, verdict)) = &outcome.lifecycle.updates {
+        return Some(verdict.clone());
+    }
+    if let Some(previous) = workload.status.condition(c::IMAGE_CURRENT) {
+        return Some(Verdict::on_record(previous));
+    }
+    Some(Verdict::unknown("the registry has not been checked yet"))
 }

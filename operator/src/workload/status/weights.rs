@@ -1,5 +1,7 @@
 //! Computes the time of the last weights, the `WeightsCurrent` condition, and the lost weight commits that the
 //! condition reports. Pure.
+//!
+//! A commit is *lost* if the chain accepted it but never applied its weights.
 
 use std::time::Duration;
 
@@ -12,7 +14,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use sidecar_util::http::MechanismStatus;
 use sidecar_util::{Metagraph, Neuron};
 
-use super::{Verdict, hotkey, stands_by};
+use super::{Verdict, excused_by_null_consensus, hotkey};
 use crate::lifecycle::deadline;
 use crate::model::workload::Workload;
 use crate::workload::observe::Observed;
@@ -20,28 +22,38 @@ use crate::workload::observe::Observed;
 /// Adds the estimated time of the last weights. A timestamp lets `kubectl` show an accurate age even though the status
 /// is rarely written.
 pub(super) fn with_time(workload: &Workload, neuron: NeuronStatus, now: Timestamp) -> NeuronStatus {
-    let before =
-        workload.status.neuron.as_ref().filter(|before| before.last_weights_block == neuron.last_weights_block);
-    let estimate = || {
-        let seconds = i64::try_from(neuron.weights_age_blocks?.checked_mul(BLOCK_SECONDS)?).ok()?;
-        Timestamp::from_second(now.as_second().checked_sub(seconds)?).ok().map(Time)
-    };
-    let last_weights_time = before.and_then(|before| before.last_weights_time.clone()).or_else(estimate);
+    // Estimate only once for the same weights, so that the time does not drift.
+    if let Some(before) = &workload.status.neuron
+        && before.last_weights_block == neuron.last_weights_block
+        && before.last_weights_time.is_some()
+    {
+        return NeuronStatus { last_weights_time: before.last_weights_time.clone(), ..neuron };
+    }
+    let last_weights_time = estimate_weights_time(&neuron, now);
     NeuronStatus { last_weights_time, ..neuron }
+}
+
+/// Estimates the time of the last weights from their age in blocks.
+fn estimate_weights_time(neuron: &NeuronStatus, now: Timestamp) -> Option<Time> {
+    let age_seconds = i64::try_from(neuron.weights_age_blocks?.checked_mul(BLOCK_SECONDS)?).ok()?;
+    Timestamp::from_second(now.as_second().checked_sub(age_seconds)?).ok().map(Time)
 }
 
 /// Adds the block and time after which the next weights count as late. Problems, metrics and alerts all use these
 /// values.
 pub(crate) fn with_due(neuron: NeuronStatus, metagraph: &Metagraph, watchdog: Option<&WatchdogStatus>) -> NeuronStatus {
-    let Some(watchdog) = watchdog.filter(|watchdog| watchdog.newest_weights_block.is_some() && neuron.validator_permit)
-    else {
+    let Some(watchdog) = watchdog else { return neuron };
+    if watchdog.newest_weights_block.is_none() || !neuron.validator_permit {
         return neuron;
-    };
+    }
+
     // The validator's usual interval does not apply to a mechanism that another process serves.
     let oldest = neuron.last_weights_block;
-    let own = neuron.mechanisms.iter().filter(|one| watchdog.serves(one.mechanism)).map(|one| one.last_weights_block);
-    let oldest_own = own.filter(|block| *block >= oldest).min().unwrap_or(oldest);
-    let due = deadline::weights_due(metagraph, watchdog, oldest_own).min(oldest + metagraph.weights_age_limit());
+    let served = neuron.mechanisms.iter().filter(|status| watchdog.serves(status.mechanism));
+    let served_blocks = served.map(|status| status.last_weights_block);
+    let oldest_served = served_blocks.filter(|block| *block >= oldest).min().unwrap_or(oldest);
+    let due = deadline::weights_due(metagraph, watchdog, oldest_served).min(oldest + metagraph.weights_age_limit());
+
     let wait = Duration::from_secs((due - oldest).saturating_mul(BLOCK_SECONDS));
     let weights_due_time = neuron.last_weights_time.as_ref().and_then(|last| last.0.checked_add(wait).ok()).map(Time);
     NeuronStatus { weights_due_block: Some(due), weights_due_time, ..neuron }
@@ -53,28 +65,40 @@ pub(crate) fn with_due(neuron: NeuronStatus, metagraph: &Metagraph, watchdog: Op
 /// A loss therefore stays in the status until the sidecar reports newer weights.
 pub(super) fn lost_commits(workload: &Workload, observed: &Observed, neuron: Option<&Neuron>) -> Vec<LostCommitStatus> {
     let Some(metagraph) = &observed.chain.metagraph else { return workload.status.lost_commits.clone() };
-    let Some(neuron) = neuron.filter(|neuron| stands_by(neuron, metagraph.epoch_consensus).is_none()) else {
-        return Vec::new();
-    };
-    let reported =
-        observed.sidecar.body().filter(|sidecar| sidecar.neuron.is_some()).map(|sidecar| &sidecar.mechanisms);
-    // A sidecar from an earlier release does not report mechanisms, so a recorded loss would never be cleared.
-    if reported.is_some_and(Vec::is_empty) {
+    let Some(neuron) = neuron else { return Vec::new() };
+    if excused_by_null_consensus(neuron, metagraph.epoch_consensus).is_some() {
         return Vec::new();
     }
-    let is_same_workload =
-        workload.status.netuid == Some(metagraph.netuid.0) && workload.recorded_hotkey() == hotkey(workload, observed);
-    let lost = |mechanism: u8| {
-        let reported = reported.and_then(|all| all.iter().find(|one| one.mechanism == mechanism));
-        let applied = reported.and_then(|reported| reported.applied_block).unwrap_or(neuron.registered_at);
-        let mut recorded = workload.status.lost_commits.iter().filter(|lost| is_same_workload && lost.block > applied);
-        reported.and_then(lost_commit).or_else(|| recorded.find(|lost| lost.mechanism == mechanism).cloned())
+
+    let reports: &[MechanismStatus] = match observed.sidecar.body() {
+        Some(sidecar) if sidecar.neuron.is_some() => {
+            // A sidecar from an earlier release does not report mechanisms, so a recorded loss would never be cleared.
+            if sidecar.mechanisms.is_empty() {
+                return Vec::new();
+            }
+            &sidecar.mechanisms
+        }
+        _ => &[],
     };
-    metagraph
-        .mechanisms_of(neuron)
-        .filter(|values| values.is_paid)
-        .filter_map(|values| lost(values.mechanism))
-        .collect()
+    let is_same_neuron =
+        workload.status.netuid == Some(metagraph.netuid.0) && workload.recorded_hotkey() == hotkey(workload, observed);
+    let recorded: &[LostCommitStatus] = if is_same_neuron { &workload.status.lost_commits } else { &[] };
+
+    let mut lost_commits = Vec::new();
+    for values in metagraph.mechanisms_of(neuron).filter(|values| values.is_paid) {
+        let report = reports.iter().find(|report| report.mechanism == values.mechanism);
+        if let Some(lost) = report.and_then(lost_commit) {
+            lost_commits.push(lost);
+            continue;
+        }
+        let applied_block = report.and_then(|report| report.applied_block).unwrap_or(neuron.registered_at);
+        if let Some(lost) =
+            recorded.iter().find(|lost| lost.mechanism == values.mechanism && lost.block > applied_block)
+        {
+            lost_commits.push(lost.clone());
+        }
+    }
+    lost_commits
 }
 
 fn lost_commit(reported: &MechanismStatus) -> Option<LostCommitStatus> {
@@ -83,20 +107,29 @@ fn lost_commit(reported: &MechanismStatus) -> Option<LostCommitStatus> {
     Some(LostCommitStatus { mechanism: reported.mechanism, block: lost.block, reason: lost.reason.clone(), message })
 }
 
+/// Returns the `WeightsCurrent` condition. It reports the first of these that applies:
+///
+/// 1. The validator is not expected to set weights, because the subnet has Null consensus.
+/// 2. The sidecar does not support the chain's runtime.
+/// 3. A weight commit was lost.
+/// 4. The weights on the chain are missing or too old.
 pub(super) fn weights_current(workload: &Workload, observed: &Observed, neuron: Option<&Neuron>) -> Verdict {
     let (Some(metagraph), Some(neuron)) = (&observed.chain.metagraph, neuron) else {
         return Verdict::unknown("the hotkey is not registered, or the chain has not been read yet");
     };
-    if let Some(verdict) = stands_by(neuron, metagraph.epoch_consensus) {
+    if let Some(verdict) = excused_by_null_consensus(neuron, metagraph.epoch_consensus) {
         return verdict;
     }
+
     // This problem does not affect code with a wallet, which builds its own chain calls.
-    let submissions = observed.sidecar.body().and_then(|sidecar| sidecar.submissions.as_ref());
-    if let Some(problem) =
-        submissions.and_then(|all| all.unsupported.as_ref()).filter(|_| workload.spec.wallet.is_none())
+    if workload.spec.wallet.is_none()
+        && let Some(sidecar) = observed.sidecar.body()
+        && let Some(submissions) = &sidecar.submissions
+        && let Some(problem) = &submissions.unsupported
     {
         return Verdict::no(reason::RUNTIME_UNSUPPORTED, problem.clone());
     }
+
     if let Some(lost) = lost_commits(workload, observed, Some(neuron)).first() {
         return Verdict::no(reason::COMMIT_LOST, of_mechanism(metagraph, lost.mechanism, &lost.message));
     }
