@@ -1,5 +1,8 @@
 //! Records the sidecar's request counts in a miner's status, and detects when the miner answers a smaller share of
 //! requests than it usually does. Pure.
+//!
+//! Such a drop is called a *loss*. A *period* holds the requests counted between two updates of the status, by result.
+//! A *sample* is a run of consecutive periods with enough requests to be judged.
 
 use crds::v1alpha1::RequestsStatus;
 use crds::v1alpha1::requests::{Counts, Period, RequestLoss, Share};
@@ -17,6 +20,7 @@ const WEEK: SignedDuration = SignedDuration::from_hours(7 * 24);
 /// Number of consecutive samples that must be bad before a loss is reported. A sample consists of whole periods, so a
 /// short fault spoils at most two.
 const SAMPLES: usize = 3;
+/// Minimum number of requests in a sample.
 const SAMPLE_REQUESTS: u32 = 10;
 /// Minimum number of requests that is needed to establish the usual share of answers.
 const USUAL_REQUESTS_MIN: u32 = 20;
@@ -28,30 +32,40 @@ const RECOVERED: f64 = 0.15;
 const SILENT_AFTER: SignedDuration = SignedDuration::from_hours(6);
 
 /// Adds a period with the requests that the sidecar has counted since the last one. Returns whether a period was added.
+///
+/// 1. Stops if the last period is more recent than [`STEP`].
+/// 2. Subtracts the totals in `status.seen` from the sidecar's totals, and stops if no request is new.
+/// 3. Appends the new period, merges old ones, and stores the sidecar's totals for the next call.
+/// 4. Starts, updates or ends the loss.
 pub(crate) fn count(status: &mut RequestsStatus, seen: &http::RequestsStatus, now: Timestamp) -> bool {
     let mut periods = Period::parse_all(&status.results);
-    let Some(started) = i64::try_from(seen.started_s).ok().and_then(|seconds| Timestamp::from_second(seconds).ok())
-    else {
-        return false;
-    };
+    let Ok(started_s) = i64::try_from(seen.started_s) else { return false };
+    let Ok(started) = Timestamp::from_second(started_s) else { return false };
     if periods.last().is_some_and(|last| now < last.time + STEP) {
         return false;
     }
-    let known = Period::parse_all(&status.seen).pop().filter(|known| known.time == started);
-    let known = known.map(|known| known.counts).unwrap_or_default();
-    let (mut all, mut added) = (Counts::default(), Counts::default());
+
+    // A sidecar with another start time has restarted, and counts from zero.
+    let previous_totals = match Period::parse_all(&status.seen).pop() {
+        Some(previous) if previous.time == started => previous.counts,
+        _ => Counts::default(),
+    };
+    let mut totals = Counts::default();
+    let mut added = Counts::default();
     for (name, count) in &seen.results {
-        all.add(name, *count);
-        added.add(name, all.get(name).saturating_sub(known.get(name)));
+        totals.add(name, *count);
+        added.add(name, totals.get(name).saturating_sub(previous_totals.get(name)));
     }
     if added.is_empty() {
         return false;
     }
+
     periods.push(Period { time: whole_seconds(now).0, counts: added });
     let periods = merged(periods, now);
     status.results = Period::print_all(&periods);
-    status.seen = Period::print_all(&[Period { time: started, counts: all }]);
-    status.loss = loss(status.loss.take(), &periods, now);
+    status.seen = Period::print_all(&[Period { time: started, counts: totals }]);
+
+    status.loss = current_loss(status.loss.take(), &periods, now);
     true
 }
 
@@ -67,14 +81,8 @@ pub(super) fn expire(status: &mut RequestsStatus, now: Timestamp) {
 fn merged(periods: Vec<Period>, now: Timestamp) -> Vec<Period> {
     let mut kept: Vec<Period> = Vec::new();
     for period in periods.into_iter().filter(|period| period.time > now - WEEK) {
-        let joins = |last: &Period| {
-            let shares = |unit: SignedDuration| {
-                last.time.as_second() / unit.as_secs() == period.time.as_second() / unit.as_secs()
-            };
-            [HOUR, DAY].into_iter().any(|unit| period.time <= now - unit && shares(unit))
-        };
         match kept.last_mut() {
-            Some(last) if joins(last) => {
+            Some(last) if should_merge(last, &period, now) => {
                 last.counts.merge(&period.counts);
                 last.time = period.time;
             }
@@ -82,6 +90,15 @@ fn merged(periods: Vec<Period>, now: Timestamp) -> Vec<Period> {
         }
     }
     kept
+}
+
+/// Returns whether two periods are in the same hour and over an hour old, or on the same day and over a day old.
+fn should_merge(earlier: &Period, later: &Period, now: Timestamp) -> bool {
+    [HOUR, DAY].into_iter().any(|unit| {
+        let is_old_enough = later.time <= now - unit;
+        let is_same_unit = earlier.time.as_second() / unit.as_secs() == later.time.as_second() / unit.as_secs();
+        is_old_enough && is_same_unit
+    })
 }
 
 fn sum<'a>(all: impl IntoIterator<Item = &'a Counts>) -> Counts {
@@ -99,7 +116,8 @@ fn verified(counts: &Counts) -> u32 {
 
 /// Splits the periods into the latest samples, newest first, and the periods that precede them.
 fn samples(mut periods: &[Period]) -> (Vec<Counts>, &[Period]) {
-    let (mut samples, mut next) = (Vec::new(), Counts::default());
+    let mut samples = Vec::new();
+    let mut next = Counts::default();
     while let Some((last, earlier)) = periods.split_last()
         && samples.len() < SAMPLES
     {
@@ -114,43 +132,67 @@ fn samples(mut periods: &[Period]) -> (Vec<Counts>, &[Period]) {
 
 /// Returns the usual share of answers: the best cumulative share from the first period up to any later one. Taking the
 /// best ensures that a loss that began before the samples does not become the norm.
-fn usual(periods: &[Period]) -> Option<Share> {
-    let mut sum = Counts::default();
-    let shares = periods.iter().map(|period| {
-        sum.merge(&period.counts);
-        sum.answered()
-    });
-    shares
-        .filter(|share| share.total >= USUAL_REQUESTS_MIN)
-        .max_by(|one, other| one.bounds().0.total_cmp(&other.bounds().0))
+fn usual_share(periods: &[Period]) -> Option<Share> {
+    let mut cumulative = Counts::default();
+    let mut shares = Vec::new();
+    for period in periods {
+        cumulative.merge(&period.counts);
+        let share = cumulative.answered();
+        if share.total >= USUAL_REQUESTS_MIN {
+            shares.push(share);
+        }
+    }
+    shares.into_iter().max_by(|one, other| lower_bound(*one).total_cmp(&lower_bound(*other)))
+}
+
+/// Returns the lowest ratio that chance can explain for a share. The fewer the requests, the lower it is.
+fn lower_bound(share: Share) -> f64 {
+    share.bounds().0
 }
 
 /// Returns the requests since the last answer, if the miner has been silent for `SILENT_AFTER` or has never answered.
 /// They must span at least `SAMPLES` periods.
 fn unanswered(periods: &[Period], now: Timestamp) -> Option<Counts> {
-    let answer = periods.iter().rposition(|period| period.counts.answered().part > 0);
-    if answer.is_some_and(|index| now < periods[index].time + SILENT_AFTER) {
+    let last_answer = periods.iter().rposition(|period| period.counts.answered().part > 0);
+    let silent_periods = match last_answer {
+        Some(index) if now < periods[index].time + SILENT_AFTER => return None,
+        Some(index) => &periods[index + 1..],
+        None => periods,
+    };
+
+    let with_requests: Vec<&Counts> =
+        silent_periods.iter().map(|period| &period.counts).filter(|counts| verified(counts) > 0).collect();
+    if with_requests.len() < SAMPLES {
         return None;
     }
-    let later = periods[answer.map_or(0, |index| index + 1)..].iter().map(|period| &period.counts);
-    let later: Vec<&Counts> = later.filter(|counts| verified(counts) > 0).collect();
-    (later.len() >= SAMPLES).then(|| sum(later))
+    Some(sum(with_requests))
 }
 
-fn loss(before: Option<RequestLoss>, periods: &[Period], now: Timestamp) -> Option<RequestLoss> {
+/// Returns whether a sample is bad enough to start a loss: it has no answers, or far fewer than usual.
+fn is_bad(sample: &Counts, usual: Option<Share>) -> bool {
+    let answered = sample.answered();
+    answered.part == 0 || usual.is_some_and(|usual| answered.ratio() < lower_bound(usual) - WORSE)
+}
+
+/// Returns whether a sample is bad enough to continue a loss.
+fn is_still_bad(sample: &Counts, usual: Option<Share>) -> bool {
+    is_bad(sample, usual) || usual.is_some_and(|usual| sample.answered().ratio() < usual.ratio() - RECOVERED)
+}
+
+/// Returns the loss to report, if the miner has stopped answering or answers far less than usual.
+///
+/// `before` is the loss in the previous status. A loss keeps the usual share from when it began, for up to a week.
+fn current_loss(before: Option<RequestLoss>, periods: &[Period], now: Timestamp) -> Option<RequestLoss> {
     let before = before.filter(|loss| now < loss.since.0 + WEEK);
     let (samples, earlier) = samples(periods);
-    let usual = before.as_ref().and_then(|loss| loss.usual).or_else(|| usual(earlier));
-    let ratio = |sample: &Counts| sample.answered().ratio();
-    let is_worse = |sample: &Counts| {
-        sample.answered().part == 0 || usual.is_some_and(|usual| ratio(sample) < usual.bounds().0 - WORSE)
+    let usual = match &before {
+        Some(loss) if loss.usual.is_some() => loss.usual,
+        _ => usual_share(earlier),
     };
-    let is_still_worse =
-        |sample: &Counts| is_worse(sample) || usual.is_some_and(|usual| ratio(sample) < usual.ratio() - RECOVERED);
     let has_loss = if before.is_some() {
-        samples.first().is_some_and(is_still_worse)
+        samples.first().is_some_and(|newest| is_still_bad(newest, usual))
     } else {
-        samples.len() == SAMPLES && samples.iter().all(is_worse)
+        samples.len() == SAMPLES && samples.iter().all(|sample| is_bad(sample, usual))
     };
 
     let (counts, answered) = if let Some(counts) = unanswered(periods, now) {
@@ -163,15 +205,16 @@ fn loss(before: Option<RequestLoss>, periods: &[Period], now: Timestamp) -> Opti
     } else {
         return None;
     };
+
+    let main_cause = counts.main_loss().unwrap_or(result::BLACKLIST);
+    let Some(before) = before else {
+        return Some(RequestLoss { since: whole_seconds(now), answered, usual, cause: main_cause.into() });
+    };
     // A change of cause sends a notification. Keep the old cause while it is still frequent, so that two causes do not
     // alternate.
-    let main = counts.main_loss().unwrap_or(result::BLACKLIST);
-    let (since, cause) = match before {
-        Some(loss) if counts.get(&loss.cause).saturating_mul(4) >= counts.get(main) => (loss.since, loss.cause),
-        Some(loss) => (loss.since, main.into()),
-        None => (whole_seconds(now), main.into()),
-    };
-    Some(RequestLoss { since, answered, usual, cause })
+    let is_still_frequent = counts.get(&before.cause).saturating_mul(4) >= counts.get(main_cause);
+    let cause = if is_still_frequent { before.cause } else { main_cause.into() };
+    Some(RequestLoss { since: before.since, answered, usual, cause })
 }
 
 #[cfg(test)]

@@ -37,34 +37,48 @@ const DISK_FULL: f64 = 95.0;
 const DISK_TREND: SignedDuration = SignedDuration::from_hours(3);
 
 /// Computes `status.week`. `status` is the workload's new status, in which only the week is still missing.
+///
+/// 1. Discards the history if the hotkey or the subnet has changed.
+/// 2. Adds a row if the chain has completed another epoch.
+/// 3. Adds the pod's new restarts to the latest row.
 pub(super) fn status(
     workload: &Workload,
     observed: &Observed,
     status: &WorkloadStatus,
     now: Timestamp,
 ) -> Option<WeekStatus> {
-    fn differs<T: PartialEq>(old: Option<&T>, new: Option<&T>) -> bool {
-        old.zip(new).is_some_and(|(old, new)| old != new)
-    }
     let old = &workload.status;
-    let is_other_neuron =
-        differs(old.hotkey.as_ref(), status.hotkey.as_ref()) || differs(old.netuid.as_ref(), status.netuid.as_ref());
+    let is_other_neuron = has_changed(old.hotkey.as_ref(), status.hotkey.as_ref())
+        || has_changed(old.netuid.as_ref(), status.netuid.as_ref());
     let mut week = if is_other_neuron { None } else { old.week.clone() };
 
     let disk = observed.sidecar.body().and_then(|body| percent(body.disk?));
-    if let (Some(metagraph), Some(neuron)) = (&observed.chain.metagraph, neuron(workload, observed))
+    if let Some(metagraph) = &observed.chain.metagraph
+        && let Some(neuron) = neuron(workload, observed)
         && has_new_epoch(week.as_ref(), metagraph)
     {
         add_epoch(week.get_or_insert_default(), workload.key.kind, (metagraph, neuron), disk, now);
     }
+
     let mut week = week?;
     let programs = workload.spec.programs(&workload.spec.template.spec.read());
-    if let Some(pod) = observed.pod.as_ref().and_then(|pod| counted(pod, &programs, status.revision)) {
-        count_restarts(&mut week, pod);
+    if let Some(pod) = &observed.pod
+        && let Some(counted_pod) = counted(pod, &programs, status.revision)
+    {
+        count_restarts(&mut week, counted_pod);
     }
     Some(week)
 }
 
+/// Returns whether two values differ. A value that is unknown before or after does not count as changed.
+fn has_changed<T: PartialEq>(old: Option<&T>, new: Option<&T>) -> bool {
+    match (old, new) {
+        (Some(old), Some(new)) => old != new,
+        _ => false,
+    }
+}
+
+/// Returns whether the history lacks the metagraph's latest epoch.
 pub(super) fn has_new_epoch(week: Option<&WeekStatus>, metagraph: &Metagraph) -> bool {
     week.is_none_or(|week| week.epoch_block != metagraph.last_step)
 }
@@ -76,6 +90,11 @@ fn percent(disk: DiskStatus) -> Option<f64> {
     Some(f64::from(u16::try_from(permille).ok()?) / 10.0)
 }
 
+/// Adds the metagraph's latest epoch to the history, and updates the warnings. `disk` is the disk usage in per cent.
+///
+/// 1. Builds a row from the neuron's values, and assesses a validator's vtrust.
+/// 2. Appends the row, drops rows older than a week, and shortens the history to [`ROWS_MAX`] rows.
+/// 3. Assesses earnings and disk usage from the rows.
 pub(crate) fn add_epoch(
     week: &mut WeekStatus,
     kind: Kind,
@@ -111,10 +130,12 @@ pub(crate) fn add_epoch(
     while rows.0.len() > ROWS_MAX {
         shorten(&mut rows.0);
     }
+
     earnings::judge(week, &rows.0, now);
     if let Some(used) = disk {
         week.disk_filling = is_disk_filling(week.disk_filling, used, &rows, now);
     }
+
     week.epochs = rows.print();
     week.epoch_block = metagraph.last_step;
 }
@@ -129,41 +150,62 @@ fn shorten(rows: &mut Vec<Epoch>) {
     rows.splice(index..index + 2, merged);
 }
 
+/// Updates `week.low_vtrust`, which counts the consecutive epochs in which a validator's vtrust was well below the
+/// vtrust of the other validators.
 fn judge_vtrust(week: &mut WeekStatus, metagraph: &Metagraph, neuron: &Neuron, epoch: &Epoch) {
+    // A new validator is not judged in its first epochs. It counts as new until it has a permit and has set weights.
     let has_weights = neuron.validator_permit && metagraph.oldest_weights(neuron).is_some();
     let new_at = if has_weights { neuron.registered_at } else { metagraph.last_step };
-    let judged_from =
-        week.vtrust_judged_from_block.unwrap_or(0).max(new_at + NEW_VALIDATOR_EPOCHS * u64::from(metagraph.tempo));
-    let is_judged = metagraph.last_step >= judged_from;
-    week.vtrust_judged_from_block = (!is_judged).then_some(judged_from);
+    let new_until = new_at + NEW_VALIDATOR_EPOCHS * u64::from(metagraph.tempo);
+    let judged_from = week.vtrust_judged_from_block.unwrap_or(0).max(new_until);
+    if metagraph.last_step < judged_from {
+        week.vtrust_judged_from_block = Some(judged_from);
+        week.low_vtrust = None;
+        return;
+    }
+    week.vtrust_judged_from_block = None;
 
     let before = week.low_vtrust.take();
     let is_problem = before.as_ref().is_some_and(|low| low.epochs >= LOW_EPOCHS);
     let limit = if is_problem { VTRUST_RECOVERED } else { VTRUST_LIMIT };
     // Skip inactive neurons, because expired weights are reported as a separate problem.
     if let Some(others) = epoch.others_vtrust
-        && is_judged
         && neuron.active
         && neuron.vtrust.as_f64() < others * limit
     {
-        let (since, epochs) = before.map_or((whole_seconds(epoch.time), 0), |low| (low.since, low.epochs));
-        week.low_vtrust = Some(LowVtrust { since, epochs: epochs.saturating_add(1), others: format!("{others:.4}") });
+        let others = format!("{others:.4}");
+        week.low_vtrust = Some(match before {
+            Some(low) => LowVtrust { since: low.since, epochs: low.epochs.saturating_add(1), others },
+            None => LowVtrust { since: whole_seconds(epoch.time), epochs: 1, others },
+        });
     }
 }
 
+/// Returns whether disk usage is high, or will reach [`DISK_FULL`] within a day at its current growth.
+///
+/// An existing warning uses a lower threshold and looks two days ahead, so that it does not come and go.
 fn is_disk_filling(was_filling: bool, used: f64, rows: &Week, now: Timestamp) -> bool {
-    let at = |time: Timestamp| {
-        rows.0.iter().rev().filter(|row| row.time <= time).find_map(|row| Some((row.time, row.disk_percent?)))
-    };
-    let growth_per_day = || {
-        let (middle_time, middle) = at(now - DISK_TREND)?;
-        let (first_time, first) = at(middle_time - DISK_TREND)?;
-        let late = (used - middle) * DAY.div_duration_f64(now.duration_since(middle_time));
-        let early = (middle - first) * DAY.div_duration_f64(middle_time.duration_since(first_time));
-        Some(late.min(early))
-    };
-    let (high, days) = if was_filling { (DISK_RECOVERED, 2.0) } else { (DISK_HIGH, 1.0) };
-    used >= high || growth_per_day().is_some_and(|growth| used + growth * days >= DISK_FULL)
+    let threshold = if was_filling { DISK_RECOVERED } else { DISK_HIGH };
+    if used >= threshold {
+        return true;
+    }
+    let days_ahead = if was_filling { 2.0 } else { 1.0 };
+    disk_growth_per_day(used, rows, now).is_some_and(|growth| used + growth * days_ahead >= DISK_FULL)
+}
+
+/// Returns the growth of disk usage in percentage points per day, in the slower of the last two windows of
+/// [`DISK_TREND`]. Returns `None` if the history is too short.
+fn disk_growth_per_day(used: f64, rows: &Week, now: Timestamp) -> Option<f64> {
+    let (middle_time, middle) = disk_usage_at(rows, now - DISK_TREND)?;
+    let (first_time, first) = disk_usage_at(rows, middle_time - DISK_TREND)?;
+    let late = (used - middle) * DAY.div_duration_f64(now.duration_since(middle_time));
+    let early = (middle - first) * DAY.div_duration_f64(middle_time.duration_since(first_time));
+    Some(late.min(early))
+}
+
+/// Returns the time and value of the last measurement of disk usage that is not later than `time`.
+fn disk_usage_at(rows: &Week, time: Timestamp) -> Option<(Timestamp, f64)> {
+    rows.0.iter().rev().filter(|row| row.time <= time).find_map(|row| Some((row.time, row.disk_percent?)))
 }
 
 /// Returns the pod's restart count, or `None` until the user's container has run. Replacing a pod that was only waiting
@@ -190,11 +232,13 @@ fn count_restarts(week: &mut WeekStatus, mut pod: CountedPod) {
             pod.revision = pod.revision.or(before.revision);
             pod.restarts - before.restarts
         }
-        Some(before) => pod.restarts.saturating_add((before.revision == pod.revision).into()),
+        Some(before) if before.revision == pod.revision => pod.restarts.saturating_add(1),
+        Some(_) => pod.restarts,
         // Do not count the first pod's earlier restarts, because it is unknown when they happened.
         None => 0,
     };
     week.pod = Some(pod);
+
     if added > 0 {
         let mut rows = Week::parse(&week.epochs);
         if let Some(last) = rows.0.last_mut() {
