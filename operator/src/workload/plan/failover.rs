@@ -23,7 +23,7 @@ use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use crate::model::kube_node::{self, KubeNode};
-use crate::model::replicas::{self, Placement, Reach, Replica, Volume};
+use crate::model::replicas::{self, LeaseState, Placement, Reach, Replica, Volume};
 use crate::model::workload::{Kind, Workload};
 use crate::model::{labels, pod_health};
 use crate::resources::{standby, wallet};
@@ -47,14 +47,17 @@ pub(super) struct Failover {
     pub(super) holds_pod: bool,
     /// Condition reason and message that explain why the pod has not left its Kubernetes node.
     pub(super) waits: Option<(&'static str, String)>,
+    /// Requeue delay, if the decision can change without an event.
     pub(super) recheck: Option<Duration>,
 }
 
 impl Failover {
+    /// Takes these steps. If there are any, the rest of the plan leaves the pod alone.
     fn act(steps: Vec<Step>) -> Self {
         Self { holds_pod: !steps.is_empty(), steps, waits: None, recheck: Some(RECHECK) }
     }
 
+    /// Takes no step, and reports that the pod is waiting for this Kubernetes node. `detail` ends the message.
     fn wait(kube_node: &KubeNode, detail: &str) -> Self {
         if let Some(new) = &kube_node.renamed_to {
             let old = &kube_node.name;
@@ -64,11 +67,15 @@ impl Failover {
             );
             return Self { waits: Some((reason::MACHINE_RENAMED, message)), recheck: Some(RECHECK), ..Self::default() };
         }
-        let state = match kube_node {
-            KubeNode { is_off: true, .. } => "is off",
-            KubeNode { silent_since: Some(_), .. } => "does not respond",
-            KubeNode { is_disk_full: true, .. } => "has a full disk (DiskPressure): free space on it. Otherwise",
-            _ => "does not accept pods",
+
+        let state = if kube_node.is_off {
+            "is off"
+        } else if kube_node.silent_since.is_some() {
+            "does not respond"
+        } else if kube_node.is_disk_full {
+            "has a full disk (DiskPressure): free space on it. Otherwise"
+        } else {
+            "does not accept pods"
         };
         let waits =
             Some((reason::WAITING_FOR_MACHINE, format!("the Kubernetes node `{}` {state}: {detail}", kube_node.name)));
@@ -82,35 +89,73 @@ impl Failover {
     }
 }
 
+/// Plans the failover of the active pod.
+///
+/// 1. Update the annotations of the active replica's PVCs, which record where the volumes were used.
+/// 2. If the pod's Kubernetes node or sidecar does not respond, continue in [`plan_lost`].
+/// 3. If the pod has started but the user's container has not run, continue in [`plan_return`].
+/// 4. If there is no pod, or it has not started, continue in [`plan_stranded`] once the annotations are up to date.
 pub(super) fn plan(workload: &Workload, observed: &Observed, now: Timestamp) -> Failover {
-    let (placement, pod) = (&observed.placement, observed.pod.as_ref());
-    let of_volumes = record_volumes(&placement.active, pod, now);
-    let is_silent = |pod: &Pod| placement.kube_node_of(pod).is_some_and(KubeNode::is_down) || placement.lease.is_some();
-    let failover = match pod {
-        Some(pod) if is_silent(pod) && !pod_health::has_ended(pod) => plan_lost(workload, observed, pod, now),
-        Some(pod) if is_silent(pod) || (pod_health::has_started(pod) && pod_health::program_has_run(pod)) => {
-            Failover::default()
-        }
-        Some(pod) if pod_health::has_started(pod) => plan_return(&placement.active, pod, now),
-        // Update the PVCs first, because the next steps depend on their annotations.
-        _ if !of_volumes.is_empty() => Failover { holds_pod: true, ..Failover::default() },
-        _ if workload.spec.failover.enabled => plan_stranded(workload, observed, now),
-        _ => Failover::default(),
-    };
-    Failover { steps: [of_volumes, failover.steps].concat(), ..failover }
+    let mut steps = record_volumes(&observed.placement.active, observed.pod.as_ref(), now);
+    let are_claims_current = steps.is_empty();
+    let failover = plan_pod(workload, observed, are_claims_current, now);
+    steps.extend(failover.steps);
+    Failover { steps, ..failover }
 }
 
-/// Returns the steps that keep the annotations on a replica's PVCs up to date.
+/// Chooses the case that applies to the pod. `are_claims_current` says that the PVCs' annotations need no update.
+fn plan_pod(workload: &Workload, observed: &Observed, are_claims_current: bool, now: Timestamp) -> Failover {
+    let placement = &observed.placement;
+    if let Some(pod) = &observed.pod {
+        // The Lease is only read while the pod may be lost.
+        let may_be_lost = placement.kube_node_of(pod).is_some_and(KubeNode::is_down) || placement.lease.is_some();
+        if may_be_lost {
+            if pod_health::has_ended(pod) {
+                return Failover::default();
+            }
+            return plan_lost(workload, observed, pod, now);
+        }
+        if pod_health::has_started(pod) {
+            if pod_health::program_has_run(pod) {
+                return Failover::default();
+            }
+            return plan_return(&placement.active, pod, now);
+        }
+    }
+
+    // Update the PVCs first, because the next steps depend on their annotations.
+    if !are_claims_current {
+        return Failover { holds_pod: true, ..Failover::default() };
+    }
+    if !workload.spec.failover.enabled {
+        return Failover::default();
+    }
+    plan_stranded(workload, observed, now)
+}
+
+/// Returns the steps that keep the annotations on a replica's PVCs up to date. For each volume:
+///
+/// 1. Record the Kubernetes node on which `pod` has mounted it.
+/// 2. Mark the PVC that it replaces as left behind, which means that the replica no longer uses that PVC.
+/// 3. Remove that mark from an earlier PVC whose Kubernetes node is back, unless the user's container has already run
+///    with the new PVC.
 pub(super) fn record_volumes(replica: &Replica, pod: Option<&Pod>, now: Timestamp) -> Vec<Step> {
-    let mut steps = Vec::new();
-    let mounted_on = pod.filter(|pod| pod_health::has_started(pod) && standby::is_assigned(pod, replica));
-    let mounted_on = mounted_on.and_then(kube_node::name_of);
+    let mounted_on = match pod {
+        Some(pod) if pod_health::has_started(pod) && standby::is_assigned(pod, replica) => kube_node::name_of(pod),
+        _ => None,
+    };
     let has_run = mounted_on.is_some() && pod.is_some_and(pod_health::program_has_run);
+
+    let mut steps = Vec::new();
     for volume in replica.volumes() {
-        if let Some((claim, kube_node)) = volume.claim.as_ref().zip(mounted_on) {
+        if let Some(claim) = &volume.claim
+            && let Some(kube_node) = mounted_on
+        {
             steps.extend(record_kube_node(volume, claim, kube_node, has_run));
         }
-        steps.extend(volume.superseded.clone().map(|claim| annotate(claim, labels::LEFT_BEHIND, json!(now))));
+        if let Some(claim) = &volume.superseded {
+            steps.push(annotate(claim.clone(), labels::LEFT_BEHIND, json!(now)));
+        }
         if !has_run && let Some(claim) = &volume.returned {
             steps.push(annotate(claim.clone(), labels::LEFT_BEHIND, Value::Null));
         }
@@ -118,17 +163,28 @@ pub(super) fn record_volumes(replica: &Replica, pod: Option<&Pod>, now: Timestam
     steps
 }
 
+/// Returns the step that records on a PVC that `kube_node` has mounted it, or `None` if the PVC already says so.
+///
+/// Until the user's container has run there (`has_run`), the PVC also records where the container last ran, so that
+/// the pod can return to that Kubernetes node.
 fn record_kube_node(volume: &Volume, claim: &PersistentVolumeClaim, kube_node: &str, has_run: bool) -> Option<Step> {
-    let (home, recorded) = (replicas::home_of(claim), replicas::last_run_on(claim));
-    let last_run_on = match home {
-        _ if has_run => None,
-        Some(home) if home != kube_node => recorded.or(Some(home)),
-        None if !volume.suffix.is_empty() => Some(""),
-        _ => recorded,
+    let home = replicas::home_of(claim);
+    let recorded = replicas::last_run_on(claim);
+    let last_run_on = if has_run {
+        None
+    } else {
+        match home {
+            // The volume has moved. After several moves, keep the Kubernetes node from before the first.
+            Some(home) if home != kube_node => Some(recorded.unwrap_or(home)),
+            // A new PVC other than the first of replica 0. The empty name says that the container has never used it.
+            None if !volume.suffix.is_empty() => Some(""),
+            _ => recorded,
+        }
     };
     if home == Some(kube_node) && last_run_on == recorded {
         return None;
     }
+
     let annotations = json!({ labels::MACHINE: kube_node, labels::LAST_RUN_ON: last_run_on });
     // Also remove a label that earlier releases put on PVCs, because it makes Argo CD prune them.
     let metadata = json!({ "annotations": annotations, "labels": { labels::INSTANCE: null } });
@@ -148,10 +204,15 @@ fn plan_return(active: &Replica, pod: &Pod, now: Timestamp) -> Failover {
         let why = "its container cannot start, and its previous Kubernetes node is available again";
         return Failover::act(vec![Step::RemovePod { pod: Box::new(pod.clone()), force: false, why }]);
     }
+
     let has_moved = active.volumes().any(|volume| volume.claim.as_ref().and_then(replicas::last_run_on).is_some());
-    Failover { recheck: has_moved.then_some(RECHECK), ..Failover::default() }
+    if has_moved {
+        return Failover { recheck: Some(RECHECK), ..Failover::default() };
+    }
+    Failover::default()
 }
 
+/// Returns the step that sets an annotation on a PVC. A null value removes the annotation.
 fn annotate(claim: String, name: &str, value: Value) -> Step {
     let annotations = Value::Object([(name.to_owned(), value)].into_iter().collect());
     Step::PatchClaim(claim, json!({ "metadata": { "annotations": annotations } }))
@@ -164,6 +225,12 @@ pub(super) fn leave_behind<'a>(volumes: impl IntoIterator<Item = &'a Volume>, no
 }
 
 /// Plans for a pod whose Kubernetes node is down or whose sidecar is unreachable.
+///
+/// 1. Wait if failover is disabled, or if the user's container holds the hotkey and may still be signing.
+/// 2. Wait until the pod's signing Lease has expired and the failover is due.
+/// 3. Choose a standby to promote. Without one, wait unless the Kubernetes node is down and the pod can start
+///    elsewhere.
+/// 4. Force-delete the pod.
 fn plan_lost(workload: &Workload, observed: &Observed, pod: &Pod, now: Timestamp) -> Failover {
     let placement = &observed.placement;
     let Some(kube_node) = placement.kube_node_of(pod) else { return Failover::default() };
@@ -176,13 +243,8 @@ fn plan_lost(workload: &Workload, observed: &Observed, pod: &Pod, now: Timestamp
     if wallet::mode_of(pod) == Some(WalletMode::Mounted) && !kube_node.is_off {
         return Failover::hold_if_down(kube_node, &needs_taint(kube_node));
     }
-    let is_due = match (workload.spec.failover_after, kube_node.silent_since) {
-        _ if kube_node.is_off => true,
-        (after, Some(since)) => age(since, now) >= after.unwrap_or_default(),
-        // Fail over only if the sidecar has held its Lease. Otherwise it would fail on the next standby too.
-        (after, None) => after.is_none() && (lease.has_holder || lease.is_released),
-    };
-    if !lease.is_expired || !is_due {
+
+    if !lease.is_expired || !is_due(workload, kube_node, lease, now) {
         let recheck = Some(if lease.is_expired { RECHECK } else { Placement::LEASE_RECHECK });
         return Failover {
             recheck,
@@ -190,11 +252,16 @@ fn plan_lost(workload: &Workload, observed: &Observed, pod: &Pod, now: Timestamp
         };
     }
 
+    let held_lease = if lease.has_holder { lease.object.clone() } else { None };
     // The operator may have stopped between activating the successor and deleting the lost pod.
-    let has_successor = replicas::of_pod(pod) != placement.active.number;
+    let is_successor_active = replicas::of_pod(pod) != placement.active.number;
+    if is_successor_active {
+        return Failover::act(vec![Step::FailOver { lease: held_lease, successor: None }]);
+    }
+
     let since = lost_since(kube_node, Some(pod), now);
-    let successor = successor(workload, observed, since, now).filter(|_| !has_successor);
-    if !has_successor && successor.is_none() {
+    let successor = successor(workload, observed, since, now);
+    if successor.is_none() {
         if !kube_node.is_down() {
             return Failover { recheck: Some(RECHECK), ..Failover::default() };
         }
@@ -202,22 +269,43 @@ fn plan_lost(workload: &Workload, observed: &Observed, pod: &Pod, now: Timestamp
             return Failover::hold_if_down(kube_node, &obstacle);
         }
     }
-    let lease = lease.object.clone().filter(|_| lease.has_holder);
-    Failover::act(vec![Step::FailOver { lease, successor }])
+    Failover::act(vec![Step::FailOver { lease: held_lease, successor }])
+}
+
+/// Returns whether the pod has been unresponsive for long enough to fail over, provided that its Lease has expired.
+fn is_due(workload: &Workload, kube_node: &KubeNode, lease: &LeaseState, now: Timestamp) -> bool {
+    if kube_node.is_off {
+        return true;
+    }
+    let delay = workload.spec.failover_after;
+    if let Some(since) = kube_node.silent_since {
+        return age(since, now) >= delay.unwrap_or_default();
+    }
+    // Only the sidecar is unreachable, so a configured delay has not started yet. Without a delay, fail over only if
+    // the sidecar has held its Lease. Otherwise it would fail on the next standby too.
+    let has_held_lease = lease.has_holder || lease.is_released;
+    delay.is_none() && has_held_lease
 }
 
 /// Plans for a pod that does not exist or has not started, in case its volumes are on an unavailable Kubernetes node.
+///
+/// 1. Wait if a container on that Kubernetes node holds the hotkey and may still be signing.
+/// 2. Promote a standby, if there is a suitable one.
+/// 3. Wait if the pod cannot start elsewhere yet.
+/// 4. Leave behind the volumes that cannot follow the pod.
 fn plan_stranded(workload: &Workload, observed: &Observed, now: Timestamp) -> Failover {
-    let (placement, pod) = (&observed.placement, observed.pod.as_ref());
-    let active = &placement.active;
+    let pod = observed.pod.as_ref();
+    let active = &observed.placement.active;
     let Some(home) = active.volumes().find_map(Volume::stranded_on) else { return Failover::default() };
     if pod.is_some_and(|pod| !standby::is_assigned(pod, active)) {
         return Failover::default();
     }
+
     // Someone may have force-deleted the old pod, whose container could still be signing with the mounted hotkey.
     if workload.spec.wallet_mode() == Some(WalletMode::Mounted) && home.is_down() && !home.is_off {
         return Failover { holds_pod: pod.is_none(), ..Failover::wait(home, &needs_taint(home)) };
     }
+
     let since = lost_since(home, pod, now);
     if let Some(successor) = successor(workload, observed, since, now) {
         return Failover::act(vec![Step::Activate(successor)]);
@@ -226,22 +314,39 @@ fn plan_stranded(workload: &Workload, observed: &Observed, now: Timestamp) -> Fa
         return Failover::wait(home, &obstacle);
     }
 
-    let with_reach = |reach: Reach| active.volumes().filter(|volume| volume.reach == reach).collect::<Vec<_>>();
-    let mut left = with_reach(Reach::Pinned);
-    if left.is_empty() && has_waited(workload, observed, since, now) {
-        left = match pod.map(kube_node::name_of) {
-            // The pod is unscheduled: no Kubernetes node that can mount the volumes has room for it.
-            Some(None) => with_reach(Reach::Some),
-            // The pod is scheduled, but the disks are still attached to the unresponsive Kubernetes node.
-            Some(Some(_)) if !home.is_off && home.is_down() => {
-                active.volumes().filter(|volume| volume.stranded_on().is_some()).collect()
-            }
-            _ => Vec::new(),
-        };
-    }
+    let volumes = volumes_to_leave(active, pod, home, has_waited(workload, observed, since, now));
     // Leave the `spec.state` volume behind first. If only the step for the sidecar's volume succeeded, the next pod
     // would start the wait for the `spec.state` volume all over again.
-    Failover::act(leave_behind(left.into_iter().rev(), now))
+    Failover::act(leave_behind(volumes.into_iter().rev(), now))
+}
+
+/// Returns the volumes that prevent the active replica from starting anywhere but on the unavailable `home`.
+///
+/// Volumes that no available Kubernetes node can mount come first. The others are only given up once `is_wait_over`.
+fn volumes_to_leave<'a>(
+    active: &'a Replica,
+    pod: Option<&Pod>,
+    home: &KubeNode,
+    is_wait_over: bool,
+) -> Vec<&'a Volume> {
+    let pinned: Vec<&Volume> = active.volumes().filter(|volume| volume.reach == Reach::Pinned).collect();
+    if !pinned.is_empty() {
+        return pinned;
+    }
+    if !is_wait_over {
+        return Vec::new();
+    }
+
+    let Some(pod) = pod else { return Vec::new() };
+    if kube_node::name_of(pod).is_none() {
+        // The pod is unscheduled: no Kubernetes node that can mount the volumes has room for it.
+        return active.volumes().filter(|volume| volume.reach == Reach::Some).collect();
+    }
+    if home.is_down() && !home.is_off {
+        // The pod is scheduled, but the disks are still attached to the unresponsive Kubernetes node.
+        return active.volumes().filter(|volume| volume.stranded_on().is_some()).collect();
+    }
+    Vec::new()
 }
 
 /// Chooses the standby to promote, preferring one that is ready, and then one that has pulled the images.
@@ -251,44 +356,56 @@ fn successor(workload: &Workload, observed: &Observed, since: Timestamp, now: Ti
     if lacks_checkpoint(workload) && !has_waited(workload, observed, since, now) {
         return None;
     }
+
     let placement = &observed.placement;
-    let candidates = placement.standbys.iter().filter_map(|replica| {
-        let pod = replica.standby.as_ref().filter(|pod| pod.metadata.deletion_timestamp.is_none())?;
-        let can_run = pod_health::sidecar_runs(pod) && placement.kube_node_of(pod)?.is_available();
-        can_run.then(|| (!pod_health::is_ready(pod), !standby::has_images(pod), replica.number))
-    });
-    candidates.min().map(|(.., number)| number)
+    let mut candidates = Vec::new();
+    for replica in &placement.standbys {
+        let Some(pod) = &replica.standby else { continue };
+        let can_run = pod.metadata.deletion_timestamp.is_none()
+            && pod_health::sidecar_runs(pod)
+            && placement.kube_node_of(pod).is_some_and(KubeNode::is_available);
+        if can_run {
+            let is_unready = !pod_health::is_ready(pod);
+            let lacks_images = !standby::has_images(pod);
+            candidates.push((is_unready, lacks_images, replica.number));
+        }
+    }
+    // `false` sorts before `true`, and the lowest replica number breaks a tie.
+    candidates.into_iter().min().map(|(.., number)| number)
 }
 
 /// Returns why the active replica cannot start on another Kubernetes node yet, or `None` if it can.
 fn obstacle(workload: &Workload, observed: &Observed, since: Timestamp, now: Timestamp) -> Option<String> {
     let placement = &observed.placement;
     let is_pinned = placement.active.program.as_ref().is_some_and(|volume| volume.reach == Reach::Pinned);
+    if placement.has_spare_kube_node && !is_pinned {
+        return None;
+    }
+    let is_wait_over = has_waited(workload, observed, since, now);
+    let waits_for_checkpoint = lacks_checkpoint(workload) && !is_wait_over;
+    if !placement.has_spare_kube_node && !waits_for_checkpoint {
+        return Some("no other Kubernetes node is available: add one".into());
+    }
+    if is_wait_over {
+        return None;
+    }
+
     let is_outdated = workload.status.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.outdated);
-    let state = if is_outdated { "an outdated" } else { "an empty" };
-    let cause = match placement.has_spare_kube_node {
-        true if !is_pinned => return None,
-        _ if lacks_checkpoint(workload) && !has_waited(workload, observed, since, now) => {
-            if is_outdated {
-                "the checkpoints are incomplete or keep failing"
-            } else {
-                "spec.state has no checkpoint"
-            }
-        }
-        true => "the spec.state volume cannot be mounted elsewhere",
-        false => return Some("no other Kubernetes node is available: add one".into()),
+    let cause = if waits_for_checkpoint {
+        if is_outdated { "the checkpoints are incomplete or keep failing" } else { "spec.state has no checkpoint" }
+    } else {
+        "the spec.state volume cannot be mounted elsewhere"
     };
+    let state = if is_outdated { "an outdated" } else { "an empty" };
     let when = match workload.spec.failover.empty_state_after_seconds {
         Some(seconds) => format!("after {seconds} seconds"),
         None if sets_weights(workload) => "when its weights have reached half of the activity cutoff".into(),
         None => "after 10 minutes".into(),
     };
-    (!has_waited(workload, observed, since, now)).then(|| {
-        format!(
-            "{cause}, so the pod will start elsewhere with {state} state {when}: \
-             set spec.failover.emptyStateAfterSeconds to change that"
-        )
-    })
+    Some(format!(
+        "{cause}, so the pod will start elsewhere with {state} state {when}: \
+         set spec.failover.emptyStateAfterSeconds to change that"
+    ))
 }
 
 /// Returns whether a promoted standby would start the user's code with an empty or outdated state.
@@ -297,9 +414,10 @@ fn lacks_checkpoint(workload: &Workload) -> bool {
         && workload.status.checkpoint.as_ref().is_none_or(|checkpoint| checkpoint.outdated)
 }
 
+/// Returns whether the workload is a validator that has set weights at least once.
 fn sets_weights(workload: &Workload) -> bool {
-    let last = workload.status.neuron.as_ref().map(|neuron| neuron.last_weights_block);
-    workload.key.kind == Kind::Validator && last.is_some_and(|block| block > 0)
+    let has_weights = workload.status.neuron.as_ref().is_some_and(|neuron| neuron.last_weights_block > 0);
+    workload.key.kind == Kind::Validator && has_weights
 }
 
 /// Returns whether the pod has waited so long that starting with an empty state is better than waiting further.
@@ -307,26 +425,39 @@ fn has_waited(workload: &Workload, observed: &Observed, since: Timestamp, now: T
     if let Some(seconds) = workload.spec.failover.empty_state_after_seconds {
         return age(since, now).as_secs() >= seconds.into();
     }
-    let are_old = || {
-        let (metagraph, neuron) = (observed.chain.metagraph.as_ref()?, workload.status.neuron.as_ref()?);
-        Some(metagraph.block.saturating_sub(neuron.last_weights_block) >= metagraph.weights_age_limit())
-    };
-    age(since, now) >= WAIT_MIN && (!sets_weights(workload) || are_old() == Some(true))
+    if age(since, now) < WAIT_MIN {
+        return false;
+    }
+    if !sets_weights(workload) {
+        return true;
+    }
+
+    // A validator waits until its weights are late, and keeps waiting while their age is unknown.
+    let Some(metagraph) = &observed.chain.metagraph else { return false };
+    let Some(neuron) = &workload.status.neuron else { return false };
+    metagraph.block.saturating_sub(neuron.last_weights_block) >= metagraph.weights_age_limit()
 }
 
 /// Returns when a pod started to wait for a Kubernetes node. Nothing records the time of a drain, so the pod that was
 /// created after the drain supplies the time.
 pub(super) fn lost_since(kube_node: &KubeNode, pod: Option<&Pod>, now: Timestamp) -> Timestamp {
+    if let Some(since) = kube_node.silent_since {
+        return since;
+    }
     // A Lease expires before its Kubernetes node is marked as unresponsive. Until then the pod's status is unchanged
     // since startup, so its timestamp does not say when the pod was lost.
-    let waiting = pod.filter(|pod| !pod_health::sidecar_runs(pod));
-    kube_node.silent_since.or_else(|| pod_health::since(waiting?)).unwrap_or(now)
+    match pod {
+        Some(pod) if !pod_health::sidecar_runs(pod) => pod_health::since(pod).unwrap_or(now),
+        _ => now,
+    }
 }
 
+/// Returns the time that has passed since `since`, or zero if that is in the future.
 pub(super) fn age(since: Timestamp, now: Timestamp) -> Duration {
     Duration::try_from(now.duration_since(since)).unwrap_or_default()
 }
 
+/// Returns the message that asks the user to confirm, with a taint, that the Kubernetes node is off.
 fn needs_taint(kube_node: &KubeNode) -> String {
     format!(
         "the container holds the hotkey and may still be signing: switch the machine off, \
