@@ -7,10 +7,9 @@
 
 use std::time::Duration;
 
-use crds::v1alpha1::Phase;
 use crds::v1alpha1::conditions::reason;
+use crds::v1alpha1::{Network, Phase};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 use sidecar_util::Hotkey;
 
@@ -40,6 +39,7 @@ pub(crate) struct Plan {
     pub(crate) label_claim: Option<(String, Hotkey)>,
     /// The changes that bring the workload closer to its spec. Empty if there is nothing to do.
     pub(crate) steps: Vec<Step>,
+    /// What the lifecycle reports about updates and rollbacks, for the status.
     pub(crate) lifecycle: Box<Report>,
     /// Condition reason and message that explain why the pod has not left an unavailable Kubernetes node.
     pub(crate) waits_for_kube_node: Option<(&'static str, String)>,
@@ -48,72 +48,103 @@ pub(crate) struct Plan {
 }
 
 /// Computes the plan that brings a workload closer to its spec.
+///
+/// 1. Do nothing while the Network, its chain or the hotkey is unknown.
+/// 2. If the spec cannot be applied, because it is invalid or suspended for example, continue in [`plan_blocked`].
+/// 3. Reserve the hotkey, so that no other workload runs it on this subnet.
+/// 4. Plan the objects that the pods depend on.
+/// 5. Build the pod that the spec asks for, and plan the active pod and the standbys in [`plan_pods`].
+/// 6. Make the hotkey's reservation a second owner of a validator's pods and Services.
 pub(crate) fn plan(workload: &Workload, observed: &Observed, default_image: &DefaultImage, now: Timestamp) -> Plan {
     Plan { label_claim: observed.unlabelled_claim.clone(), ..plan_steps(workload, observed, default_image, now) }
 }
 
+/// Computes everything in the plan except [`Plan::label_claim`].
 fn plan_steps(workload: &Workload, observed: &Observed, default_image: &DefaultImage, now: Timestamp) -> Plan {
     let facts = active::facts(workload, observed, now);
-    let only = |steps: Vec<Step>| Plan {
-        steps,
-        lifecycle: Box::new(lifecycle::decide(&facts, &observed.history).report),
-        ..Plan::default()
-    };
-    let (Some(network), Some(leases)) = (observed.network.as_deref(), SigningLeases::of(workload, observed)) else {
-        return only(Vec::new());
-    };
-    let hotkey = match (blocked_reason(workload, observed), &observed.hotkey) {
-        (None, Some(Ok(hotkey))) => hotkey,
-        (Some(BlockedReason::Suspended), _) => {
-            return only(without_pod(observed).into_iter().chain(leases.upgrade_step(default_image)).collect());
-        }
-        (Some(BlockedReason::Invalid { reason, .. }), hotkey) if may_restore(workload, observed) => {
-            // Do not replace the pod if the Secret is unreadable, because the last working pod may use the same Secret.
-            let may_replace = reason == reason::INVALID_FIELD && matches!(hotkey, Some(Ok(_)));
-            let steps = if observed.pod.is_none() {
-                objects::of_working_pod(workload, observed, network, &leases)
-            } else {
-                Vec::new()
-            };
-            return plan_pods(steps, &Facts { may_replace, ..facts }, observed, &leases);
-        }
-        // A workload with the private key has taken over the reservation. Stop this pod, which would become a second
-        // signer if the hotkey's owner authorised it later.
-        (Some(BlockedReason::Taken(_)), _) if observed.old_hotkey.is_none() && !proves_hotkey(workload, observed) => {
-            return only(without_pod(observed));
-        }
-        _ => return only(Vec::new()),
-    };
-    let reserve = objects::reserve(workload, observed);
+    let Some(network) = observed.network.as_deref() else { return plan_only(Vec::new(), &facts, observed) };
+    let Some(leases) = SigningLeases::of(workload, observed) else { return plan_only(Vec::new(), &facts, observed) };
+    if let Some(blocked) = blocked_reason(workload, observed) {
+        return plan_blocked(&blocked, &facts, observed, network, &leases, default_image);
+    }
+    let Some(Ok(hotkey)) = &observed.hotkey else { return plan_only(Vec::new(), &facts, observed) };
+
     // Reserve the hotkey before anything else, unless a pod with the old hotkey is running. In that case, the
     // reservation waits until the API server has accepted the next pod in a dry run.
+    let reserve = objects::reserve(workload, observed);
     if !reserve.is_empty() && observed.old_hotkey.is_none() {
-        return only(reserve);
+        return plan_only(reserve, &facts, observed);
     }
 
     let mut steps = objects::of_spec(workload, observed, network, hotkey, &leases);
     steps.extend(leases.upgrade_step(default_image));
+
+    let running_config_version = observed.pod.as_ref().and_then(config_version_of);
     let context = PodContext {
         network,
         default_image,
         lease: leases.next(),
         shared_lease: &leases.shared,
         claim: &observed.claim_name,
-        config_version: observed
-            .config_version
-            .as_deref()
-            .or_else(|| observed.pod.as_ref().and_then(config_version_of)),
+        config_version: observed.config_version.as_deref().or(running_config_version),
         settings: objects::observed_settings(workload, observed),
     };
     let asked = pod(workload, context);
-    if observed.pod.as_ref().is_some_and(|live| is_asked_in_earlier_form(live, workload, context)) {
+    // An earlier release hashed the same spec differently. Update the hash instead of replacing the pod.
+    if let Some(live) = &observed.pod
+        && is_asked_in_earlier_form(live, workload, context)
+    {
         let annotations = json!({ labels::SPEC_HASH: Revision::of(&asked).spec_hash });
         steps.push(Step::PatchPod(json!({ "metadata": { "annotations": annotations } })));
-        return only(steps);
+        return plan_only(steps, &facts, observed);
     }
+
     let repair = active::repair(workload, observed, &leases, now);
     let plan = plan_pods(steps, &Facts { asked: Some(&asked), may_replace: true, repair, ..facts }, observed, &leases);
     Plan { steps: owners::with_reservation(plan.steps, workload, observed), ..plan }
+}
+
+/// Returns a plan with only these steps. The lifecycle supplies its report for the status, but adds no steps.
+fn plan_only(steps: Vec<Step>, facts: &Facts<'_>, observed: &Observed) -> Plan {
+    let report = lifecycle::decide(facts, &observed.history).report;
+    Plan { steps, lifecycle: Box::new(report), ..Plan::default() }
+}
+
+/// Plans for a workload whose spec cannot be applied. Depending on the reason, its pod is stopped, kept running from
+/// the last working pod, or left alone.
+fn plan_blocked(
+    blocked: &BlockedReason,
+    facts: &Facts<'_>,
+    observed: &Observed,
+    network: &Network,
+    leases: &SigningLeases<'_>,
+    default_image: &DefaultImage,
+) -> Plan {
+    let workload = facts.workload;
+    match blocked {
+        BlockedReason::Suspended => {
+            let mut steps = remove_pods(observed);
+            steps.extend(leases.upgrade_step(default_image));
+            plan_only(steps, facts, observed)
+        }
+        BlockedReason::Invalid { reason, .. } if may_restore(workload, observed) => {
+            // Do not replace the pod if the Secret is unreadable, because the last working pod may use the same Secret.
+            let is_hotkey_readable = matches!(observed.hotkey, Some(Ok(_)));
+            let may_replace = *reason == reason::INVALID_FIELD && is_hotkey_readable;
+            let steps = if observed.pod.is_none() {
+                objects::of_working_pod(workload, observed, network, leases)
+            } else {
+                Vec::new()
+            };
+            plan_pods(steps, &Facts { may_replace, ..*facts }, observed, leases)
+        }
+        // A workload with the private key has taken over the reservation. Stop this pod, which would become a second
+        // signer if the hotkey's owner authorised it later.
+        BlockedReason::Taken(_) if observed.old_hotkey.is_none() && !proves_hotkey(workload, observed) => {
+            plan_only(remove_pods(observed), facts, observed)
+        }
+        _ => plan_only(Vec::new(), facts, observed),
+    }
 }
 
 /// Returns whether the last working pod may run while the spec is invalid.
@@ -123,22 +154,31 @@ fn may_restore(workload: &Workload, observed: &Observed) -> bool {
 }
 
 /// Returns the steps that remove a workload's pods but keep its other objects, as when it is suspended.
-fn without_pod(observed: &Observed) -> Vec<Step> {
-    let mut steps: Vec<Step> = objects::release(observed).chain(active::remove_download(observed)).collect();
+fn remove_pods(observed: &Observed) -> Vec<Step> {
+    let mut steps: Vec<Step> = objects::release(observed).collect();
+    steps.extend(active::remove_download(observed));
     match &observed.pod {
         // Standbys are removed last, because the active pod needs them for its final checkpoint.
         None => steps.extend(standbys::remove_all(&observed.placement)),
-        Some(Pod { metadata, .. }) if metadata.deletion_timestamp.is_some() => {}
+        Some(live) if live.metadata.deletion_timestamp.is_some() => {}
         Some(_) => steps.push(Step::disrupt(DisruptionReason::Suspend, DisruptionMethod::StopPod)),
     }
     steps
 }
 
 /// Completes a plan by appending the steps for the active pod and the standbys to `steps`.
+///
+/// 1. Plan a failover, in case the active pod's Kubernetes node is unavailable.
+/// 2. Ask the lifecycle which pod should run, and store the history that it returns.
+/// 3. Create, patch or replace the active pod, unless the failover holds it.
+/// 4. Delete the standby pod of a replica that has become active.
+/// 5. Bring the other standbys in line with the active pod, if the spec is valid.
 fn plan_pods(mut steps: Vec<Step>, facts: &Facts<'_>, observed: &Observed, leases: &SigningLeases<'_>) -> Plan {
-    let (workload, now) = (facts.workload, facts.now);
+    let workload = facts.workload;
+    let now = facts.now;
     let failover = failover::plan(workload, observed, now);
-    let facts = Facts { is_lost: failover.holds_pod || failover.waits.is_some(), ..*facts };
+    let is_lost = failover.holds_pod || failover.waits.is_some();
+    let facts = Facts { is_lost, ..*facts };
     let decision = lifecycle::decide(&facts, &observed.history);
 
     steps.extend(failover.steps);
@@ -146,11 +186,14 @@ fn plan_pods(mut steps: Vec<Step>, facts: &Facts<'_>, observed: &Observed, lease
     if !failover.holds_pod {
         steps.extend(active::steps(&facts, observed, leases, &decision));
     }
+
     steps.extend(standbys::promote(observed));
-    if let Some((target, _)) = decision.target.as_ref().zip(facts.asked) {
+    let is_spec_valid = facts.asked.is_some();
+    if is_spec_valid && let Some(target) = &decision.target {
         let has_worked = matches!(decision.report.phase, Some(Phase::Working | Phase::Starting));
         let is_settled = has_worked && matches!(decision.action, Action::Keep);
-        steps.extend(standbys::plan(workload, observed, &active::complete(target, observed, leases), is_settled, now));
+        let wanted = active::complete(target, observed, leases);
+        steps.extend(standbys::plan(workload, observed, &wanted, is_settled, now));
     }
 
     let delays = [failover.recheck, decision.recheck, standbys::recheck(workload, &observed.placement)];

@@ -14,6 +14,7 @@
 //! 3. Their pods lack the annotation, so they are replaced. Every later pod uses the Lease of its subnet.
 
 use crds::v1alpha1::{Network, ReservationHolder, WalletMode};
+use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use serde_json::json;
 use sidecar_util::{Hotkey, NetUid};
@@ -34,8 +35,11 @@ pub(super) struct SigningLeases<'a> {
     workload: &'a Workload,
     observed: &'a Observed,
     network: &'a Network,
+    /// Name of the hotkey's Lease on this subnet.
     of_subnet: String,
+    /// Name of the Lease that earlier releases used for the hotkey on all subnets.
     pub(super) shared: String,
+    /// Name of the reservation that says which workload may hold the `shared` Lease.
     pub(super) shared_reservation: String,
 }
 
@@ -44,7 +48,11 @@ impl<'a> SigningLeases<'a> {
     pub(super) fn of(workload: &'a Workload, observed: &'a Observed) -> Option<Self> {
         let network = observed.network.as_deref()?;
         let genesis = genesis(network)?;
-        let hotkey: Hotkey = observed.hotkey.as_ref()?.as_ref().ok().copied().or_else(|| workload.recorded_hotkey())?;
+        let hotkey: Hotkey = match observed.hotkey.as_ref()? {
+            Ok(hotkey) => *hotkey,
+            // The Secret is unreadable, so use the hotkey in the status.
+            Err(_) => workload.recorded_hotkey()?,
+        };
         Some(Self {
             workload,
             observed,
@@ -73,15 +81,21 @@ impl<'a> SigningLeases<'a> {
         if self.observed.old_hotkey.is_some() {
             return None;
         }
-        let reserved = (self.observed.shared_reservation == Reservation::Held).then_some(self.shared.as_str());
-        self.annotated().or(reserved).map(|name| LeaseAccess { name, may_hold: true })
+        if let Some(name) = self.annotated() {
+            return Some(LeaseAccess { name, may_hold: true });
+        }
+        if self.observed.shared_reservation == Reservation::Held {
+            return Some(LeaseAccess { name: &self.shared, may_hold: true });
+        }
+        None
     }
 
     /// Returns the Lease that the running pod's annotation names, if it is one of this hotkey's Leases. Otherwise,
     /// anyone who can edit the pod could gain access to an arbitrary Lease.
     fn annotated(&self) -> Option<&str> {
         let name = self.observed.pod.as_ref()?.annotations().get(labels::LEASE)?;
-        [&self.of_subnet, &self.shared].contains(&name).then_some(name.as_str())
+        let is_own = *name == self.of_subnet || *name == self.shared;
+        if is_own { Some(name.as_str()) } else { None }
     }
 
     /// Returns whether the running pod has no Lease, but a new pod would get one. A pod with a mounted wallet does not
@@ -94,7 +108,10 @@ impl<'a> SigningLeases<'a> {
     /// Returns the workload whose sidecar must be upgraded before this workload can sign.
     pub(super) fn waits_for(&self) -> Option<&ReservationHolder> {
         let Reservation::Taken(holder) = &self.observed.shared_reservation else { return None };
-        (self.observed.old_hotkey.is_none() && self.annotated().is_none()).then_some(holder)
+        if self.observed.old_hotkey.is_some() || self.annotated().is_some() {
+            return None;
+        }
+        Some(holder)
     }
 
     /// Returns the next step towards releasing the shared reservation, if this workload holds it.
@@ -105,18 +122,30 @@ impl<'a> SigningLeases<'a> {
         if self.observed.pod.is_some() && self.annotated().is_none() {
             return Some(Step::PatchPod(json!({ "metadata": { "annotations": { labels::LEASE: self.shared } } })));
         }
-        self.is_upgraded(default_image).then(|| Step::Release { name: self.shared_reservation.clone(), uid: None })
+        if !self.is_upgraded(default_image) {
+            return None;
+        }
+        Some(Step::Release { name: self.shared_reservation.clone(), uid: None })
     }
 
     /// Returns whether the running pod, the next pod and the rollback target all use this release's sidecar. Only the
     /// default image is known to be from this release.
     ///
-    /// The rollback target of a suspended workload is ignored. Such a workload cannot prove a new pod, and must not
-    /// block the others.
+    /// The rollback target of a suspended workload is ignored. Such a workload cannot run a new pod that would become
+    /// the next rollback target, and must not block the others.
     fn is_upgraded(&self, default_image: &DefaultImage) -> bool {
-        let rollback = self.observed.history.working.as_ref().filter(|_| !self.workload.spec.suspend);
-        let mut pods = self.observed.pod.iter().chain(rollback.map(|record| &*record.pod));
-        sidecar_image(self.workload, self.network, default_image) == default_image.name
-            && pods.all(|pod| Revision::of(pod).shared.sidecar == default_image.name)
+        let has_default_sidecar = |pod: &Pod| Revision::of(pod).shared.sidecar == default_image.name;
+        if sidecar_image(self.workload, self.network, default_image) != default_image.name {
+            return false;
+        }
+        if let Some(running) = &self.observed.pod
+            && !has_default_sidecar(running)
+        {
+            return false;
+        }
+        if self.workload.spec.suspend {
+            return true;
+        }
+        self.observed.history.working.as_ref().is_none_or(|rollback| has_default_sidecar(&rollback.pod))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crds::v1alpha1::conditions as c;
+use crds::v1alpha1::conditions;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
@@ -23,10 +23,11 @@ use crate::workload::observe::{Observed, neuron};
 use crate::workload::signing_lease::SigningLeases;
 use crate::workload::step::{Disruption, DisruptionMethod, Step};
 
-/// Returns lifecycle facts that do not allow the pod to be changed. Callers override fields to allow changes.
+/// Collects the inputs of the lifecycle. As returned, they do not allow the pod to be changed: callers override
+/// `asked`, `may_replace` and `repair` to allow that.
 pub(super) fn facts<'a>(workload: &'a Workload, observed: &'a Observed, now: Timestamp) -> Facts<'a> {
-    let mut of_network =
-        observed.network.iter().flat_map(|network| &network.status).flat_map(|status| &status.conditions);
+    let has_spec_settings = settings::config_map(workload, ObservedSettings::default()).is_some();
+    let has_axon_address = matches!(observed.axon, Some(Ok(_)));
     Facts {
         workload,
         now,
@@ -36,19 +37,27 @@ pub(super) fn facts<'a>(workload: &'a Workload, observed: &'a Observed, now: Tim
         repair: None,
         is_lost: false,
         moved_from: observed.placement.active.sidecar.moved_from.as_ref().map(|kube_node| &kube_node.name),
-        needs_settings: settings::config_map(workload, ObservedSettings::default()).is_some()
-            || observed.axon.as_ref().is_some_and(Result::is_ok),
+        needs_settings: has_spec_settings || has_axon_address,
         download: observed.download.as_deref(),
         refusal: observed.refusal.as_ref(),
         chain: &observed.chain,
         neuron: neuron(workload, observed),
-        is_endpoint_slow: of_network
-            .any(|condition| condition.type_ == c::ENDPOINT_SUFFICIENT && condition.status == "False"),
+        is_endpoint_slow: is_endpoint_slow(observed),
         sidecar: &observed.sidecar,
         registry: &observed.registry,
         retried: if let StoredState::Edited(entries) = &observed.history_state { entries } else { &[] },
         cleared_changes: observed.cleared_changes.as_ref(),
     }
+}
+
+/// Returns whether the Network's status reports that its chain endpoint cannot keep up with the calls.
+fn is_endpoint_slow(observed: &Observed) -> bool {
+    let Some(network) = &observed.network else { return false };
+    let Some(status) = &network.status else { return false };
+    status
+        .conditions
+        .iter()
+        .any(|condition| condition.type_ == conditions::ENDPOINT_SUFFICIENT && condition.status == "False")
 }
 
 /// Returns why the pod must be replaced regardless of its revision, if it must.
@@ -64,7 +73,7 @@ pub(super) fn repair(
     }
     let cannot_sign =
         leases.needs_new_pod() || has_rejected_token(workload, observed, live, now) || has_outdated_hotkey(observed);
-    cannot_sign.then_some(DisruptionReason::Repair)
+    if cannot_sign { Some(DisruptionReason::Repair) } else { None }
 }
 
 /// Returns whether the API server rejects the pod's token because its ServiceAccount was deleted and recreated.
@@ -72,21 +81,25 @@ pub(super) fn repair(
 /// The sidecar then cannot renew its signing Lease. Restarting the sidecar does not help, because the kubelet keeps a
 /// token for most of its lifetime.
 fn has_rejected_token(workload: &Workload, observed: &Observed, live: &Pod, now: Timestamp) -> bool {
-    let own = observed.account_created.filter(|_| service_account::of_pod(workload) == workload.key.object_name());
-    let times = own.zip(live.creation_timestamp().map(|time| time.0));
-    times.is_some_and(|(account, pod)| {
-        account > pod && Duration::try_from(now.duration_since(account)).is_ok_and(|age| age < TOKEN_LIFETIME)
-    })
+    let uses_own_account = service_account::of_pod(workload) == workload.key.object_name();
+    if !uses_own_account {
+        return false;
+    }
+    let Some(account_created) = observed.account_created else { return false };
+    let Some(pod_created) = pod_health::created(live) else { return false };
+    let Ok(account_age) = Duration::try_from(now.duration_since(account_created)) else { return false };
+    account_created > pod_created && account_age < TOKEN_LIFETIME
 }
 
 /// Returns whether the sidecar started while the Secret contained a different hotkey. The sidecar reads the key file
 /// only once, and cannot sign with that hotkey under the pod's Lease.
 fn has_outdated_hotkey(observed: &Observed) -> bool {
-    let wanted = observed.hotkey.as_ref().and_then(|hotkey| hotkey.as_ref().ok());
-    observed.sidecar.body().zip(wanted).is_some_and(|(sidecar, wanted)| sidecar.hotkey != *wanted)
+    let Some(Ok(wanted)) = &observed.hotkey else { return false };
+    observed.sidecar.body().is_some_and(|sidecar| sidecar.hotkey != *wanted)
 }
 
-/// Returns the steps that record the history, start or remove the download pod, and answer the user's requests.
+/// Returns the steps that store the history of revisions, start or remove the pod that downloads the next images, and
+/// answer what the user has requested in the pod's annotations, such as an update or an undo.
 pub(super) fn bookkeeping(observed: &Observed, decision: &Decision) -> Vec<Step> {
     let mut steps = Vec::new();
     if let Some(transition) = &decision.transition
@@ -108,7 +121,8 @@ pub(super) fn bookkeeping(observed: &Observed, decision: &Decision) -> Vec<Step>
 /// Returns the step that deletes the download pod, if there is one. The deletion is forced, because a kubelet does not
 /// confirm it during an image pull, and the Kubernetes node may be down.
 pub(super) fn remove_download(observed: &Observed) -> Option<Step> {
-    Some(Step::RemovePod { pod: observed.download.clone()?, force: true, why: "the download is not needed any more" })
+    let pod = observed.download.clone()?;
+    Some(Step::RemovePod { pod, force: true, why: "the download is not needed any more" })
 }
 
 /// Adds the workload's current Lease and Network config version to a pod that the lifecycle has chosen.
@@ -122,24 +136,41 @@ pub(super) fn complete(pod: &Pod, observed: &Observed, leases: &SigningLeases<'_
 }
 
 /// Returns the steps for the active replica's pod.
+///
+/// 1. Create the pod, if the lifecycle has decided to.
+/// 2. Delete a pod that has ended, and wait for one that is terminating.
+/// 3. Record which replica is active, if the workload does not say and the pod is not replica 0.
+/// 4. Stop a pod that does not mount the active replica's volumes.
+/// 5. Patch the pod's labels and annotations.
+/// 6. Stop or replace the pod, or restart its sidecar, if the lifecycle has decided to.
 pub(super) fn steps(
     facts: &Facts<'_>,
     observed: &Observed,
     leases: &SigningLeases<'_>,
     decision: &Decision,
 ) -> Vec<Step> {
-    let (workload, placement) = (facts.workload, &observed.placement);
-    let assign = |pod: &Pod| Box::new(standby::assign(complete(pod, observed, leases), workload, &placement.active));
+    let workload = facts.workload;
+    let placement = &observed.placement;
+    let for_active_replica =
+        |pod: &Pod| Box::new(standby::assign(complete(pod, observed, leases), workload, &placement.active));
+
     if let Action::Create { pod, fallback } = &decision.action {
         // Wait for the Network's config file, because a pod that is created before it has to wait for the kubelet to
         // retry the mount. Also wait until a promoted standby's pod is gone.
         if observed.config_version.is_none() || placement.active.standby.is_some() {
             return Vec::new();
         }
-        let fallback = fallback.as_deref().map(|pod| Step::Fallback(assign(pod)));
-        return fallback.into_iter().chain([Step::CreatePod(assign(pod))]).collect();
+        let mut steps = Vec::new();
+        if let Some(fallback) = fallback.as_deref() {
+            steps.push(Step::Fallback(for_active_replica(fallback)));
+        }
+        steps.push(Step::CreatePod(for_active_replica(pod)));
+        return steps;
     }
-    let (Some(live), Some(target)) = (facts.pod, decision.target.as_ref().map(assign)) else { return Vec::new() };
+
+    let Some(live) = facts.pod else { return Vec::new() };
+    let Some(target) = &decision.target else { return Vec::new() };
+    let target = for_active_replica(target);
     if pod_health::has_ended(live) {
         return Vec::from_iter(remove_ended(observed, live));
     }
@@ -147,25 +178,30 @@ pub(super) fn steps(
         return Vec::new();
     }
 
-    let (mut steps, is_valid) = (Vec::new(), facts.asked.is_some());
-    if is_valid && workload.active_replica.is_none() && replicas::of_pod(live) > 0 {
+    let mut steps = Vec::new();
+    let is_spec_valid = facts.asked.is_some();
+    if is_spec_valid && workload.active_replica.is_none() && replicas::of_pod(live) > 0 {
         steps.push(Step::Activate(placement.active.number));
     }
+
     if observed.old_hotkey.is_none() && !standby::is_assigned(live, &placement.active) {
         if !pod_health::has_started(live) {
             steps.extend(pods::remove(placement, live, "it is switching to other volumes"));
             return steps;
         }
-        if is_valid {
+        if is_spec_valid {
             steps.push(Step::disrupt(DisruptionReason::Replica, DisruptionMethod::StopPod));
             return steps;
         }
     }
+
     let revision = Revision::of(&target);
-    if is_valid {
+    if is_spec_valid {
         let is_replaced =
             Revision::of(live).needs_new_pod(&revision) || matches!(decision.action, Action::Replace { .. });
-        steps.extend(pods::patch(live, &target, is_replaced).map(Step::PatchPod));
+        if let Some(patch) = pods::patch(live, &target, is_replaced) {
+            steps.push(Step::PatchPod(patch));
+        }
     }
 
     match &decision.action {
@@ -187,9 +223,16 @@ pub(super) fn steps(
     steps
 }
 
+/// Returns the step that deletes a pod whose containers will not restart, or `None` if its kubelet is deleting it.
 fn remove_ended(observed: &Observed, live: &Pod) -> Option<Step> {
     const WHY: &str = "the pod has ended";
     // Force the deletion if the Kubernetes node is down, because its kubelet would never confirm it.
     let is_down = observed.placement.kube_node_of(live).is_some_and(KubeNode::is_down);
-    pods::remove(&observed.placement, live, WHY).map(|forced| if is_down { forced } else { Step::DeletePod(WHY) })
+    if is_down {
+        return pods::remove(&observed.placement, live, WHY);
+    }
+    if live.metadata.deletion_timestamp.is_some() {
+        return None;
+    }
+    Some(Step::DeletePod(WHY))
 }

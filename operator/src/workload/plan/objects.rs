@@ -1,6 +1,7 @@
 //! Plans the objects that a workload's pods depend on. Pure.
 
 use crds::v1alpha1::Network;
+use k8s_openapi::api::core::v1::Pod;
 use sidecar_util::{Hotkey, NetUid};
 
 use crate::model::genesis::genesis;
@@ -17,6 +18,12 @@ use crate::workload::signing_lease::SigningLeases;
 use crate::workload::step::Step;
 
 /// Returns the steps for all objects that a valid spec requires, apart from pods.
+///
+/// 1. The ServiceAccount, its Role and `RoleBinding`, and the signing Lease.
+/// 2. The Services of the sidecar and the axon.
+/// 3. The active replica's PVCs, and then the Services and PVCs that standbys need.
+/// 4. Each ConfigMap for the user's containers, and the ConfigMap with the sidecar's settings.
+/// 5. The release of hotkeys that the workload no longer uses.
 pub(super) fn of_spec(
     workload: &Workload,
     observed: &Observed,
@@ -26,34 +33,54 @@ pub(super) fn of_spec(
 ) -> Vec<Step> {
     let mut steps = vec![Step::ServiceAccount(Box::new(service_account::service_account(workload)))];
     let access = leases.current();
-    steps.extend(access.map(|access| Step::Role(Box::new(role::role(workload, access)))));
-    let last_good = observed.history.working.iter().map(|working| &*working.pod);
-    steps.push(Step::RoleBinding(Box::new(role_binding::role_binding(workload, observed.pod.iter().chain(last_good)))));
-    if let Some(access) = access.filter(|access| access.may_hold) {
+    if let Some(access) = access {
+        steps.push(Step::Role(Box::new(role::role(workload, access))));
+    }
+    let last_working = observed.history.working.iter().map(|working| &*working.pod);
+    let pods = observed.pod.iter().chain(last_working);
+    steps.push(Step::RoleBinding(Box::new(role_binding::role_binding(workload, pods))));
+    if let Some(access) = access
+        && access.may_hold
+    {
         steps.push(Step::Lease(Box::new(lease::lease(workload, access.name, hotkey))));
     }
-    // The running pod can have different ports from the spec.
-    let ports = observed.pod.as_ref().map_or_else(|| SidecarPorts::of_spec(&workload.spec), SidecarPorts::of_pod);
-    steps.extend(service::sidecar_service(workload, ports).map(|service| Step::Service(Box::new(service))));
-    match service::axon_service(workload, observed.pod.as_ref()) {
-        Some(axon) => steps.push(Step::Service(Box::new(axon))),
-        None if observed.axon_service.is_some() => {
-            steps.push(Step::DeleteService(service::axon_service_name(&workload.key)));
-        }
-        None => {}
+
+    let ports = sidecar_ports(workload, observed.pod.as_ref());
+    if let Some(sidecar) = service::sidecar_service(workload, ports) {
+        steps.push(Step::Service(Box::new(sidecar)));
     }
+    if let Some(axon) = service::axon_service(workload, observed.pod.as_ref()) {
+        steps.push(Step::Service(Box::new(axon)));
+    } else if observed.axon_service.is_some() {
+        steps.push(Step::DeleteService(service::axon_service_name(&workload.key)));
+    }
+
     steps.extend(claims(workload, observed, network, hotkey, &observed.placement.active));
     steps.extend(of_standbys(workload, observed, network, hotkey));
-    let of_program = variables::config_maps(workload, network).into_iter().chain(source::config_map(workload));
-    steps.extend(of_program.map(|map| Step::Variables(Box::new(map))));
-    let settings = settings::config_map(workload, observed_settings(workload, observed));
-    // Empty an existing ConfigMap, so that settings that were removed from the spec stop applying.
-    let settings = settings.or_else(|| observed.has_settings.then(|| settings::empty(workload)));
-    steps.extend(settings.map(|settings| Step::Settings(Box::new(settings))));
+
+    for config_map in variables::config_maps(workload, network).into_iter().chain(source::config_map(workload)) {
+        steps.push(Step::Variables(Box::new(config_map)));
+    }
+    if let Some(config_map) = settings::config_map(workload, observed_settings(workload, observed)) {
+        steps.push(Step::Settings(Box::new(config_map)));
+    } else if observed.has_settings {
+        // Empty an existing ConfigMap, so that settings that were removed from the spec stop applying.
+        steps.push(Step::Settings(Box::new(settings::empty(workload))));
+    }
+
     steps.extend(release(observed));
     steps
 }
 
+/// Returns the sidecar ports that a Service must target. A running pod can have different ports from the spec.
+fn sidecar_ports(workload: &Workload, pod: Option<&Pod>) -> SidecarPorts {
+    match pod {
+        Some(pod) => SidecarPorts::of_pod(pod),
+        None => SidecarPorts::of_spec(&workload.spec),
+    }
+}
+
+/// Returns the sidecar's settings that depend on the state of the cluster, such as the axon address to publish.
 pub(super) fn observed_settings(workload: &Workload, observed: &Observed) -> ObservedSettings {
     ObservedSettings {
         axon: observed.axon.as_ref().and_then(|axon| axon.as_ref().ok().copied()),
@@ -75,7 +102,8 @@ pub(super) fn of_working_pod(
     network: &Network,
     leases: &SigningLeases<'_>,
 ) -> Vec<Step> {
-    let (active, access) = (&observed.placement.active, leases.next());
+    let active = &observed.placement.active;
+    let access = leases.next();
     let mut steps = vec![Step::Role(Box::new(role::role(workload, access)))];
     let Some(hotkey) = workload.recorded_hotkey() else { return steps };
     if active.volumes().any(|volume| volume.claim.is_none()) {
@@ -90,13 +118,19 @@ pub(super) fn of_working_pod(
 /// Returns the steps for the standbys' PVCs and for each replica's Service. Empty if there are no standbys.
 fn of_standbys(workload: &Workload, observed: &Observed, network: &Network, hotkey: &Hotkey) -> Vec<Step> {
     let placement = &observed.placement;
+    if placement.standbys.is_empty() {
+        return Vec::new();
+    }
+
     let mut steps = Vec::new();
-    for replica in placement.replicas().filter(|_| !placement.standbys.is_empty()) {
+    for replica in placement.replicas() {
         let pod = replica.standby.as_ref().or(observed.pod.as_ref());
-        let ports = pod.map_or_else(|| SidecarPorts::of_spec(&workload.spec), SidecarPorts::of_pod);
+        let ports = sidecar_ports(workload, pod);
         steps.push(Step::Service(Box::new(service::replica_service(workload, replica.number, ports))));
     }
-    steps.extend(placement.standbys.iter().flat_map(|replica| claims(workload, observed, network, hotkey, replica)));
+    for replica in &placement.standbys {
+        steps.extend(claims(workload, observed, network, hotkey, replica));
+    }
     steps
 }
 
@@ -108,17 +142,24 @@ fn claims(
     hotkey: &Hotkey,
     replica: &Replica,
 ) -> Vec<Step> {
-    let name = format!("{}{}", observed.claim_name, replica.sidecar.suffix);
-    let of_sidecar = claim::claim(workload, network, replica.sidecar.claim.as_ref(), &name, hotkey);
-    let of_sidecar = observed.old_hotkey.is_none().then_some(of_sidecar);
-    let claims = of_sidecar.into_iter().chain(claim::program_claim(workload, replica.program.as_ref()));
-    claims.map(|claim| Step::Claim(Box::new(claim))).collect()
+    let mut steps = Vec::new();
+    if observed.old_hotkey.is_none() {
+        let name = format!("{}{}", observed.claim_name, replica.sidecar.suffix);
+        let sidecar_claim = claim::claim(workload, network, replica.sidecar.claim.as_ref(), &name, hotkey);
+        steps.push(Step::Claim(Box::new(sidecar_claim)));
+    }
+    if let Some(program_claim) = claim::program_claim(workload, replica.program.as_ref()) {
+        steps.push(Step::Claim(Box::new(program_claim)));
+    }
+    steps
 }
 
 /// Returns the steps that reserve the hotkey on the subnet, if the reservation is free or abandoned.
 pub(super) fn reserve(workload: &Workload, observed: &Observed) -> Vec<Step> {
     let Some(network) = observed.network.as_deref() else { return Vec::new() };
-    let (Some(genesis), Some(Ok(hotkey))) = (genesis(network), &observed.hotkey) else { return Vec::new() };
+    let Some(genesis) = genesis(network) else { return Vec::new() };
+    let Some(Ok(hotkey)) = &observed.hotkey else { return Vec::new() };
+
     let netuid = NetUid(network.spec.netuid);
     let reserve = || Step::Reserve(Box::new(reservation::reservation(workload, genesis, netuid, hotkey)));
     match &observed.reservation {

@@ -16,45 +16,38 @@ use crate::workload::step::Step;
 /// Otherwise, returns `None` if the pod is already terminating.
 pub(super) fn remove(placement: &Placement, pod: &Pod, why: &'static str) -> Option<Step> {
     let force = placement.kube_node_of(pod).is_some_and(KubeNode::is_down);
-    (force || pod.metadata.deletion_timestamp.is_none()).then(|| Step::RemovePod {
-        pod: Box::new(pod.clone()),
-        force,
-        why,
-    })
+    if !force && pod.metadata.deletion_timestamp.is_some() {
+        return None;
+    }
+    Some(Step::RemovePod { pod: Box::new(pod.clone()), force, why })
 }
 
-/// Returns a patch that updates a running pod's labels and annotations, or `None` if they are up to date.
+/// Returns a patch that updates a running pod's metadata, or `None` if the metadata is up to date. `is_replaced` says
+/// that the pod is due to be replaced.
 ///
-/// Annotations that record how the pod was created are not patched. `replace` says that the pod is due to be replaced.
-pub(super) fn patch(live: &Pod, desired: &Pod, replace: bool) -> Option<Value> {
-    let mut annotations = desired.annotations().clone();
-    annotations.remove(labels::SIDECAR_IMAGE);
-    annotations.remove(labels::LEASE);
-    annotations.remove(labels::EMPTY_ENVIRONMENT);
-    annotations.remove(labels::CHECKPOINTS_SOURCE);
-    if pod_ip(live).is_none() {
-        // The kubelet reads the current files when it starts the pod. These annotations are only needed later, to make
-        // it refresh them.
-        annotations.retain(|name, _| ![labels::CONFIG_VERSION, labels::SETTINGS_VERSION].contains(&name.as_str()));
-    }
-    if replace {
-        // The remaining annotations describe the next pod, not this one.
-        annotations.retain(|name, _| labels::PATCHED_ANNOTATIONS.contains(&name.as_str()));
-    }
+/// 1. Restore the owner references, if the pod has none.
+/// 2. Set the labels and annotations that are missing or different.
+/// 3. Remove the labels that came from the spec's pod template, and are no longer in it.
+pub(super) fn patch(live: &Pod, desired: &Pod, is_replaced: bool) -> Option<Value> {
+    let annotations = patchable_annotations(live, desired, is_replaced);
     let mut patch = json!({});
+
     if live.owner_references().is_empty() {
         // Restoring a backup drops the owner references, and `kubectl drain` refuses to evict a pod without them.
         patch["metadata"]["ownerReferences"] = json!(desired.owner_references());
     }
-    let lacks = [("labels", live.labels(), desired.labels()), ("annotations", live.annotations(), &annotations)];
-    for (name, live, wanted) in lacks {
-        let entries = missing(live, wanted);
-        if entries != json!({}) {
-            patch["metadata"][name] = entries;
-        }
+
+    let missing_labels = missing(live.labels(), desired.labels());
+    if missing_labels != json!({}) {
+        patch["metadata"]["labels"] = missing_labels;
     }
-    if let Some(of_template) = live.annotations().get(labels::TEMPLATE_LABELS) {
-        for label in of_template.split(',') {
+    let missing_annotations = missing(live.annotations(), &annotations);
+    if missing_annotations != json!({}) {
+        patch["metadata"]["annotations"] = missing_annotations;
+    }
+
+    if let Some(template_labels) = live.annotations().get(labels::TEMPLATE_LABELS) {
+        for label in template_labels.split(',') {
             if live.labels().contains_key(label) && !desired.labels().contains_key(label) {
                 patch["metadata"]["labels"][label] = Value::Null;
             }
@@ -63,7 +56,29 @@ pub(super) fn patch(live: &Pod, desired: &Pod, replace: bool) -> Option<Value> {
             patch["metadata"]["annotations"][labels::TEMPLATE_LABELS] = Value::Null;
         }
     }
-    (patch != json!({})).then_some(patch)
+
+    if patch == json!({}) { None } else { Some(patch) }
+}
+
+/// Returns the annotations of `desired` that may be set on the running pod.
+fn patchable_annotations(live: &Pod, desired: &Pod, is_replaced: bool) -> BTreeMap<String, String> {
+    let mut annotations = desired.annotations().clone();
+    // These annotations record how the pod was created.
+    annotations.remove(labels::SIDECAR_IMAGE);
+    annotations.remove(labels::LEASE);
+    annotations.remove(labels::EMPTY_ENVIRONMENT);
+    annotations.remove(labels::CHECKPOINTS_SOURCE);
+    if pod_ip(live).is_none() {
+        // The kubelet reads the current files when it starts the pod. These annotations are only needed later, to make
+        // it refresh them.
+        annotations.remove(labels::CONFIG_VERSION);
+        annotations.remove(labels::SETTINGS_VERSION);
+    }
+    if is_replaced {
+        // The remaining annotations describe the next pod, not this one.
+        annotations.retain(|name, _| labels::PATCHED_ANNOTATIONS.contains(&name.as_str()));
+    }
+    annotations
 }
 
 /// Returns the entries of `wanted` that are missing from `live` or have a different value there.

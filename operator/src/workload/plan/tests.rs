@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crds::v1alpha1::ReservationHolder;
-use k8s_openapi::api::core::v1::{Container, LocalObjectReference, PodStatus};
+use k8s_openapi::api::core::v1::{Container, LocalObjectReference, Pod, PodStatus};
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 use sidecar_util::NetUid;
