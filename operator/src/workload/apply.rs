@@ -52,12 +52,18 @@ pub(crate) struct Outcome {
     pub(crate) requeue_now: bool,
     /// Requeue delay for a step that has to wait.
     pub(crate) requeue_after: Option<Duration>,
+    /// What the lifecycle reports about updates and rollbacks, for the status.
     pub(crate) lifecycle: Box<Report>,
     /// Events to publish.
     pub(crate) messages: Vec<EventMessage>,
 }
 
 /// Applies the steps of a plan.
+///
+/// 1. Label the PVC of an earlier hotkey, if the plan asks for that.
+/// 2. Drop the steps that need a port which is in use.
+/// 3. Write the objects that the pod depends on, concurrently, and then the `RoleBinding`.
+/// 4. Apply the remaining steps one by one, in the order of the plan.
 ///
 /// If the API server rejects a step, the remaining steps still run. For example, a volume that cannot be expanded must
 /// not leave the workload without a pod.
@@ -67,8 +73,9 @@ pub(crate) async fn apply(
     observed: &Observed,
     plan: Plan,
 ) -> Result<Outcome, Error> {
-    let Plan { requeue_after, lifecycle, waits_for_kube_node, .. } = plan;
-    let (rejected, behind) = (observed.config_problem.clone(), lifecycle.behind.clone());
+    let Plan { label_claim, steps, lifecycle, waits_for_kube_node, requeue_after } = plan;
+    let rejected = observed.config_problem.clone();
+    let behind = lifecycle.behind.clone();
     let mut outcome = Outcome { rejected, behind, waits_for_kube_node, requeue_after, lifecycle, ..Outcome::default() };
     if let StoredState::Unreadable(file) = &observed.history_state {
         outcome.rejected = Some(format!(
@@ -77,53 +84,91 @@ pub(crate) async fn apply(
             Record::LastGood.name(&workload.key)
         ));
     }
-    if let Some((claim, hotkey)) = &plan.label_claim {
+
+    if let Some((claim, hotkey)) = &label_claim {
         let patch = json!({ "metadata": { "labels": { labels::HOTKEY: hotkey.to_string() } } });
         ctx.writer().patch_claim(&workload.key.namespace, claim, &patch).await?;
     }
 
-    let mut steps = Vec::new();
-    for step in plan.steps {
-        match Box::pin(port_in_use(ctx, observed, &step)).await {
-            None => steps.push(step),
-            Some(message) => {
-                outcome.port_in_use = Some(message);
-                if let Step::CreatePod(_) = step
-                    && let Some(Step::Fallback(pod)) = steps.pop_if(|last| matches!(last, Step::Fallback(_)))
-                {
-                    steps.push(Step::CreatePod(pod));
-                }
+    let mut steps = without_port_conflicts(ctx, observed, steps, &mut outcome).await;
+
+    for phase in [ApplyPhase::Objects, ApplyPhase::RoleBinding] {
+        let objects = steps.extract_if(.., |step| step.phase() == phase);
+        let results = join_all(objects.map(|step| apply_object(ctx, workload, observed, step))).await;
+        for result in results {
+            let is_written = unless_refused(result, &mut outcome)? == Some(true);
+            if is_written {
+                outcome.requeue_now = true;
             }
         }
     }
-    for phase in [ApplyPhase::Objects, ApplyPhase::RoleBinding] {
-        let objects = steps.extract_if(.., |step| step.phase() == phase);
-        for written in join_all(objects.map(|step| apply_object(ctx, workload, observed, step))).await {
-            outcome.requeue_now |= unless_refused(written, &mut outcome)?.unwrap_or_default();
+
+    apply_in_order(ctx, workload, observed, steps, &mut outcome).await?;
+    Ok(outcome)
+}
+
+/// Drops the steps that need a port which is in use, and notes the conflict in `outcome`. If that drops a new pod, its
+/// fallback, the last working pod, is created instead.
+async fn without_port_conflicts(
+    ctx: &Context,
+    observed: &Observed,
+    steps: Vec<Step>,
+    outcome: &mut Outcome,
+) -> Vec<Step> {
+    let mut kept = Vec::new();
+    for step in steps {
+        let Some(message) = Box::pin(port_in_use(ctx, observed, &step)).await else {
+            kept.push(step);
+            continue;
+        };
+        outcome.port_in_use = Some(message);
+        if matches!(step, Step::CreatePod(_))
+            && let Some(previous) = kept.last_mut()
+            && let Step::Fallback(pod) = previous
+        {
+            *previous = Step::CreatePod(pod.clone());
         }
     }
-    let mut fallback = None;
+    kept
+}
+
+/// Applies steps one after another. Stops early once a new history has been stored, because the remaining steps were
+/// planned from the old history.
+async fn apply_in_order(
+    ctx: &Context,
+    workload: &Workload,
+    observed: &Observed,
+    steps: Vec<Step>,
+    outcome: &mut Outcome,
+) -> Result<(), Error> {
+    let mut next_fallback = None;
     for step in steps {
         match step {
-            Step::Fallback(pod) => fallback = Some(pod),
+            Step::Fallback(pod) => next_fallback = Some(pod),
             Step::Record(transition) => {
-                let written = record(ctx, workload, &transition).await;
-                if unless_refused(written, &mut outcome)? == Some(true) {
+                let result = store_history(ctx, workload, &transition).await;
+                let is_written = unless_refused(result, outcome)? == Some(true);
+                if is_written {
                     outcome.messages.extend(transition.event);
+                    outcome.requeue_now = true;
                     // Report `waits`, so that a pending disruption request keeps its place until the next reconcile.
-                    return Ok(Outcome { requeue_now: true, waits: true, ..outcome });
+                    outcome.waits = true;
+                    return Ok(());
                 }
             }
             step => {
-                let done = apply_step(ctx, workload, observed, step, &mut outcome).await;
-                if let (None, Some(pod)) = (unless_refused(done, &mut outcome)?, fallback.take()) {
-                    let done = apply_step(ctx, workload, observed, Step::CreatePod(pod), &mut outcome).await;
-                    unless_refused(done, &mut outcome)?;
+                // A fallback only applies to the step that follows it.
+                let fallback = next_fallback.take();
+                let result = apply_step(ctx, workload, observed, step, outcome).await;
+                let is_refused = unless_refused(result, outcome)?.is_none();
+                if is_refused && let Some(pod) = fallback {
+                    let result = apply_step(ctx, workload, observed, Step::CreatePod(pod), outcome).await;
+                    unless_refused(result, outcome)?;
                 }
             }
         }
     }
-    Ok(outcome)
+    Ok(())
 }
 
 /// Returns a message if the step needs a port that is in use. [`disrupt`] does this check for a replacement pod.
@@ -137,8 +182,8 @@ async fn port_in_use(ctx: &Context, observed: &Observed, step: &Step) -> Option<
     }
 }
 
-/// Stores the history, and returns whether anything had to be written.
-async fn record(ctx: &Context, workload: &Workload, transition: &Transition) -> Result<bool, Error> {
+/// Stores the history of revisions, and returns whether anything had to be written.
+async fn store_history(ctx: &Context, workload: &Workload, transition: &Transition) -> Result<bool, Error> {
     let mut is_written = false;
     for config_map in stored::config_maps(workload, &transition.history) {
         is_written |= ctx.writer().apply_if_needed(&workload.key.namespace, config_map).await?;
@@ -152,7 +197,8 @@ async fn record(ctx: &Context, workload: &Workload, transition: &Transition) -> 
 /// recorded in an annotation, and the next pod pulls its own images.
 async fn start_download(ctx: &Context, workload: &Workload, pod: &Pod, outcome: &mut Outcome) -> Result<(), Error> {
     let Err(error) = ctx.writer().create_pod(&workload.key.namespace, pod).await else { return Ok(()) };
-    let message = refusal(&error).ok_or(error)?;
+    let Some(message) = refusal(&error) else { return Err(error) };
+
     let text = format!(
         "the pod is stopped before the new images and git commit are downloaded, because the download pod was rejected: {message}"
     );
@@ -162,14 +208,17 @@ async fn start_download(ctx: &Context, workload: &Workload, pod: &Pod, outcome: 
     ctx.writer().patch_pod(&workload.key, &json!({ "metadata": { "annotations": annotations } })).await
 }
 
+/// Turns a rejection by the API server into `Ok(None)`, and notes the first such rejection in `outcome`. Other errors
+/// are returned, and end the reconcile.
 fn unless_refused<T>(result: Result<T, Error>, outcome: &mut Outcome) -> Result<Option<T>, Error> {
-    result.map(Some).or_else(|error| match refusal(&error) {
-        Some(message) => {
+    match result {
+        Ok(value) => Ok(Some(value)),
+        Err(error) => {
+            let Some(message) = refusal(&error) else { return Err(error) };
             outcome.rejected.get_or_insert(message);
             Ok(None)
         }
-        None => Err(error),
-    })
+    }
 }
 
 /// Creates or updates the object of a step, and returns whether anything had to be written.
@@ -184,7 +233,7 @@ async fn apply_object(ctx: &Context, workload: &Workload, observed: &Observed, s
         Step::RoleBinding(desired) => ctx.writer().apply_if_needed(namespace, *desired).await,
         // Leases are not watched, because sidecars renew them constantly. So the Lease is only applied if there is no
         // pod, or if the sidecar cannot reach its Lease, which happens when the Lease is missing.
-        Step::Lease(desired) if observed.pod.is_none() || misses_lease(&observed.sidecar) => {
+        Step::Lease(desired) if observed.pod.is_none() || cannot_reach_lease(&observed.sidecar) => {
             // The Lease may belong to a workload that had the hotkey before. The reservation decides who owns it, so
             // the existing controller is ignored.
             let adopt = |live: &mut Live| live.controller = None;
@@ -194,11 +243,13 @@ async fn apply_object(ctx: &Context, workload: &Workload, observed: &Observed, s
     }
 }
 
-fn misses_lease(sidecar: &PollResult) -> bool {
+/// Returns whether the sidecar reports that it cannot reach its signing Lease.
+fn cannot_reach_lease(sidecar: &PollResult) -> bool {
     let signer = sidecar.body().and_then(|body| body.signer.as_ref());
     signer.is_some_and(|signer| signer.state == SignerState::Unreachable)
 }
 
+/// Applies one of the steps that run in order.
 async fn apply_step(
     ctx: &Context,
     workload: &Workload,
@@ -228,26 +279,11 @@ async fn apply_step(
         Step::FailOver { lease, successor } => fail_over(ctx, workload, observed, lease, successor, outcome).await?,
         Step::Activate(replica) => activate(ctx, workload, replica, outcome).await?,
         Step::RemovePod { pod, force, why } => {
-            ctx.writer().delete_pod_with(&pod, force.then_some(0)).await?;
+            let grace_period_seconds = if force { Some(0) } else { None };
+            ctx.writer().delete_pod_with(&pod, grace_period_seconds).await?;
             outcome.messages.push(EventMessage::normal("PodRemoved", format!("deleted pod {}: {why}", pod.name_any())));
         }
-        Step::DeletePod(why) => {
-            if let Some(live) = &observed.pod {
-                let life =
-                    clock::now().duration_since(live.creation_timestamp().map_or(Timestamp::UNIX_EPOCH, |time| time.0));
-                let life = Duration::try_from(life).unwrap_or_default();
-                let wait = ctx.ended_pods.wait(&workload.key, live.uid(), life, Instant::now());
-                if !wait.is_zero() {
-                    outcome.requeue_after = Some(wait);
-                    return Ok(());
-                }
-                Box::pin(last_lines::keep(ctx, workload, live, &outcome.lifecycle)).await;
-                ctx.writer().delete_pod(live).await?;
-                outcome
-                    .messages
-                    .push(EventMessage::normal(POD_DELETED, format!("deleted pod {}: {why}", live.name_any())));
-            }
-        }
+        Step::DeletePod(why) => delete_ended_pod(ctx, workload, observed, why, outcome).await?,
         Step::Disrupt(disruption) => disrupt(ctx, workload, observed, *disruption, outcome).await?,
         Step::Download(pod) => start_download(ctx, workload, &pod, outcome).await?,
         Step::DeleteService(name) => {
@@ -255,7 +291,7 @@ async fn apply_step(
             ignore_missing(api.delete(&name, &DeleteParams::default()).await)
                 .during(|| format!("delete Service {namespace}/{name}"))?;
         }
-        // `apply` handles these.
+        // `apply_object` and `apply_in_order` handle these.
         Step::ServiceAccount(_)
         | Step::Role(_)
         | Step::RoleBinding(_)
@@ -270,6 +306,35 @@ async fn apply_step(
     Ok(())
 }
 
+/// Saves the log of an active pod that has ended, and deletes the pod. If the workload's pods keep ending soon after
+/// they start, the deletion waits for a backoff.
+async fn delete_ended_pod(
+    ctx: &Context,
+    workload: &Workload,
+    observed: &Observed,
+    why: &str,
+    outcome: &mut Outcome,
+) -> Result<(), Error> {
+    let Some(live) = &observed.pod else { return Ok(()) };
+    let created = live.creation_timestamp().map_or(Timestamp::UNIX_EPOCH, |time| time.0);
+    let age = Duration::try_from(clock::now().duration_since(created)).unwrap_or_default();
+    let wait = ctx.ended_pods.wait(&workload.key, live.uid(), age, Instant::now());
+    if !wait.is_zero() {
+        outcome.requeue_after = Some(wait);
+        return Ok(());
+    }
+
+    Box::pin(last_lines::keep(ctx, workload, live, &outcome.lifecycle)).await;
+    ctx.writer().delete_pod(live).await?;
+    outcome.messages.push(EventMessage::normal(POD_DELETED, format!("deleted pod {}: {why}", live.name_any())));
+    Ok(())
+}
+
+/// Removes the active pod from an unresponsive Kubernetes node.
+///
+/// 1. Release the expired Lease. Stop if it has changed since it was read, because the pod may have renewed it.
+/// 2. Make the successor the active replica, if there is one.
+/// 3. Force-delete the pod.
 async fn fail_over(
     ctx: &Context,
     workload: &Workload,
@@ -290,6 +355,7 @@ async fn fail_over(
     if let Some(replica) = successor {
         activate(ctx, workload, replica, outcome).await?;
     }
+
     ctx.writer().delete_pod_with(live, Some(0)).await?;
     let kube_node = kube_node::name_of(live).unwrap_or_default();
     let text =
@@ -298,6 +364,7 @@ async fn fail_over(
     Ok(())
 }
 
+/// Makes a replica the active one, by annotating the Validator with its number.
 async fn activate(ctx: &Context, workload: &Workload, replica: u8, outcome: &mut Outcome) -> Result<(), Error> {
     let api: Api<Validator> = Api::namespaced(ctx.client.clone(), &workload.key.namespace);
     let patch =
@@ -312,7 +379,10 @@ async fn activate(ctx: &Context, workload: &Workload, replica: u8, outcome: &mut
 
 /// Deletes a pod or restarts its sidecar, once the rollout allows this workload to be disrupted.
 ///
-/// If the pod is to be replaced, the new pod must first pass the port check and a dry run on the API server.
+/// 1. If the pod is to be replaced, the new pod must pass the port check and a dry run on the API server.
+/// 2. If the new pod's hotkey is not reserved yet, reserve it, and leave the rest to the next reconcile.
+/// 3. Ask the rollout for permission. It limits how many workloads are down at the same time.
+/// 4. Restart the sidecar, delete a standby, or delete the active pod. The log of a faulty pod is saved first.
 async fn disrupt(
     ctx: &Context,
     workload: &Workload,
@@ -343,11 +413,14 @@ async fn disrupt(
             return Ok(());
         }
     }
-    if let Decision::Wait { reason, message } = ctx.rollout().request(&workload.key, cause, revision, clock::now()) {
+
+    let decision = ctx.rollout().request(&workload.key, cause, revision, clock::now());
+    if let Decision::Wait { reason, message } = decision {
         outcome.behind = Some((reason, message));
         outcome.waits = true;
         return Ok(());
     }
+
     if let DisruptionMethod::RestartSidecar(patch) = &method {
         outcome.messages.push(EventMessage::normal("SidecarUpdated", "restarting the sidecar with a new image".into()));
         return ctx.writer().patch_pod(&workload.key, patch).await;
@@ -356,11 +429,19 @@ async fn disrupt(
         let step = Step::RemovePod { pod, force: false, why: "the active pod has changed" };
         return Box::pin(apply_step(ctx, workload, observed, step, outcome)).await;
     }
+
     if cause.follows_a_fault() {
         Box::pin(last_lines::keep(ctx, workload, live, &outcome.lifecycle)).await;
     }
     ctx.writer().delete_pod(live).await?;
-    let why = match cause {
+    let why = explain_deletion(workload, cause);
+    outcome.messages.push(EventMessage::normal(POD_DELETED, format!("deleted pod {}: {why}", live.name_any())));
+    Ok(())
+}
+
+/// Returns why the active pod was deleted, for the Event.
+fn explain_deletion(workload: &Workload, cause: DisruptionReason) -> &'static str {
+    match cause {
         DisruptionReason::Replica => "switching over to another replica's volumes",
         DisruptionReason::Suspend => "the resource is suspended",
         DisruptionReason::Delete => "the resource is being deleted",
@@ -380,11 +461,10 @@ async fn disrupt(
         DisruptionReason::Edit => "the spec has changed",
         DisruptionReason::Restart => "a user requested a restart",
         DisruptionReason::Upgrade => "the Network's settings have changed",
-    };
-    outcome.messages.push(EventMessage::normal(POD_DELETED, format!("deleted pod {}: {why}", live.name_any())));
-    Ok(())
+    }
 }
 
+/// Writes the workload's status with server-side apply. It is not an error if the workload no longer exists.
 pub(crate) async fn write_status<N: StoredWorkload>(
     ctx: &Context,
     workload: &Workload,

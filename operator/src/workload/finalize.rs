@@ -51,8 +51,13 @@ pub(crate) async fn add_finalizer<N: StoredWorkload>(ctx: &Context, workload: &W
         .during(|| format!("add the finalizer of {}", workload.key))
 }
 
-/// Deletes the pod, waits until it is gone, releases the hotkey and removes the finalizer. Returns a requeue delay
-/// while there is more to do. PVCs are kept unless the workload owns them.
+/// Cleans up after a deleted workload. Returns a requeue delay while there is more to do.
+///
+/// 1. Delete the pod, and wait until it is gone.
+/// 2. Forget what the operator holds in memory about the workload.
+/// 3. If `storage.retention` is `Retain`, detach the PVCs from the workload, so that they are not deleted with it.
+/// 4. Release the hotkey.
+/// 5. Remove the finalizer.
 ///
 /// Only the metadata is required, because a workload whose spec cannot be parsed must still be deletable.
 #[tracing::instrument(skip_all, fields(node = workload.name_any()))]
@@ -67,44 +72,22 @@ pub(crate) async fn finalize<N: StoredWorkload>(
         // The Network's status aggregates the statuses of its workloads.
         ctx.triggers.network(workload.network());
     }
+
     let key =
         WorkloadKey { kind: N::KIND, namespace: workload.namespace().unwrap_or_default(), name: workload.name_any() };
     let pods: Api<Pod> = Api::namespaced(ctx.client.clone(), &key.namespace);
     let name = key.object_name();
     if let Some(pod) = pods.get_opt(&name).await.during(|| format!("get Pod {}/{name}", key.namespace))? {
-        const TERMINATING: &str = "the pod is terminating";
-        if pod.metadata.deletion_timestamp.is_some() {
-            report(ctx, workload, TERMINATING).await?;
-            return Ok(Some(POD_GONE_RECHECK));
-        }
-        // Annotate the pods with the new config version, so that the kubelet refreshes the Network's config file. The
-        // sidecar hands over and leaves the group as soon as it reads that it is no longer a member.
-        ctx.sidecars.locate(&key, sidecar_address(&pod));
-        let file = workload.0.as_ref().ok().and_then(|workload| ctx.config_version(workload.network(), &key)?.ok());
-        let standbys = (0..=MemberId::REPLICA_MAX).filter(|_| N::KIND == Kind::Validator);
-        let standbys = standbys.filter_map(|number| ctx.caches.pods.get(&key.namespace, &standby::name(&key, number)));
-        for member in standbys.map(|standby| standby.read()).chain([pod.clone()]) {
-            if file.is_some() && file.as_deref() != config_version_of(&member) {
-                let patch = json!({ "metadata": { "annotations": { labels::CONFIG_VERSION: file } } });
-                ctx.writer().patch_pod_named(&key.namespace, &member.name_any(), &patch).await?;
-            }
-        }
-        if let Decision::Wait { reason, message } = request_deletion(ctx, &key, workload.0.as_ref().ok(), &pod) {
-            report(ctx, workload, &format!("the pod is still running: {message}")).await?;
-            events::publish(&ctx.recorder, &workload.object_ref(&()), &[EventMessage::normal(reason, message)]).await;
-            return Ok(Some(LEAVE_RECHECK));
-        }
-        report(ctx, workload, TERMINATING).await?;
-        ctx.writer().delete_pod(&pod).await?;
-        ctx.sidecars.locate(&key, None);
-        return Ok(Some(POD_GONE_RECHECK));
+        return stop_pod(ctx, workload, &key, &pod).await.map(Some);
     }
+
     ctx.sidecars.locate(&key, None);
     ctx.disruptions.forget(&key);
     ctx.dry_runs.forget(&key);
     ctx.hotkeys.forget(&key);
     ctx.leases.forget(&key);
     ctx.ended_pods.forget(&key);
+
     if let Ok(workload) = &workload.0
         && workload.workload_spec().storage.retention == StorageRetention::Retain
     {
@@ -116,8 +99,63 @@ pub(crate) async fn finalize<N: StoredWorkload>(
     Ok(None)
 }
 
+/// Deletes the pod once the group no longer needs it, and returns the requeue delay.
+async fn stop_pod<N: StoredWorkload>(
+    ctx: &Context,
+    workload: &Guarded<N>,
+    key: &WorkloadKey,
+    pod: &Pod,
+) -> Result<Duration, Error> {
+    const TERMINATING: &str = "the pod is terminating";
+    if pod.metadata.deletion_timestamp.is_some() {
+        report_progress(ctx, workload, TERMINATING).await?;
+        return Ok(POD_GONE_RECHECK);
+    }
+
+    ctx.sidecars.locate(key, sidecar_address(pod));
+    if let Ok(workload) = &workload.0
+        && let Some(Ok(version)) = ctx.config_version(workload.network(), key)
+    {
+        refresh_config(ctx, key, pod, &version).await?;
+    }
+
+    if let Decision::Wait { reason, message } = request_deletion(ctx, key, workload.0.as_ref().ok(), pod) {
+        report_progress(ctx, workload, &format!("the pod is still running: {message}")).await?;
+        events::publish(&ctx.recorder, &workload.object_ref(&()), &[EventMessage::normal(reason, message)]).await;
+        return Ok(LEAVE_RECHECK);
+    }
+
+    report_progress(ctx, workload, TERMINATING).await?;
+    ctx.writer().delete_pod(pod).await?;
+    ctx.sidecars.locate(key, None);
+    Ok(POD_GONE_RECHECK)
+}
+
+/// Annotates the standbys and the active pod with the new config version, so that the kubelet refreshes the Network's
+/// config file. The sidecar hands over and leaves the group as soon as it reads that it is no longer a member.
+async fn refresh_config(ctx: &Context, key: &WorkloadKey, active: &Pod, version: &str) -> Result<(), Error> {
+    if key.kind == Kind::Validator {
+        for number in 0..=MemberId::REPLICA_MAX {
+            let pod = ctx.caches.pods.get(&key.namespace, &standby::name(key, number)).map(|pod| pod.read());
+            if let Some(pod) = &pod {
+                set_config_version(ctx, key, pod, version).await?;
+            }
+        }
+    }
+    set_config_version(ctx, key, active, version).await
+}
+
+/// Annotates a pod with the version of the Network's config file, unless it already has that version.
+async fn set_config_version(ctx: &Context, key: &WorkloadKey, pod: &Pod, version: &str) -> Result<(), Error> {
+    if config_version_of(pod) == Some(version) {
+        return Ok(());
+    }
+    let patch = json!({ "metadata": { "annotations": { labels::CONFIG_VERSION: version } } });
+    ctx.writer().patch_pod_named(&key.namespace, &pod.name_any(), &patch).await
+}
+
 /// Reports the progress of the deletion in the workload's status.
-async fn report<N: StoredWorkload>(ctx: &Context, workload: &Guarded<N>, progress: &str) -> Result<(), Error> {
+async fn report_progress<N: StoredWorkload>(ctx: &Context, workload: &Guarded<N>, progress: &str) -> Result<(), Error> {
     let Ok(workload) = &workload.0 else { return Ok(()) };
     let workload = workload.to_object();
     let status = status::deleting(&workload, progress, clock::now());
@@ -133,19 +171,23 @@ fn request_deletion<N: WorkloadResource>(
     pod: &Pod,
 ) -> Decision {
     let now = clock::now();
-    let ready = pod_health::is_ready(pod);
-    let hotkey = workload.and_then(|workload| workload.workload_status()?.hotkey.as_ref()?.parse::<Hotkey>().ok());
+    let is_ready = pod_health::is_ready(pod);
     let report = Report {
         network: workload.map(WorkloadResource::network).unwrap_or_default().to_owned(),
-        hotkey,
-        pod: if ready { PodState::Ready } else { PodState::Down },
-        ready_since: pod_health::since(pod).filter(|_| ready),
+        hotkey: workload.and_then(recorded_hotkey),
+        pod: if is_ready { PodState::Ready } else { PodState::Down },
+        ready_since: if is_ready { pod_health::since(pod) } else { None },
         is_idle: false,
         cordoned: kube_node::name_of(pod).is_some_and(|name| ctx.caches.kube_node(name).is_cordoned),
         standbys: Vec::new(),
     };
     ctx.disruptions.report(key, report, now);
     ctx.rollout().request(key, DisruptionReason::Delete, SharedRevision::default(), now)
+}
+
+/// Returns the hotkey in the workload's status.
+fn recorded_hotkey<N: WorkloadResource>(workload: &N) -> Option<Hotkey> {
+    workload.workload_status()?.hotkey.as_ref()?.parse().ok()
 }
 
 /// Removes the owner references from all of the workload's PVCs, so that they are not garbage collected.

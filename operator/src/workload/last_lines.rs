@@ -19,15 +19,19 @@ use crate::model::workload::Workload;
 use crate::model::{labels, pod_health};
 use crate::resources::owned_meta;
 
+/// The type of the Secret.
 const TYPE: &str = "mycelium.network/last-lines";
 /// Number of lines to save, which is enough for a traceback. The Secret keeps them for each revision in the status.
 const LINES: i64 = 50;
+/// Most bytes to save for one revision.
 const BYTES_MAX: usize = 8192;
 /// The API server's byte limit cuts off the end of the log, which is the useful part, so more is read than saved.
 const READ_BYTES_MAX: i64 = 1 << 20;
 /// Timeout for saving the log, and so the longest that a rollback is delayed by a busy or frozen Kubernetes node.
 const TIME_MAX: Duration = Duration::from_secs(20);
 
+/// Saves the end of the pod's log under the revision in `report`. A failure is only logged, so that the pod is still
+/// deleted.
 pub(super) async fn keep(ctx: &Context, workload: &Workload, pod: &Pod, report: &Report) {
     let Some(revision) = report.revision else { return };
     match timeout(TIME_MAX, store(ctx, workload, pod, report, revision)).await {
@@ -37,8 +41,13 @@ pub(super) async fn keep(ctx: &Context, workload: &Workload, pod: &Pod, report: 
     }
 }
 
+/// Copies the end of the pod's log into the workload's Secret.
+///
+/// 1. Read the last lines of one container. Stop if there are none.
+/// 2. Drop the stored logs of revisions that are no longer in the history.
+/// 3. Store the lines under `revision`.
 async fn store(ctx: &Context, workload: &Workload, pod: &Pod, report: &Report, revision: u32) -> kube::Result<()> {
-    let (container, previous) = source(workload, pod);
+    let (container, previous) = choose_container(workload, pod);
     let params =
         LogParams { container, previous, tail_lines: Some(LINES), limit_bytes: Some(READ_BYTES_MAX), ..<_>::default() };
     let pods: Api<Pod> = Api::namespaced(ctx.client.clone(), &workload.key.namespace);
@@ -69,15 +78,18 @@ async fn store(ctx: &Context, workload: &Workload, pod: &Pod, report: &Report, r
 /// Chooses the container whose log to save: a container that has failed, or else the user's container.
 ///
 /// Also returns whether to read the log of the previous run, because the container has just restarted after a crash.
-fn source(workload: &Workload, pod: &Pod) -> (Option<String>, bool) {
+fn choose_container(workload: &Workload, pod: &Pod) -> (Option<String>, bool) {
     let programs = workload.spec.programs(&workload.spec.template.spec.read());
-    let has_failed = |one: &&ContainerStatus| !one.ready && pod_health::last_end(one).is_some();
-    let is_program = |one: &&ContainerStatus| programs.contains(&one.name);
-    let all = || pod_health::all_containers(pod);
-    let chosen = all().filter(is_program).find(has_failed).or(all().find(has_failed)).or(all().find(is_program));
-    let has_just_restarted = |one: &ContainerStatus| {
-        let runs = one.state.as_ref().is_some_and(|state| state.running.is_some());
-        runs && one.restart_count > 0 && pod_health::is_in_crash_loop(pod, crate::clock::now())
-    };
-    (chosen.map(|one| one.name.clone()), chosen.is_some_and(has_just_restarted))
+    let has_failed = |container: &&ContainerStatus| !container.ready && pod_health::last_end(container).is_some();
+    let is_program = |container: &&ContainerStatus| programs.contains(&container.name);
+
+    let failed_program = pod_health::all_containers(pod).filter(is_program).find(has_failed);
+    let any_failed = pod_health::all_containers(pod).find(has_failed);
+    let any_program = pod_health::all_containers(pod).find(is_program);
+    let Some(chosen) = failed_program.or(any_failed).or(any_program) else { return (None, false) };
+
+    let is_running = chosen.state.as_ref().is_some_and(|state| state.running.is_some());
+    let has_just_restarted =
+        is_running && chosen.restart_count > 0 && pod_health::is_in_crash_loop(pod, crate::clock::now());
+    (Some(chosen.name.clone()), has_just_restarted)
 }

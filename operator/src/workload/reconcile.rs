@@ -39,19 +39,29 @@ pub(crate) async fn reconcile<N: StoredWorkload>(
     ctx: &Context,
 ) -> Result<Option<Duration>, Error> {
     let started = tokio::time::Instant::now();
-    let result = match &guarded.0 {
-        // A workload that cannot be parsed can still be deleted.
-        _ if guarded.meta().deletion_timestamp.is_some() => Box::pin(finalize::finalize::<N>(ctx, guarded)).await,
-        Ok(workload) => Box::pin(reconcile_workload::<N>(&workload.to_object(), ctx)).await.map(Some),
-        Err(invalid) => {
-            tracing::error!(object = ?invalid.metadata.name, error = %invalid.error, "cannot parse the resource");
-            Ok(None)
+    // Check for deletion first, because a workload that cannot be parsed can still be deleted.
+    let result = if guarded.meta().deletion_timestamp.is_some() {
+        Box::pin(finalize::finalize::<N>(ctx, guarded)).await
+    } else {
+        match &guarded.0 {
+            Ok(workload) => Box::pin(reconcile_workload::<N>(&workload.to_object(), ctx)).await.map(Some),
+            Err(invalid) => {
+                tracing::error!(object = ?invalid.metadata.name, error = %invalid.error, "cannot parse the resource");
+                Ok(None)
+            }
         }
     };
     ctx.metrics.reconciled(N::KIND.as_str(), started.elapsed(), result.as_ref().err().map(Error::label));
     result
 }
 
+/// Reconciles a workload that is not being deleted, and returns the requeue delay.
+///
+/// 1. Add the finalizer.
+/// 2. Observe the current state, and report it to the rollout, which decides when each workload may be disrupted.
+/// 3. Plan the steps.
+/// 4. Apply the steps. If that has made the observed state stale, publish their Events and requeue immediately.
+/// 5. Write the status, and publish Events.
 #[tracing::instrument(name = "reconcile_node", skip_all, fields(node = %workload.key))]
 async fn reconcile_workload<N: StoredWorkload>(workload: &Workload, ctx: &Context) -> Result<Duration, Error> {
     // Without the finalizer, a deleted workload could lose its hotkey to another one while its pod is still running.
@@ -61,7 +71,8 @@ async fn reconcile_workload<N: StoredWorkload>(workload: &Workload, ctx: &Contex
 
     let observed = Box::pin(observe(ctx, workload)).await?;
     let now = clock::now();
-    if ctx.disruptions.report(&workload.key, report(workload, &observed), now) {
+    let has_changed = ctx.disruptions.report(&workload.key, rollout_report(workload, &observed), now);
+    if has_changed {
         // The Network's status aggregates the statuses of its workloads.
         ctx.triggers.network(&workload.spec.network);
     }
@@ -91,6 +102,7 @@ async fn reconcile_workload<N: StoredWorkload>(workload: &Workload, ctx: &Contex
 
     let blocked = blocked_reason(workload, &observed);
     if matches!(blocked, Some(BlockedReason::Invalid { .. })) {
+        // Read the Secret again in the next reconcile, in case the user has corrected it.
         ctx.hotkeys.forget(&workload.key);
     }
     Ok(requeue_delay(ctx, blocked.as_ref(), &outcome, &status, now))
@@ -109,43 +121,59 @@ fn requeue_delay(
         Some(BlockedReason::Invalid { .. } | BlockedReason::Taken(_) | BlockedReason::WaitingForChain)
     );
     let is_refused = outcome.rejected.is_some() || outcome.port_in_use.is_some();
-    let recheck = (waits_for_unwatched || is_refused).then(|| recheck(status, now));
-    let rollout = outcome.waits.then(|| ctx.disruptions.recheck());
-    let wallet = status::wallet::recheck(status);
+
+    let mut delays = Vec::new();
+    if waits_for_unwatched || is_refused {
+        delays.push(backoff(status, now));
+    }
+    if outcome.waits {
+        delays.push(ctx.disruptions.recheck());
+    }
+    delays.extend(status::wallet::recheck(status));
+    delays.extend(status::checkpoint::recheck(status));
+    delays.extend(outcome.requeue_after);
+
     let resync = RESYNC.mul_f64(rand::random_range(1.0 - RESYNC_JITTER..=1.0 + RESYNC_JITTER));
-    [recheck, rollout, wallet, status::checkpoint::recheck(status), outcome.requeue_after]
-        .into_iter()
-        .flatten()
-        .fold(resync, Duration::min)
+    delays.into_iter().fold(resync, Duration::min)
 }
 
 /// Returns a delay that backs off: a quarter of the time since the `Ready` condition last changed, within bounds.
-fn recheck(status: &WorkloadStatus, now: Timestamp) -> Duration {
+fn backoff(status: &WorkloadStatus, now: Timestamp) -> Duration {
     let ready = status.conditions.iter().find(|condition| condition.type_ == conditions::READY);
-    let waits = ready.map(|ready| now.duration_since(ready.last_transition_time.0));
-    let waits = waits.and_then(|waits| Duration::try_from(waits).ok()).unwrap_or_default();
-    (waits / 4).clamp(RECHECK_MIN, RECHECK_MAX)
+    let Some(ready) = ready else { return RECHECK_MIN };
+    let unchanged_for = Duration::try_from(now.duration_since(ready.last_transition_time.0)).unwrap_or_default();
+    (unchanged_for / 4).clamp(RECHECK_MIN, RECHECK_MAX)
 }
 
-/// Summarises the workload's state for rollout decisions.
-fn report(workload: &Workload, observed: &Observed) -> Report {
+/// Summarises the workload's state for the rollout, which decides when each workload may be disrupted.
+fn rollout_report(workload: &Workload, observed: &Observed) -> Report {
+    // A miner only counts as ready while it is known to serve requests.
     let serves =
         if workload.key.kind == Kind::Miner { status::serving::serves(workload, observed) } else { Some(true) };
-    let ready = observed.pod.as_ref().filter(|pod| pod_health::is_ready(pod) && serves == Some(true));
+    let ready_pod = observed.pod.as_ref().filter(|pod| pod_health::is_ready(pod) && serves == Some(true));
+    let pod = if ready_pod.is_some() {
+        PodState::Ready
+    } else if observed.pod.is_none() && blocked_reason(workload, observed).is_some() {
+        PodState::Unwanted
+    } else {
+        PodState::Down
+    };
+
+    let spec_hotkey = match &observed.hotkey {
+        Some(Ok(hotkey)) => Some(*hotkey),
+        _ => None,
+    };
     let placement = &observed.placement;
+    let started_standbys = placement.standbys.iter().filter(|replica| replica.sidecar.home.is_some());
     let is_ready = |replica: &Replica| replica.standby.as_ref().is_some_and(pod_health::is_ready);
     Report {
         network: workload.spec.network.clone(),
-        hotkey: workload.recorded_hotkey().or_else(|| observed.hotkey.as_ref()?.as_ref().ok().copied()),
-        ready_since: ready.and_then(pod_health::since),
-        pod: match &observed.pod {
-            Some(_) if ready.is_some() => PodState::Ready,
-            None if blocked_reason(workload, observed).is_some() => PodState::Unwanted,
-            _ => PodState::Down,
-        },
+        hotkey: workload.recorded_hotkey().or(spec_hotkey),
+        ready_since: ready_pod.and_then(pod_health::since),
+        pod,
         is_idle: serves == Some(false),
         cordoned: placement.kube_nodes.iter().any(|kube_node| kube_node.is_cordoned),
-        standbys: placement.standbys.iter().filter(|replica| replica.sidecar.home.is_some()).map(is_ready).collect(),
+        standbys: started_standbys.map(is_ready).collect(),
     }
 }
 
