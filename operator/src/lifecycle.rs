@@ -34,6 +34,7 @@ mod download;
 mod facts;
 mod files;
 pub(crate) mod history;
+mod known;
 mod plan;
 mod release;
 mod report;
@@ -55,9 +56,11 @@ pub(crate) use self::assess::required_proof;
 pub(crate) use self::download::DownloadStep;
 pub(crate) use self::facts::Facts;
 use self::history::{History, Update};
+use self::known::earliest;
 pub(crate) use self::plan::Transition;
+use self::release::Following;
 pub(crate) use self::report::Report;
-use crate::resources::download::Pull;
+use crate::resources::download::{Pull, Pulls};
 
 /// The result of the lifecycle for one reconcile of a workload.
 #[derive(Debug)]
@@ -68,48 +71,73 @@ pub(crate) struct Decision {
     pub(crate) target: Option<Pod>,
     pub(crate) action: Action,
     pub(crate) download: Option<DownloadStep>,
-    /// A patch of the pod's annotations that completes or refuses a user's request.
+    /// A patch of the pod's annotations that completes or refuses a command such as `kubectl mycelium undo`.
     pub(crate) answer: Option<Value>,
     pub(crate) report: Report,
     /// Time until the decision can change without an event.
     pub(crate) recheck: Option<Duration>,
 }
 
+/// Decides what a workload runs next. Until the git commit of `spec.source` is known, the spec cannot be applied, and
+/// the last working pod keeps running.
 pub(crate) fn decide(facts: &Facts<'_>, stored: &History) -> Decision {
     match commit::resolve(facts, stored) {
         Ok(commit) => decide_with(facts, stored, commit),
         Err(unresolved) => {
             let mut decision = decide_with(&Facts { asked: None, ..*facts }, stored, None);
             decision.report.behind = Some(unresolved);
-            decision.recheck = decision.recheck.into_iter().chain(facts.registry.next_in).min();
+            decision.recheck = earliest([decision.recheck, facts.registry.next_in]);
             decision
         }
     }
 }
 
+/// Makes the decision for a known git commit, or for a workload without one.
+///
+/// 1. Choose the revision that should run.
+/// 2. Assess the running pod: its phase, whether it works, and its deadline.
+/// 3. Check whether a new release is ready to be installed.
+/// 4. Compute the next history from these results.
+/// 5. Choose what to do with the pod, and what to download first.
+/// 6. Build the status, and choose when to check again.
 fn decide_with(facts: &Facts<'_>, stored: &History, commit: Option<Update>) -> Decision {
     let history = History { updates: target::current_updates(facts, stored, commit), ..stored.clone() };
     let target = target::choose(facts, &history);
     let assessment = assess::assess(facts, &history, &target);
     let release = release::follow(facts, &history, &target, &assessment);
-    let next = plan::transition(facts, &history, &target, &assessment, &release);
-    let action = action::action(facts, &history, &target, &assessment);
 
-    let mut images = release.images.clone();
-    if let Action::Download { images: next, .. } | Action::Replace { images: next, .. } = &action {
-        // One pod prepares one commit.
-        images.retain(|_, pull| !pull.is_commit() || !next.values().any(Pull::is_commit));
-        images.extend(next.clone());
-    }
+    let next = plan::transition(facts, &history, &target, &assessment, &release);
+    let transition = if next.history == *stored { None } else { Some(next) };
+
+    let action = action::action(facts, &history, &target, &assessment);
     let pod = target.chosen().map(|chosen| files::complete(facts, &history, chosen.entry_in(&history), &chosen.pod));
-    let retry = target.barred_by(&history).find_map(|entry| entry.retry_block).map(|_| timing::RETRY_RECHECK);
+    let download = download::step(facts, pod.as_ref(), &images_to_download(&release, &action));
+
+    let mut recheck = earliest([assessment.recheck, release.recheck]);
+    let awaits_retry = target.barred_by(&history).any(|entry| entry.retry_block.is_some());
+    if awaits_retry {
+        recheck = earliest([recheck, Some(timing::RETRY_RECHECK)]);
+    }
     Decision {
-        transition: (next.history != *stored).then_some(next),
-        download: download::step(facts, pod.as_ref(), &images),
+        transition,
+        download,
         answer: requests::answer(facts, &history, &target, &release),
-        recheck: [assessment.recheck, release.recheck, retry].into_iter().flatten().min(),
+        recheck,
         report: report::report(facts, &history, &target, (&assessment, &action), &release),
         target: pod,
         action,
     }
+}
+
+/// Returns everything that the next pod and the waiting release need. A download pod can only prepare one git commit,
+/// so the next pod's commit takes priority.
+fn images_to_download(release: &Following, action: &Action) -> Pulls {
+    let mut images = release.images.clone();
+    if let Action::Download { images: next, .. } | Action::Replace { images: next, .. } = action {
+        if next.values().any(Pull::is_commit) {
+            images.retain(|_, pull| !pull.is_commit());
+        }
+        images.extend(next.clone());
+    }
+    images
 }

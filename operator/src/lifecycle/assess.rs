@@ -1,19 +1,20 @@
 //! Determines the phase of a pod, and whether the pod works.
 //!
-//! A changed pod must give the same proof as the last working pod: weights, a responding axon, or just readiness. A
-//! program that never sets weights is therefore not rolled back for that. Conversely, a pod that does not set weights
-//! never replaces one that did as the last working pod.
+//! A *proof* is evidence that a pod works: weights, a responding axon, or just readiness. A changed pod must give the
+//! same proof as the last working pod. A program that never sets weights is therefore not rolled back for that.
+//! Conversely, a pod that does not set weights never replaces one that did as the last working pod.
 
 use std::time::Duration;
 
 use crds::v1alpha1::{AxonExposure, DeadlineRule, Outcome, Phase, Proof, WatchdogStatus};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use sidecar_util::{Metagraph, Neuron};
 
 use super::deadline::Deadline;
 use super::facts::Facts;
 use super::history::History;
+use super::known::{earliest, latest};
 use super::target::Target;
 use super::{deadline, serving, watchdog};
 use crate::model::conditions::whole_seconds;
@@ -43,7 +44,7 @@ const RETRY_EPOCHS_MAX: u64 = 14;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Finding {
     Nothing,
-    /// The pod has given enough proof that it works.
+    /// The pod has shown that it works, with this evidence.
     Works(Proof),
     /// The pod has failed its trial, with the given cause.
     Fails(String),
@@ -59,17 +60,26 @@ pub(super) struct Assessment {
     pub(super) recheck: Option<Duration>,
 }
 
+/// Assesses the workload's pod.
+///
+/// 1. Determine its phase, and the evidence that it must give: weights, a responding axon or readiness.
+/// 2. Update the watchdog's measurements.
+/// 3. Stop here if the pod cannot be judged, for example because it is being replaced.
+/// 4. Decide whether it works, has failed or has stalled.
+/// 5. Record its deadlines, and schedule the next check.
 pub(super) fn assess(facts: &Facts<'_>, history: &History, target: &Target) -> Assessment {
     let phase = phase(facts, history, target);
-    let excused = facts.pod.and_then(|pod| without_side_faults(facts, history, target, pod));
+    let excused = without_side_faults(facts, history, target);
     let facts = &Facts { pod: excused.as_ref().or(facts.pod), ..*facts };
     let required = required_proof(facts.workload, facts.chain, facts.neuron, history);
-    let mut watchdog = watchdog::measure(facts, history);
-    let working = history.working.as_ref().filter(|working| facts.live().is_some_and(|pod| working.is_of(pod)));
-    watchdog.proof = working.map(|working| working.proof);
 
-    let has_verdict = phase.is_trial() || matches!(phase, Phase::Starting | Phase::Working | Phase::Kept);
-    let (Some(pod), true) = (facts.pod, has_verdict && facts.may_replace && facts.repair.is_none()) else {
+    let mut watchdog = watchdog::measure(facts, history);
+    watchdog.proof = match (&history.working, facts.live()) {
+        (Some(working), Some(pod)) if working.is_of(pod) => Some(working.proof),
+        _ => None,
+    };
+
+    let Some(pod) = pod_to_judge(facts, phase) else {
         set_deadlines(&mut watchdog, None, None);
         watchdog.next_check_time = None;
         return Assessment { phase, finding: Finding::Nothing, required, watchdog, recheck: None };
@@ -79,38 +89,60 @@ pub(super) fn assess(facts: &Facts<'_>, history: &History, target: &Target) -> A
     }
 
     let judge = Judge { facts, history, pod, phase, required, status: &watchdog };
-    let (finding, next) = judge.finding();
-    let of_work = judge.deadline();
+    let (finding, until_next_finding) = judge.finding();
+
+    let work_deadline = judge.deadline();
+    let mut start_deadline = None;
     // A sidecar cannot become ready without the chain, which is not the pod's fault.
-    let of_start = if phase.is_trial() && facts.chain.problem.is_none() { judge.start_deadline() } else { None };
-    set_deadlines(&mut watchdog, of_work, of_start.map(|(deadline, _)| deadline));
-    if phase.is_trial() || of_work.is_some() {
+    if phase.is_trial() && facts.chain.problem.is_none() {
+        start_deadline = judge.start_deadline().map(|(deadline, _)| deadline);
+    }
+    set_deadlines(&mut watchdog, work_deadline, start_deadline);
+
+    let mut until_next_check = None;
+    if phase.is_trial() || work_deadline.is_some() {
         let interval = if phase.is_trial() { TRIAL_CHECK } else { DEADLINE_CHECK };
-        watchdog.next_check_time.get_or_insert(whole_seconds(facts.now + interval));
+        let next_check = watchdog.next_check_time.get_or_insert(whole_seconds(facts.now + interval));
+        until_next_check = facts.until(next_check.0);
     } else {
         watchdog.next_check_time = None;
     }
-    let check = watchdog.next_check_time.as_ref().and_then(|time| facts.until(time.0));
-    Assessment { phase, finding, required, watchdog, recheck: next.into_iter().chain(check).min() }
+    Assessment { phase, finding, required, watchdog, recheck: earliest([until_next_finding, until_next_check]) }
 }
 
-/// Returns the pod with the faults of unchanged side containers hidden, or `None` if there is nothing to hide. Such
-/// faults say nothing about the change on trial.
-fn without_side_faults(facts: &Facts<'_>, history: &History, target: &Target, pod: &Pod) -> Option<Pod> {
-    let source = target.source_of(pod)?;
+/// Returns the pod, unless it is about to be replaced anyway, or could not be replaced if it failed.
+fn pod_to_judge<'a>(facts: &Facts<'a>, phase: Phase) -> Option<&'a Pod> {
+    let is_running = phase.is_trial() || matches!(phase, Phase::Starting | Phase::Working | Phase::Kept);
+    if !is_running || !facts.may_replace || facts.repair.is_some() {
+        return None;
+    }
+    facts.pod
+}
+
+/// Returns the pod with the faults of unchanged side containers, such as a log shipper, hidden. Such faults say nothing
+/// about the change on trial. Returns `None` if there is nothing to hide.
+fn without_side_faults(facts: &Facts<'_>, history: &History, target: &Target) -> Option<Pod> {
+    let pod = facts.pod?;
+    let manifest = target.source_of(pod)?;
+    let is_unchanged = |status: &ContainerStatus| {
+        let Some(working) = &history.working else { return true };
+        let has_same_settings = program_containers(manifest)
+            .any(|container| container.name == status.name && working.has_container(container));
+        has_same_settings && !images::have_moved(&working.images, pod)
+    };
     pod_health::without_faults_of(pod, |status| {
-        let is_unchanged = history.working.as_ref().is_none_or(|working| {
-            let mut own = program_containers(source).filter(|container| container.name == status.name);
-            own.any(|container| working.has_container(container)) && !images::have_moved(&working.images, pod)
-        });
-        is_unchanged && facts.workload.spec.is_side_container(&status.name)
+        is_unchanged(status) && facts.workload.spec.is_side_container(&status.name)
     })
 }
 
-fn set_deadlines(status: &mut WatchdogStatus, of_work: Option<Deadline<u64>>, of_start: Option<Deadline<Timestamp>>) {
-    status.deadline_block = of_work.map(|deadline| deadline.at);
-    status.deadline_time = of_start.map(|deadline| whole_seconds(deadline.at));
-    status.deadline_rule = of_start.map(|deadline| deadline.rule).or(of_work.map(|deadline| deadline.rule));
+/// Writes the deadlines into the status. If there are two, the status names the rule for starting.
+fn set_deadlines(status: &mut WatchdogStatus, work: Option<Deadline<u64>>, start: Option<Deadline<Timestamp>>) {
+    status.deadline_block = work.map(|deadline| deadline.at);
+    status.deadline_time = start.map(|deadline| whole_seconds(deadline.at));
+    status.deadline_rule = match start {
+        Some(deadline) => Some(deadline.rule),
+        None => work.map(|deadline| deadline.rule),
+    };
 }
 
 fn phase(facts: &Facts<'_>, history: &History, target: &Target) -> Phase {
@@ -134,24 +166,31 @@ fn phase(facts: &Facts<'_>, history: &History, target: &Target) -> Phase {
     }
 }
 
-/// Returns the proof that a changed pod must give: the same as the last working pod, if that is still possible for the
-/// workload, and otherwise readiness.
+/// Returns how a changed pod must show that it works: in the same way as the last working pod, such as by setting
+/// weights. If that is no longer possible for the workload, or trials are turned off, readiness is enough.
 pub(crate) fn required_proof(
     workload: &Workload,
     chain: &ChainState,
     neuron: Option<&Neuron>,
     history: &History,
 ) -> Proof {
-    let proof = history.working.as_ref().map(|working| working.proof).unwrap_or_default();
-    let is_possible = match proof {
+    let Some(working) = &history.working else { return Proof::Ready };
+    if workload.spec.watchdog.trial_epochs == Some(0) {
+        return Proof::Ready;
+    }
+    let is_possible = match working.proof {
         // Just after it starts, the operator does not yet know whether the hotkey has a validator permit.
         Proof::Weights => chain.metagraph.is_none() || neuron.is_some_and(|neuron| neuron.validator_permit),
         Proof::Axon => workload.spec.axon.exposure != AxonExposure::None,
         Proof::Ready => true,
     };
-    if is_possible && workload.spec.watchdog.trial_epochs != Some(0) { proof } else { Proof::Ready }
+    if is_possible { working.proof } else { Proof::Ready }
 }
 
+/// A finding, and the time from which it applies.
+type DatedFinding = (Timestamp, Finding);
+
+/// Decides whether one running pod works, and what its deadlines are.
 pub(super) struct Judge<'a> {
     pub(super) facts: &'a Facts<'a>,
     history: &'a History,
@@ -164,28 +203,46 @@ pub(super) struct Judge<'a> {
 impl Judge<'_> {
     /// Returns the finding, and how long it takes until the finding can change without an event.
     fn finding(&self) -> (Finding, Option<Duration>) {
-        let facts = self.facts;
-        if facts.chain.problem.is_some() {
+        if self.facts.chain.problem.is_some() {
             return (Finding::Nothing, None);
         }
-        // Each finding takes effect at a certain time. The first one in the list whose time has come wins.
-        let proof = self.proof().filter(|(_, proof)| *proof >= self.required || self.phase == Phase::Working);
-        let works = proof.map(|(time, proof)| (time, Finding::Works(proof)));
-        let fault = if self.phase.is_trial() { self.start_deadline() } else { None };
-        let fault = fault.map(|(deadline, cause)| (deadline.at, Finding::Fails(cause)));
-        let findings = if self.awaits_work() {
-            [works, fault, self.no_work().map(|(time, cause)| (time, Finding::Fails(cause)))]
+        let by_priority = if self.awaits_work() {
+            [self.works(), self.fails_to_start(), self.fails_to_work()]
         } else {
-            let stalls = self.late().or_else(|| serving::stalls_at(facts));
-            [fault, stalls.map(|time| (time, Finding::Stalls)), works]
+            [self.fails_to_start(), self.stalls(), self.works()]
         };
 
-        let mut waits = Vec::new();
-        for (time, finding) in findings.into_iter().flatten() {
-            let Some(left) = facts.until(time) else { return (finding, waits.into_iter().min()) };
-            waits.push(left);
+        // The first finding whose time has come wins.
+        let mut shortest_wait = None;
+        for (time, finding) in by_priority.into_iter().flatten() {
+            let Some(wait) = self.facts.until(time) else { return (finding, shortest_wait) };
+            shortest_wait = earliest([shortest_wait, Some(wait)]);
         }
-        (Finding::Nothing, waits.into_iter().min())
+        (Finding::Nothing, shortest_wait)
+    }
+
+    /// Returns from when the pod counts as working. Any evidence is enough for a pod that has already passed its trial.
+    fn works(&self) -> Option<DatedFinding> {
+        let (time, proof) = self.proof()?;
+        if proof < self.required && self.phase != Phase::Working {
+            return None;
+        }
+        Some((time, Finding::Works(proof)))
+    }
+
+    /// Returns when a pod that crashes or does not become ready fails its trial.
+    fn fails_to_start(&self) -> Option<DatedFinding> {
+        if !self.phase.is_trial() {
+            return None;
+        }
+        let (deadline, cause) = self.start_deadline()?;
+        Some((deadline.at, Finding::Fails(cause)))
+    }
+
+    /// Returns when the watchdog restarts a pod that has stopped setting weights or serving requests.
+    fn stalls(&self) -> Option<DatedFinding> {
+        let time = self.late().or_else(|| serving::stalls_at(self.facts))?;
+        Some((time, Finding::Stalls))
     }
 
     /// Returns whether the pod is on trial and must prove more than readiness.
@@ -197,7 +254,8 @@ impl Judge<'_> {
         watchdog::applied_weights(self.facts, self.status).is_some()
     }
 
-    /// Returns the strongest proof that the pod has given, and the time from which that proof counts.
+    /// Returns the strongest evidence that the pod works, and the time from which it counts. Weights are stronger than
+    /// a responding axon, which is stronger than readiness.
     fn proof(&self) -> Option<(Timestamp, Proof)> {
         if self.has_weights() && !pod_health::is_in_crash_loop(self.pod, self.facts.now) {
             if self.phase != Phase::Starting || watchdog::has_sent_weights(self.facts, self.status) {
@@ -209,75 +267,111 @@ impl Judge<'_> {
                 return Some((started + PROVEN_AFTER, Proof::Weights));
             }
         }
+        if !pod_health::is_ready(self.pod) {
+            return None;
+        }
         let ready = self.since() + PROVEN_AFTER;
-        let axon =
-            serving::works_from(self.facts, self.phase, self.required, self.awaits_work() || self.phase == Phase::Kept);
-        pod_health::is_ready(self.pod)
-            .then(|| axon.map_or((ready, Proof::Ready), |time| (ready.max(time), Proof::Axon)))
+        let waits_for_requests = self.awaits_work() || self.phase == Phase::Kept;
+        match serving::works_from(self.facts, self.phase, self.required, waits_for_requests) {
+            Some(answering) => Some((ready.max(answering), Proof::Axon)),
+            None => Some((ready, Proof::Ready)),
+        }
     }
 
-    fn no_work(&self) -> Option<(Timestamp, String)> {
-        let (facts, status) = (self.facts, self.status);
+    /// Returns when a running pod fails its trial because it does not set valid weights or answer requests.
+    fn fails_to_work(&self) -> Option<DatedFinding> {
+        let facts = self.facts;
         // Every weight commit extends the deadline, even one that is never applied, so a rejected commit fails the
         // trial directly.
-        if let Some(problem) = watchdog::rejected_commit(facts, status) {
-            return Some((facts.now, problem.to_owned()));
+        if let Some(problem) = watchdog::rejected_commit(facts, self.status) {
+            return Some((facts.now, Finding::Fails(problem.to_owned())));
         }
-        if watchdog::is_version_refused(facts, status) {
-            return Some((facts.now, "the chain rejects its version key".into()));
+        if watchdog::is_version_refused(facts, self.status) {
+            return Some((facts.now, Finding::Fails("the chain rejects its version key".into())));
         }
-        let idle = match facts.workload.key.kind {
+        let cause = match facts.workload.key.kind {
             Kind::Validator => "it did not set weights in time (if it needs longer, raise watchdog.trialEpochs)",
             Kind::Miner => serving::shortfall(facts, self.phase)?,
         };
-        Some((self.late()?, with_restarts(idle, self.pod)))
+        Some((self.late()?, Finding::Fails(with_restarts(cause, self.pod))))
     }
 
     /// Returns the time from which the pod counts as late, or `None` before the deadline block. The pod always gets
     /// `PROVEN_AFTER` to start, because epochs on a development chain can be shorter than a program's startup.
     fn late(&self) -> Option<Timestamp> {
+        if self.facts.block() < self.deadline()?.at {
+            return None;
+        }
         let created = pod_health::created(self.pod).unwrap_or(self.facts.now);
-        (self.facts.block() >= self.deadline()?.at).then(|| created + PROVEN_AFTER)
+        Some(created + PROVEN_AFTER)
     }
 
     /// Returns the block by which the pod must have set weights or served requests.
     fn deadline(&self) -> Option<Deadline<u64>> {
-        let (metagraph, spec) = (self.facts.metagraph()?, &self.facts.workload.spec.watchdog);
+        let metagraph = self.facts.metagraph()?;
         let since = watchdog::silent_since(self.status)?;
-        let after = |blocks: u64, rule| Deadline { at: since + blocks * u64::from(self.slowness()), rule };
-        let chosen = spec.trial_epochs.map(|epochs| deadline::epochs_to_blocks(metagraph, epochs));
-        let least = Deadline {
+        match self.facts.workload.key.kind {
+            Kind::Validator if self.awaits_work() => Some(self.validator_trial_deadline(metagraph, since)),
+            Kind::Validator => self.restart_deadline(metagraph, since),
+            Kind::Miner if self.awaits_work() => Some(self.miner_trial_deadline(metagraph, since)),
+            Kind::Miner => None,
+        }
+    }
+
+    /// Returns the deadline of a fixed timeout of `blocks` that starts at block `since`.
+    fn after(&self, since: u64, blocks: u64, rule: DeadlineRule) -> Deadline<u64> {
+        Deadline { at: since + blocks * u64::from(self.slowness()), rule }
+    }
+
+    /// Returns the block at which a validator that has not set weights fails its trial.
+    fn validator_trial_deadline(&self, metagraph: &Metagraph, since: u64) -> Deadline<u64> {
+        let measured = Deadline {
             at: since + deadline::blocks_needed_for_weights(metagraph, self.status),
             rule: DeadlineRule::WarmUp,
         };
-        Some(match (self.facts.workload.key.kind, self.awaits_work(), chosen) {
-            (Kind::Validator, true, None) => {
-                self.expiry(metagraph).or_later(least).or_later(self.retry(metagraph, since))
+        let Some(epochs) = self.facts.workload.spec.watchdog.trial_epochs else {
+            return self.expiry(metagraph).or_later(measured).or_later(self.retry(metagraph, since));
+        };
+        let configured = self.after(since, deadline::epochs_to_blocks(metagraph, epochs), DeadlineRule::TrialEpochs);
+        // The old code gets at least the time that it is known to need.
+        if self.phase == Phase::RollbackOnTrial { configured.or_later(measured) } else { configured }
+    }
+
+    /// Returns the block at which a miner that does not answer requests fails its trial.
+    fn miner_trial_deadline(&self, metagraph: &Metagraph, since: u64) -> Deadline<u64> {
+        let factor = u64::from(self.factor());
+        match self.facts.workload.spec.watchdog.trial_epochs {
+            Some(epochs) => {
+                self.after(since, deadline::epochs_to_blocks(metagraph, epochs) * factor, DeadlineRule::TrialEpochs)
             }
-            (Kind::Validator, true, Some(blocks)) if self.phase == Phase::RollbackOnTrial => {
-                after(blocks, DeadlineRule::TrialEpochs).or_later(least)
-            }
-            (Kind::Validator, true, Some(blocks)) => after(blocks, DeadlineRule::TrialEpochs),
-            (Kind::Validator, false, _) => {
-                let warm_up =
-                    deadline::warm_up(metagraph, self.status).unwrap_or(0) + deadline::epochs_to_blocks(metagraph, 0);
-                let by_epochs = spec.restart_after_epochs.map(|epochs| {
-                    after(deadline::epochs_to_blocks(metagraph, epochs), DeadlineRule::RestartAfterEpochs)
-                        .or_later(after(warm_up, DeadlineRule::WarmUp))
-                });
-                by_epochs.into_iter().chain(self.before_cutoff(metagraph, since)).min_by_key(|deadline| deadline.at)?
-            }
-            (Kind::Miner, true, Some(blocks)) => after(blocks * u64::from(self.factor()), DeadlineRule::TrialEpochs),
-            (Kind::Miner, true, None) => after(STARTING_BLOCKS * u64::from(self.factor()), DeadlineRule::Axon),
-            (Kind::Miner, false, _) => return None,
-        })
+            None => self.after(since, STARTING_BLOCKS * factor, DeadlineRule::Axon),
+        }
+    }
+
+    /// Returns the block at which the watchdog restarts a silent validator: the earlier of the two configured limits.
+    fn restart_deadline(&self, metagraph: &Metagraph, since: u64) -> Option<Deadline<u64>> {
+        match (self.after_epochs(metagraph, since), self.before_cutoff(metagraph, since)) {
+            (Some(after_epochs), Some(before_cutoff)) if before_cutoff.at < after_epochs.at => Some(before_cutoff),
+            (Some(after_epochs), _) => Some(after_epochs),
+            (None, before_cutoff) => before_cutoff,
+        }
+    }
+
+    /// Returns the deadline of `watchdog.restartAfterEpochs`, which never cuts the measured warm-up short.
+    fn after_epochs(&self, metagraph: &Metagraph, since: u64) -> Option<Deadline<u64>> {
+        let epochs = self.facts.workload.spec.watchdog.restart_after_epochs?;
+        let configured =
+            self.after(since, deadline::epochs_to_blocks(metagraph, epochs), DeadlineRule::RestartAfterEpochs);
+        let warm_up = deadline::warm_up(metagraph, self.status).unwrap_or(0) + deadline::epochs_to_blocks(metagraph, 0);
+        Some(configured.or_later(self.after(since, warm_up, DeadlineRule::WarmUp)))
     }
 
     /// Returns the deadline of `watchdog.restartBeforeCutoff`, which only applies to a validator that has set weights
     /// before.
     fn before_cutoff(&self, metagraph: &Metagraph, since: u64) -> Option<Deadline<u64>> {
-        let has_worked = self.history.working.as_ref().is_some_and(|working| working.proof == Proof::Weights);
-        if self.facts.workload.spec.watchdog.restart_before_cutoff != Some(true) || !has_worked {
+        let is_enabled = self.facts.workload.spec.watchdog.restart_before_cutoff == Some(true);
+        let has_set_weights = self.history.working.as_ref()?.proof == Proof::Weights;
+        if !is_enabled || !has_set_weights {
             return None;
         }
         Some(Deadline {
@@ -289,11 +383,13 @@ impl Judge<'_> {
     /// Returns the block at which the last weights are about to expire. If a rollback could not renew them anyway,
     /// there is no hurry, and the time counts from the pod's start instead.
     fn expiry(&self, metagraph: &Metagraph) -> Deadline<u64> {
-        let (last, started) = (self.status.newest_weights_block.unwrap_or(0), self.status.started_block.unwrap_or(0));
+        let last = self.status.newest_weights_block.unwrap_or(0);
+        let started = self.status.started_block.unwrap_or(0);
         let blocks = deadline::expiring_age(metagraph, self.status);
-        let had_stopped = self.history.working.as_ref().is_some_and(|working| working.has_stopped)
-            || last + metagraph.limits.activity_cutoff <= started;
-        if self.phase == Phase::OnTrial && had_stopped && last < started {
+
+        let old_pod_had_stopped = self.history.working.as_ref().is_some_and(|working| working.has_stopped);
+        let had_expired = last + metagraph.limits.activity_cutoff <= started;
+        if self.phase == Phase::OnTrial && last < started && (old_pod_had_stopped || had_expired) {
             return Deadline { at: started + blocks, rule: DeadlineRule::OldPodStopped };
         }
         Deadline { at: last + blocks, rule: DeadlineRule::WeightsExpire }
@@ -329,10 +425,9 @@ impl Judge<'_> {
     /// Returns when the pod's readiness last changed, but no earlier than its installation or a sidecar change. Until
     /// the kubelet has stopped the old sidecar, the pod still reports its earlier readiness.
     pub(super) fn since(&self) -> Timestamp {
-        pod_health::since(self.pod)
-            .max(pod_health::installed(self.pod))
-            .max(watchdog::sidecar_changed(self.pod))
-            .unwrap_or(self.facts.now)
+        let events =
+            [pod_health::since(self.pod), pod_health::installed(self.pod), watchdog::sidecar_changed(self.pod)];
+        latest(events).unwrap_or(self.facts.now)
     }
 }
 

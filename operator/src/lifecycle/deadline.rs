@@ -25,7 +25,10 @@ impl<T: Ord> Deadline<T> {
 
 /// Returns whether weights or a weight commit in `block` are too recent to be from an earlier pod.
 pub(super) fn is_from_this_pod(status: &WatchdogStatus, block: Option<u64>) -> bool {
-    status.started_block.is_some_and(|started| block > Some(started + IN_FLIGHT_BLOCKS))
+    match (block, status.started_block) {
+        (Some(block), Some(started)) => block > started + IN_FLIGHT_BLOCKS,
+        _ => false,
+    }
 }
 
 /// Returns the latest start block at which a pod would still be credited with weights in `block`.
@@ -86,7 +89,8 @@ pub(super) fn expiring_age(metagraph: &Metagraph, status: &WatchdogStatus) -> u6
 
 /// Returns the block at which a validator counts as hung if it has not set weights since block `since`.
 pub(super) fn restart_block(metagraph: &Metagraph, status: &WatchdogStatus, since: u64) -> Option<u64> {
-    let (expiring, started) = (status.newest_weights_block? + expiring_age(metagraph, status), status.started_block?);
+    let expiring = status.newest_weights_block? + expiring_age(metagraph, status);
+    let started = status.started_block?;
     // A pod that started after the deadline already is the restart, so it gets a full activity cutoff.
     let due = if started >= expiring { started + metagraph.limits.activity_cutoff } else { expiring };
     // Until the interval has been measured, assume that the second round can take as long as the first.
@@ -99,7 +103,9 @@ pub(crate) fn weights_due(metagraph: &Metagraph, status: &WatchdogStatus, last: 
     let usual = usual_interval(metagraph, status);
     let mut due = last + 2 * usual;
     // A restart does not excuse weights that were late before it.
-    if let Some(started) = status.started_block.filter(|started| *started <= due) {
+    if let Some(started) = status.started_block
+        && started <= due
+    {
         due = due.max(started + warm_up(metagraph, status).unwrap_or(0) + usual / 2);
     }
     due.min(last + metagraph.weights_age_limit())

@@ -6,6 +6,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
+use sidecar_util::http::SubmissionsStatus;
 use sidecar_util::{Metagraph, Neuron};
 
 use super::deadline;
@@ -46,7 +47,8 @@ pub(crate) struct Facts<'a> {
     pub(crate) registry: &'a Checks,
     /// The history entries that the user wants retried, requested by editing the records as in release 328bdb4.
     pub(crate) retried: &'a [u32],
-    /// The shared changes that the next pod may have. Only known while there is no pod.
+    /// The changes to the Network or the sidecar image that the next pod may have, because they have worked on another
+    /// workload. Only known while there is no pod.
     pub(crate) cleared_changes: Option<&'a BTreeSet<String>>,
 }
 
@@ -61,6 +63,17 @@ impl<'a> Facts<'a> {
         self.chain.metagraph.as_deref()
     }
 
+    /// Returns what the sidecar reports about the transactions that it has sent.
+    pub(super) fn submissions(&self) -> Option<&'a SubmissionsStatus> {
+        self.sidecar.body()?.submissions.as_ref()
+    }
+
+    /// Returns the block of the last weights or weight commit that the sidecar has sent.
+    pub(super) fn weights_block(&self) -> Option<u64> {
+        self.submissions()?.weights_block
+    }
+
+    /// Returns the block of the last known metagraph, or 0 until the chain has been read.
     pub(super) fn block(&self) -> u64 {
         self.metagraph().map_or(0, |metagraph| metagraph.block)
     }
@@ -87,6 +100,9 @@ impl<'a> Facts<'a> {
 
     /// Returns the time left until `time`, or `None` once it has been reached.
     pub(super) fn until(&self, time: Timestamp) -> Option<Duration> {
-        Duration::try_from(time.duration_since(self.now)).ok().filter(|left| !left.is_zero())
+        if time <= self.now {
+            return None;
+        }
+        Some(time.duration_since(self.now).unsigned_abs())
     }
 }

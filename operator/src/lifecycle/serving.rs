@@ -11,6 +11,7 @@ use jiff::Timestamp;
 use sidecar_util::http::{ServingState, ServingStatus};
 
 use super::facts::Facts;
+use super::known::latest;
 use crate::model::workload::Kind;
 
 /// A pod on trial waits this long for its first request.
@@ -34,16 +35,23 @@ fn time(seconds: u64) -> Timestamp {
 /// never refused any.
 fn last_failure(facts: &Facts<'_>, serving: &ServingStatus) -> Option<Timestamp> {
     let requests = serving.requests.as_ref()?;
-    let habits = facts.workload.status.requests.as_ref();
-    let answers_all = habits.is_some_and(|habits| habits.last_answer_time.is_some() && !habits.refuses);
-    let refusal = if answers_all { requests.last_refusal_s } else { None };
-    requests.last_failure_s.max(refusal).map(time)
+    let mut last = requests.last_failure_s;
+    if let Some(earlier) = &facts.workload.status.requests
+        && earlier.last_answer_time.is_some()
+        && !earlier.refuses
+    {
+        last = latest([last, requests.last_refusal_s]);
+    }
+    last.map(time)
 }
 
 /// Returns the server error rates of the last working pod and of the pod on trial. A rollback is not compared, because
 /// a service that the program depends on may be down.
 fn server_errors(facts: &Facts<'_>, serving: &ServingStatus, phase: Phase) -> Option<(Share, Share)> {
-    let requests = serving.requests.as_ref().filter(|_| phase == Phase::OnTrial)?;
+    if phase != Phase::OnTrial {
+        return None;
+    }
+    let requests = serving.requests.as_ref()?;
     let old = facts.workload.status.requests.as_ref()?.server_errors?;
     Some((old, Share { part: requests.latest_errors, total: requests.latest_responses }))
 }
@@ -55,23 +63,24 @@ fn is_clearly_larger((old, new): (Share, Share)) -> bool {
 /// Returns the time from which the axon counts as working. With `is_trial`, that time allows for requests to arrive
 /// first.
 pub(super) fn works_from(facts: &Facts<'_>, phase: Phase, required: Proof, is_trial: bool) -> Option<Timestamp> {
+    const ALREADY: Option<Timestamp> = Some(Timestamp::UNIX_EPOCH);
+
     let Some(serving) = facts.sidecar.serving(facts.workload) else {
         // A rollback can restore a pod whose sidecar does not report a serving state.
-        return (required == Proof::Axon && facts.sidecar.body().is_some()).then_some(Timestamp::UNIX_EPOCH);
+        let is_older_sidecar = facts.sidecar.body().is_some();
+        return if required == Proof::Axon && is_older_sidecar { ALREADY } else { None };
     };
+    let after_failure = last_failure(facts, serving).map(|failure| failure + FAILURE_WAIT);
     match serving.state {
         ServingState::Listening if is_trial && serving.requests.is_some() => {
-            let after_failure = last_failure(facts, serving).map(|failure| failure + FAILURE_WAIT);
-            after_failure.max(Some(time(serving.since_s) + REQUEST_WAIT))
+            latest([after_failure, Some(time(serving.since_s) + REQUEST_WAIT)])
         }
         ServingState::Answering if is_trial => match server_errors(facts, serving, phase) {
-            Some(errors) if is_clearly_larger(errors) => {
-                last_failure(facts, serving).map(|failure| failure + FAILURE_WAIT).or(Some(facts.now))
-            }
+            Some(errors) if is_clearly_larger(errors) => Some(after_failure.unwrap_or(facts.now)),
             Some(_) => Some(time(serving.since_s) + COMPARISON),
-            None => Some(Timestamp::UNIX_EPOCH),
+            None => ALREADY,
         },
-        ServingState::Listening | ServingState::Answering => Some(Timestamp::UNIX_EPOCH),
+        ServingState::Listening | ServingState::Answering => ALREADY,
         ServingState::Starting | ServingState::NotListening | ServingState::Failing => None,
     }
 }
@@ -86,21 +95,26 @@ pub(super) fn shortfall(facts: &Facts<'_>, phase: Phase) -> Option<&'static str>
         ServingState::Answering => return None,
         ServingState::Listening | ServingState::Failing => "it does not answer requests from validators",
     };
-    (facts.now < last_failure(facts, serving)? + FAILURE_FRESH).then_some(cause)
+    let has_just_failed = facts.now < last_failure(facts, serving)? + FAILURE_FRESH;
+    if has_just_failed { Some(cause) } else { None }
 }
 
 /// Returns when `watchdog.restartAfterSeconds` restarts a miner that is not serving.
 pub(super) fn stalls_at(facts: &Facts<'_>) -> Option<Timestamp> {
     let wait = Duration::from_secs(facts.workload.spec.watchdog.restart_after_seconds?.into());
     let serving = facts.sidecar.serving(facts.workload)?;
-    matches!(serving.state, ServingState::NotListening | ServingState::Failing).then(|| time(serving.since_s) + wait)
+    match serving.state {
+        ServingState::NotListening | ServingState::Failing => Some(time(serving.since_s) + wait),
+        ServingState::Starting | ServingState::Listening | ServingState::Answering => None,
+    }
 }
 
 /// Returns whether the hotkey of an unmodified miner was registered after the miner started. Such a miner needs a
 /// restart, because the subnet template leaves its main loop when it loses its UID, but the process does not exit.
 pub(super) fn has_missed_registration(facts: &Facts<'_>, status: &WatchdogStatus) -> bool {
-    let blocks = facts.neuron.map(|neuron| neuron.registered_at).zip(status.started_block);
-    facts.workload.key.kind == Kind::Miner
-        && facts.workload.spec.wallet.is_some()
-        && blocks.is_some_and(|(registered, started)| registered > started)
+    let is_unmodified_miner = facts.workload.key.kind == Kind::Miner && facts.workload.spec.wallet.is_some();
+    match (facts.neuron, status.started_block) {
+        (Some(neuron), Some(started)) => is_unmodified_miner && neuron.registered_at > started,
+        _ => false,
+    }
 }

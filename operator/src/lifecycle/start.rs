@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::assess::{Judge, STARTING_BLOCKS};
 use super::deadline::Deadline;
+use super::known::latest;
 use super::watchdog;
 use crate::model::revision::Revision;
 use crate::model::{labels, pod_health};
@@ -48,18 +49,28 @@ impl Judge<'_> {
             _ if self.is_judged_by_weights() => return None,
             _ => (DeadlineRule::Starting, STARTING_MAX * self.factor()),
         };
-        let since = [self.after_retries(rule), self.after_sidecar(), self.after_outage()];
-        let since = since.into_iter().flatten().fold(self.since(), Timestamp::max);
+
+        // The timeout starts when the pod's readiness last changed, unless the pod has a reason to start later.
+        let mut since = self.since();
+        if let Some(later) = latest([self.after_retries(rule), self.after_sidecar(), self.after_outage()]) {
+            since = since.max(later);
+        }
         Some((Deadline { at: since + wait * self.slowness(), rule }, why))
     }
 
     /// Returns whether the trial depends on weights alone. A running validator is judged by its weights, regardless of
     /// its probes.
     fn is_judged_by_weights(&self) -> bool {
-        // If the operator can read the chain but the sidecar cannot, an edit may have cut the pod off.
-        let is_cut_off = self.facts.sidecar.body().is_some_and(|sidecar| !sidecar.chain.synced)
-            && self.status.hindered_since_block.is_some_and(|since| self.facts.block() >= since + STARTING_BLOCKS);
-        (self.required == Proof::Weights || self.has_weights()) && pod_health::program_runs(self.pod) && !is_cut_off
+        let is_about_weights = self.required == Proof::Weights || self.has_weights();
+        is_about_weights && pod_health::program_runs(self.pod) && !self.is_cut_off_from_chain()
+    }
+
+    /// Returns whether the sidecar has been unable to read the chain for longer than it needs to start. The operator
+    /// can read the chain, so an edit may be the cause.
+    fn is_cut_off_from_chain(&self) -> bool {
+        let Some(sidecar) = self.facts.sidecar.body() else { return false };
+        let Some(since) = self.status.hindered_since_block else { return false };
+        !sidecar.chain.synced && self.facts.block() >= since + STARTING_BLOCKS
     }
 
     /// Returns the earliest time from which crashes count during a retry, which allows the container more starts. A
@@ -82,17 +93,25 @@ impl Judge<'_> {
 
     /// Returns the time by which the program has had one more start after an outage of the chain or the operator.
     fn after_outage(&self) -> Option<Timestamp> {
-        let synced = self.facts.workload.status.condition(c::CHAIN_SYNCED);
-        let chain =
-            synced.map(|synced| if synced.status == "True" { synced.last_transition_time.0 } else { self.facts.now });
-        let end = chain.max(self.status.resumed_time.as_ref().map(|time| time.0))?;
-        let last_start = self.started().max(pod_health::last_failed_start(self.pod));
-        (Some(end) > last_start).then(|| end + BACKOFF_MAX)
+        let chain_outage_end = match self.facts.workload.status.condition(c::CHAIN_SYNCED) {
+            Some(synced) if synced.status == "True" => Some(synced.last_transition_time.0),
+            Some(_) => Some(self.facts.now),
+            None => None,
+        };
+        let operator_outage_end = self.status.resumed_time.as_ref().map(|time| time.0);
+        let outage_end = latest([chain_outage_end, operator_outage_end])?;
+
+        if let Some(last_start) = latest([self.started(), pod_health::last_failed_start(self.pod)])
+            && last_start >= outage_end
+        {
+            return None;
+        }
+        Some(outage_end + BACKOFF_MAX)
     }
 
     /// Returns when the pod started to run its current revision.
     fn started(&self) -> Option<Timestamp> {
-        pod_health::created(self.pod).max(watchdog::sidecar_changed(self.pod))
+        latest([pod_health::created(self.pod), watchdog::sidecar_changed(self.pod)])
     }
 }
 

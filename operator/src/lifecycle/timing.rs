@@ -21,10 +21,11 @@ pub(super) const PAUSE_EPOCHS: u64 = 5;
 /// Returns the digest with which the user approves a release: the image's digest, or a hash of all digests if there are
 /// several.
 pub(super) fn digest(updates: &[Update]) -> String {
-    match updates.iter().filter_map(|update| images::digest(&update.image)).collect::<Vec<_>>()[..] {
-        [one] => one.to_owned(),
-        ref several => format!("sha256:{}", hex::encode(Sha256::digest(several.join(" ")))),
+    let digests: Vec<&str> = updates.iter().filter_map(|update| images::digest(&update.image)).collect();
+    if let [only] = digests[..] {
+        return only.to_owned();
     }
+    format!("sha256:{}", hex::encode(Sha256::digest(digests.join(" "))))
 }
 
 pub(super) fn is_approved(spec: &UpdatesSpec, updates: &[Update]) -> bool {
@@ -32,8 +33,9 @@ pub(super) fn is_approved(spec: &UpdatesSpec, updates: &[Update]) -> bool {
 }
 
 pub(super) fn is_in_window(facts: &Facts<'_>) -> bool {
-    let window = facts.workload.spec.updates.as_ref().and_then(|spec| spec.window.as_ref());
-    window.is_none_or(|window| is_open(window, facts.now))
+    let Some(updates) = &facts.workload.spec.updates else { return true };
+    let Some(window) = &updates.window else { return true };
+    is_open(window, facts.now)
 }
 
 /// Returns the block at which a pause that begins now ends.
@@ -52,16 +54,23 @@ fn pause_epochs(failures: u32) -> u64 {
     PAUSE_EPOCHS.saturating_mul(2_u64.saturating_pow(failures.saturating_sub(1)))
 }
 
+/// Returns whether a revision that was rolled back should be tried again now. That is so once its pause has ended, or
+/// earlier if the chain no longer accepts the version key of the old code.
 pub(super) fn is_retry_due(facts: &Facts<'_>, assessment: &Assessment, entry: &Entry) -> bool {
-    let (spec, status) = (&facts.workload.spec, &assessment.watchdog);
     let Some(due) = entry.retry_block else { return false };
-    let lacks_approval =
-        entry.change.has_release() && spec.updates.as_ref().is_some_and(|spec| !is_approved(spec, &entry.updates));
-    if !facts.retries() || lacks_approval || facts.chain.problem.is_some() || !is_in_window(facts) {
+    if !facts.retries() || facts.chain.problem.is_some() || !is_in_window(facts) {
         return false;
     }
+    if entry.change.has_release()
+        && let Some(updates) = &facts.workload.spec.updates
+        && !is_approved(updates, &entry.updates)
+    {
+        return false;
+    }
+
     // Only a version key problem justifies an early retry. Any other stop may be an outage of the subnet owner's API,
     // during which both the trial and the rollback would fail, leaving the bad revision running.
+    let status = &assessment.watchdog;
     let has_stopped = watchdog::is_silent(facts, status)
         || watchdog::rejected_commit(facts, status).is_some()
         || facts.pod.is_some_and(|pod| pod_health::is_in_crash_loop(pod, facts.now));
@@ -76,10 +85,11 @@ fn is_open(window: &UpdateWindow, now: Timestamp) -> bool {
     let opens = |day: jiff::civil::Weekday| {
         window.days.is_empty() || window.days.iter().any(|listed| *listed as i8 == day.to_monday_zero_offset())
     };
-    let (today, yesterday) = (opens(now.weekday()), opens(now.weekday().previous()));
+    let has_opened_today = opens(now.weekday()) && window.start <= time;
     if window.start < window.end {
-        today && window.start <= time && time < window.end
-    } else {
-        (today && window.start <= time) || (yesterday && time < window.end)
+        return has_opened_today && time < window.end;
     }
+    // The window lasts past midnight.
+    let is_open_since_yesterday = opens(now.weekday().previous()) && time < window.end;
+    has_opened_today || is_open_since_yesterday
 }

@@ -1,7 +1,8 @@
 //! Measures a program's warm-up and weight interval, and counts the blocks in which its pod could have worked.
 //!
-//! The count is stored in the status, so it survives an operator restart. It starts again after a hindrance, because a
-//! program that failed to set weights during an outage may not try again until the next epoch.
+//! The count is stored in the status, so it survives an operator restart. It starts again after a *hindrance*: an
+//! external problem such as a chain outage. A program that failed to set weights during an outage may not try again
+//! until the next epoch.
 
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use crds::v1alpha1::conditions::reason::PREVIOUS_POD_ACTIVE;
 use crds::v1alpha1::{Proof, WalletMode, WatchdogStatus};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 use serde_json::json;
 use sidecar_util::http::{CommitStatus, MechanismStatus, SignerState};
@@ -17,6 +19,7 @@ use sidecar_util::{Metagraph, Neuron};
 use super::deadline::{blocks_needed_for_weights, is_from_this_pod, latest_start, min_interval};
 use super::facts::Facts;
 use super::history::History;
+use super::known::latest;
 use crate::model::conditions::whole_seconds;
 use crate::model::revision::Revision;
 use crate::model::workload::Kind;
@@ -31,60 +34,114 @@ const SIDECAR_RESTART_MAX: Duration = Duration::from_mins(1);
 /// unless it has to wait for the leader election Lease.
 const OUTAGE_AFTER: Duration = Duration::from_mins(1);
 
-/// Returns the next `status.watchdog`. The caller updates the proof and the deadlines.
+/// Returns the next `status.watchdog`. The caller fills in whether the pod works, and its deadlines.
+///
+/// 1. Start again if different code is running.
+/// 2. Restart the count if the operator has missed a check.
+/// 3. Pause or resume the count, depending on whether there is an external problem.
+/// 4. Record a validator's new weights.
+/// 5. Record rate limiting, and a raised version key.
 pub(super) fn measure(facts: &Facts<'_>, history: &History) -> WatchdogStatus {
     let mut status = facts.workload.status.watchdog.clone().unwrap_or_default();
     let Some(metagraph) = facts.metagraph() else { return status };
 
     // The metagraph can lag behind this block. Any weights in between were set by the previous pod.
     let block = facts.chain.finalized_block.unwrap_or(metagraph.block);
-    let run = facts.live().map(run);
-    if status.run != run {
-        let has_started = facts.chain.problem.is_none() && facts.live().is_some_and(|pod| has_started(facts, pod));
-        status.run = if has_started { run } else { None };
-        status.started_block = has_started.then_some(block);
-        status.counting_since_block = None;
-        status.slowed = false;
-    }
 
-    // Restart the count after a missed check, because a sidecar may be unable to sign while the API server is down.
-    let missed = status.next_check_time.take_if(|check| facts.now >= check.0);
-    if missed.is_some_and(|check| facts.now > check.0 + OUTAGE_AFTER) {
-        status.counting_since_block = None;
-        status.resumed_time = Some(whole_seconds(facts.now));
-    }
+    track_run(&mut status, facts, block);
+    track_checks(&mut status, facts.now);
     if !matches!(facts.sidecar, PollResult::NotPolled) {
         status.hindrance = hindrance(facts, history).map(str::to_owned);
         count(&mut status, metagraph, block);
     }
-
     if facts.workload.key.kind == Kind::Validator {
-        if let Some(block) = requested_weights(facts) {
-            status.started_block = status.started_block.map(|started| started.min(latest_start(block)));
-        }
-        status.mechanisms = requested_mechanisms(facts, metagraph, status.mechanisms.take());
-        let newest = facts.neuron.and_then(|neuron| newest_weights(metagraph, neuron, &status));
-        if let Some(sent) = sent_weights(facts, newest) {
-            note_weights(&mut status, facts, metagraph, sent);
-        }
-        if newest > std::mem::replace(&mut status.newest_weights_block, newest) {
-            status.slowed = false;
-        }
-        status.applied_block = applied_weights(facts, &status).or(match &history.working {
-            // The block is missing from a restored status, and from one written by an earlier release.
-            Some(working) if working.proof == Proof::Weights => status.applied_block.or(newest),
-            Some(_) => status.applied_block,
-            None => None,
-        });
+        track_weights(&mut status, facts, history, metagraph);
     }
     status.recounted = is_recounted(&status);
-    status.slowed |= facts.is_endpoint_slow;
-    if let Some(key) = facts.registry.version_key
-        && status.version_key.replace(key).is_some_and(|before| before < key)
-    {
-        status.version_key_block = Some(block);
+
+    if facts.is_endpoint_slow {
+        status.slowed = true;
+    }
+    if let Some(key) = facts.registry.version_key {
+        if status.version_key.is_some_and(|before| before < key) {
+            status.version_key_block = Some(block);
+        }
+        status.version_key = Some(key);
     }
     status
+}
+
+/// Resets the count when different code is running, and records the block at which that code has started.
+fn track_run(status: &mut WatchdogStatus, facts: &Facts<'_>, block: u64) {
+    let current = facts.live().map(run);
+    if status.run == current {
+        return;
+    }
+    if let Some(pod) = facts.live()
+        && facts.chain.problem.is_none()
+        && has_started(facts, pod)
+    {
+        status.run = current;
+        status.started_block = Some(block);
+    } else {
+        status.run = None;
+        status.started_block = None;
+    }
+    status.counting_since_block = None;
+    status.slowed = false;
+}
+
+/// Clears the time of the next check once it is due. If the check is very late, the count restarts, because a sidecar
+/// may be unable to sign while the API server is down.
+fn track_checks(status: &mut WatchdogStatus, now: Timestamp) {
+    let Some(Time(due)) = status.next_check_time else { return };
+    if now >= due {
+        status.next_check_time = None;
+    }
+    if now > due + OUTAGE_AFTER {
+        status.counting_since_block = None;
+        status.resumed_time = Some(whole_seconds(now));
+    }
+}
+
+/// Records a validator's newest weights, its timing, and the newest weights that the chain has applied.
+fn track_weights(status: &mut WatchdogStatus, facts: &Facts<'_>, history: &History, metagraph: &Metagraph) {
+    // The pod may have set weights before the operator noticed that it had started.
+    if let Some(requested) = requested_weights(facts)
+        && let Some(started) = status.started_block
+    {
+        status.started_block = Some(started.min(latest_start(requested)));
+    }
+    status.mechanisms = requested_mechanisms(facts, metagraph, status.mechanisms.take());
+
+    let newest = facts.neuron.and_then(|neuron| newest_weights(metagraph, neuron, status));
+    if let Some(sent) = sent_weights(facts, newest) {
+        note_weights(status, facts, metagraph, sent);
+    }
+
+    // Deadlines are doubled after rate limiting, until the validator sets weights again.
+    let has_new_weights = match (newest, status.newest_weights_block) {
+        (Some(newest), Some(before)) => newest > before,
+        (Some(_), None) => true,
+        (None, _) => false,
+    };
+    if has_new_weights {
+        status.slowed = false;
+    }
+    status.newest_weights_block = newest;
+
+    if let Some(applied) = applied_weights(facts, status) {
+        status.applied_block = Some(applied);
+        return;
+    }
+    let Some(working) = &history.working else {
+        status.applied_block = None;
+        return;
+    };
+    // The block is missing from a restored status, and from one written by an earlier release.
+    if working.proof == Proof::Weights && status.applied_block.is_none() {
+        status.applied_block = newest;
+    }
 }
 
 /// Returns a hash that changes whenever different code runs: a new pod, a new sidecar, or a new image behind a tag.
@@ -101,34 +158,50 @@ pub(super) fn sidecar_changed(pod: &Pod) -> Option<Timestamp> {
 /// kubelet has stopped the old sidecar.
 fn has_started(facts: &Facts<'_>, pod: &Pod) -> bool {
     let is_ready = pod_health::is_ready(pod);
-    let has_restarted = |changed: Timestamp| {
-        (is_ready && pod_health::since(pod) > Some(changed)) || facts.now >= changed + SIDECAR_RESTART_MAX
-    };
     // A validator can set weights although its probe fails.
-    let runs = is_ready || (facts.workload.key.kind == Kind::Validator && pod_health::program_runs(pod));
-    runs && sidecar_changed(pod).is_none_or(has_restarted)
+    let is_running_validator = facts.workload.key.kind == Kind::Validator && pod_health::program_runs(pod);
+    if !is_ready && !is_running_validator {
+        return false;
+    }
+
+    let Some(changed) = sidecar_changed(pod) else { return true };
+    let is_ready_again = is_ready && pod_health::since(pod).is_some_and(|since| since > changed);
+    is_ready_again || facts.now >= changed + SIDECAR_RESTART_MAX
 }
 
-/// Starts the block count, or restarts it after a hindrance. Among short hindrances, only the first restarts the count,
-/// because a busy endpoint can fail briefly in every epoch.
+/// Starts the block count, or restarts it when an external problem has ended. Among short problems, only the first
+/// restarts the count, because a busy endpoint can fail briefly in every epoch.
 fn count(status: &mut WatchdogStatus, metagraph: &Metagraph, block: u64) {
     if status.hindrance.is_some() {
         status.hindered_since_block.get_or_insert(block);
         return;
     }
-    let lasted = status.hindered_since_block.take().map(|since| block.saturating_sub(since));
+    let hindered_since = status.hindered_since_block.take();
+
     if status.counting_since_block.is_none() {
-        status.counting_since_block = status.run.as_ref().map(|_| block);
-    } else if lasted.is_some_and(|blocks| blocks > min_interval(metagraph) / 8 || !is_recounted(status)) {
+        if status.run.is_some() {
+            status.counting_since_block = Some(block);
+        }
+        return;
+    }
+
+    let Some(since) = hindered_since else { return };
+    let was_long = block.saturating_sub(since) > min_interval(metagraph) / 8;
+    if was_long || !is_recounted(status) {
         status.counting_since_block = Some(block);
     }
 }
 
+/// Returns whether the count was restarted after both the pod's start and its last weights.
 fn is_recounted(status: &WatchdogStatus) -> bool {
-    status.counting_since_block > status.started_block.max(status.newest_weights_block)
+    let Some(since) = status.counting_since_block else { return false };
+    match latest([status.started_block, status.newest_weights_block]) {
+        Some(block) => since > block,
+        None => true,
+    }
 }
 
-/// Returns the block since which the pod could have set weights but has not. `None` during a hindrance.
+/// Returns the block since which the pod could have set weights but has not. `None` during an external problem.
 pub(super) fn silent_since(status: &WatchdogStatus) -> Option<u64> {
     if status.hindrance.is_some() {
         return None;
@@ -145,17 +218,26 @@ pub(super) fn is_silent(facts: &Facts<'_>, status: &WatchdogStatus) -> bool {
 /// Returns the block of the last weights, if the running program has requested weights from its sidecar. Some programs
 /// do so immediately after they start, and then wait for a day.
 fn requested_weights(facts: &Facts<'_>) -> Option<u64> {
-    let (sent, pod) = (facts.sidecar.body()?.submissions.as_ref()?, facts.live()?);
+    let submissions = facts.submissions()?;
+    let pod = facts.live()?;
     let started = pod_health::program_started(pod)?.max(sidecar_changed(pod).unwrap_or_default());
-    if sent.weights_requested_s? > started.as_second().unsigned_abs() { sent.weights_block } else { None }
+    let is_from_this_run = submissions.weights_requested_s? > started.as_second().unsigned_abs();
+    if is_from_this_run { submissions.weights_block } else { None }
 }
 
-/// The value for `status.watchdog.mechanisms`. The last report stays valid while the sidecar does not respond.
+/// Returns the mechanisms for which the validator has requested weights, or `None` if all mechanisms count as its own.
+/// The last report stays valid while the sidecar does not respond.
 fn requested_mechanisms(facts: &Facts<'_>, metagraph: &Metagraph, before: Option<Vec<u8>>) -> Option<Vec<u8>> {
-    if metagraph.mechanism_count() == 1 || !facts.pod.is_none_or(sidecar_signs) {
+    if metagraph.mechanism_count() == 1 {
         return None;
     }
-    match facts.sidecar.body().and_then(|sidecar| sidecar.submissions.as_ref()) {
+    // A program that signs for itself does not tell the sidecar about its weights.
+    if let Some(pod) = facts.pod
+        && !sidecar_signs(pod)
+    {
+        return None;
+    }
+    match facts.submissions() {
         Some(submissions) => submissions.weights_mechanisms.clone(),
         None => Some(before.unwrap_or_default()),
     }
@@ -163,49 +245,76 @@ fn requested_mechanisms(facts: &Facts<'_>, metagraph: &Metagraph, before: Option
 
 /// Returns the block of the newest weights in the mechanisms that this validator serves.
 fn newest_weights(metagraph: &Metagraph, neuron: &Neuron, status: &WatchdogStatus) -> Option<u64> {
-    let used: Vec<_> = metagraph.mechanisms_of(neuron).filter(|values| values.has_set_weights).collect();
-    let own = used.iter().filter(|values| status.serves(values.mechanism)).map(|values| values.last_update).max();
-    if own.is_some() || used.is_empty() {
-        return own;
+    let mut own = Vec::new();
+    let mut before_this_pod = Vec::new();
+    let mut has_any_weights = false;
+    for values in metagraph.mechanisms_of(neuron) {
+        if !values.has_set_weights {
+            continue;
+        }
+        has_any_weights = true;
+        if status.serves(values.mechanism) {
+            own.push(values.last_update);
+        } else if !is_from_this_pod(status, Some(values.last_update)) {
+            before_this_pod.push(values.last_update);
+        }
+    }
+    if !has_any_weights {
+        return None;
+    }
+    if !own.is_empty() {
+        return own.into_iter().max();
     }
     // The validator has not requested any weights yet. Weights that are older than the pod may be from its predecessor.
-    let earlier = used.iter().map(|values| values.last_update).filter(|block| !is_from_this_pod(status, Some(*block)));
-    status.newest_weights_block.or(earlier.max())
+    status.newest_weights_block.or(before_this_pod.into_iter().max())
 }
 
-/// What the sidecar reports about the mechanisms that this validator serves.
+/// Returns what the sidecar reports about the mechanisms that this validator serves.
 fn own_mechanisms<'a>(facts: &Facts<'a>, status: &WatchdogStatus) -> impl Iterator<Item = &'a MechanismStatus> {
     let all = facts.sidecar.body().into_iter().flat_map(|sidecar| &sidecar.mechanisms);
     all.filter(|one| status.serves(one.mechanism))
 }
 
-/// Returns the running pod's lost weight commits. Mechanisms without emissions are ignored, because a loss there costs
-/// nothing.
+/// Returns the running pod's weight commits that the chain will never apply. Mechanisms without emissions are ignored,
+/// because a loss there costs nothing.
 fn lost_commits<'a>(facts: &Facts<'a>, status: &WatchdogStatus) -> Vec<&'a CommitStatus> {
-    let is_paid = |mechanism| facts.metagraph().is_none_or(|metagraph| metagraph.pays_mechanism(mechanism));
-    let lost =
-        own_mechanisms(facts, status).filter(|one| is_paid(one.mechanism)).filter_map(|one| one.lost_commit.as_ref());
-    lost.filter(|commit| is_from_this_pod(status, Some(commit.block))).collect()
+    let mut lost = Vec::new();
+    for one in own_mechanisms(facts, status) {
+        let Some(commit) = &one.lost_commit else { continue };
+        let is_paid = facts.metagraph().is_none_or(|metagraph| metagraph.pays_mechanism(one.mechanism));
+        if is_paid && is_from_this_pod(status, Some(commit.block)) {
+            lost.push(commit);
+        }
+    }
+    lost
 }
 
-/// Returns the block of the newest weights that this workload has sent. The chain cannot distinguish them from those of
-/// a pod that is cut off, but a sidecar that signs can.
+/// Returns the block of the newest weights that this workload has sent. `newest` is the block that the chain shows,
+/// which may be from an old pod on an unreachable Kubernetes node, so the sidecar's own report is preferred.
 fn sent_weights(facts: &Facts<'_>, newest: Option<u64>) -> Option<u64> {
     if !sidecar_signs(facts.pod?) {
         return newest;
     }
-    let sent = facts.sidecar.body()?.submissions.as_ref().and_then(|submissions| submissions.weights_block);
-    sent.or(newest)
+    // Wait for the sidecar to respond, instead of measuring weights that may not be its own.
+    facts.sidecar.body()?;
+    facts.weights_block().or(newest)
 }
 
 /// Updates the measured warm-up or weight interval with the weights that were sent in block `sent`.
 fn note_weights(status: &mut WatchdogStatus, facts: &Facts<'_>, metagraph: &Metagraph, sent: u64) {
     // A status written by an earlier release lacks `sent_block`.
-    let before = status.sent_block.replace(sent).or(status.newest_weights_block).unwrap_or(0);
-    let (Some(started), true) = (status.started_block, sent > before) else { return };
-    // A duration that includes a hindrance is too long, but is still better than no measurement.
-    let was_hindered = status.hindrance.is_some()
-        || status.counting_since_block > Some(before.max(started + min_interval(metagraph) / 8));
+    let before = status.sent_block.or(status.newest_weights_block).unwrap_or(0);
+    status.sent_block = Some(sent);
+    let Some(started) = status.started_block else { return };
+    if sent <= before {
+        return;
+    }
+
+    // A duration that includes an external problem is too long, but is still better than no measurement.
+    let undisturbed_until = before.max(started + min_interval(metagraph) / 8);
+    let was_recounted = status.counting_since_block.is_some_and(|since| since > undisturbed_until);
+    let was_hindered = status.hindrance.is_some() || was_recounted;
+
     if started <= before {
         let gap = sent - before;
         status.interval_blocks = Some(match status.interval_blocks {
@@ -215,11 +324,12 @@ fn note_weights(status: &mut WatchdogStatus, facts: &Facts<'_>, metagraph: &Meta
             Some(usual) => gap.max(usual - usual / 4),
         });
     }
+
+    let are_first_weights = is_from_this_pod(status, Some(sent)) && !is_from_this_pod(status, Some(before));
     // A sidecar change does not restart the program, so there is no warm-up to measure after one.
-    let are_first = is_from_this_pod(status, Some(sent))
-        && !is_from_this_pod(status, Some(before))
-        && facts.live().and_then(sidecar_changed).is_none();
-    if are_first && !(was_hindered && status.warm_up_blocks.is_some()) {
+    let has_sidecar_changed = facts.live().and_then(sidecar_changed).is_some();
+    let has_better_measurement = was_hindered && status.warm_up_blocks.is_some();
+    if are_first_weights && !has_sidecar_changed && !has_better_measurement {
         let measured = (sent - started).min(metagraph.limits.activity_cutoff);
         // One quick start, such as with a warm cache, must not hide the slow ones.
         status.warm_up_blocks = Some(measured.max(status.warm_up_blocks.unwrap_or(0) / 2));
@@ -238,57 +348,77 @@ fn hindrance(facts: &Facts<'_>, history: &History) -> Option<&'static str> {
         return Some("the hotkey has no validator permit");
     }
 
-    let (sidecar, pod) = facts.sidecar.body().zip(facts.pod)?;
-    let signer = sidecar.signer.as_ref().map(|signer| signer.state);
-    let needs_signer = is_validator && sidecar_signs(pod);
-    let submissions = sidecar.submissions.clone().unwrap_or_default();
-    let image = Revision::of(pod).shared.sidecar;
-    let is_new = history.working.as_ref().is_some_and(|working| working.revision().shared.sidecar != image);
-    let has_rival = sidecar.signer.as_ref().is_some_and(|signer| signer.reason == PREVIOUS_POD_ACTIVE);
-    match signer {
-        _ if has_rival => Some("the previous pod is still setting weights"),
-        Some(SignerState::ForeignSigner) if needs_signer => Some("another process signs with the hotkey"),
-        Some(SignerState::Starting | SignerState::Waiting) if needs_signer => {
-            Some("the sidecar is waiting for its Lease")
-        }
-        _ if needs_signer && submissions.fee_unpaid => Some("the account cannot pay the fee"),
-        // The remaining causes could be the fault of a new sidecar, so they do not excuse it.
-        _ if is_new => None,
-        _ if !sidecar.chain.synced => Some("the sidecar cannot read the chain"),
-        _ if !needs_signer => None,
-        _ if submissions.unsupported.is_some() => Some("the sidecar does not support the chain's runtime"),
-        Some(SignerState::Held) => None,
-        _ => Some("the sidecar cannot sign"),
+    let sidecar = facts.sidecar.body()?;
+    let pod = facts.pod?;
+    if let Some(signer) = &sidecar.signer
+        && signer.reason == PREVIOUS_POD_ACTIVE
+    {
+        return Some("the previous pod is still setting weights");
     }
+
+    let needs_signer = is_validator && sidecar_signs(pod);
+    let signer_state = sidecar.signer.as_ref().map(|signer| signer.state);
+    let submissions = sidecar.submissions.clone().unwrap_or_default();
+    if needs_signer {
+        if signer_state == Some(SignerState::ForeignSigner) {
+            return Some("another process signs with the hotkey");
+        }
+        if matches!(signer_state, Some(SignerState::Starting | SignerState::Waiting)) {
+            return Some("the sidecar is waiting for its Lease");
+        }
+        if submissions.fee_unpaid {
+            return Some("the account cannot pay the fee");
+        }
+    }
+
+    // The remaining causes could be the fault of a new sidecar, so they do not excuse it.
+    if let Some(working) = &history.working
+        && working.revision().shared.sidecar != Revision::of(pod).shared.sidecar
+    {
+        return None;
+    }
+    if !sidecar.chain.synced {
+        return Some("the sidecar cannot read the chain");
+    }
+    if needs_signer {
+        if submissions.unsupported.is_some() {
+            return Some("the sidecar does not support the chain's runtime");
+        }
+        if signer_state != Some(SignerState::Held) {
+            return Some("the sidecar cannot sign");
+        }
+    }
+    None
 }
 
 fn sidecar_signs(pod: &Pod) -> bool {
     wallet::mode_of(pod) != Some(WalletMode::Mounted)
 }
 
-/// Whether the sidecar of the running pod has sent weights itself.
+/// Returns whether the sidecar of the running pod has sent weights itself.
 pub(super) fn has_sent_weights(facts: &Facts<'_>, status: &WatchdogStatus) -> bool {
-    is_from_this_pod(status, facts.sidecar.body().and_then(|sidecar| sidecar.submissions.as_ref()?.weights_block))
+    is_from_this_pod(status, facts.weights_block())
 }
 
 /// Returns the block of the running pod's newest weights that the chain has applied. The metagraph cannot distinguish
 /// them from a weight commit or from another program's weights, so the sidecar must confirm them, as far as its version
 /// supports that.
 pub(super) fn applied_weights(facts: &Facts<'_>, status: &WatchdogStatus) -> Option<u64> {
-    let (sidecar, pod) = facts.sidecar.body().zip(facts.pod)?;
-    let sent = sidecar.submissions.as_ref().and_then(|submissions| submissions.weights_block);
-    if !is_from_this_pod(status, status.newest_weights_block)
-        || (sidecar_signs(pod) && sent.is_some() && !is_from_this_pod(status, sent))
-    {
+    let sidecar = facts.sidecar.body()?;
+    let pod = facts.pod?;
+    if !is_from_this_pod(status, status.newest_weights_block) {
         return None;
     }
+    // If the sidecar last sent weights before this pod started, the newer weights are somebody else's.
+    if sidecar_signs(pod) && facts.weights_block().is_some() && !has_sent_weights(facts, status) {
+        return None;
+    }
+    // Older sidecars do not report when weights were applied.
     if sidecar.mechanisms.is_empty() {
         return status.newest_weights_block;
     }
-    own_mechanisms(facts, status)
-        .filter_map(|one| one.applied_block)
-        .max()
-        .filter(|block| is_from_this_pod(status, Some(*block)))
+    let applied = latest(own_mechanisms(facts, status).map(|one| one.applied_block));
+    if is_from_this_pod(status, applied) { applied } else { None }
 }
 
 /// Returns the running pod's weight commits that the chain has rejected. An earlier outage does not excuse them,
@@ -313,17 +443,27 @@ pub(super) fn has_expired_commit(facts: &Facts<'_>, status: &WatchdogStatus) -> 
 
 /// Returns whether the subnet has raised its version key since this validator's weights were last applied.
 pub(super) fn is_version_key_raised(status: &WatchdogStatus) -> bool {
-    status.version_key_block.is_some() && status.version_key_block >= status.applied_block
+    let Some(raised) = status.version_key_block else { return false };
+    match status.applied_block {
+        Some(applied) => raised >= applied,
+        None => true,
+    }
 }
 
 /// Returns whether the chain has rejected the version key of the running pod.
 pub(super) fn is_version_refused(facts: &Facts<'_>, status: &WatchdogStatus) -> bool {
-    let refused = facts.sidecar.body().and_then(|sidecar| sidecar.submissions.as_ref()?.version_refused_s);
-    let created = facts.pod.and_then(pod_health::created).map(|time| time.as_second().unsigned_abs());
-    let has_old_key = |commit: &CommitStatus| match &commit.reason {
+    if let Some(submissions) = facts.submissions()
+        && let Some(refused) = submissions.version_refused_s
+    {
+        // The sidecar's journal may also contain a refusal of an earlier pod.
+        let created = facts.pod.and_then(pod_health::created);
+        if created.is_none_or(|created| refused > created.as_second().unsigned_abs()) {
+            return true;
+        }
+    }
+    rejected_commits(facts, status).into_iter().any(|commit| match &commit.reason {
         Some(reason) => reason == "IncorrectWeightVersionKey",
         // The sidecar could not read the cause, or is too old to report it.
         None => is_version_key_raised(status),
-    };
-    refused > created || rejected_commits(facts, status).into_iter().any(has_old_key)
+    })
 }
