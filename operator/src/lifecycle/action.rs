@@ -7,7 +7,7 @@ use kube::ResourceExt as _;
 use super::assess::{Assessment, Finding};
 use super::download::{self, Progress};
 use super::facts::Facts;
-use super::history::History;
+use super::history::{Entry, History};
 use super::target::{Candidate, Target};
 use super::{files, requests, serving};
 use crate::model::revision::{Revision, SharedRevision};
@@ -31,10 +31,11 @@ pub(crate) enum Action {
         images: Pulls,
         progress: Progress,
     },
-    /// Keep the pod until its trial has ended, so that it is not blamed for a shared change.
+    /// Keep the pod until its trial has ended, so that its own change is not blamed for a fault in a new sidecar image
+    /// or in the Network's new settings.
     FinishTrial,
-    /// Delete the pod, provided that the API server accepts the target. The next pod is allowed to have the shared
-    /// changes in `cleared`.
+    /// Delete the pod, provided that the API server accepts the target. The next pod is allowed to have the sidecar
+    /// image and Network settings in `cleared`.
     Replace {
         reason: DisruptionReason,
         cleared: SharedRevision,
@@ -45,6 +46,12 @@ pub(crate) enum Action {
     Stop(DisruptionReason),
 }
 
+/// Chooses what to do with the workload's pod.
+///
+/// 1. Create the pod if there is none, and leave it alone if it is stopping or cannot be replaced.
+/// 2. If the pod is about to be replaced with the chosen revision, do that.
+/// 3. Otherwise, restart the pod if there is a reason to.
+/// 4. Otherwise, keep the pod, or continue a change that may take a long time.
 pub(super) fn action(facts: &Facts<'_>, history: &History, target: &Target, assessment: &Assessment) -> Action {
     let Some(chosen) = target.chosen() else { return Action::Keep };
     let Some(pod) = facts.pod else { return create(facts, history, target, chosen) };
@@ -56,29 +63,52 @@ pub(super) fn action(facts: &Facts<'_>, history: &History, target: &Target, asse
         (None, _) => Action::Keep,
         (Some(_), _) => converge(facts, history, (target, chosen), pod, assessment),
     };
-    // A failed download, a shared change or a miner's own change can wait for a long time, so a restart takes priority
-    // over them.
-    let replaces_soon = matches!(change, Action::Stop(_) | Action::Download { progress: Progress::Running, .. })
-        || matches!(change, Action::Replace { reason, .. } if !reason.can_wait_for_long(facts.workload.key.kind));
-    let wants_restart = facts.is_requested(labels::RESTART) || requests::is_cleaning(facts, history);
-    if replaces_soon {
-        change
-    } else if assessment.finding == Finding::Stalls {
-        Action::Stop(DisruptionReason::Stalled)
-    } else if serving::has_missed_registration(facts, &assessment.watchdog) {
-        Action::Stop(DisruptionReason::Registered)
-    } else if history.entry_of(pod).is_some_and(|entry| entry.needs_empty_environment)
+    // A failed download, a Network or sidecar change, or a miner's own change can wait for a long time, so a restart
+    // takes priority over them.
+    let replaces_soon = match &change {
+        Action::Stop(_) | Action::Download { progress: Progress::Running, .. } => true,
+        Action::Replace { reason, .. } => !reason.can_wait_for_long(facts.workload.key.kind),
+        _ => false,
+    };
+    if !replaces_soon && let Some(reason) = restart_reason(facts, history, pod, assessment) {
+        return Action::Stop(reason);
+    }
+    change
+}
+
+/// Returns why the pod must be restarted with the same revision, if it must.
+fn restart_reason(
+    facts: &Facts<'_>,
+    history: &History,
+    pod: &Pod,
+    assessment: &Assessment,
+) -> Option<DisruptionReason> {
+    if assessment.finding == Finding::Stalls {
+        return Some(DisruptionReason::Stalled);
+    }
+    if serving::has_missed_registration(facts, &assessment.watchdog) {
+        return Some(DisruptionReason::Registered);
+    }
+    if let Some(entry) = history.entry_of(pod)
+        && entry.needs_empty_environment
         && !source::has_empty_environment(pod)
     {
-        Action::Stop(DisruptionReason::Reinstall)
-    } else if wants_restart && facts.asked.is_some() {
-        Action::Stop(DisruptionReason::Restart)
-    } else {
-        change
+        return Some(DisruptionReason::Reinstall);
     }
+    let is_requested = facts.is_requested(labels::RESTART) || requests::is_cleaning(facts, history);
+    if is_requested && facts.asked.is_some() {
+        return Some(DisruptionReason::Restart);
+    }
+    None
 }
 
 /// Returns the action that brings the running pod to the chosen revision.
+///
+/// 1. Keep a pod that already has that revision, unless it needs a repair.
+/// 2. Classify the change, because the reason determines how long it may wait for other pods.
+/// 3. Let a trial finish before a Network or sidecar change.
+/// 4. Restart only the sidecar if that is enough.
+/// 5. Otherwise, download the next images, and then replace the pod.
 fn converge(
     facts: &Facts<'_>,
     history: &History,
@@ -86,33 +116,32 @@ fn converge(
     pod: &Pod,
     assessment: &Assessment,
 ) -> Action {
-    let (is, should) = (Revision::of(pod), Revision::of(&chosen.pod));
+    let current = Revision::of(pod);
+    let wanted = Revision::of(&chosen.pod);
     if let Some(reason) = facts.repair {
-        return Action::Replace { reason, cleared: should.shared, images: Pulls::new() };
+        return Action::Replace { reason, cleared: wanted.shared, images: Pulls::new() };
     }
     let entry = chosen.entry_in(history);
     let has_failed = assessment.phase == Phase::RollingBack;
     // Pods created by an earlier operator version do not mount the settings.
     let lacks_settings = facts.needs_settings && !has_settings(pod) && has_settings(&chosen.pod);
-    // Retrying a tag needs a new pod, because only a new pod pulls the tag again.
-    let retries_tag = history.is_working(pod)
-        && entry.is_some_and(|entry| {
-            entry.change == Change::Tag && entry.cause.is_some() && pod_health::created(pod) < entry.time
-        });
-    if is == should && !has_failed && !lacks_settings && !retries_tag {
+    let retries_tag = history.is_working(pod) && entry.is_some_and(|entry| awaits_new_pull(entry, pod));
+    if current == wanted && !has_failed && !lacks_settings && !retries_tag {
         return Action::Keep;
     }
 
-    let in_place = is != should && !is.needs_new_pod(&should) && !lacks_settings;
-    let is_edited = (is.spec_hash != should.spec_hash && !is.spec_hash.is_empty()) || lacks_settings || retries_tag;
+    let only_sidecar_differs = current != wanted && !current.needs_new_pod(&wanted) && !lacks_settings;
+    let has_other_spec = current.spec_hash != wanted.spec_hash && !current.spec_hash.is_empty();
+    let is_edited = has_other_spec || lacks_settings || retries_tag;
     let is_release = is_edited && chosen.change == Some(Change::Release);
+    let was_kept = entry.is_some_and(|entry| entry.outcome == Outcome::Kept);
     let reason = if has_failed || chosen.change.is_none() {
         DisruptionReason::Rollback
-    } else if entry.is_some_and(|entry| entry.outcome == Outcome::Kept) && assessment.phase != Phase::Kept {
+    } else if was_kept && assessment.phase != Phase::Kept {
         DisruptionReason::Return
     } else if is_release {
         DisruptionReason::Release
-    } else if is_edited || (in_place && facts.workload.spec.sidecar.image.is_some()) {
+    } else if is_edited || (only_sidecar_differs && facts.workload.spec.sidecar.image.is_some()) {
         DisruptionReason::Edit
     } else {
         DisruptionReason::Upgrade
@@ -123,8 +152,7 @@ fn converge(
     if reason == DisruptionReason::Upgrade && assessment.phase.is_trial() && can_finish {
         return Action::FinishTrial;
     }
-    let has_proven_sidecar = history.working.as_ref().is_some_and(|working| working.revision().shared == should.shared);
-    if in_place && (!has_failed || has_proven_sidecar) {
+    if only_sidecar_differs && (!has_failed || history.has_worked_with(&wanted.shared)) {
         return Action::RestartSidecar(reason);
     }
 
@@ -132,40 +160,69 @@ fn converge(
     if pod_health::program_runs(pod) {
         // Only new code is fetched. Commits that have run are already on the volume, and a rollback must not depend on
         // a server.
-        let is_new = reason.is_own_change() && history.working.as_ref().is_none_or(|old| !old.has_code_of(&chosen.pod));
-        images = download::needed(pod, &chosen.pod, is_new);
+        let has_run = history.working.as_ref().is_some_and(|working| working.has_code_of(&chosen.pod));
+        images = download::needed(pod, &chosen.pod, reason.is_own_change() && !has_run);
     }
     let progress = download::progress(facts, &images);
     if progress != Progress::Done {
         return Action::Download { images, progress };
     }
-    // Neither a release nor a rollback may let a shared change bypass its canary.
-    let cleared = if has_failed || is_release { SharedRevision::default() } else { should.shared };
+    // A Network or sidecar change is tried on one workload first. Neither a release nor a rollback may bypass that.
+    let cleared = if has_failed || is_release { SharedRevision::default() } else { wanted.shared };
     Action::Replace { reason, cleared, images }
 }
 
+/// Returns whether `entry` is the retry of an image tag, which `pod` is too old for. Only a new pod pulls the tag
+/// again.
+fn awaits_new_pull(entry: &Entry, pod: &Pod) -> bool {
+    if entry.change != Change::Tag || entry.cause.is_none() {
+        return false;
+    }
+    let Some(retried) = entry.time else { return false };
+    pod_health::created(pod).is_none_or(|created| created < retried)
+}
+
+/// Returns the action that creates a pod with the chosen revision.
+///
+/// 1. Use the working pod's sidecar image and Network settings, if the current ones must not be used yet.
+/// 2. Add the last working pod as a fallback, in case the API server rejects the new one.
+/// 3. Prefer the Kubernetes node that already has the pod's volumes or images.
 fn create(facts: &Facts<'_>, history: &History, target: &Target, chosen: &Candidate) -> Action {
     let revision = Revision::of(&chosen.pod);
-    // After an eviction, the new pod must not pick up a shared change that has yet to work on another workload.
-    let is_held = history.working.as_ref().zip(facts.cleared_changes).is_some_and(|(working, cleared)| {
-        let is_own = |change: &str| facts.workload.spec.sidecar.image.as_deref() == Some(change);
-        let proven = working.revision().shared;
-        revision.shared.changes_since(Some(&proven)).any(|change| !cleared.contains(change) && !is_own(change))
-    });
-    let mut of_record = target.candidates.iter().filter(|one| !one.is_from_spec).map(|one| &one.pod);
-    let stand_in = of_record.clone().find(|pod| Revision::of(pod).spec_hash == revision.spec_hash);
+    // These pods are based on the last working pod instead of the spec. The last one is the working pod itself.
+    let recorded: Vec<&Pod> = target.candidates.iter().filter(|one| !one.is_from_spec).map(|one| &one.pod).collect();
 
     let mut pod = chosen.pod.clone();
-    // A rollback does not pick up a shared change either, because that change would be blamed if the old code fails.
-    if let Some(stand_in) = stand_in
-        && (is_held || facts.asked.is_none() || (target.is_rollback(history) && Revision::of(stand_in) != revision))
-    {
-        pod = stand_in.clone();
-        pod.annotations_mut().insert(labels::RESTORED.into(), "true".into());
+    if let Some(&stand_in) = recorded.iter().find(|pod| Revision::of(pod).spec_hash == revision.spec_hash) {
+        // A rollback does not pick up a Network or sidecar change, which would be blamed if the old code fails.
+        let is_rollback_with_change = target.is_rollback(history) && Revision::of(stand_in) != revision;
+        if facts.asked.is_none() || is_rollback_with_change || has_uncleared_change(facts, history, &revision) {
+            pod = stand_in.clone();
+            pod.annotations_mut().insert(labels::RESTORED.into(), "true".into());
+        }
     }
-    let fallback = of_record.next_back().filter(|working| Revision::of(working) != Revision::of(&pod));
-    let has_images = if chosen.change.is_some_and(Change::has_release) { history.machine.as_ref() } else { None };
-    let pod = prefer_kube_node(pod, facts.workload.preferred_kube_node.as_ref().or(facts.moved_from).or(has_images));
-    let complete = |entry, pod: &Pod| Box::new(files::complete(facts, history, entry, pod));
-    Action::Create { pod: complete(chosen.entry_in(history), &pod), fallback: fallback.map(|pod| complete(None, pod)) }
+
+    let mut fallback = None;
+    if let Some(&working) = recorded.last()
+        && Revision::of(working) != Revision::of(&pod)
+    {
+        fallback = Some(Box::new(files::complete(facts, history, None, working)));
+    }
+
+    let mut kube_node = facts.workload.preferred_kube_node.as_ref().or(facts.moved_from);
+    if kube_node.is_none() && chosen.change.is_some_and(Change::has_release) {
+        kube_node = history.machine.as_ref();
+    }
+    let pod = prefer_kube_node(pod, kube_node);
+    Action::Create { pod: Box::new(files::complete(facts, history, chosen.entry_in(history), &pod)), fallback }
+}
+
+/// Returns whether `revision` has a Network or sidecar change that has yet to work on another workload. A pod that is
+/// recreated after an eviction must not pick up such a change, unless it is the sidecar image of its own spec.
+fn has_uncleared_change(facts: &Facts<'_>, history: &History, revision: &Revision) -> bool {
+    let Some(working) = &history.working else { return false };
+    let Some(cleared) = facts.cleared_changes else { return false };
+    let own_image = facts.workload.spec.sidecar.image.as_deref();
+    let proven = working.revision().shared;
+    revision.shared.changes_since(Some(&proven)).any(|change| !cleared.contains(change) && own_image != Some(change))
 }

@@ -1,4 +1,5 @@
-//! Handles a target whose pod cannot start, because the API server rejects it or its download fails.
+//! Handles a target (the revision that should run) that cannot start, because the API server rejects its pod or its
+//! download fails.
 //!
 //! Normally the current pod keeps running, and is replaced as soon as the target can start. But if the target blocks a
 //! release, a rollback or a restart, it is paused like a failed revision.
@@ -17,12 +18,19 @@ use crate::model::revision::Revision;
 
 /// Returns the event that pauses the target, or `None` if the target can start or does not block anything.
 pub(super) fn event(facts: &Facts<'_>, history: &History, target: &Target, assessment: &Assessment) -> Option<Event> {
-    let (live, chosen) = facts.live().zip(target.chosen())?;
-    let change = chosen.change.filter(|change| change.has_edit() || change.has_release())?;
+    let live = facts.live()?;
+    let chosen = target.chosen()?;
+    let change = chosen.change?;
+    if !change.has_edit() && !change.has_release() {
+        return None;
+    }
+
     let is_open_release = |one: &Candidate| {
-        one.change == Some(Change::Release) && one.entry_in(history).is_none_or(|entry| entry.outcome != Outcome::Final)
+        let is_undone = one.entry_in(history).is_some_and(|entry| entry.outcome == Outcome::Final);
+        one.change == Some(Change::Release) && !is_undone
     };
-    let is_in_the_way = (change.has_edit() && target.worse().iter().any(is_open_release))
+    let blocks_release = change.has_edit() && target.worse().iter().any(is_open_release);
+    let is_in_the_way = blocks_release
         || assessment.phase == Phase::RollingBack
         || assessment.finding == Finding::Stalls
         || facts.is_requested(labels::RESTART);
@@ -37,5 +45,8 @@ fn cause(facts: &Facts<'_>, live: &Pod, next: &Pod) -> Option<String> {
     if let Progress::Failed(cause) = download::progress(facts, &download::needed(live, next, true)) {
         return Some(cause);
     }
-    facts.refusal.filter(|refusal| refusal.revision == Revision::of(next)).map(|refusal| refusal.message.clone())
+    match facts.refusal {
+        Some(refusal) if refusal.revision == Revision::of(next) => Some(refusal.message.clone()),
+        _ => None,
+    }
 }

@@ -1,4 +1,8 @@
 //! A workload's revision history: the outcome of each revision, and the pods to roll back to.
+//!
+//! Each revision that has run has an [`Entry`]. An entry is *open* while it still affects which revision runs, and
+//! *closed* once it is only shown in the status. An open entry *bars* its revision if that revision has failed or was
+//! undone, and so must not run at present.
 
 use std::sync::Arc;
 
@@ -14,8 +18,8 @@ use crate::model::{feed, labels};
 use crate::resources::pod::program_containers;
 use crate::resources::{files, source};
 
-/// How many closed entries to keep, and separately how many final ones. Only the newest release is tried, so older
-/// failures rarely matter.
+/// How many finished revisions the history keeps, and separately how many that the user has undone. Only the newest
+/// release is tried, so older failures rarely matter.
 const ENTRIES_MAX: usize = 20;
 
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -26,9 +30,10 @@ pub(crate) struct History {
     pub(crate) working: Option<Working>,
     /// The pod that worked before `working`, kept for `undo`.
     pub(crate) previous: Option<Working>,
-    /// The newest release that has finished waiting, sorted by template. It remains here while it is rolled back.
+    /// The images and git commit of the newest release that may be installed, sorted by the image that each replaces.
+    /// The release remains here while it is rolled back.
     pub(crate) updates: Vec<Update>,
-    /// A newer release that is still waiting.
+    /// A newer release that is still waiting for its approval, delay, download or update window.
     pub(crate) waiting: Option<Waiting>,
     /// The Kubernetes node to which `updates` was downloaded.
     pub(crate) machine: Option<String>,
@@ -115,7 +120,13 @@ impl Update {
     /// update.
     pub(super) fn of(pod: &Pod) -> Vec<Self> {
         let Some(text) = pod.annotations().get(labels::UPDATE) else { return Vec::new() };
-        serde_json::from_str(text).or_else(|_| serde_json::from_str(text).map(|one| vec![one])).unwrap_or_default()
+        if let Ok(list) = serde_json::from_str(text) {
+            return list;
+        }
+        match serde_json::from_str(text) {
+            Ok(single) => vec![single],
+            Err(_) => Vec::new(),
+        }
     }
 }
 
@@ -136,14 +147,17 @@ impl Working {
     /// Returns whether `other` has the same image as the working pod's container of that name. Digests are compared if
     /// `other` has one, and image names otherwise.
     pub(super) fn has_image_of(&self, other: &Container) -> bool {
-        let own = self.container(&other.name).and_then(|own| own.image.as_ref());
-        let (Some(own), Some(image)) = (own, &other.image) else { return false };
-        match images::digest(image) {
-            None => own.split('@').next() == Some(image),
-            digest => {
-                self.images.get(&other.name).into_iter().chain([own]).any(|known| images::digest(known) == digest)
-            }
+        let Some(Container { image: Some(own), .. }) = self.container(&other.name) else { return false };
+        let Some(image) = &other.image else { return false };
+        let Some(digest) = images::digest(image) else {
+            return own.split('@').next() == Some(image);
+        };
+        if let Some(pulled) = self.images.get(&other.name)
+            && images::digest(pulled) == Some(digest)
+        {
+            return true;
         }
+        images::digest(own) == Some(digest)
     }
 
     /// Returns whether `other` writes its files with the same images and git commit as this pod.
@@ -213,6 +227,11 @@ impl History {
         self.working.as_ref().is_some_and(|working| working.is_of(live))
     }
 
+    /// Returns whether the last working pod had this sidecar image and these Network settings.
+    pub(super) fn has_worked_with(&self, shared: &SharedRevision) -> bool {
+        self.working.as_ref().is_some_and(|working| working.revision().shared == *shared)
+    }
+
     /// Returns whether the newest revision replaced the previous one during that revision's trial.
     pub(super) fn has_cut_a_trial_short(&self) -> bool {
         self.entries.iter().rev().nth(1).is_some_and(|entry| entry.outcome == Outcome::Replaced)
@@ -236,7 +255,8 @@ impl History {
         self.entries.iter().filter(|entry| is_meant(entry)).map(|entry| entry.number).collect()
     }
 
-    /// Returns the open entry of a running pod. An edit or a release keeps its entry when the sidecar changes.
+    /// Returns the entry of a running pod that has not passed its trial. An edit or a release keeps its entry when the
+    /// sidecar changes.
     pub(super) fn entry_of(&self, live: &Pod) -> Option<&Entry> {
         if self.is_working(live) {
             return None;
@@ -252,33 +272,48 @@ impl History {
         self.working.as_ref().is_some_and(|working| working.revision().spec_hash == revision.spec_hash)
     }
 
-    /// Returns the shared revision that failed on this workload. It is still returned during a retry, so that no other
-    /// workload receives it.
+    /// Returns the sidecar image and Network settings that failed on this workload. They are still returned during a
+    /// retry, so that no other workload receives them.
     pub(crate) fn shared_failure(&self) -> Option<SharedRevision> {
-        let mut open = self.entries.iter().filter(|entry| entry.is_open() && entry.failures > 0);
-        open.rfind(|entry| entry.change == Change::Shared).map(|entry| entry.revision.shared.clone())
+        let failed = self
+            .entries
+            .iter()
+            .rfind(|entry| entry.is_open() && entry.failures > 0 && entry.change == Change::Shared)?;
+        Some(failed.revision.shared.clone())
     }
 
-    /// Adds an entry, and returns its number.
+    /// Adds an entry, drops the oldest entries beyond the limit, and returns the new entry's number.
     pub(super) fn push(&mut self, entry: Entry) -> u32 {
         let number = self.entries.last().map_or(1, |last| last.number + 1);
         self.entries.push(Entry { number, ..entry });
-        let in_use = [&self.working, &self.previous].map(|pod| pod.as_ref().map(|pod| pod.number));
-        let kinds: [fn(&Entry) -> bool; 2] = [|entry| !entry.is_open(), |entry| entry.outcome == Outcome::Final];
-        for is_of_kind in kinds {
-            let old = self.entries.iter().rev().filter(|entry| is_of_kind(entry)).skip(ENTRIES_MAX);
-            let old: Vec<u32> = old.map(|entry| entry.number).collect();
-            self.entries.retain(|entry| !old.contains(&entry.number) || in_use.contains(&Some(entry.number)));
-        }
+        self.drop_oldest(|entry| !entry.is_open());
+        self.drop_oldest(|entry| entry.outcome == Outcome::Final);
         number
+    }
+
+    /// Keeps only the newest `ENTRIES_MAX` entries of one kind, and those of the last two working pods.
+    fn drop_oldest(&mut self, is_of_kind: fn(&Entry) -> bool) {
+        let in_use: Vec<u32> = self.working.iter().chain(&self.previous).map(|pod| pod.number).collect();
+        let mut old = self.numbers(is_of_kind);
+        old.truncate(old.len().saturating_sub(ENTRIES_MAX));
+        self.entries.retain(|entry| !old.contains(&entry.number) || in_use.contains(&entry.number));
     }
 
     /// Forgets working pods that use a different hotkey. They must never run again, because that hotkey may have
     /// leaked.
     pub(crate) fn retain_pods(&mut self, has_hotkey: impl Fn(&Pod) -> bool) {
-        self.previous.take_if(|previous| !has_hotkey(&previous.pod));
-        if self.working.as_ref().is_some_and(|working| !has_hotkey(&working.pod)) {
-            if self.entries.iter().any(|entry| entry.is_barred() && entry.updates == self.updates) {
+        if let Some(previous) = &self.previous
+            && !has_hotkey(&previous.pod)
+        {
+            self.previous = None;
+        }
+        if let Some(working) = &self.working
+            && !has_hotkey(&working.pod)
+        {
+            // Without a working pod there is no rollback, so the next pod must not start with a failed release.
+            let has_release_failed =
+                self.entries.iter().any(|entry| entry.is_barred() && entry.updates == self.updates);
+            if has_release_failed {
                 self.updates = self.working_updates();
             }
             self.working = None;

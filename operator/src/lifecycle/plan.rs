@@ -24,7 +24,7 @@ pub(crate) struct Transition {
     pub(crate) event: Option<EventMessage>,
 }
 
-/// An event that changes the history. It takes priority over the pod's finding.
+/// Something other than the pod's own result that changes the history. It is handled first.
 pub(super) enum Event {
     /// The entries with these numbers no longer apply to the spec.
     Superseded(Vec<u32>),
@@ -38,7 +38,12 @@ pub(super) enum Event {
     CannotStart(String),
 }
 
-/// Returns the next history, which equals `history` if nothing has happened.
+/// Returns the next history, which equals `history` if nothing has happened. Only the first of these steps that changes
+/// anything takes effect, because the change must be stored before the next one is decided.
+///
+/// 1. Handle an event, such as an edit or `undo`. Without one, record the pod's result.
+/// 2. Plan or forget the copy of the working pod's files.
+/// 3. Record a new release, either as waiting or as the one to run.
 pub(super) fn transition(
     facts: &Facts<'_>,
     history: &History,
@@ -46,11 +51,7 @@ pub(super) fn transition(
     assessment: &Assessment,
     release: &Following,
 ) -> Transition {
-    let event = if target.superseded.is_empty() {
-        requests::event(facts, history, target).or_else(|| cannot_start::event(facts, history, target, assessment))
-    } else {
-        Some(Event::Superseded(target.superseded.clone()))
-    };
+    let event = event(facts, history, target, assessment);
     let mut next = Next { facts, target, assessment, history: history.clone(), event: None };
 
     match (event, facts.pod, assessment.phase, &assessment.finding) {
@@ -112,6 +113,17 @@ pub(super) fn transition(
     Transition { history: next.history, event: next.event }
 }
 
+/// Returns the most urgent event, if there is one.
+fn event(facts: &Facts<'_>, history: &History, target: &Target, assessment: &Assessment) -> Option<Event> {
+    if !target.superseded.is_empty() {
+        return Some(Event::Superseded(target.superseded.clone()));
+    }
+    if let Some(requested) = requests::event(facts, history, target) {
+        return Some(requested);
+    }
+    cannot_start::event(facts, history, target, assessment)
+}
+
 /// A transition that is being built.
 struct Next<'a> {
     facts: &'a Facts<'a>,
@@ -122,38 +134,50 @@ struct Next<'a> {
 }
 
 impl Next<'_> {
+    /// Records that the pod has passed its trial, which makes it the pod to roll back to.
     fn prove(&mut self, pod: &Pod, proof: Proof) {
         let Some(source) = self.target.source_of(pod) else { return };
         let number = self.record(pod, self.target.change_of(&self.history, pod), Outcome::Proven).number;
         let working =
             Working { number, pod: source.clone().into(), images: images::of(pod), proof, ..Working::default() };
-        self.history.previous = self.history.working.replace(working);
+        self.history.previous = self.history.working.take();
+        self.history.working = Some(working);
         self.start_pauses();
     }
 
     /// Starts the pause before the retry of each failed revision, once the rollback to an older revision is complete.
     fn start_pauses(&mut self) {
-        for entry in self.history.entries.iter_mut().filter(|entry| entry.outcome == Outcome::RollingBack) {
+        for entry in &mut self.history.entries {
+            if entry.outcome != Outcome::RollingBack {
+                continue;
+            }
             entry.outcome = Outcome::RolledBack;
-            entry.retry_block = entry.retry_block.or(Some(timing::retry_block(self.facts, entry)));
+            if entry.retry_block.is_none() {
+                entry.retry_block = Some(timing::retry_block(self.facts, entry));
+            }
         }
     }
 
+    /// Puts the most preferred revision whose retry is due on trial again.
     fn end_pause(&mut self) {
-        let (facts, assessment) = (self.facts, self.assessment);
-        let due = self.target.barred_by(&self.history).find(|entry| timing::is_retry_due(facts, assessment, entry));
-        let Some(number) = due.map(|entry| entry.number) else { return };
-        self.entries(&[number]).for_each(|entry| set(entry, Outcome::Trial, facts.now));
+        let is_due = |entry: &&Entry| timing::is_retry_due(self.facts, self.assessment, entry);
+        let Some(number) = self.target.barred_by(&self.history).find(is_due).map(|entry| entry.number) else { return };
+        self.set_outcomes(&[number], Outcome::Trial);
         self.event = Some(EventMessage::normal("Retrying", format!("retrying revision {number}")));
     }
 
     /// Returns whether a new git commit has crashed in an environment that was copied from an earlier commit.
     fn may_have_old_packages(&self, pod: &Pod) -> bool {
-        let working = self.history.working.as_ref().and_then(|working| source::commit(&working.pod));
-        let is_new = source::commit(pod).is_some_and(|commit| Some(commit) != working);
-        is_new && pod_health::program_has_ended(pod) && !source::has_empty_environment(pod)
+        let Some(commit) = source::commit(pod) else { return false };
+        if let Some(working) = &self.history.working
+            && source::commit(&working.pod) == Some(commit)
+        {
+            return false;
+        }
+        pod_health::program_has_ended(pod) && !source::has_empty_environment(pod)
     }
 
+    /// Gives a crashed git commit a second attempt in an empty Python environment.
     fn reinstall(&mut self, pod: &Pod, cause: &str) {
         if self.history.entry_of(pod).is_some_and(|entry| entry.needs_empty_environment) {
             return;
@@ -168,39 +192,46 @@ impl Next<'_> {
     fn postpone(&mut self, pod: &Pod, cause: &str) {
         let text = format!("rolling back to the last working pod until the git commit can be installed: {cause}");
         self.event = Some(EventMessage::warning(reason::ROLLED_BACK, text));
-        let (facts, status) = (self.facts, &self.assessment.watchdog);
-        let pause = facts.metagraph().map_or(0, |metagraph| deadline::blocks_needed_for_weights(metagraph, status));
+        let mut retry_block = self.facts.block();
+        if let Some(metagraph) = self.facts.metagraph() {
+            retry_block += deadline::blocks_needed_for_weights(metagraph, &self.assessment.watchdog);
+        }
         let entry = self.record(pod, self.target.change_of(&self.history, pod), Outcome::RolledBack);
-        entry.retry_block = Some(facts.block() + pause);
+        entry.retry_block = Some(retry_block);
         entry.cause = Some(cause.to_owned());
     }
 
     /// Returns whether a rollback could help. The old code is useless if the chain rejects its version key, but the
     /// newest release may still work without the edit.
     fn has_way_back(&self, pod: &Pod) -> bool {
+        let is_refused = self.history.working.as_ref().is_some_and(|working| working.is_refused);
+        if !is_refused {
+            return true;
+        }
         let has_untried_release =
             self.target.candidates.iter().any(|one| one.change == Some(Change::Release) && one.entry.is_none());
-        let is_refused = self.history.working.as_ref().is_some_and(|working| working.is_refused);
-        !is_refused || (has_untried_release && self.target.change_of(&self.history, pod).has_edit())
+        has_untried_release && self.target.change_of(&self.history, pod).has_edit()
     }
 
+    /// Records a failed trial, but lets the pod keep running, because a rollback would not help.
     fn keep(&mut self, pod: &Pod, cause: &str) {
         let cause = format!("{cause}; and the chain rejects the version key of the last working pod");
         self.event = Some(EventMessage::warning(reason::ROLLBACK_FAILED, format!("keeping the new pod: {cause}")));
         self.fail(pod, Outcome::Kept, cause);
     }
 
+    /// Records a failed trial, which makes an older revision the one to run.
     fn roll_back(&mut self, pod: &Pod, cause: &str) {
         let text = format!("rolling back to the last working pod, because the new pod does not work: {cause}");
         self.event = Some(EventMessage::warning(reason::ROLLED_BACK, text));
         // An older revision that was kept does not work either, so it must not become the rollback target.
-        for kept in self.history.entries.iter_mut().filter(|entry| entry.outcome == Outcome::Kept) {
-            set(kept, Outcome::RollingBack, self.facts.now);
-        }
-        let has_crashed = pod_health::fault(pod).is_some_and(|(fault, _)| fault == reason::POD_FAILING);
-        let (facts, sets_weights) = (self.facts, self.assessment.required == Proof::Weights);
+        let kept = self.history.numbers(|entry| entry.outcome == Outcome::Kept);
+        self.set_outcomes(&kept, Outcome::RollingBack);
+
+        let facts = self.facts;
+        let sets_weights = self.assessment.required == Proof::Weights;
         let entry = self.fail(pod, Outcome::RollingBack, cause.to_owned());
-        if has_crashed && sets_weights && entry.change == Change::Release {
+        if pod_health::is_failing(pod) && sets_weights && entry.change == Change::Release {
             // This retry block only takes effect once the old release has passed its trial.
             entry.retry_block = Some(timing::retry_block_after_crash(facts, entry.failures));
         }
@@ -213,22 +244,26 @@ impl Next<'_> {
         entry
     }
 
+    /// Returns to the newest failed revision, after the rollback to the last working pod has failed too.
     fn bring_newest_back(&mut self, pod: &Pod, cause: &str) {
         let text = format!("restoring the newest revision, because the last working pod does not work either: {cause}");
         self.event = Some(EventMessage::warning(reason::ROLLBACK_FAILED, text));
         self.refresh_working(pod);
         // A revision that is barred without a failed trial could not even start, so it is not restored.
         let can_return = |entry: &&Entry| entry.outcome != Outcome::Final && entry.failures > 0;
-        let newest = self.target.barred_by(&self.history).find(can_return).map(|entry| entry.number);
-        let now = self.facts.now;
-        for entry in self.entries(newest.as_slice()) {
-            set(entry, Outcome::Kept, now);
-            entry.cause = entry.cause.take().map(|own| format!("{own}; and after the rollback: {cause}"));
+        let Some(newest) = self.target.barred_by(&self.history).find(can_return).map(|entry| entry.number) else {
+            return;
+        };
+        self.set_outcomes(&[newest], Outcome::Kept);
+        if let Some(own) = &mut self.entry(newest).cause {
+            *own = format!("{own}; and after the rollback: {cause}");
         }
     }
 
+    /// Postpones a revision that cannot start, as if it had been rolled back.
     fn pause_target(&mut self, cause: String) {
-        let (facts, Some(chosen)) = (self.facts, self.target.chosen()) else { return };
+        let facts = self.facts;
+        let Some(chosen) = self.target.chosen() else { return };
         let change = chosen.change.unwrap_or_default();
         let number = chosen.entry.unwrap_or_else(|| self.history.push(Entry::of(&chosen.pod, change)));
         let entry = self.entry(number);
@@ -237,19 +272,23 @@ impl Next<'_> {
         entry.cause = Some(cause);
     }
 
-    /// Permanently bars the revision of the running pod.
+    /// Rolls back the running pod's revision for good. If that revision had passed its trial, the one before it becomes
+    /// the last working pod again.
     fn undo(&mut self, pod: &Pod, change: Change) {
-        let now = self.facts.now;
-        if self.history.is_working(pod) {
-            let undone = std::mem::replace(&mut self.history.working, self.history.previous.take());
-            self.entries(undone.map(|undone| undone.number).as_slice())
-                .for_each(|entry| set(entry, Outcome::Final, now));
+        if let Some(working) = &self.history.working
+            && working.is_of(pod)
+        {
+            let undone = working.number;
+            self.history.working = self.history.previous.take();
+            self.set_outcomes(&[undone], Outcome::Final);
         }
         self.record(pod, change, Outcome::Final).cause = Some(UNDONE.into());
         if change.has_release() {
             self.history.updates = self.history.working_updates();
         }
-        if let Some(copy) = self.history.working.as_mut().and_then(|working| working.copy.as_mut()) {
+        if let Some(working) = &mut self.history.working
+            && let Some(copy) = &mut working.copy
+        {
             copy.is_restored = self.facts.is_requested(labels::RESTORE_FILES);
         }
         self.event =
@@ -262,34 +301,45 @@ impl Next<'_> {
         self.history.clean = Some(self.facts.now);
         if self.facts.is_requested(labels::UNDO) {
             let barred: Vec<u32> = self.target.barred_by(&self.history).map(|entry| entry.number).collect();
-            let now = self.facts.now;
-            self.entries(&barred).for_each(|entry| set(entry, Outcome::Final, now));
+            self.set_outcomes(&barred, Outcome::Final);
             self.history.updates = self.history.working_updates();
         }
     }
 
-    /// Assigns an id to the copy of the files before other code starts, and clears a copy or a clean request that is no
-    /// longer needed.
+    /// Plans a copy of the working pod's files before other code starts, and forgets the copy once the working code
+    /// runs again. Also forgets a `--clean` request that a new pod has carried out.
     fn note_files(&mut self) {
         let facts = self.facts;
-        if facts.pod.is_some_and(|pod| !pod.annotations().contains_key(labels::CLEAN) && files::result(pod).is_some()) {
+        if let Some(pod) = facts.pod
+            && !pod.annotations().contains_key(labels::CLEAN)
+            && files::result(pod).is_some()
+        {
             self.history.clean = None;
         }
-        let (Some(working), Some(next)) = (&mut self.history.working, self.target.pod()) else { return };
+
+        let Some(working) = &mut self.history.working else { return };
+        let Some(next) = self.target.pod() else { return };
         if working.has_code_of(next) {
             if self.assessment.phase == Phase::Working && facts.pod.is_some_and(pod_health::program_has_run) {
                 working.copy = None;
             }
-        } else if facts.copies_files() && working.copy.is_none_or(|copy| !copy.is_restored) {
+            return;
+        }
+        let has_copy_to_restore = matches!(working.copy, Some(FilesCopy { is_restored: true, .. }));
+        if facts.copies_files() && !has_copy_to_restore {
             working.copy = Some(FilesCopy { id: facts.now, is_restored: true });
         }
     }
 
-    /// Allows barred revisions to run again. A release has to wait again, as if it were new.
+    /// Allows revisions that have failed or were undone to run again. A release has to wait again, as if it were new.
     fn lift(&mut self, numbers: &[u32]) {
-        let (history, now) = (&mut self.history, self.facts.now);
+        let history = &mut self.history;
+        let now = self.facts.now;
         let working = history.working_updates();
-        for entry in history.entries.iter_mut().filter(|entry| numbers.contains(&entry.number)) {
+        for entry in &mut history.entries {
+            if !numbers.contains(&entry.number) {
+                continue;
+            }
             if entry.change.has_release() {
                 close(entry);
                 if entry.updates == history.updates {
@@ -321,8 +371,16 @@ impl Next<'_> {
         working.proof = working.proof.max(*proof);
         working.images.extend(images::of(pod));
         // Close a tag change once a new pod has pulled the tag and received the working image again.
-        for entry in self.history.entries.iter_mut().filter(|entry| entry.change == Change::Tag && entry.is_open()) {
-            if !entry.is_barred() && (entry.cause.is_none() || pod_health::created(pod) > entry.time) {
+        for entry in &mut self.history.entries {
+            if entry.change != Change::Tag || !entry.is_open() || entry.is_barred() {
+                continue;
+            }
+            let is_pod_newer = match (pod_health::created(pod), entry.time) {
+                (Some(created), Some(recorded)) => created > recorded,
+                (Some(_), None) => true,
+                (None, _) => false,
+            };
+            if entry.cause.is_none() || is_pod_newer {
                 close(entry);
             }
         }
@@ -344,6 +402,13 @@ impl Next<'_> {
         entry
     }
 
+    fn set_outcomes(&mut self, numbers: &[u32], outcome: Outcome) {
+        let now = self.facts.now;
+        for entry in self.entries(numbers) {
+            set(entry, outcome, now);
+        }
+    }
+
     fn entry(&mut self, number: u32) -> &mut Entry {
         self.history.entries.iter_mut().find(|entry| entry.number == number).expect("the history keeps open entries")
     }
@@ -359,6 +424,7 @@ fn set(entry: &mut Entry, outcome: Outcome, now: Timestamp) {
     entry.retry_block = None;
 }
 
+/// Gives an entry its last outcome, after which it no longer affects which revision runs.
 fn close(entry: &mut Entry) {
     entry.outcome = if entry.cause.is_some() { Outcome::Failed } else { Outcome::Replaced };
     entry.retry_block = None;

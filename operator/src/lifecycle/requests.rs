@@ -16,7 +16,8 @@ use crate::model::labels;
 const ROLLED_BACK: &str =
     "the last change has already been rolled back: correct the spec, or run `kubectl mycelium retry`";
 
-/// Returns the event for the user's request, or `None` if there is no request that would change the history.
+/// Returns the event for a command such as `kubectl mycelium undo`, or `None` if no command would change the history.
+/// `undo` comes first, then `--clean`, and then `retry` and `update`.
 pub(super) fn event(facts: &Facts<'_>, history: &History, target: &Target) -> Option<Event> {
     if !facts.retried.is_empty() {
         return Some(Event::Retry(facts.retried.to_vec()));
@@ -26,7 +27,8 @@ pub(super) fn event(facts: &Facts<'_>, history: &History, target: &Target) -> Op
         return None;
     }
     let entry = history.entry_of(pod);
-    if facts.is_requested(labels::UNDO) && entry.is_none_or(|entry| entry.outcome != Outcome::Final) {
+    let is_already_undone = entry.is_some_and(|entry| entry.outcome == Outcome::Final);
+    if facts.is_requested(labels::UNDO) && !is_already_undone {
         match undone(facts, history, target, pod) {
             Ok(change) => return Some(Event::Undo(change)),
             Err(ROLLED_BACK) if facts.is_requested(labels::CLEAN) => {}
@@ -46,7 +48,10 @@ pub(super) fn event(facts: &Facts<'_>, history: &History, target: &Target) -> Op
         let is_updated = entry.change == Change::Release && !cannot_start && facts.is_requested(labels::UPDATE_NOW);
         entry.is_barred() && (is_updated || facts.is_requested(labels::RETRY))
     });
-    (!retried.is_empty()).then_some(Event::Retry(retried))
+    if retried.is_empty() {
+        return None;
+    }
+    Some(Event::Retry(retried))
 }
 
 /// Returns whether the pod's `--clean` request is recorded in the history, so that only the replacement of the pod
@@ -55,7 +60,8 @@ pub(super) fn is_cleaning(facts: &Facts<'_>, history: &History) -> bool {
     facts.is_requested(labels::CLEAN) && history.clean.is_some()
 }
 
-/// Returns the annotation patch that ends a request, once the request has nothing left to change.
+/// Returns the patch that removes the annotation of `undo`, `retry` or `update` from the pod, once that command has
+/// been refused or has nothing left to change.
 pub(super) fn answer(facts: &Facts<'_>, history: &History, target: &Target, release: &Following) -> Option<Value> {
     let pod = facts.live()?;
     if history.entry_of(pod).is_some_and(Entry::is_barred) || is_cleaning(facts, history) {
@@ -63,8 +69,11 @@ pub(super) fn answer(facts: &Facts<'_>, history: &History, target: &Target, rele
     }
     if facts.is_requested(labels::UNDO) {
         let refusal = undone(facts, history, target, pod).err()?;
-        let answer = json!({ labels::UNDO: null, labels::CLEAN: null, labels::UNDO_REFUSED: refusal });
-        return (refusal != ROLLED_BACK || !facts.is_requested(labels::CLEAN)).then_some(answer);
+        // With `--clean`, there is still work to do after an automatic rollback.
+        if refusal == ROLLED_BACK && facts.is_requested(labels::CLEAN) {
+            return None;
+        }
+        return Some(json!({ labels::UNDO: null, labels::CLEAN: null, labels::UNDO_REFUSED: refusal }));
     }
     if facts.is_requested(labels::RETRY) {
         return Some(json!({ labels::RETRY: null }));
@@ -80,18 +89,24 @@ fn undone(facts: &Facts<'_>, history: &History, target: &Target, pod: &Pod) -> R
     const NO_EARLIER_POD: &str =
         "the history has no earlier working pod with this hotkey: set the earlier image in the spec";
     let is_proven = history.is_working(pod);
-    let proven = history.working.as_ref().map(|working| working.number);
-    if is_proven && target.barred_by(history).any(|entry| Some(entry.number) > proven) {
+    if let Some(working) = &history.working
+        && is_proven
+        && target.barred_by(history).any(|entry| entry.number > working.number)
+    {
         return Err(ROLLED_BACK);
     }
-    if facts.asked.is_none() || !(target.has_reached(pod) || history.entry_of(pod).is_some_and(Entry::is_barred)) {
+    let has_last_change = target.has_reached(pod) || history.entry_of(pod).is_some_and(Entry::is_barred);
+    if facts.asked.is_none() || !has_last_change {
         return Err("the last change has not reached the pod: see the condition UpToDate, or change the spec back");
     }
 
     let working = history.working.as_ref().ok_or(NO_EARLIER_POD)?;
     let mut change = target.change_of(history, pod);
     if is_proven {
-        let previous = history.previous.as_ref().filter(|previous| !previous.is_of(pod)).ok_or(NO_EARLIER_POD)?;
+        let previous = history.previous.as_ref().ok_or(NO_EARLIER_POD)?;
+        if previous.is_of(pod) {
+            return Err(NO_EARLIER_POD);
+        }
         change = match history.get(working.number) {
             Some(entry) => entry.change,
             None => previous.change_to(&working.revision(), &history.working_updates()),

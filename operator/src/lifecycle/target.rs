@@ -1,4 +1,4 @@
-//! Chooses the revision that should run: the first of these candidates that is not barred by a failure.
+//! Chooses the revision that should run: the first of these candidates that has neither failed nor been undone.
 //!
 //! 1. The spec with the newest release, so that an edit and a release that depend on each other are tried together.
 //! 2. The spec with the working release, so that a bad release does not block a good edit.
@@ -26,7 +26,7 @@ pub(super) struct Candidate {
     pub(super) change: Option<Change>,
     /// Whether the pod uses the spec's template and the Network's current settings.
     pub(super) is_from_spec: bool,
-    /// Number of the open history entry that applies to this candidate.
+    /// Number of the history entry with this candidate's current outcome, if it has been tried.
     pub(super) entry: Option<u32>,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct Target {
     pub(super) candidates: Vec<Candidate>,
     /// Number of candidates before the chosen one.
     barred: usize,
-    /// Numbers of the open entries that no longer apply to any candidate.
+    /// Numbers of the history entries to close, because an edit or a newer release has made them irrelevant.
     pub(super) superseded: Vec<u32>,
 }
 
@@ -60,12 +60,12 @@ impl Target {
         self.pod().is_some_and(|next| Revision::of(next).spec_hash == Revision::of(live).spec_hash)
     }
 
-    /// Returns the barred candidates that would be preferred to the chosen one.
+    /// Returns the candidates that would be preferred to the chosen one if they had not failed or been undone.
     pub(super) fn barred(&self) -> &[Candidate] {
         &self.candidates[..self.barred]
     }
 
-    /// Returns the history entries that bar the preferred candidates.
+    /// Returns the history entries that record why the preferred candidates must not run.
     pub(super) fn barred_by<'a>(&'a self, history: &'a History) -> impl Iterator<Item = &'a Entry> {
         self.barred().iter().filter_map(|candidate| candidate.entry_in(history))
     }
@@ -98,34 +98,46 @@ impl Target {
 }
 
 /// Builds the candidates and chooses among them. `history.updates` must be the result of [`current_updates`].
+///
+/// 1. Combine the spec and the releases into candidates.
+/// 2. Find each candidate's history entry, and the entries that no candidate needs any more.
+/// 3. Add the last working pod as the last resort.
+/// 4. Skip the candidates that have failed or were undone. Without a working pod, none is skipped.
 pub(super) fn choose(facts: &Facts<'_>, history: &History) -> Target {
     let mut target = Target::default();
     if let Some(asked) = facts.asked {
         target.candidates = changed_pods(facts, asked, history);
-        let running = facts.pod.and_then(|pod| history.entry_of(pod));
-        target.superseded = history.numbers(|entry| {
-            let is_undone_release = entry.outcome == Outcome::Final && entry.change.has_release();
-            let applies = target.candidates.iter().any(|candidate| applies(entry, candidate, asked, history));
-            entry.is_open() && !applies && !is_undone_release && running != Some(entry)
-        });
         for candidate in &mut target.candidates {
-            let own =
-                history.entries.iter().filter(|entry| entry.is_open() && applies(entry, candidate, asked, history));
-            candidate.entry =
-                own.max_by_key(|entry| (entry.outcome == Outcome::Final, entry.is_barred())).map(|entry| entry.number);
+            candidate.entry = decisive_entry(candidate, asked, history);
         }
+        target.superseded = superseded(facts, &target.candidates, asked, history);
     }
-    if let Some(working) = &history.working {
-        target.candidates.push(Candidate {
-            pod: pod_again(facts, working),
-            change: None,
-            is_from_spec: false,
-            entry: None,
-        });
-        let is_barred = |one: &&Candidate| one.entry_in(history).is_some_and(Entry::is_barred);
-        target.barred = target.candidates.iter().take_while(is_barred).count();
-    }
+
+    let Some(working) = &history.working else { return target };
+    let pod = pod_again(facts, working);
+    target.candidates.push(Candidate { pod, change: None, is_from_spec: false, entry: None });
+    let is_barred = |one: &&Candidate| one.entry_in(history).is_some_and(Entry::is_barred);
+    target.barred = target.candidates.iter().take_while(is_barred).count();
     target
+}
+
+/// Returns the number of the entry that decides whether a candidate may run. If several apply, an `undo` outranks a
+/// failure, which outranks any other outcome. Among equals, the newest entry wins.
+fn decisive_entry(candidate: &Candidate, asked: &Pod, history: &History) -> Option<u32> {
+    let entries = history.entries.iter().filter(|entry| entry.is_open() && applies(entry, candidate, asked, history));
+    let decisive = entries.max_by_key(|entry| (entry.outcome == Outcome::Final, entry.is_barred()))?;
+    Some(decisive.number)
+}
+
+/// Returns the numbers of the entries that apply to neither a candidate nor the running pod. A release that the user
+/// has undone is never included, so that it is not installed again.
+fn superseded(facts: &Facts<'_>, candidates: &[Candidate], asked: &Pod, history: &History) -> Vec<u32> {
+    let running = facts.pod.and_then(|pod| history.entry_of(pod));
+    history.numbers(|entry| {
+        let is_undone_release = entry.outcome == Outcome::Final && entry.change.has_release();
+        let is_needed = candidates.iter().any(|candidate| applies(entry, candidate, asked, history));
+        entry.is_open() && !is_needed && !is_undone_release && running != Some(entry)
+    })
 }
 
 /// Returns the updates that still apply to the spec.
@@ -138,11 +150,9 @@ pub(super) fn current_updates(facts: &Facts<'_>, stored: &History, commit: Optio
 fn applies(entry: &Entry, candidate: &Candidate, asked: &Pod, history: &History) -> bool {
     let revision = Revision::of(&candidate.pod);
     if entry.change == Change::Shared {
-        let is_proven = history.working.as_ref().is_some_and(|working| working.revision().shared == revision.shared);
-        // A workload that the user edits receives a shared change immediately.
-        return revision.shared == entry.revision.shared
-            && !is_proven
-            && !candidate.change.is_some_and(Change::has_edit);
+        // A workload that the user edits receives a Network or sidecar change immediately.
+        let is_edited = candidate.change.is_some_and(Change::has_edit);
+        return revision.shared == entry.revision.shared && !history.has_worked_with(&revision.shared) && !is_edited;
     }
     // A new release must not bring back an edit that the user has undone.
     let is_undone_edit = entry.outcome == Outcome::Final
@@ -170,6 +180,7 @@ fn users<'a>(pod: &'a Pod, image: &'a str) -> impl Iterator<Item = &'a Container
         .filter(move |container| container.image.as_ref().is_some_and(|own| images::is_same(own, image)))
 }
 
+/// Returns the candidates that differ from the last working pod, in order of preference.
 fn changed_pods(facts: &Facts<'_>, asked: &Pod, history: &History) -> Vec<Candidate> {
     let mut pinned = pin_followed(facts, asked, history.working.as_ref());
     if let (None, Some(restored)) = (&history.working, &history.restored_images) {
@@ -184,7 +195,8 @@ fn changed_pods(facts: &Facts<'_>, asked: &Pod, history: &History) -> Vec<Candid
     let newest = &history.updates;
     let Some(working) = &history.working else { return vec![from_spec(newest, Change::First)] };
     // A new repository or ref does not have a proven commit yet, so it uses the newest one.
-    let (of_working, commit) = (history.working_updates(), newest.iter().find(|update| update.is_commit()));
+    let of_working = history.working_updates();
+    let commit = newest.iter().find(|update| update.is_commit());
     let proven = in_template(facts, asked, of_working.iter().chain(commit).cloned().collect());
     let is_edited = spec_hash(asked, &proven) != working.revision().spec_hash;
     let mut without_release = from_spec(&proven, if is_edited { Change::Edit } else { Change::Shared });
@@ -192,38 +204,44 @@ fn changed_pods(facts: &Facts<'_>, asked: &Pod, history: &History) -> Vec<Candid
         return vec![without_release];
     }
 
-    let has_source =
-        of_working.iter().find(|own| own.is_commit()).map(|own| &own.template) == commit.map(|new| &new.template);
-    let has_images = newest.iter().all(|update| users(asked, &update.template).all(|user| follows(working, user)));
-    let fits = !is_edited || (has_source && has_images);
-    let without_edit = fits.then(|| {
-        let hash = spec_hash(if is_edited { &working.pod } else { asked }, newest);
-        let pod = with_updates(pod_again(facts, working), asked, newest, hash);
+    let release_on_working_pod = |hashed: &Pod| {
+        let pod = with_updates(pod_again(facts, working), asked, newest, spec_hash(hashed, newest));
         Candidate { pod, change: Some(Change::Release), is_from_spec: false, entry: None }
-    });
-    let ordered = if is_edited && working.is_refused {
-        [Some(from_spec(newest, Change::EditAndRelease)), without_edit, Some(without_release)]
-    } else if is_edited {
-        [Some(from_spec(newest, Change::EditAndRelease)), Some(without_release), without_edit]
-    } else {
+    };
+    if !is_edited {
         // This is the rollback, which must not depend on a registry.
         pin_tags(&mut without_release.pod, &working.images);
-        [Some(from_spec(newest, Change::Release)), without_edit, Some(without_release)]
-    };
-    ordered.into_iter().flatten().collect()
+        return vec![from_spec(newest, Change::Release), release_on_working_pod(asked), without_release];
+    }
+
+    // The release can only run without the edit if the edit has changed neither the repository nor the images.
+    let both = from_spec(newest, Change::EditAndRelease);
+    let has_same_source =
+        of_working.iter().find(|own| own.is_commit()).map(|own| &own.template) == commit.map(|new| &new.template);
+    let has_same_images = newest.iter().all(|update| users(asked, &update.template).all(|user| follows(working, user)));
+    if !has_same_source || !has_same_images {
+        return vec![both, without_release];
+    }
+    let without_edit = release_on_working_pod(&working.pod);
+    if working.is_refused {
+        // The chain rejects the version key of the old release, so the new release matters more than the edit.
+        vec![both, without_edit, without_release]
+    } else {
+        vec![both, without_release, without_edit]
+    }
 }
 
 /// Returns whether the working pod was created from a template in which this container had the same image.
 fn follows(working: &Working, container: &Container) -> bool {
     let Some(template) = container.image.as_deref() else { return false };
     let own = program_containers(&working.pod).find(|own| own.name == container.name);
-    let Some(image) = own.and_then(|own| own.image.as_deref()) else { return false };
+    let Some(Container { image: Some(image), .. }) = own else { return false };
     image == template
         || image.split('@').next() == Some(template)
         || Update::of(&working.pod).iter().any(|update| images::is_same(&update.template, template))
 }
 
-/// Pins the followed images to the digests that have worked. The revision does not change, so enabling updates does not
+/// Pins the images in `spec.updates` to the digests that have worked. The revision does not change, so enabling updates does not
 /// replace the pod.
 fn pin_followed(facts: &Facts<'_>, asked: &Pod, working: Option<&Working>) -> Pod {
     let mut pod = asked.clone();
@@ -249,12 +267,14 @@ fn pin_followed(facts: &Facts<'_>, asked: &Pod, working: Option<&Working>) -> Po
 /// Adds the digests in `running` to the images that lack one. The tags are kept, because they show which image of the
 /// template each image corresponds to.
 fn pin_tags(pod: &mut Pod, running: &Images) {
-    let pinned = program_containers(pod).filter_map(|container| {
-        let (image, digest) = (container.image.as_ref()?, images::digest(running.get(&container.name)?)?);
+    let mut pinned = Images::new();
+    for container in program_containers(pod) {
+        let Some(image) = &container.image else { continue };
+        let Some(pulled) = running.get(&container.name) else { continue };
+        let Some(digest) = images::digest(pulled) else { continue };
         let image = if images::digest(image).is_some() { image.clone() } else { format!("{image}@{digest}") };
-        Some((container.name.clone(), image))
-    });
-    let pinned = pinned.collect();
+        pinned.insert(container.name.clone(), image);
+    }
     images::pin(pod, &pinned);
 }
 
@@ -294,7 +314,9 @@ fn pod_again(facts: &Facts<'_>, working: &Working) -> Pod {
         pod.metadata = ObjectMeta { annotations: pod.metadata.annotations, ..asked.metadata.clone() };
         for name in labels::PATCHED_ANNOTATIONS {
             pod.annotations_mut().remove(name);
-            pod.annotations_mut().extend(asked.annotations().get(name).map(|value| (name.into(), value.clone())));
+            if let Some(value) = asked.annotations().get(name) {
+                pod.annotations_mut().insert(name.into(), value.clone());
+            }
         }
     }
     pod.metadata.owner_references = Some(vec![facts.workload.owner.clone()]);

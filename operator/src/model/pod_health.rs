@@ -282,3 +282,8 @@ fn failure(container: &ContainerStatus) -> Option<String> {
     };
     Some(container_fault(&container.name, why, last_line(detail)))
 }
+
+/// Returns whether a container of the pod crashes or cannot start.
+pub(crate) fn is_failing(pod: &Pod) -> bool {
+    matches!(fault(pod), Some((reason::POD_FAILING, _)))
+}
