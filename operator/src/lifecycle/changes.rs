@@ -22,14 +22,16 @@ use crate::model::workload::Kind;
 use crate::resources::pod::hash;
 use crate::rollout::canary::{MinerChanges, Wanted};
 
+/// Returns the change that a miner wants to make next, the changes that have failed on it, and its last successful one.
 pub(super) fn of(facts: &Facts<'_>, history: &History, target: &Target, assessment: &Assessment) -> MinerChanges {
-    let Some(working) = history.working.as_ref().filter(|_| facts.workload.key.kind == Kind::Miner) else {
+    if facts.workload.key.kind != Kind::Miner {
         return MinerChanges::default();
-    };
+    }
+    let Some(working) = &history.working else { return MinerChanges::default() };
     let name = facts.workload.key.object_name();
-    let id_of = |candidate: &Candidate| {
-        let is_own = candidate.change.is_some_and(|change| change.has_edit() || change.has_release());
-        is_own.then(|| id(&working.pod, &candidate.pod, &name))
+    let id_of = |candidate: &Candidate| match candidate.change {
+        Some(change) if change.has_edit() || change.has_release() => Some(id(&working.pod, &candidate.pod, &name)),
+        _ => None,
     };
     let mut changes = MinerChanges {
         wanted: None,
@@ -38,7 +40,8 @@ pub(super) fn of(facts: &Facts<'_>, history: &History, target: &Target, assessme
         is_urgent: facts.is_requested(labels::UPDATE_NOW),
         is_hindered: assessment.watchdog.hindrance.is_some() || facts.chain.is_unreadable(),
     };
-    let Some((chosen, id)) = target.chosen().and_then(|chosen| Some((chosen, id_of(chosen)?))) else { return changes };
+    let Some(chosen) = target.chosen() else { return changes };
+    let Some(id) = id_of(chosen) else { return changes };
     match chosen.entry_in(history) {
         // The old pod failed too, so the Kubernetes node may be at fault. The failure therefore counts for one pause
         // only, after which another miner can try the change.
@@ -60,7 +63,8 @@ pub(super) fn of(facts: &Facts<'_>, history: &History, target: &Target, assessme
 /// Returns the id of a change: a hash of the values that it adds, or of those that it removes if it adds none. Replaced
 /// values are ignored, because miners may start from different ones.
 fn id(before: &Pod, after: &Pod, name: &str) -> String {
-    let (before, after) = (values(before, name), values(after, name));
+    let before = values(before, name);
+    let after = values(after, name);
     let added = &after - &before;
     hash(if added.is_empty() { json!({ "removed": &before - &after }) } else { json!(added) })
 }
@@ -69,15 +73,25 @@ fn id(before: &Pod, after: &Pod, name: &str) -> String {
 /// removed from them.
 fn values(pod: &Pod, name: &str) -> BTreeSet<String> {
     let mut spec = pod.spec.clone().unwrap_or_default();
-    let init = spec.init_containers.take().into_iter().flatten().filter(|container| container.name != labels::SIDECAR);
-    let mut objects: Vec<Value> =
-        std::mem::take(&mut spec.containers).into_iter().chain(init).map(|one| json!(one)).collect();
-    objects.extend([json!(spec), json!({ "commit": pod.annotations().get(labels::SOURCE) })]);
+    let mut containers = std::mem::take(&mut spec.containers);
+    let mut init_containers = spec.init_containers.take().unwrap_or_default();
+    init_containers.retain(|container| container.name != labels::SIDECAR);
+    containers.extend(init_containers);
+
+    let mut objects: Vec<Value> = containers.iter().map(|container| json!(container)).collect();
+    objects.push(json!(spec));
+    objects.push(json!({ "commit": pod.annotations().get(labels::SOURCE) }));
 
     let mut all = BTreeSet::new();
-    for (field, value) in objects.iter().filter_map(Value::as_object).flatten() {
-        let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
-        all.extend(items.iter().map(|item| format!("{field}={item}").replace(name, "")));
+    for object in &objects {
+        let Value::Object(fields) = object else { continue };
+        for (field, value) in fields {
+            let items = match value {
+                Value::Array(items) => items.as_slice(),
+                single => std::slice::from_ref(single),
+            };
+            all.extend(items.iter().map(|item| format!("{field}={item}").replace(name, "")));
+        }
     }
     all
 }

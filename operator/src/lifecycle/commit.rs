@@ -14,7 +14,8 @@ use crate::model::feed::{Followed, HEAD, Release};
 /// `UpToDate` condition.
 pub(super) fn resolve(facts: &Facts<'_>, history: &History) -> Result<Option<Update>, (&'static str, String)> {
     let spec = &facts.workload.spec;
-    let Some((source, followed)) = spec.source.as_ref().zip(Followed::source(spec)) else { return Ok(None) };
+    let Some(source) = &spec.source else { return Ok(None) };
+    let Some(followed) = Followed::source(spec) else { return Ok(None) };
     // Turning updates off stops the retries of a commit that has not worked.
     if spec.updates.is_none()
         && let Some(working) = history.working_updates().into_iter().find(|update| update.template == followed.template)
@@ -25,7 +26,10 @@ pub(super) fn resolve(facts: &Facts<'_>, history: &History) -> Result<Option<Upd
         return Ok(Some(known));
     }
     // `initialCommit` only applies until a pod has worked. After a later change of the ref, it would be a step back.
-    if let (Some(digest), Ok(feed), None) = (source.initial_commit.clone(), &followed.feed, &history.working) {
+    if history.working.is_none()
+        && let Some(digest) = source.initial_commit.clone()
+        && let Ok(feed) = &followed.feed
+    {
         let tag = source.git_ref.clone().unwrap_or(HEAD.into());
         return Ok(Some(Update { image: feed.image(&Release { tag, digest }), template: followed.template }));
     }

@@ -1,9 +1,10 @@
 //! Downloads the next revision before the current pod is stopped. The program keeps running until the next images are
 //! on its Kubernetes node and the next git commit is on its volume.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
 use kube::ResourceExt as _;
 use oci_client::Reference;
 
@@ -36,7 +37,10 @@ pub(crate) enum DownloadStep {
 
 /// Returns the images that the next pod would have to pull, and its git commit if the code is new.
 pub(super) fn needed(live: &Pod, next: &Pod, is_new: bool) -> Pulls {
-    let selector = |pod: &Pod| pod.spec.as_ref().and_then(|spec| spec.node_selector.clone()).unwrap_or_default();
+    let selector = |pod: &Pod| match &pod.spec {
+        Some(spec) => spec.node_selector.clone().unwrap_or_default(),
+        None => BTreeMap::new(),
+    };
     let current = selector(live);
     // With a different node selector, the next pod may run on a Kubernetes node with another architecture.
     if selector(next).iter().any(|(label, value)| current.get(label) != Some(value)) {
@@ -76,11 +80,17 @@ fn kube_node<'a>(facts: &Facts<'a>, images: &Pulls) -> Option<&'a str> {
     kube_node::name_of(live)
 }
 
+/// Returns how far the download of `images` has come.
+///
+/// 1. Skip the download if it is not needed, or if the Kubernetes node has no room for the download pod.
+/// 2. Check each image and the git commit. A failure, or a commit without relevant changes, decides the result.
+/// 3. Report a download that is taking too long.
 pub(super) fn progress(facts: &Facts<'_>, images: &Pulls) -> Progress {
     let Some(kube_node) = kube_node(facts, images) else { return Progress::Done };
-    let Some(pod) = facts.download.filter(|pod| kube_node::name_of(pod) == Some(kube_node)) else {
+    let Some(pod) = facts.download else { return Progress::Running };
+    if kube_node::name_of(pod) != Some(kube_node) {
         return Progress::Running;
-    };
+    }
     let status = pod.status.clone().unwrap_or_default();
     match status.reason.as_deref() {
         Some("Evicted") => {
@@ -95,36 +105,19 @@ pub(super) fn progress(facts: &Facts<'_>, images: &Pulls) -> Progress {
         _ => {}
     }
 
-    let (listed, mut progress) = (download::listed(pod, labels::DOWNLOAD), Progress::Done);
+    let listed = download::listed(pod, labels::DOWNLOAD);
+    let mut progress = Progress::Done;
     for (image, pull) in images {
         let name = listed.iter().position(|one| one == image).map(download::container_name);
-        if let (Pull::Commit(paths), Some(name)) = (pull, &name) {
-            match of_commit(facts, pod, name, paths) {
-                Progress::Done => {}
-                Progress::Running => progress = Progress::Running,
-                other => return other,
-            }
-            continue;
-        }
-        let container = status.container_statuses.iter().flatten().find(|one| Some(&one.name) == name.as_ref());
-        let Some(state) = container.and_then(|container| container.state.as_ref()) else {
-            progress = Progress::Running;
-            continue;
+        let of_one = match (pull, name) {
+            (_, None) => Progress::Running,
+            (Pull::Commit(paths), Some(name)) => of_commit(facts, pod, &name, paths),
+            (Pull::Image(_), Some(name)) => of_image(&status, &name, image, kube_node),
         };
-        let Some(waiting) = state.waiting.as_ref().filter(|_| container.and_then(pod_health::last_end).is_none())
-        else {
-            continue;
-        };
-        match waiting.reason.as_deref() {
-            // These errors only occur after a successful pull.
-            Some("CreateContainerConfigError" | "CreateContainerError" | "RunContainerError") => {}
-            None | Some("ContainerCreating" | "PodInitializing") => progress = Progress::Running,
-            Some(reason) => {
-                let detail = waiting.message.as_deref().unwrap_or_default();
-                return Progress::Failed(format!(
-                    "`{kube_node}` cannot pull {image}: {reason}: {detail}: check the image, the pull secrets and the free disk space"
-                ));
-            }
+        match of_one {
+            Progress::Done => {}
+            Progress::Running => progress = Progress::Running,
+            Progress::Unchanged | Progress::Failed(_) => return of_one,
         }
     }
     if progress == Progress::Running && is_older(facts, pod, SLOW_AFTER) {
@@ -136,18 +129,51 @@ pub(super) fn progress(facts: &Facts<'_>, images: &Pulls) -> Progress {
     progress
 }
 
+/// Returns the progress of one image, which the download pod's container `name` pulls.
+fn of_image(status: &PodStatus, name: &str, image: &str, kube_node: &str) -> Progress {
+    let Some(container) = status.container_statuses.iter().flatten().find(|one| one.name == name) else {
+        return Progress::Running;
+    };
+    let Some(state) = &container.state else { return Progress::Running };
+    // A container that is running, or has run before, has its image.
+    let Some(waiting) = &state.waiting else { return Progress::Done };
+    if pod_health::last_end(container).is_some() {
+        return Progress::Done;
+    }
+    match waiting.reason.as_deref() {
+        // These errors only occur after a successful pull.
+        Some("CreateContainerConfigError" | "CreateContainerError" | "RunContainerError") => Progress::Done,
+        None | Some("ContainerCreating" | "PodInitializing") => Progress::Running,
+        Some(reason) => {
+            let detail = waiting.message.as_deref().unwrap_or_default();
+            Progress::Failed(format!(
+                "`{kube_node}` cannot pull {image}: {reason}: {detail}: check the image, the pull secrets and the free disk space"
+            ))
+        }
+    }
+}
+
+/// Returns the progress of a git commit, which the download pod fetches and then installs in its container `name`.
 fn of_commit(facts: &Facts<'_>, pod: &Pod, name: &str, paths: &[String]) -> Progress {
-    let steps = || pod_health::all_containers(pod).filter(|one| one.name == labels::FETCH || one.name == name);
-    let end = steps().find(|one| one.name == name).and_then(pod_health::last_end).filter(|end| end.exit_code == 0);
-    let is_unchanged = end.is_some_and(|end| end.message.as_deref() == Some(preparation::UNCHANGED));
+    if let Some(container) = pod_health::all_containers(pod).find(|one| one.name == name)
+        && let Some(end) = pod_health::last_end(container)
+        && end.exit_code == 0
+    {
+        if end.message.as_deref() != Some(preparation::UNCHANGED) {
+            return Progress::Done;
+        }
+        // Without `paths`, the commit is needed after all, and a new download pod will install it.
+        return if paths.is_empty() { Progress::Running } else { Progress::Unchanged };
+    }
+
     // The fault may affect only the download pod, for example because of a network policy. So after a while, give up
     // and let the next pod fetch the commit itself.
-    let gives_up =
-        is_older(facts, pod, SLOW_AFTER) && !matches!(facts.registry.answers.get(labels::FETCH), Some(Err(_)));
-    match steps().find_map(pod_health::last_failure) {
-        _ if is_unchanged && paths.is_empty() => Progress::Running,
-        _ if is_unchanged => Progress::Unchanged,
-        _ if end.is_some() || gives_up => Progress::Done,
+    let is_server_down = matches!(facts.registry.answers.get(labels::FETCH), Some(Err(_)));
+    if is_older(facts, pod, SLOW_AFTER) && !is_server_down {
+        return Progress::Done;
+    }
+    let mut steps = pod_health::all_containers(pod).filter(|one| one.name == labels::FETCH || one.name == name);
+    match steps.find_map(pod_health::last_failure) {
         Some(cause) => Progress::Failed(cause),
         None => Progress::Running,
     }
@@ -160,14 +186,18 @@ fn is_older(facts: &Facts<'_>, pod: &Pod, age: Duration) -> bool {
 /// Decides whether to start or remove the download pod. While that pod exists, the kubelet does not garbage-collect its
 /// images.
 pub(super) fn step(facts: &Facts<'_>, next: Option<&Pod>, images: &Pulls) -> Option<DownloadStep> {
-    let Some(live) = facts.live().filter(|live| pod_health::has_started(live)) else {
-        // Release the volume, because the next pod may need it on another Kubernetes node.
-        let has_volume = facts.download.and_then(claim::mounted_by_program).is_some();
-        return has_volume.then_some(DownloadStep::Remove);
+    let live = match facts.live() {
+        Some(live) if pod_health::has_started(live) => live,
+        _ => {
+            // Release the volume, because the next pod may need it on another Kubernetes node.
+            let has_volume = claim::mounted_by_program(facts.download?).is_some();
+            return if has_volume { Some(DownloadStep::Remove) } else { None };
+        }
     };
-    let wanted = kube_node(facts, images)
-        .zip(next)
-        .map(|(kube_node, next)| download::pod(facts.workload, live, next, kube_node, images));
+    let wanted = match (kube_node(facts, images), next) {
+        (Some(kube_node), Some(next)) => Some(download::pod(facts.workload, live, next, kube_node, images)),
+        _ => None,
+    };
     let Some(existing) = facts.download else { return wanted.map(|pod| DownloadStep::Start(Box::new(pod))) };
     let Some(wanted) = wanted else { return Some(DownloadStep::Remove) };
 

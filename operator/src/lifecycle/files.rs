@@ -2,17 +2,22 @@
 //! setting up the environment of each git commit.
 
 use crds::v1alpha1::Outcome;
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use sidecar_data::{Exclusions, Settings};
 
 use super::facts::Facts;
-use super::history::{Entry, History, images_of};
+use super::history::{Entry, History, Working, images_of};
 use crate::model::labels;
 use crate::resources::files::{self, Code};
 use crate::resources::source::{self, Origin};
 
 /// Returns `pod` with the steps that prepare its volume. `entry` is the history entry of the pod's revision.
+///
+/// 1. Keep the git checkouts of the last two working pods, for a rollback.
+/// 2. Choose whether a new git commit starts with a copy of the working Python environment, or with an empty one.
+/// 3. Choose whether the working pod's files are copied or restored, and add the container that does it.
 pub(super) fn complete(facts: &Facts<'_>, history: &History, entry: Option<&Entry>, pod: &Pod) -> Pod {
     let mut pod = pod.clone();
     source::keep(&mut pod, history.working.iter().chain(&history.previous).map(|working| &*working.pod));
@@ -28,9 +33,10 @@ pub(super) fn complete(facts: &Facts<'_>, history: &History, entry: Option<&Entr
             let is_empty = entry.is_some_and(|entry| entry.needs_empty_environment);
             source::set_origin(&mut pod, if is_empty { Origin::Empty } else { Origin::Copy });
         }
-        if let Some(copy) = working.copy.filter(|_| facts.copies_files()) {
-            let others = history.entries.iter().filter(|entry| entry.number != working.number);
-            let last_tried = others.max_by_key(|entry| entry.time);
+        if facts.copies_files()
+            && let Some(copy) = working.copy
+        {
+            let last_tried = last_tried(history, working);
             // `undo --restore-files` overrides the setting.
             let is_undone = last_tried.is_some_and(|entry| entry.outcome == Outcome::Final);
             let restores = facts.workload.spec.watchdog.restore_files.unwrap_or(true);
@@ -41,9 +47,9 @@ pub(super) fn complete(facts: &Facts<'_>, history: &History, entry: Option<&Entr
                 (false, _) => Code::New,
             };
             switch = Some((code, copy.id));
-            settings.old_revision = history.get(working.number).and_then(|entry| entry.images.first().cloned());
+            settings.old_revision = first_image(history.get(working.number));
             if working.has_code_of(&pod) {
-                settings.new_revision = last_tried.and_then(|entry| entry.images.first().cloned());
+                settings.new_revision = first_image(last_tried);
             } else {
                 settings.new_revision = images_of(&pod).into_iter().next();
                 settings.update = Some(copy.id.to_string());
@@ -56,4 +62,16 @@ pub(super) fn complete(facts: &Facts<'_>, history: &History, entry: Option<&Entr
     }
     files::configure(&mut pod, &settings);
     pod
+}
+
+/// Returns the revision, other than the working one, whose outcome was set most recently. Entries from older formats
+/// have no time, and count as the oldest.
+fn last_tried<'a>(history: &'a History, working: &Working) -> Option<&'a Entry> {
+    let others = history.entries.iter().filter(|entry| entry.number != working.number);
+    others.max_by_key(|entry| entry.time.unwrap_or(Timestamp::MIN))
+}
+
+/// Returns the git commit or first image of a revision, by which the user recognises its saved files.
+fn first_image(entry: Option<&Entry>) -> Option<String> {
+    entry?.images.first().cloned()
 }

@@ -16,6 +16,7 @@ use super::assess::Assessment;
 use super::download::{self, Progress};
 use super::facts::Facts;
 use super::history::{History, Update, Waiting};
+use super::known::earliest;
 use super::target::Target;
 use super::{deadline, timing, watchdog};
 use crate::model::feed::{self, Feed, FeedProblem, Followed, Release, Selector};
@@ -42,7 +43,7 @@ pub(super) enum ReleaseState {
     Problem(FeedProblem),
     /// The newest release is already in the history.
     Current,
-    /// The newest release was undone. The value is the number of its final entry.
+    /// The newest release was undone. The value is the number of its history entry.
     Undone(u32),
     Waits(Wait),
 }
@@ -78,6 +79,11 @@ impl Following {
     }
 }
 
+/// Decides what to do about the newest release.
+///
+/// 1. Collect the newest image of each container in `spec.updates`, and the newest git commit.
+/// 2. Do nothing if the history already has that release, and go back at once if the publisher has withdrawn one.
+/// 3. Otherwise, let the release wait for its approval, delay, download and window, and then install it.
 pub(super) fn follow(facts: &Facts<'_>, history: &History, target: &Target, assessment: &Assessment) -> Following {
     let Some(spec) = &facts.workload.spec.updates else { return Following::default() };
     let unchanged =
@@ -87,36 +93,14 @@ pub(super) fn follow(facts: &Facts<'_>, history: &History, target: &Target, asse
         Ok(followed) => followed,
         Err(message) => return Following { state: invalid(message), ..unchanged },
     };
-
-    let (mut updates, mut state) = (history.updates.clone(), ReleaseState::Current);
-    for one in &followed {
-        let image = match newest(facts, history, target, one) {
-            Ok(image) => image,
-            Err(obstacle) => {
-                // A registry outage does not withdraw a release that the registry has already reported.
-                let is_silent = match &obstacle {
-                    ReleaseState::Problem(problem) => {
-                        ![reason::IMAGE_NOT_FOUND, reason::INVALID_FIELD].contains(&problem.reason)
-                    }
-                    other => *other == ReleaseState::Unknown,
-                };
-                if state == ReleaseState::Current || obstacle == ReleaseState::Unknown {
-                    state = obstacle;
-                }
-                match &history.waiting {
-                    Some(waiting) if is_silent => image_for(&waiting.updates, one).or(image_for(&updates, one)),
-                    _ => continue,
-                }
-            }
-        };
-        updates.retain(|update| update.template != one.template);
-        updates.extend(image.map(|image| Update { template: one.template.clone(), image }));
-    }
-    updates.sort();
+    let (updates, state) = newest_release(facts, history, target, &followed);
 
     if updates == history.updates {
-        let is_answered = matches!(state, ReleaseState::Current | ReleaseState::Undone(_))
-            || matches!(&state, ReleaseState::Problem(problem) if problem.reason == reason::IMAGE_NOT_FOUND);
+        let is_answered = match &state {
+            ReleaseState::Current | ReleaseState::Undone(_) => true,
+            ReleaseState::Problem(problem) => problem.reason == reason::IMAGE_NOT_FOUND,
+            _ => false,
+        };
         let waiting = if is_answered { None } else { unchanged.waiting.clone() };
         return Following { state, waiting, ..unchanged };
     }
@@ -125,8 +109,11 @@ pub(super) fn follow(facts: &Facts<'_>, history: &History, target: &Target, asse
         return Following { state, waiting: None, install: Some(updates), ..unchanged };
     }
 
-    let same = history.waiting.as_ref().filter(|known| timing::digest(&known.updates) == timing::digest(&updates));
-    let waiting = Waiting { updates, since: same.map_or(facts.now, |same| same.since) };
+    let since = match &history.waiting {
+        Some(known) if timing::digest(&known.updates) == timing::digest(&updates) => known.since,
+        _ => facts.now,
+    };
+    let waiting = Waiting { updates, since };
     let mut images = pulls(facts, spec, history, target, assessment, &waiting);
     let wait = wait(facts, spec, history, assessment, &waiting, &images);
     let recheck = match wait {
@@ -137,7 +124,7 @@ pub(super) fn follow(facts: &Facts<'_>, history: &History, target: &Target, asse
     if matches!(wait, Some(Wait::FirstPod | Wait::Approval | Wait::Delay(_))) {
         images.clear();
     }
-    let recheck = recheck.into_iter().chain(unchanged.recheck).min();
+    let recheck = earliest([recheck, unchanged.recheck]);
     match wait {
         Some(wait) => {
             Following { state: ReleaseState::Waits(wait), waiting: Some(waiting), install: None, images, recheck }
@@ -150,6 +137,45 @@ pub(super) fn follow(facts: &Facts<'_>, history: &History, target: &Target, asse
     }
 }
 
+/// Returns the images and git commit of the newest release. If one of them cannot be determined, the state says why. A
+/// registry that has yet to answer takes priority over other problems.
+fn newest_release(
+    facts: &Facts<'_>,
+    history: &History,
+    target: &Target,
+    followed: &[Followed],
+) -> (Vec<Update>, ReleaseState) {
+    let mut updates = history.updates.clone();
+    let mut state = ReleaseState::Current;
+    for one in followed {
+        let image = match newest(facts, history, target, one) {
+            Ok(image) => image,
+            Err(obstacle) => {
+                let is_outage = match &obstacle {
+                    ReleaseState::Problem(problem) => {
+                        ![reason::IMAGE_NOT_FOUND, reason::INVALID_FIELD].contains(&problem.reason)
+                    }
+                    other => *other == ReleaseState::Unknown,
+                };
+                if state == ReleaseState::Current || obstacle == ReleaseState::Unknown {
+                    state = obstacle;
+                }
+                // A registry outage does not withdraw a release that the registry has already reported.
+                match &history.waiting {
+                    Some(waiting) if is_outage => image_for(&waiting.updates, one).or(image_for(&updates, one)),
+                    _ => continue,
+                }
+            }
+        };
+        updates.retain(|update| update.template != one.template);
+        if let Some(image) = image {
+            updates.push(Update { template: one.template.clone(), image });
+        }
+    }
+    updates.sort();
+    (updates, state)
+}
+
 /// Returns the images and the git commit of a release that still have to be downloaded to the Kubernetes node.
 fn pulls(
     facts: &Facts<'_>,
@@ -160,11 +186,15 @@ fn pulls(
     waiting: &Waiting,
 ) -> Pulls {
     let new: Vec<&Update> = waiting.updates.iter().filter(|update| !history.updates.contains(update)).collect();
+    // In these cases, a git commit is installed even if it changes none of the files in `updates.paths`.
     let is_needed = facts.is_requested(labels::UPDATE_NOW)
         || spec.require_approval
         || watchdog::is_version_key_raised(&assessment.watchdog)
         || new.len() > 1;
-    let can_prepare = facts.live().zip(target.pod()).is_some_and(|(live, next)| preparation::is_possible(live, next));
+    let can_prepare = match (facts.live(), target.pod()) {
+        (Some(live), Some(next)) => preparation::is_possible(live, next),
+        _ => false,
+    };
     let mut pulls = Pulls::new();
     for update in new {
         if !update.is_commit() {
@@ -207,22 +237,26 @@ fn newest(
     }
 
     let is_newest = |image: &str| digest(image) == Some(&release.digest);
-    for candidate in target.candidates.iter().filter(|candidate| candidate.is_from_spec) {
-        let mut tried = candidate.entry_in(history).into_iter().flat_map(|entry| &entry.images);
-        let has_it = match digest_in(facts, &candidate.pod, followed) {
-            Some(digest) => digest == release.digest,
-            None => tried.any(|image| is_newest(image)),
+    for candidate in &target.candidates {
+        if !candidate.is_from_spec {
+            continue;
+        }
+        let has_newest = match (digest_in(facts, &candidate.pod, followed), candidate.entry_in(history)) {
+            (Some(digest), _) => digest == release.digest,
+            (None, Some(tried)) => tried.images.iter().any(|image| is_newest(image)),
+            (None, None) => false,
         };
-        if has_it {
+        if has_newest {
             return Ok(image_for(&Update::of(&candidate.pod), followed));
         }
     }
-    let mut undone =
-        history.entries.iter().filter(|entry| entry.outcome == Outcome::Final && entry.change.has_release());
-    match undone.find(|entry| entry.updates.iter().any(|update| is_newest(&update.image))) {
-        Some(entry) => Err(ReleaseState::Undone(entry.number)),
-        None => Ok(Some(feed.image(release))),
+    for entry in &history.entries {
+        let is_undone_release = entry.outcome == Outcome::Final && entry.change.has_release();
+        if is_undone_release && entry.updates.iter().any(|update| is_newest(&update.image)) {
+            return Err(ReleaseState::Undone(entry.number));
+        }
     }
+    Ok(Some(feed.image(release)))
 }
 
 /// Returns the pod's digest of a followed image. The digest of a tag is only known after the kubelet has pulled it.
@@ -231,8 +265,14 @@ fn digest_in<'a>(facts: &Facts<'a>, pod: &'a Pod, followed: &Followed) -> Option
         return digest(pod.annotations().get(labels::SOURCE)?);
     }
     let image = program_containers(pod).find(|container| container.name == followed.container)?.image.as_ref()?;
-    let running = facts.pod.filter(|live| Revision::of(live).spec_hash == Revision::of(pod).spec_hash);
-    digest(image).or_else(|| images::running_digest(running?, &followed.container))
+    if let Some(pinned) = digest(image) {
+        return Some(pinned);
+    }
+    let live = facts.pod?;
+    if Revision::of(live).spec_hash != Revision::of(pod).spec_hash {
+        return None;
+    }
+    images::running_digest(live, &followed.container)
 }
 
 /// Returns the current tag if it is within the version range and higher than the newest release. A tag that disappears
@@ -240,10 +280,20 @@ fn digest_in<'a>(facts: &Facts<'a>, pod: &'a Pod, followed: &Followed) -> Option
 fn higher_tag(feed: &Feed, current: &str, release: &Release) -> Option<String> {
     let Selector::Versions(range) = &feed.selector else { return None };
     let tag = current.split('@').next()?.rsplit_once(':')?.1.to_owned();
-    let version = feed::version(&tag).filter(|version| range.matches(version))?;
-    (version > feed::version(&release.tag)?).then_some(tag)
+    let version = feed::version(&tag)?;
+    let newest = feed::version(&release.tag)?;
+    if range.matches(&version) && version > newest { Some(tag) } else { None }
 }
 
+/// Returns what a release is waiting for, or `None` if it can be installed now. The checks run in this order, and
+/// `kubectl mycelium update` skips those marked with a star:
+///
+/// 1. The user's approval.
+/// 2. The first pod after a migration or a restore (*).
+/// 3. The configured delay (*).
+/// 4. A running pod, and the download to its Kubernetes node.
+/// 5. The update window (*).
+/// 6. The start of the current pod and its first weights, unless that pod is crashing (*).
 fn wait(
     facts: &Facts<'_>,
     spec: &UpdatesSpec,
@@ -256,10 +306,8 @@ fn wait(
     if !timing::is_approved(spec, &waiting.updates) {
         return Some(Wait::Approval);
     }
-    if (spec.wait_for_first_pod || history.restored_images.is_some())
-        && !is_urgent
-        && awaits_first_pod(facts, history, assessment)
-    {
+    let protects_first_pod = spec.wait_for_first_pod || history.restored_images.is_some();
+    if protects_first_pod && !is_urgent && awaits_first_pod(facts, history, assessment) {
         return Some(Wait::FirstPod);
     }
     let due = waiting.since + Duration::from_secs(spec.delay_seconds.unwrap_or(0).into());
@@ -281,7 +329,7 @@ fn wait(
     }
 
     let pod = facts.pod?;
-    if pod_health::fault(pod).is_some_and(|(cause, _)| cause == reason::POD_FAILING) {
+    if pod_health::is_failing(pod) {
         return None;
     }
     // Wait for a starting pod. The first pod is about to become the rollback target, and any starting pod may pull the
@@ -289,10 +337,14 @@ fn wait(
     let is_starting =
         assessment.phase == Phase::Starting || (assessment.watchdog.run.is_none() && !pod_health::program_runs(pod));
     let epoch = Duration::from_secs(facts.epochs(1) * BLOCK_SECONDS);
-    if is_starting && pod_health::created(pod).is_some_and(|created| facts.now < created + epoch) {
+    let is_young = pod_health::created(pod).is_some_and(|created| facts.now < created + epoch);
+    if is_starting && is_young {
         return Some(Wait::Pod);
     }
-    awaits_weights(facts, history, assessment).then_some(Wait::Weights)
+    if awaits_weights(facts, history, assessment) {
+        return Some(Wait::Weights);
+    }
+    None
 }
 
 /// Returns whether the first pod may still prove that the program works here as it did before its migration.
@@ -308,7 +360,7 @@ fn awaits_first_pod(facts: &Facts<'_>, history: &History, assessment: &Assessmen
         return true;
     }
     let Some(pod) = facts.live() else { return true };
-    if pod_health::cannot_pull(pod) || pod_health::fault(pod).is_some_and(|(cause, _)| cause == reason::POD_FAILING) {
+    if pod_health::cannot_pull(pod) || pod_health::is_failing(pod) {
         return false;
     }
     if facts.chain.is_unreadable() {
@@ -323,7 +375,8 @@ fn awaits_first_pod(facts: &Facts<'_>, history: &History, assessment: &Assessmen
 /// validator sets weights, and constant restarts would then prevent weights altogether.
 fn awaits_weights(facts: &Facts<'_>, history: &History, assessment: &Assessment) -> bool {
     let status = &assessment.watchdog;
-    let (Some(metagraph), Some(since)) = (facts.metagraph(), status.counting_since_block) else { return false };
+    let Some(metagraph) = facts.metagraph() else { return false };
+    let Some(since) = status.counting_since_block else { return false };
     let are_expiring =
         metagraph.block >= status.newest_weights_block.unwrap_or(0) + deadline::expiring_age(metagraph, status);
     let is_protected = match assessment.phase {

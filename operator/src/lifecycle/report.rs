@@ -44,21 +44,33 @@ pub(super) fn report(
     (assessment, action): (&Assessment, &Action),
     release: &Following,
 ) -> Report {
-    let revision = facts.pod.and_then(|pod| match &history.working {
-        Some(working) if working.is_of(pod) => Some(working.number),
-        _ => history.entry_of(pod).map(|entry| entry.number),
-    });
+    let revision = running_revision(facts, history);
+    // Show the newest revisions, and the running one however old it is.
     let first = history.entries.len().saturating_sub(REVISIONS_MAX);
-    let shown =
-        history.entries.iter().enumerate().filter(|(index, entry)| *index >= first || Some(entry.number) == revision);
+    let mut shown = Vec::new();
+    for (index, entry) in history.entries.iter().enumerate() {
+        if index >= first || Some(entry.number) == revision {
+            shown.push(revision_status(facts, entry));
+        }
+    }
+    let has_measurements = assessment.watchdog != WatchdogStatus::default();
     Report {
         phase: Some(assessment.phase),
         revision,
-        history: shown.map(|(_, entry)| revision_status(facts, entry)).collect(),
-        watchdog: Some(assessment.watchdog.clone()).filter(|status| *status != WatchdogStatus::default()),
+        history: shown,
+        watchdog: if has_measurements { Some(assessment.watchdog.clone()) } else { None },
         behind: behind(facts, history, target, action),
         updates: updates(facts, history, target, release),
         canary_state: canary_state(facts, history, target, assessment),
+    }
+}
+
+/// Returns the number of the running pod's history entry.
+fn running_revision(facts: &Facts<'_>, history: &History) -> Option<u32> {
+    let pod = facts.pod?;
+    match &history.working {
+        Some(working) if working.is_of(pod) => Some(working.number),
+        _ => Some(history.entry_of(pod)?.number),
     }
 }
 
@@ -87,6 +99,7 @@ fn explain(facts: &Facts<'_>, entry: &Entry, fix: &str) -> String {
     format!("{cause}: {fix}, or try it again with `kubectl mycelium retry`.{next}")
 }
 
+/// Returns the reason and message that explain why the pod does not run what the spec asks for, if it does not.
 fn behind(facts: &Facts<'_>, history: &History, target: &Target, action: &Action) -> Option<(&'static str, String)> {
     match action {
         Action::Download { progress: Progress::Failed(cause), .. } => {
@@ -107,7 +120,9 @@ fn behind(facts: &Facts<'_>, history: &History, target: &Target, action: &Action
         }
         _ => {}
     }
-    if let Some(entry) = facts.pod.and_then(|pod| history.entry_of(pod)).filter(|entry| entry.outcome == Outcome::Kept)
+    if let Some(pod) = facts.pod
+        && let Some(entry) = history.entry_of(pod)
+        && entry.outcome == Outcome::Kept
     {
         let message = format!(
             "revision {} does not work, but is kept because a rollback does not help: {}: \
@@ -133,26 +148,28 @@ fn behind(facts: &Facts<'_>, history: &History, target: &Target, action: &Action
     ))
 }
 
+/// Returns `status.updates` and the condition `ImageCurrent`, or `None` without updates or an answer from the registry.
 fn updates(
     facts: &Facts<'_>,
     history: &History,
     target: &Target,
     release: &Following,
 ) -> Option<(UpdatesStatus, Verdict)> {
-    let (running, proven) = (target.pod().map(Update::of).unwrap_or_default(), history.working_updates());
-    let new_in = |updates: &[Update], known: &[Update]| -> Vec<String> {
-        updates.iter().filter(|update| !known.contains(update)).map(|update| update.image.clone()).collect()
-    };
+    let running = target.pod().map(Update::of).unwrap_or_default();
     let failure = match release.state {
         ReleaseState::Undone(number) => history.get(number).map(|entry| (entry, &entry.updates)),
         _ if new_in(&history.updates, &running).is_empty() => None,
         _ => target.barred_by(history).next().map(|entry| (entry, &history.updates)),
     };
     let waiting = release.waiting.as_ref();
-    let available = waiting.map(|waiting| &waiting.updates).or(failure.map(|(_, updates)| updates));
-    let available = available.map(|updates| new_in(updates, &running)).unwrap_or_default();
+    let available = match (waiting, failure) {
+        (Some(waiting), _) => new_in(&waiting.updates, &running),
+        (None, Some((_, failed))) => new_in(failed, &running),
+        (None, None) => Vec::new(),
+    };
     let digest = waiting.map(|waiting| timing::digest(&waiting.updates));
-    let (names, on_trial) = (available.join(", "), new_in(&running, &proven).join(", "));
+    let names = available.join(", ");
+    let on_trial = new_in(&running, &history.working_updates()).join(", ");
 
     let verdict = match (&release.state, failure) {
         (ReleaseState::Off | ReleaseState::Unknown, _) => return None,
@@ -166,23 +183,34 @@ fn updates(
         _ => Verdict::no(reason::UPDATING, format!("updating to {on_trial}, which has not yet shown that it works")),
     };
 
-    let mut failed = Vec::new();
-    for entry in history.entries.iter().filter(|entry| entry.change.has_release()) {
-        if entry.is_barred() || entry.outcome == Outcome::Failed {
-            failed.retain(|image| entry.updates.iter().all(|update| update.image != *image));
-            failed.extend(new_in(&entry.updates, &running));
-        }
-    }
-    failed.drain(..failed.len().saturating_sub(FAILED_MAX));
     let status = UpdatesStatus {
         image: main_image(facts, target),
         available: available.first().cloned(),
         also_available: available.into_iter().skip(1).collect(),
         available_digest: digest,
         available_since: waiting.map(|waiting| whole_seconds(waiting.since)),
-        failed,
+        failed: failed_images(history, &running),
     };
     Some((status, verdict))
+}
+
+/// Returns the images of `updates` that are not in `known`.
+fn new_in(updates: &[Update], known: &[Update]) -> Vec<String> {
+    updates.iter().filter(|update| !known.contains(update)).map(|update| update.image.clone()).collect()
+}
+
+/// Returns the images of the newest releases that have failed or were undone, oldest first.
+fn failed_images(history: &History, running: &[Update]) -> Vec<String> {
+    let mut failed = Vec::new();
+    for entry in &history.entries {
+        let has_failed = entry.is_barred() || entry.outcome == Outcome::Failed;
+        if entry.change.has_release() && has_failed {
+            failed.retain(|image| entry.updates.iter().all(|update| update.image != *image));
+            failed.extend(new_in(&entry.updates, running));
+        }
+    }
+    failed.drain(..failed.len().saturating_sub(FAILED_MAX));
+    failed
 }
 
 fn waits(images: &str, wait: &Wait, digest: &str) -> Verdict {
@@ -214,13 +242,17 @@ fn main_image(facts: &Facts<'_>, target: &Target) -> Option<String> {
         return Some(commit.clone());
     }
     let name = Followed::of(&facts.workload.spec).ok()?.into_iter().next()?.container;
-    let pinned = program_containers(target.pod()?).find(|container| container.name == name)?.image.clone();
-    pinned.filter(|image| images::digest(image).is_some()).or_else(|| images::of(facts.pod?).remove(&name))
+    let container = program_containers(target.pod()?).find(|container| container.name == name)?;
+    match &container.image {
+        Some(pinned) if images::digest(pinned).is_some() => Some(pinned.clone()),
+        _ => images::of(facts.pod?).remove(&name),
+    }
 }
 
-/// Returns the workload's state for the choice of a canary.
+/// Returns the workload's state for the choice of a canary: the workload that tries a change before the others.
 fn canary_state(facts: &Facts<'_>, history: &History, target: &Target, assessment: &Assessment) -> CanaryState {
-    let (status, reads_chain) = (&assessment.watchdog, facts.chain.problem.is_none());
+    let status = &assessment.watchdog;
+    let reads_chain = facts.chain.problem.is_none();
     let sets_weights = match (facts.metagraph(), status.newest_weights_block, &status.hindrance) {
         (Some(metagraph), Some(newest), None) => metagraph.block <= newest + deadline::max_interval(metagraph, status),
         _ => false,

@@ -78,24 +78,42 @@ fn parse<T: DeserializeOwned>(data: &Data, key: &str) -> Option<T> {
     serde_json::from_str(data.get(key)?).ok()
 }
 
+/// Reads a workload's history from the `ConfigMap`s that `get` returns.
+///
+/// 1. If there is no readable history, build one from a backup's list of revisions or from the older format.
+/// 2. Otherwise, add the two working pods, which are stored under their own keys.
+/// 3. Check whether the user has removed a copy in the older format to request a retry.
 pub(crate) fn read(get: impl Fn(Record) -> Option<Arc<Data>>) -> Stored {
-    let (data, updates) = (get(Record::LastGood).unwrap_or_default(), get(Record::Updates));
+    let data = get(Record::LastGood).unwrap_or_default();
+    let updates = get(Record::Updates);
     let restored = parse(&data, REVISIONS).map(of_backup);
+
     let Some(mut history) = parse::<History>(&data, HISTORY).or_else(|| parse(&data, HISTORY_V1)) else {
         let history = restored.unwrap_or_else(|| {
             migrate(&data, get(Record::Previous).as_deref(), updates.and_then(|data| parse(&data, UPDATES)))
         });
-        let file = data.keys().find(|key| key.starts_with("history."));
-        return Stored { history, state: file.cloned().map_or(StoredState::Current, StoredState::Unreadable) };
+        let state = match data.keys().find(|key| key.starts_with("history.")) {
+            Some(file) => StoredState::Unreadable(file.clone()),
+            None => StoredState::Current,
+        };
+        return Stored { history, state };
     };
-    history.restored_images = restored.and_then(|restored| restored.restored_images);
-    for (working, key) in [(&mut history.working, POD), (&mut history.previous, PREVIOUS)] {
-        *working = working.take().zip(parse::<Pod>(&data, key)).map(|(rest, pod)| Working { pod: pod.into(), ..rest });
+    if let Some(restored) = restored {
+        history.restored_images = restored.restored_images;
     }
+    history.working = with_pod(history.working, &data, POD);
+    history.previous = with_pod(history.previous, &data, PREVIOUS);
+
     let is_retried =
         |entry: &Entry| if entry.change.has_release() { updates.is_none() } else { !data.contains_key(FAILED) };
     let retried = history.numbers(|entry| entry.is_barred() && is_retried(entry));
     Stored { history, state: if retried.is_empty() { StoredState::Current } else { StoredState::Edited(retried) } }
+}
+
+/// Completes a working pod with the manifest under `key`. Without a readable manifest, the pod is forgotten.
+fn with_pod(working: Option<Working>, data: &Data, key: &str) -> Option<Working> {
+    let working = working?;
+    Some(Working { pod: Arc::new(parse(data, key)?), ..working })
 }
 
 /// Builds the initial history of a workload that was restored from a backup.
@@ -124,29 +142,46 @@ fn of_backup(revisions: Revisions) -> History {
 fn migrate(last_good: &Data, previous: Option<&Data>, updates: Option<UpdatesFile>) -> History {
     let mut history = History::default();
     if let Some(last) = earlier_pod(last_good) {
+        let mut pods = Vec::new();
         // After an `undo`, both records have the same pod.
-        let previous = previous
-            .and_then(earlier_pod)
-            .filter(|one| (one.revision(), &one.images) != (last.revision(), &last.images));
-        for working in previous.into_iter().chain([last]) {
-            let change = |before: &Working| before.change_to(&working.revision(), &Update::of(&working.pod));
-            let entry = Entry::of(&working.pod, history.working.as_ref().map_or(Change::First, change));
-            let number = history.push(Entry { outcome: Outcome::Proven, ..entry });
-            history.previous = history.working.replace(Working { number, ..working });
+        if let Some(previous) = previous.and_then(earlier_pod)
+            && (previous.revision() != last.revision() || previous.images != last.images)
+        {
+            pods.push(previous);
+        }
+        pods.push(last);
+
+        for working in pods {
+            let change = match &history.working {
+                Some(before) => before.change_to(&working.revision(), &Update::of(&working.pod)),
+                None => Change::First,
+            };
+            let number = history.push(Entry { outcome: Outcome::Proven, ..Entry::of(&working.pod, change) });
+            history.previous = history.working.take();
+            history.working = Some(Working { number, ..working });
         }
     }
 
     let failure = |why: String| Entry { outcome: Outcome::Final, failures: 1, cause: Some(why), ..Entry::default() };
     let without_template = |image: String| vec![Update { template: String::new(), image }];
     let UpdatesFile { update, seen, failed } = updates.unwrap_or_default();
-    history.updates = update.map_or_else(|| history.working_updates(), |update| vec![update]);
+    history.updates = match update {
+        Some(update) => vec![update],
+        None => history.working_updates(),
+    };
     history.waiting = seen.map(|(image, since)| Waiting { updates: without_template(image), since });
-    for FailedImage { image, why, .. } in failed.into_iter().filter(|failed| failed.retry_at.is_none()) {
-        let (images, updates) = (vec![image.clone()], without_template(image));
+    for FailedImage { image, why, retry_at } in failed {
+        if retry_at.is_some() {
+            continue;
+        }
+        let images = vec![image.clone()];
+        let updates = without_template(image);
         history.push(Entry { change: Change::Release, images, updates, ..failure(why) });
     }
 
-    if let Some((failed, working)) = last_good.get(FAILED).zip(history.working.as_ref()) {
+    if let Some(failed) = last_good.get(FAILED)
+        && let Some(working) = &history.working
+    {
         let mut parts = failed.split(' ');
         let [spec_hash, settings_hash, sidecar] = std::array::from_fn(|_| parts.next().unwrap_or_default().to_owned());
         let revision = Revision { spec_hash, shared: SharedRevision { settings_hash, sidecar } };
@@ -161,9 +196,14 @@ fn migrate(last_good: &Data, previous: Option<&Data>, updates: Option<UpdatesFil
 fn earlier_pod(data: &Data) -> Option<Working> {
     let proof = serde_json::from_value(json!(data.get(PROOF))).unwrap_or_default();
     let pod = Arc::new(parse::<Pod>(data, POD)?);
-    let named =
-        program_containers(&pod).filter_map(|container| Some((container.name.clone(), container.image.clone()?)));
-    let mut images: Images = named.filter(|(_, image)| images::digest(image).is_some()).collect();
+    let mut images = Images::new();
+    for container in program_containers(&pod) {
+        if let Some(image) = &container.image
+            && images::digest(image).is_some()
+        {
+            images.insert(container.name.clone(), image.clone());
+        }
+    }
     images.extend(parse::<Images>(data, IMAGES).unwrap_or_default());
     Some(Working { pod, images, proof, ..Working::default() })
 }

@@ -211,7 +211,8 @@ pub(super) fn silent_since(status: &WatchdogStatus) -> Option<u64> {
 
 /// Returns whether the running program has gone without weights for longer than its measured timing explains.
 pub(super) fn is_silent(facts: &Facts<'_>, status: &WatchdogStatus) -> bool {
-    let (Some(metagraph), Some(since)) = (facts.metagraph(), silent_since(status)) else { return false };
+    let Some(metagraph) = facts.metagraph() else { return false };
+    let Some(since) = silent_since(status) else { return false };
     status.newest_weights_block.is_some() && metagraph.block > since + blocks_needed_for_weights(metagraph, status)
 }
 
