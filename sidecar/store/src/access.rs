@@ -25,7 +25,8 @@ use sidecar_util::{Hotkey, Tao, Uid};
 use crate::ReplicatedState;
 use crate::keyspace::{Command, Compare, KeyRange, Operation, Transaction};
 
-/// An observation that is older than the table by more than this number of blocks comes from a restarted chain.
+/// Maximum number of blocks by which an observation can lag behind the access table. A larger gap means that the chain
+/// has restarted from genesis.
 const BLOCKS_UNTIL_RESET: u64 = 720;
 
 /// What a request does with a key.
@@ -53,7 +54,7 @@ impl Access {
 pub struct AccessTable {
     /// Final block from which the roles were derived. 0 if they do not come from a chain.
     pub block: u64,
-    /// Id of the group, whose callers sign their commands. A store on its own has none.
+    /// Id of the group, whose callers must sign their commands. `None` in a standalone store.
     pub group: Option<String>,
     /// Stake that a validator needs.
     pub minimum_stake: Tao,
@@ -70,7 +71,7 @@ pub struct AccessTable {
     pub callers: BTreeMap<String, Standing>,
 }
 
-/// The role of a caller, with what it was derived from.
+/// A caller's role, together with the UID and stake from which the role was derived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Standing {
     /// Role.
@@ -81,7 +82,7 @@ pub struct Standing {
     pub stake: Tao,
 }
 
-/// What the roles are derived from: the neurons of one final block, and the settings of the Network.
+/// The input from which the callers' roles are derived: the neurons at one finalised block, and the Network's settings.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Observation {
     /// Number of the block. 0 if no block has been read.
@@ -98,7 +99,7 @@ pub struct Observation {
     pub group: String,
 }
 
-/// What the role of a neuron is derived from.
+/// The metagraph data of one neuron that determines its role in the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names are those of the metagraph")]
 pub struct ObservedNeuron {
@@ -108,7 +109,7 @@ pub struct ObservedNeuron {
     pub validator_permit: bool,
 }
 
-/// Keys that trusted validators change together. The Python client `etcd3` has its locks in `/locks/`.
+/// Key prefixes that all trusted validators may write. The Python client `etcd3` stores its locks under `/locks/`.
 const COMMON: [&str; 2] = ["shared/", "/locks/"];
 
 /// Prefix under which a validator's sidecar stores its checkpoint. It is outside `validators/`, because validator code
@@ -135,7 +136,7 @@ pub fn built_in() -> Vec<Binding> {
     [trusted].into_iter().chain(of_roles()).collect()
 }
 
-/// The limits that exist without any settings. Owners have none.
+/// Returns the default quotas and request rates of each role. Owners are unlimited.
 pub fn built_in_limits() -> Vec<LimitRule> {
     let limits = |role, keys, kibibytes, requests_per_second| LimitRule {
         to: Grantee::Role(role),
@@ -214,7 +215,7 @@ pub struct Permit<'a> {
     to: &'a Grantee,
     access: Access,
     prefix: &'a KeyPrefix,
-    /// Whether the rule is that of the Network's own validators.
+    /// Whether the permission comes from the built-in binding of one of the Network's own validators.
     is_own: bool,
 }
 
@@ -241,7 +242,7 @@ pub enum Use {
 }
 
 impl Use {
-    /// Reads one key.
+    /// Returns the action of reading a single key.
     pub fn read(key: impl Into<Vec<u8>>) -> Self {
         Self::Keys { access: Access::Read, range: KeyRange::new(key, []) }
     }
@@ -256,7 +257,8 @@ struct Subject<'a> {
 }
 
 impl Subject<'_> {
-    /// Whether a rule concerns the caller. `includes` compares the role of the caller with that of the rule.
+    /// Returns whether a rule for the grantee `to` applies to this caller. If the grantee is a role, `includes` is
+    /// called with the caller's role and the rule's role.
     fn is(&self, to: &Grantee, includes: fn(&StoreRole, &StoreRole) -> bool) -> bool {
         match to {
             Grantee::Role(role) => includes(&self.role, role),
@@ -268,12 +270,14 @@ impl Subject<'_> {
         self.is(&binding.to, StoreRole::ge)
     }
 
-    /// The keys that a binding allows.
+    /// Returns the key range that a binding's prefix grants to this caller. Returns `None` if the prefix contains
+    /// `{uid}` and the caller has no UID.
     fn allowed(&self, prefix: &KeyPrefix) -> Option<KeyRange> {
         prefix.of_caller(self.name, self.uid).map(KeyRange::prefix)
     }
 
-    /// The keys that a denial concerns. Without a UID, these are the keys of all UIDs.
+    /// Returns the key range that a deny rule's prefix forbids to this caller. If the caller has no UID, `{uid}` stands
+    /// for every UID.
     fn denied(&self, prefix: &KeyPrefix) -> KeyRange {
         KeyRange::prefix(prefix.of_caller(self.name, self.uid).unwrap_or_else(|| prefix.before_uid(self.name)))
     }
@@ -315,7 +319,7 @@ impl AccessTable {
         Err(Refusal::NoRule)
     }
 
-    /// The Network's own validators that have the minimum stake.
+    /// Returns the names of the Network's own validators that have the minimum stake.
     fn own(&self) -> impl Iterator<Item = &str> {
         self.bindings.iter().map_while(|binding| match &binding.to {
             Grantee::Caller(name) => Some(name.as_str()),
@@ -323,7 +327,8 @@ impl AccessTable {
         })
     }
 
-    /// The Network's own validators, and the owners.
+    /// Returns the names of the trusted callers: the Network's own validators that have the minimum stake, and the
+    /// callers with the `owner` role.
     pub(crate) fn trusted(&self) -> impl Iterator<Item = &str> {
         let owners = self.callers.iter().filter(|(_, standing)| standing.role == StoreRole::Owner);
         self.own().chain(owners.map(|(name, _)| name.as_str()))
@@ -369,25 +374,27 @@ impl AccessTable {
         }
     }
 
-    /// Whether a caller may read or write any key.
+    /// Returns whether at least one binding applies to the caller. Deny rules are not considered.
     pub fn has_rights(&self, caller: &str) -> bool {
         let subject = self.subject(caller);
         self.bindings.iter().any(|binding| subject.has(binding))
     }
 
-    /// Whether a caller is registered on the subnet, or named by the Network. Everybody can create any number of other callers.
+    /// Returns whether a caller is registered on the subnet, or is named in the Network as an owner or in a binding.
+    /// Anyone can create an unlimited number of other callers.
     pub fn is_named(&self, caller: &str) -> bool {
         let is_caller = |binding: &Binding| matches!(&binding.to, Grantee::Caller(name) if name == caller);
         self.callers.contains_key(caller) || self.bindings.iter().any(is_caller)
     }
 
-    /// Whether a caller may write any key.
+    /// Returns whether at least one binding gives the caller write permission. Deny rules are not considered.
     pub fn has_writes(&self, caller: &str) -> bool {
         let subject = self.subject(caller);
         self.bindings.iter().any(|binding| subject.has(binding) && !binding.write.is_empty())
     }
 
-    /// Whether every decision is the same as with another table. Stakes change with each block, and only their effect counts.
+    /// Returns whether this table and `other` make the same access decisions. Stakes change with every block, so only
+    /// the resulting roles are compared.
     fn decides_like(&self, other: &Self) -> bool {
         let Self { block: _, group, minimum_stake, bindings, deny, limits, callers } = self;
         let roles = |callers: &BTreeMap<String, Standing>| {
@@ -436,7 +443,7 @@ impl AccessTable {
         Decision { allowed, caller, role: subject.role, standing, rule, fix, limits, keys: 0, bytes: 0 }
     }
 
-    /// The reason for the role of a caller.
+    /// Describes why a caller has its role.
     fn standing(&self, caller: &str) -> String {
         let Self { block, minimum_stake, .. } = self;
         let Some(Standing { role, uid, stake }) = self.callers.get(caller) else {
@@ -459,7 +466,7 @@ impl AccessTable {
         }
     }
 
-    /// How a caller gets a higher role.
+    /// Describes what a caller must do to obtain the higher role `role`. Returns `None` if there is no such advice.
     fn way_to(&self, role: StoreRole, Subject { uid, role: current, .. }: Subject<'_>) -> Option<String> {
         let minimum = self.minimum_stake;
         match (role, uid) {
@@ -515,12 +522,13 @@ impl Transaction {
 }
 
 impl ReplicatedState {
-    /// All roles and rules. `None` before the first block was read.
+    /// Returns the access table, with all roles and rules. Returns `None` until the group has stored its first table.
     pub fn access(&self) -> Option<&Arc<AccessTable>> {
         self.access.as_ref()
     }
 
-    /// Returns the permission that an action needs. In version 1, deleting needs write permission.
+    /// Returns the permission that a kind of access requires. In version 1 of the state, deleting requires write
+    /// permission.
     pub fn right_for(&self, access: Access) -> Access {
         if access == Access::Delete && self.version() < 2 { Access::Write } else { access }
     }

@@ -84,14 +84,14 @@ impl ReplicatedState {
         result.map_or_else(Reply::Refused, |()| Reply::Done)
     }
 
-    /// Refuses new data while the store is full, or the volume of a member is almost full.
+    /// Rejects a command that adds data while the store is full, or while any member's volume is almost full.
     pub(crate) fn check_space(&self, command: &keyspace::Command) -> Result<(), KeyspaceError> {
         let is_full = !self.alarms.is_empty() || (self.version() >= 2 && self.is_full());
         if is_full && command.adds_data() { Err(KeyspaceError::NoSpace) } else { Ok(()) }
     }
 
-    /// Changes keys or leases. A successful change also discards the blocks of an unfinished [`Command::Restore`],
-    /// whose client has failed.
+    /// Applies a command that changes keys or leases. A successful change also discards the snapshot blocks of an
+    /// unfinished [`Command::Restore`], whose client is assumed to have failed.
     pub(crate) fn execute(
         &mut self,
         author: Option<Author<'_>>,
@@ -140,7 +140,7 @@ impl ReplicatedState {
 
     fn record_election(&mut self, mut election: Election) {
         match self.elections.last() {
-            // The leader has proposed the record again.
+            // The leader has proposed the record of this election a second time.
             Some(last) if last.term == election.term => return,
             Some(_) => {}
             None => election.reason = ElectionReason::Created,

@@ -17,10 +17,10 @@ use crate::snapshot::FileReader;
 
 const PAGE_BYTES: usize = 512;
 
-/// Maximum size of a block. It contains at most one large value.
+/// Maximum size of one block of a backup file, in bytes. A block contains at most one large value.
 const BLOCK_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Starts to write a file.
+/// Returns a reader that produces a backup file of the keyspace, one part at a time.
 pub fn read(keyspace: &Keyspace) -> FileReader {
     FileReader { end: Some((0, Sha256::new())), ..FileReader::new(keyspace) }
 }
@@ -33,7 +33,8 @@ pub(crate) fn end(size: usize, digest: Sha256) -> Vec<u8> {
     end
 }
 
-/// Whether a file has all its bytes, by the digest at its end. Only a small part of the file is in memory at a time.
+/// Returns whether a backup file of `size` bytes is complete, by checking the digest at its end. Only a small part of
+/// the file is in memory at a time.
 ///
 /// # Errors
 /// The file cannot be read.

@@ -7,11 +7,12 @@
 use crate::keyspace::{Command, KeyspaceError};
 use crate::{KeysReply, ReplicatedState};
 
-/// Maximum cost of all commands in a log entry, in bytes. The open requests of a pod never reach it: the large ones share 8 MiB, and
-/// an envelope has at most 256 small ones of 64 KiB.
+/// Maximum memory that the commands of one log entry may need for returned keys and copied values, in bytes. A pod's
+/// pending requests never exceed this limit: large requests share 8 MiB, and an envelope contains at most 256 small
+/// requests of up to 64 KiB each.
 pub const ENTRY_COST_MAX: u64 = 24 * 1024 * 1024;
 
-/// The cost of the commands in a log entry that have taken effect.
+/// Tracks the memory cost of the commands in one log entry that have taken effect so far.
 #[derive(Debug, Default)]
 pub(crate) struct Budget {
     spent: u64,
@@ -20,8 +21,9 @@ pub(crate) struct Budget {
 impl Budget {
     /// Executes a command of a caller, or of the store itself, within the budget.
     ///
-    /// Version 2 refuses a command above the budget. In version 1 the command must take effect, so only its reply is left out.
-    /// The values that it keeps with `ignore_value` need no memory, because versions share them.
+    /// Version 2 of the state rejects a command that exceeds the budget. In version 1, the command must still take
+    /// effect, so only its reply is dropped. Values kept with `ignore_value` need no extra memory, because the versions
+    /// of a key share them.
     pub(crate) fn execute(
         &mut self,
         state: &mut ReplicatedState,

@@ -12,17 +12,17 @@ use crate::envelope::is_signed_by;
 use crate::state::encode;
 use crate::{ApplyError, ReplicatedState};
 
-/// Start of the statement that a hotkey signs. The signature is valid for this purpose only.
+/// Prefix of the text that a hotkey signs for a charter. The prefix makes the signature invalid for any other purpose.
 pub const STATEMENT_PREFIX: &str = "mycelium-group-charter-v1:";
 
-/// What the founder lets a member do. Each level includes the lower ones.
+/// What the group's founder allows a member to do. Each level includes the lower levels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Trust {
     /// Receives all data, and proposes its own signed writes.
     Learner,
     /// May vote and lead, and passes on the signed writes of clients.
     Voter,
-    /// A validator of the founder.
+    /// Belongs to the founder (the owner who created the group), and may sign the next charter.
     Founder,
 }
 
@@ -36,25 +36,26 @@ pub struct CharterMember {
     pub trust: Trust,
 }
 
-/// What the founder decides.
+/// The content of a charter: the group's members and rules, as decided by its founder.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terms {
     /// All members.
     pub members: Vec<CharterMember>,
-    /// Rules for votes and keys as JSON. Only leaders read them, so a release can add fields.
+    /// Rules for voting and for access to the store's keys, as JSON. Only leaders read them, so a release can add
+    /// fields.
     pub rules: String,
 }
 
-/// Signed terms.
+/// The members and rules of a group with several owners, signed by one of the founder's validators.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Charter {
     /// Id of the group.
     pub group: String,
-    /// Number of the charter, from 1.
+    /// Serial number. The first charter has number 1, and each new charter has the next number.
     pub serial: u64,
     /// Members and rules.
     pub terms: Terms,
-    /// A validator of the founder.
+    /// Hotkey that signed the charter. It must belong to one of the founder's validators.
     pub signer: Hotkey,
     /// Signature of [`Charter::statement`].
     #[serde(with = "serde_bytes")]
@@ -74,7 +75,7 @@ impl Terms {
 }
 
 impl Charter {
-    /// What the hotkey signs.
+    /// Returns the text that a founder's hotkey signs to issue a charter.
     pub fn statement(group: &str, serial: u64, terms: &Terms) -> Vec<u8> {
         format!("{STATEMENT_PREFIX}{group}:{serial}:{}", hex::encode(Sha256::digest(encode(terms)))).into_bytes()
     }
@@ -82,7 +83,7 @@ impl Charter {
     /// Checks that a validator of the founder has signed the charter for a group.
     ///
     /// # Errors
-    /// Another hotkey has signed it, or nobody.
+    /// The signature is invalid, the charter is for another group, or the signer is not a founder's validator.
     pub fn verify(&self, group: &str, is_founder: impl FnOnce(&Hotkey) -> bool) -> Result<(), ApplyError> {
         let statement = Self::statement(group, self.serial, &self.terms);
         let signature = <&[u8; 64]>::try_from(&*self.signature);

@@ -52,7 +52,7 @@ pub enum Command {
         /// What the caller wants to change.
         command: keyspace::Command,
     },
-    /// Makes the key of a sidecar valid, and the previous one of its hotkey invalid.
+    /// Registers the key with which a sidecar signs its changes, and invalidates that sidecar's previous key.
     Certify(Certificate),
     /// Changes keys or leases for a caller that has signed the commands.
     Envelope(Envelope),
@@ -62,7 +62,7 @@ pub enum Command {
     RecordElection(Election),
     /// Raises the state to version 2. The leader proposes this when all members know that version.
     Upgrade,
-    /// Like [`Command::RecordMember`], for a replica other than 0.
+    /// Like [`Command::RecordMember`], but for a validator's additional replicas (replica number 1 or higher).
     #[expect(missing_docs, reason = "the field names are clear")]
     RecordReplica { member: MemberId, node_id: u64 },
     /// Replaces the list of members and the rules of a group with several owners.
@@ -80,7 +80,7 @@ pub enum Command {
 }
 
 impl Command {
-    /// The command that binds a member to the Raft node on its current disk.
+    /// Returns the command that binds a member to the Raft node on its current disk.
     pub fn record(member: &Member, node_id: u64) -> Self {
         match member.replica {
             0 => Self::RecordMember(MemberRecord { hotkey: member.hotkey, node_id, address: member.address.clone() }),
@@ -88,7 +88,7 @@ impl Command {
         }
     }
 
-    /// Whether the command can replace the whole keyspace.
+    /// Returns whether the command carries the last block of a restore, and can therefore replace the whole keyspace.
     pub fn ends_restore(&self) -> bool {
         match self {
             Self::Restore { block } | Self::RestorePart(RestorePart { block, .. }) => keyspace::Restore::is_last(block),
@@ -96,7 +96,7 @@ impl Command {
         }
     }
 
-    /// The changes of keys or leases, in the order of their results.
+    /// Returns the keyspace commands that this command contains, in the same order as their results.
     pub fn keys(&self) -> &[keyspace::Command] {
         match self {
             Self::Keys(command) | Self::Request { command, .. } => slice::from_ref(command),
@@ -107,7 +107,7 @@ impl Command {
 }
 
 impl fmt::Display for Command {
-    /// Shows the kind. Keys and values never appear in logs.
+    /// Formats a summary of the command without its keys and values, which must never appear in logs.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::ReplaceWeights(table) => {
@@ -170,7 +170,8 @@ pub enum Reply {
     Done,
     /// The command is in the log but changed nothing.
     Refused(ApplyError),
-    /// The result of a command that any member proposes.
+    /// The result of a command that changes keys or leases, sets an alarm or restores a backup. Any member can propose
+    /// these commands.
     Keys(KeysReply),
     /// The result of [`Command::Certify`], and the results of the commands in a [`Command::Envelope`].
     Envelope(Result<Vec<KeysReply>, EnvelopeError>),
@@ -180,7 +181,7 @@ pub enum Reply {
 pub type KeysReply = Result<keyspace::Reply, KeyspaceError>;
 
 impl Reply {
-    /// The results of [`Command::keys`].
+    /// Returns one result for each keyspace command in [`Command::keys`], or none if the entry was rejected as a whole.
     pub fn keys(&self) -> &[KeysReply] {
         match self {
             Self::Keys(reply) => slice::from_ref(reply),

@@ -17,13 +17,16 @@ use serde::{Deserialize, Serialize};
 use sidecar_util::config::Tier;
 use sidecar_util::{Hotkey, Tao};
 
-/// Number of bands. The highest band is at most `BANDS - 1`.
+/// Maximum number of bands, the ranks that determine which voters campaign first. The highest band is at most
+/// `BANDS - 1`.
 pub const BANDS: u32 = 8;
-/// Number of consecutive tables in which a stake must be beyond the border before the class changes.
+/// Number of consecutive epochs for which a validator's stake must be outside its class before the class changes.
 pub const EPOCHS_TO_MOVE: u32 = 3;
-/// A stake is beyond a border if the difference is at least one part in `MARGIN`.
+/// Divisor of the margin around a class boundary. A stake counts as outside its class only if it is past the boundary
+/// by at least `1 / MARGIN`.
 const MARGIN: u64 = 10;
-/// An observation that is older than the replicated table by more than this many epochs comes from a restarted chain.
+/// Maximum number of epochs by which an observation can lag behind the replicated table. A larger gap means that the
+/// chain has restarted from genesis.
 const EPOCHS_UNTIL_RESET: u64 = 2;
 
 /// The election weights of one epoch.
@@ -48,7 +51,7 @@ pub struct Weight {
     pub class: Class,
     /// Rank class in elections, 0 to [`BANDS`] - 1. Higher bands campaign first.
     pub band: u32,
-    /// Set while the stake is beyond the border of the class.
+    /// Pending change of class. Set while the stake is outside the range of `class`.
     pub drift: Option<Drift>,
 }
 
@@ -57,16 +60,16 @@ pub struct Weight {
 pub struct Class {
     /// Weight of the tier, 0 without one.
     pub tier_weight: u32,
-    /// Logarithm of the stake in rao, rounded down; 0 without stake.
+    /// Base 2 logarithm of the stake in rao, rounded down. 0 if there is no stake.
     pub stake_log2: u8,
 }
 
-/// Direction in which a stake is beyond the border of its class, and for how long.
+/// Records in which direction, and for how long, a validator's stake has been outside the range of its class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drift {
-    /// Whether the stake is above the class.
+    /// `true` if the stake is above the range of the class, and `false` if it is below.
     pub up: bool,
-    /// Number of consecutive tables.
+    /// Number of consecutive epochs for which the stake has been outside the class in this direction.
     pub epochs: u32,
 }
 
@@ -141,7 +144,8 @@ fn with_class(stake: Tao, (class, tier): (Class, Option<String>), drift: Option<
     Weight { stake, tier, class, band: 0, drift }
 }
 
-/// Whether the tier is still configured with the same weight.
+/// Returns whether the tier recorded in `weight` is still configured with the same tier weight. Returns `true` if no
+/// tier is recorded.
 fn is_configured(weight: &Weight, tiers: &[Tier]) -> bool {
     match &weight.tier {
         None => true,
@@ -149,7 +153,8 @@ fn is_configured(weight: &Weight, tiers: &[Tier]) -> bool {
     }
 }
 
-/// If the stake is beyond a border of `class` by the margin: the new class, and whether it is higher.
+/// Returns the class and tier that the stake is moving to, and whether that class is higher than `class`. Returns
+/// `None` unless the stake is past a boundary of `class` by the margin.
 fn target_class(class: Class, stake: Tao, tiers: &[Tier]) -> Option<((Class, Option<String>), bool)> {
     let reduced = classify(Tao::from_rao(stake.rao - stake.rao / (MARGIN + 1)), tiers);
     if reduced.0 > class {
@@ -159,7 +164,8 @@ fn target_class(class: Class, stake: Tao, tiers: &[Tier]) -> Option<((Class, Opt
     (raised.0 < class).then_some((raised, false))
 }
 
-/// The class of a stake without its history: the highest tier that the stake reaches, and the logarithm of the stake.
+/// Returns the class and tier name of a stake, regardless of the validator's previous class. The class consists of the
+/// highest tier that the stake reaches, and the logarithm of the stake.
 fn classify(stake: Tao, tiers: &[Tier]) -> (Class, Option<String>) {
     let tier = tiers
         .iter()

@@ -26,25 +26,29 @@ use crate::proof::{Digest, Seal, Signer, Tree, WIDTH, shared, statement, value_d
 use crate::state::encode;
 use crate::{ReplicatedState, Reply};
 
-/// Start of the statement that a hotkey signs. The signature is valid for this purpose only.
+/// Prefix of the text that a hotkey signs to certify a sidecar's signing key. The prefix makes the signature invalid
+/// for any other purpose.
 const CERTIFICATE: &str = "mycelium-store-key-v1:";
 
-/// Position of the replica number in generations and envelope numbers. They stay below 2^53, which every JSON parser reads exactly.
+/// Bit offset of the replica number within certificate generations and envelope numbers. These numbers stay below 2^53,
+/// so every JSON parser reads them exactly.
 const REPLICA_SHIFT: u32 = 48;
 
-/// Number of the first envelope of the key with this generation.
+/// Returns the sequence number of the first envelope that a signing key sends, given the generation of the key's
+/// certificate.
 pub fn first_sequence(generation: u64) -> u64 {
     (generation >> REPLICA_SHIFT << REPLICA_SHIFT) + 1
 }
 
-/// Binds the key of a sidecar to its hotkey.
+/// A hotkey's signed statement that a sidecar's temporary key may sign changes to the store on its behalf.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certificate {
     /// Hotkey of the sidecar.
     pub hotkey: Hotkey,
     /// Public ed25519 key.
     pub key: [u8; 32],
-    /// Higher than in all previous certificates of the hotkey. Otherwise, an old key could become valid again.
+    /// Counter that must be higher than in all previous certificates of the hotkey. Otherwise, an old signing key could
+    /// become valid again.
     pub generation: u64,
     /// Signature of [`Certificate::statement`] by the hotkey.
     #[serde(with = "serde_bytes")]
@@ -52,7 +56,7 @@ pub struct Certificate {
 }
 
 impl Certificate {
-    /// What the hotkey signs.
+    /// Returns the text that a hotkey signs to certify `key`.
     pub fn statement(group: &str, generation: u64, key: &[u8; 32]) -> Vec<u8> {
         format!("{CERTIFICATE}{group}:{generation}:{}", hex::encode(key)).into_bytes()
     }
@@ -76,12 +80,13 @@ pub(crate) fn is_signed_by(hotkey: &Hotkey, message: &[u8], signature: &[u8; 64]
     is_sr25519().or_else(is_ed25519).is_some()
 }
 
-/// Commands of one caller with a signature.
+/// A numbered, signed batch of store commands from one caller.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Envelope {
     /// The caller.
     pub hotkey: Hotkey,
-    /// Number of the envelope among those of the same key, from 1.
+    /// Sequence number among the envelopes signed with the same key. It starts at 1, with the replica number in the
+    /// high bits.
     pub sequence: u64,
     /// What the caller wants to change. Each command takes effect or fails on its own.
     #[serde(deserialize_with = "keyspace::decode::steps")]
@@ -136,7 +141,7 @@ fn digest(commands: &mut [keyspace::Command]) -> (Digest, Tree) {
     (rest, Tree::new(values))
 }
 
-/// The key of a sidecar, as all replicas know it.
+/// A sidecar's certified signing key, and the number of the last envelope applied with it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Writer {
     #[serde(with = "shared")]
@@ -151,7 +156,7 @@ impl Writer {
     }
 }
 
-/// The reason why an envelope has changed nothing.
+/// The reason why an envelope (a signed batch of commands) or a certificate was rejected without any effect.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum EnvelopeError {
@@ -163,7 +168,8 @@ pub enum EnvelopeError {
     Repeated,
     #[error("the envelope has the number {found}, and the next one is {next}: send the missing envelopes first")]
     Gap { found: u64, next: u64 },
-    /// Never the result of a log entry. Only clients that have announced that they split envelopes get it.
+    /// Some commands in the envelope would fail. This is never the result of a log entry, and is only returned to
+    /// clients that have announced that they can split envelopes.
     #[error("the commands at the positions {positions:?} would fail: send each of them alone")]
     Mixed { positions: Vec<usize> },
 }
@@ -179,7 +185,7 @@ impl ReplicatedState {
         self.signed_group().is_none()
     }
 
-    /// The generation that the next certificate of a member or a client must exceed.
+    /// Returns the generation number that the next certificate of a member or client must exceed.
     pub fn generation(&self, member: MemberId) -> u64 {
         match (self.writer(member), member.replica) {
             (Some(writer), _) => writer.certificate().generation,
@@ -190,7 +196,8 @@ impl ReplicatedState {
         }
     }
 
-    /// The member that a generation or an envelope number belongs to.
+    /// Returns the member (hotkey and replica) that sent a certificate or envelope. `number` is the generation or
+    /// sequence number, whose high bits contain the replica.
     fn sender(&self, hotkey: Hotkey, number: u64) -> MemberId {
         let replica = if self.version() < 2 { 0 } else { u8::try_from(number >> REPLICA_SHIFT).unwrap_or(u8::MAX) };
         MemberId { hotkey, replica }
@@ -210,7 +217,7 @@ impl ReplicatedState {
         };
     }
 
-    /// The key that must have signed an envelope.
+    /// Returns the certified key that must have signed an envelope.
     fn writer_of(&self, envelope: &Envelope) -> Result<&Writer, EnvelopeError> {
         let known = self.writer(self.sender(envelope.hotkey, envelope.sequence));
         known.filter(|writer| Some(&*writer.signer.group) == self.signed_group()).ok_or(EnvelopeError::UnknownKey)
@@ -266,7 +273,8 @@ impl ReplicatedState {
         Reply::Envelope(Ok(commands.map(|command| budget.execute(self, Some(&caller), command)).collect()))
     }
 
-    /// Verifies the signature, and adds the proofs of the values.
+    /// Verifies an envelope's signature and sequence number, records the number as used, and attaches a proof of
+    /// authorship to each put.
     fn check(&mut self, envelope: &mut Envelope) -> Result<(), EnvelopeError> {
         let writer = self.writer_of(envelope)?;
         let signer = writer.signer.clone();

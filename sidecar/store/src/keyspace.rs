@@ -51,15 +51,16 @@ use writers::Writers;
 
 use crate::proof::Memory;
 
-/// Bytes that a key needs in memory in addition to its name.
+/// Memory overhead of each key, in bytes, in addition to its name.
 const KEY_OVERHEAD_BYTES: u64 = 112;
-/// Bytes that a version needs in memory in addition to its value.
+/// Memory overhead of each version of a key, in bytes, in addition to its value.
 const VERSION_OVERHEAD_BYTES: u64 = 96;
 
-/// Name of a key. The history refers to the same memory.
+/// The name of a key. The key map and the list of changes share one allocation.
 type Key = Arc<[u8]>;
 
-/// The reason why a request is rejected. All replicas reject the same commands. Clients of etcd compare these texts.
+/// The reason why a request is rejected. All replicas reject the same commands. etcd clients match on the message
+/// texts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum KeyspaceError {
@@ -123,9 +124,10 @@ pub struct Keyspace {
     bytes: u64,
     /// Size of the names and current values of all keys.
     current_bytes: u64,
-    /// What compactions can free. Unlike `bytes`, this does not depend on sweeps.
+    /// Size of the history that compactions can free, in bytes. Unlike `bytes`, it does not depend on when this replica
+    /// frees compacted versions.
     history_bytes: u64,
-    /// Memory of the proofs.
+    /// Counter of the memory used by the proofs of who wrote each value.
     pub(crate) proofs: Memory,
     /// Number of keys that are not deleted.
     existing: u64,
@@ -162,7 +164,7 @@ impl Default for Keyspace {
 }
 
 impl Keyspace {
-    /// Executes a command of the store itself.
+    /// Executes a command that the store issues itself, so no caller's quota applies.
     ///
     /// # Errors
     /// The command is rejected and has changed nothing.
@@ -206,12 +208,13 @@ impl Keyspace {
         self.compacted
     }
 
-    /// Memory that keys, values, history and proofs need, in bytes. Replicas that sweep at different times differ.
+    /// Returns the memory used by keys, values, history and proofs, in bytes. The result can differ between replicas,
+    /// because they free compacted versions at different times.
     pub fn bytes(&self) -> u64 {
         self.bytes + self.proofs.bytes()
     }
 
-    /// What a caller stores.
+    /// Returns the number and total size of the keys whose current value a caller wrote.
     pub fn usage(&self, caller: &str) -> Usage {
         self.writers.usage(caller)
     }
@@ -249,7 +252,7 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Whether [`Self::sweep`] has nothing to free.
+    /// Returns whether [`Self::sweep`] has already freed all compacted versions.
     pub fn is_swept(&self) -> bool {
         self.swept == self.compacted
     }
@@ -312,7 +315,8 @@ impl Keyspace {
         self.digest = digest.finalize().into();
     }
 
-    /// Adds a version to the versions of its key and to its lease.
+    /// Appends a version to the history of its key, and updates the key's lease and all size counters. Returns the
+    /// shared name of the key.
     fn insert(&mut self, name: &[u8], version: Version) -> Key {
         let lease = version.lease;
         let is_history = version.mod_revision > self.compacted;
@@ -358,7 +362,7 @@ fn wide(length: usize) -> u64 {
     u64::try_from(length).expect("no supported machine has lengths above 64 bits")
 }
 
-/// Numbers in etcd's API are signed.
+/// Converts a length to `i64`, because numbers in etcd's API are signed.
 fn count(length: usize) -> i64 {
     i64::try_from(length).expect("no collection has 2^63 entries")
 }

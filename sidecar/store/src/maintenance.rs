@@ -18,22 +18,22 @@ use crate::envelope::Writer;
 use crate::keyspace::KeyRange;
 use crate::{Command, ReplicatedState};
 
-/// Maximum amount by which removing one certificate may raise `removed_generation`. Callers choose their own
-/// generation, and the highest possible one would leave none for new callers. Certificates beyond this limit are not
-/// removed.
+/// Maximum amount by which removing one certificate may raise `removed_generation`, which the certificates of new
+/// callers must exceed. Callers choose their own generation, so without this limit one caller could lock out all new
+/// callers by choosing the highest. Certificates beyond the limit are not removed.
 const GENERATION_STEP_MAX: u64 = 1 << 20;
 
-/// Maximum number of callers that one command removes, because each of them costs a scan.
+/// Maximum number of departed callers whose data one maintenance command removes. Each removal needs a scan.
 const REMOVALS_MAX: usize = 16;
 
 /// What the leader has observed, for [`Command::Maintain`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Maintenance {
-    /// The last final block.
+    /// Number of the chain's latest finalised block.
     pub block: u64,
     /// Number of blocks for which the keys of a deregistered hotkey stay.
     pub retention_blocks: u32,
-    /// Validators of the Network. They keep their keys without a registration.
+    /// The Network's validators. Their data in the store is kept even if they are not registered on the subnet.
     pub members: BTreeSet<Hotkey>,
 }
 
@@ -110,7 +110,7 @@ impl ReplicatedState {
         has_keys() || (!table.has_writes(name) && has_rest())
     }
 
-    /// The highest generation that can be removed.
+    /// Returns the highest generation that a certificate can have and still be removed.
     fn generation_max(&self) -> u64 {
         self.v2.as_ref().map_or(0, |v2| v2.removed_generation.saturating_add(GENERATION_STEP_MAX))
     }
@@ -151,13 +151,13 @@ impl ReplicatedState {
 }
 
 impl AccessTable {
-    /// The keys that each holder of a UID gets.
+    /// Returns the key ranges that bindings with a `{uid}` prefix assign to the holder of `uid`.
     fn keys_of(&self, uid: Uid) -> impl Iterator<Item = KeyRange> {
         let prefixes = self.bindings.iter().flat_map(|binding| binding.read.iter().chain(&binding.write));
         prefixes.filter_map(move |prefix| of_uid(prefix, uid))
     }
 
-    /// The part of [`Self::keys_of`] that the holder writes.
+    /// Returns the ranges of [`Self::keys_of`] that the holder of `uid` may write.
     fn written_by(&self, uid: Uid) -> impl Iterator<Item = KeyRange> {
         self.bindings.iter().flat_map(|binding| &binding.write).filter_map(move |prefix| of_uid(prefix, uid))
     }

@@ -20,16 +20,17 @@ use sidecar_util::proof::{AuthorBody, ValueProof};
 
 use crate::envelope::Certificate;
 
-/// A SHA-256.
+/// A SHA-256 digest.
 pub(crate) type Digest = [u8; 32];
 
-/// Number of digests in a step. Missing ones are zero.
+/// Number of digests in one step of a proof, which is the branching factor of the Merkle tree. Unused positions are
+/// zero.
 pub(crate) const WIDTH: usize = 4;
 
-/// Memory of a step, in bytes.
+/// Memory used by one step of a proof, in bytes.
 const STEP_BYTES: u64 = 176;
 
-/// The reason why a proof shows nothing.
+/// The reason why the author of a value cannot be verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum ProofError {
@@ -45,7 +46,7 @@ pub enum ProofError {
     Certificate,
 }
 
-/// Checks who has written a value. Returns the hotkey.
+/// Verifies the proof of who wrote a value, and returns the author's hotkey.
 ///
 /// # Errors
 /// Nobody has signed the value, or the proof is invalid.
@@ -79,7 +80,7 @@ fn bytes<const N: usize>(field: &'static str, text: &str) -> Result<[u8; N], Pro
     hex::decode_to_slice(text, &mut bytes).map(|()| bytes).map_err(|_| ProofError::Malformed(field))
 }
 
-/// What the key of a process signs.
+/// Returns the text that a sidecar's certified key signs for an envelope.
 pub(crate) fn statement(group: &str, hotkey: &Hotkey, sequence: u64, rest: &Digest, root: &Digest) -> Vec<u8> {
     let (rest, root) = (hex::encode(rest), hex::encode(root));
     format!("mycelium-store-envelope-v1:{group}:{hotkey}:{sequence}:{rest}:{root}").into_bytes()
@@ -99,7 +100,8 @@ fn step_digest(digests: &[Digest; WIDTH]) -> Digest {
     Sha256::new_with_prefix([1]).chain_update(digests.as_flattened()).finalize().into()
 }
 
-/// The digests of an envelope. The first level has those of the values, and the last one has only the root.
+/// The Merkle tree over the puts of an envelope, by level. The first level contains one digest for each key and value,
+/// and the last level contains only the root.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Tree(Vec<Vec<Digest>>);
 
@@ -113,12 +115,13 @@ impl Tree {
         Self(levels)
     }
 
-    /// Zero if there are no values.
+    /// Returns the root digest, or all zeros if the tree has no values.
     pub(crate) fn root(&self) -> Digest {
         self.0.last().and_then(|level| level.first()).copied().unwrap_or_default()
     }
 
-    /// The first steps: one for each [`WIDTH`] values.
+    /// Converts the tree into linked proof steps that end in `seal`. Returns the steps at which proofs start: one for
+    /// every [`WIDTH`] values.
     pub(crate) fn into_steps(mut self, seal: Seal, memory: &Memory) -> Vec<Arc<Step>> {
         let mut steps = vec![Step::new(Content::Seal(seal), memory)];
         self.0.pop();
@@ -136,7 +139,8 @@ fn fill(digests: &[Digest]) -> [Digest; WIDTH] {
     std::array::from_fn(|at| digests.get(at).copied().unwrap_or_default())
 }
 
-/// A step from a value to the signature of its envelope.
+/// One link in a proof of authorship, which leads from a value through the Merkle tree to the signature of the value's
+/// envelope.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Step {
     pub(crate) content: Content,
@@ -145,7 +149,8 @@ pub struct Step {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Content {
-    /// One of the digests is that of the previous step. The next step contains the digest of all of them.
+    /// Sibling digests in the Merkle tree, one of which covers the value or the previous step, and the next step, which
+    /// covers their combined digest.
     Digests([Digest; WIDTH], Arc<Step>),
     Seal(Seal),
 }
@@ -160,7 +165,7 @@ pub(crate) struct Seal {
     pub(crate) signature: [u8; 64],
 }
 
-/// The key of a process, with its group.
+/// The certificate of a sidecar's signing key, with the id of the group for which it is valid.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signer {
     pub(crate) group: String,
@@ -173,7 +178,7 @@ impl Step {
         Arc::new(Self { content, memory: memory.clone() })
     }
 
-    /// The proof in the form that [`check`] accepts.
+    /// Returns the proof that starts at this step, in the form that [`check`] accepts.
     pub(crate) fn proof(&self) -> ValueProof {
         let (mut path, mut step) = (Vec::new(), self);
         let Seal { signer, sequence, rest, signature } = loop {
@@ -206,7 +211,7 @@ impl Drop for Step {
     }
 }
 
-/// Memory of all steps of a keyspace, in bytes.
+/// A shared counter of the memory used by all proof steps of one keyspace, in bytes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Memory(Arc<AtomicU64>);
 
@@ -215,7 +220,7 @@ impl Memory {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Whether both belong to the same keyspace.
+    /// Returns whether `self` and `other` are the same counter, and therefore belong to the same keyspace.
     pub(crate) fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }

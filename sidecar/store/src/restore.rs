@@ -15,7 +15,8 @@ use sha2::{Digest as _, Sha256};
 use crate::keyspace::{Keyspace, KeyspaceError, Restore};
 use crate::{ReplicatedState, SnapshotError};
 
-/// Number of chain blocks (ten minutes) without a new part after which a restore is abandoned.
+/// Number of blocks on the chain (about ten minutes) after which a restore that has received no further data is
+/// abandoned.
 const IDLE_BLOCKS_MAX: u64 = 50;
 
 /// One block of a backup, for [`crate::Command::RestorePart`].
@@ -25,9 +26,10 @@ pub struct RestorePart {
     pub id: u64,
     /// Whether to restore even if the store has keys. Those keys are lost.
     pub replace: bool,
-    /// The store continues at this revision or a later one. A new group cannot know which revisions a lost one has used.
+    /// Minimum revision at which the store continues after the restore. A new group cannot know which revisions the
+    /// lost group had used.
     pub revision_min: i64,
-    /// The next block. An empty block aborts the restore.
+    /// The next block of the backup file. An empty block aborts the restore.
     #[serde(with = "serde_bytes")]
     pub block: Vec<u8>,
 }
@@ -39,9 +41,11 @@ pub(crate) struct Staged {
     /// Total size of `blocks`. `digest` is the last link of a hash chain over them.
     bytes: u64,
     digest: [u8; 32],
-    /// The first block of the chain that the leader has reported after the last part.
+    /// The first block number of the chain that the leader reported after the latest part of the backup arrived. `None`
+    /// until that report.
     idle_since: Option<u64>,
-    /// Snapshots store these blocks after the keys, so that taking a snapshot does not have to copy them.
+    /// The blocks of the backup received so far. Snapshots store them after the keys, so that taking a snapshot does
+    /// not have to copy them.
     #[serde(skip)]
     blocks: Vec<Arc<[u8]>>,
 }
@@ -54,7 +58,7 @@ impl Staged {
         self.blocks.push(block.into());
     }
 
-    /// Reads the blocks from a snapshot of the state.
+    /// Loads the received backup blocks from a snapshot of the state, and verifies their digest.
     pub(crate) fn load(
         &mut self,
         mut next: impl FnMut() -> Result<Option<Vec<u8>>, SnapshotError>,
@@ -67,12 +71,14 @@ impl Staged {
         if read.digest == self.digest { Ok(()) } else { Err(SnapshotError::Damaged) }
     }
 
-    /// Whether [`Self::is_abandoned`] would change anything.
+    /// Returns whether calling [`Self::is_abandoned`] at this block number would start the idle timer, or report the
+    /// restore as abandoned.
     pub(crate) fn needs_maintenance(&self, block: u64) -> bool {
         self.idle_since.is_none_or(|since| block.abs_diff(since) >= IDLE_BLOCKS_MAX)
     }
 
-    /// Records a block of the chain. Returns whether the member that sent the parts has stopped.
+    /// Starts the idle timer at the chain's block number `block`, unless it is already running. Returns whether the
+    /// restore has been idle for so long that its sender is assumed to have stopped.
     pub(crate) fn is_abandoned(&mut self, block: u64) -> bool {
         block.abs_diff(*self.idle_since.get_or_insert(block)) >= IDLE_BLOCKS_MAX
     }
@@ -91,12 +97,14 @@ impl Staged {
 }
 
 impl ReplicatedState {
-    /// Maximum size of a backup, as a file and in memory. The backup of a full store also has history and proofs.
+    /// Returns the maximum size of a backup in bytes, both as a file and in memory. It exceeds the store's size,
+    /// because the backup of a full store also contains history and proofs.
     pub fn backup_bytes_max(&self) -> u64 {
         self.size_bytes().saturating_add(self.size_bytes() / 2)
     }
 
-    /// The revisions that a restore has skipped. A client that starts a watch at one of them has seen changes that the backup lacks.
+    /// Returns the revisions that the last restore skipped. A client that starts a watch at one of these revisions has
+    /// seen changes that are missing from the backup.
     pub fn lost_revisions(&self) -> Range<i64> {
         self.v2.as_ref().map_or(0..0, |v2| v2.lost.clone())
     }
@@ -105,7 +113,8 @@ impl ReplicatedState {
         self.v2.iter().flat_map(|v2| &v2.staged).flat_map(|staged| staged.blocks.clone()).collect()
     }
 
-    /// Adds a block. After an error, the earlier blocks of this restore are gone.
+    /// Adds one block of a backup to the restore in progress, and replaces the keyspace after the last block. An error
+    /// discards the earlier blocks of the same restore.
     pub(crate) fn restore_part(&mut self, part: RestorePart) -> Result<(), KeyspaceError> {
         let RestorePart { id, replace, revision_min, block } = part;
         let bytes_max = self.backup_bytes_max();

@@ -20,15 +20,16 @@ use crate::{ReplicatedState, SnapshotError, VERSION};
 
 const MAGIC: &[u8; 4] = b"MYCS";
 
-/// Reads a file with all keys in parts, while the keys change. Only one part is in memory at a time.
+/// Produces a snapshot or backup file one part at a time, while the keyspace continues to change. Only one part is in
+/// memory at a time.
 #[derive(Debug, Clone)]
 pub struct FileReader {
-    /// Everything before the blocks.
+    /// The file header, which precedes the keyspace's blocks. Empty for a backup.
     pub(crate) head: Vec<u8>,
     pub(crate) keys: SnapshotReader,
-    /// Blocks after those of the keys.
+    /// The blocks of an unfinished restore, which follow the keyspace's blocks.
     pub(crate) staged: std::vec::IntoIter<Arc<[u8]>>,
-    /// For files that end with their digest: the size and the digest so far.
+    /// Size and running digest of the output so far. Only set for backup files, which end with their digest.
     pub(crate) end: Option<(usize, Sha256)>,
 }
 
@@ -46,7 +47,7 @@ impl FileReader {
     /// The next part, or `None` at the end.
     ///
     /// # Errors
-    /// Those of [`SnapshotReader::next_block`].
+    /// Fails for the same reasons as [`SnapshotReader::next_block`].
     pub fn next_part(&mut self, keyspace: &Keyspace) -> Result<Option<Vec<u8>>, KeyspaceError> {
         if !self.head.is_empty() {
             return Ok(Some(take(&mut self.head)));
@@ -64,7 +65,7 @@ impl FileReader {
 }
 
 impl ReplicatedState {
-    /// Starts to encode the whole state.
+    /// Returns a reader that encodes the whole state, one part at a time.
     pub fn reader(&self) -> FileReader {
         let access = self.access.as_deref();
         let Self { weights, members, node_ids, alarms, elections, restored, writers, .. } = self;
@@ -92,7 +93,7 @@ impl ReplicatedState {
     /// Checks the formats of an encoded state and of its keys, without decoding the keys.
     ///
     /// # Errors
-    /// Those of [`Self::decode`].
+    /// Fails for the same reasons as [`Self::decode`].
     pub fn check_format(mut bytes: impl Read) -> Result<(), SnapshotError> {
         read_format(&mut bytes)?;
         let _group = read_block(&mut bytes)?;
@@ -133,7 +134,7 @@ impl ReplicatedState {
     }
 }
 
-/// Reads the first bytes of an encoded state.
+/// Reads the magic bytes and format number at the start of an encoded state, and returns the format.
 fn read_format(bytes: &mut impl Read) -> Result<u16, SnapshotError> {
     let mut start = [0; 6];
     bytes.read_exact(&mut start).map_err(|error| match error.kind() {

@@ -15,7 +15,7 @@ impl ReplicatedState {
         self.v2.as_ref().and_then(|v2| v2.size_bytes).unwrap_or(u64::from(SIZE_MIB_DEFAULT) << 20)
     }
 
-    /// Whether the current keys and leases have reached the size.
+    /// Returns whether the current keys and leases have reached the store's size limit.
     pub fn is_full(&self) -> bool {
         self.keyspace.data_bytes() >= self.size_bytes()
     }
@@ -48,7 +48,8 @@ impl ReplicatedState {
         used.saturating_sub(of_trusted) >= share
     }
 
-    /// Executes a command of a caller. If its share is full, the caller can still replace its values by others of the same size.
+    /// Executes a caller's command. If the caller is untrusted and untrusted callers have filled their half of the
+    /// store, the command may replace the caller's values, but must not increase its usage.
     pub(crate) fn execute_in_share(&mut self, author: Author<'_>, command: Command) -> Result<Reply, KeyspaceError> {
         match self.without_room(author, &command)? {
             Some(author) => self.execute(Some(author), command).map_err(as_no_space),
@@ -56,15 +57,16 @@ impl ReplicatedState {
         }
     }
 
-    /// Whether [`Self::execute_in_share`] would refuse a command. If not, returns how much more the author would store.
+    /// Returns the error with which [`Self::execute_in_share`] would reject a command, or else the increase in the
+    /// caller's usage.
     pub(crate) fn check_in_share(&self, author: Author<'_>, command: &Command) -> Result<Usage, KeyspaceError> {
         let check =
             |author| command.transaction().map_or(Ok(Usage::default()), |changes| self.keyspace.check(changes, author));
         self.without_room(author, command)?.map_or_else(|| check(author), |author| check(author).map_err(as_no_space))
     }
 
-    /// If the command adds data while the author's share is full, returns the author with a quota of zero, so that its
-    /// usage cannot grow. A new lease is refused outright in that case.
+    /// Returns the caller with a quota of zero if the command adds data, the caller is untrusted, and untrusted callers
+    /// have filled their half of the store. A new lease is rejected outright in that case. Otherwise returns `None`.
     fn without_room<'a>(&self, author: Author<'a>, command: &Command) -> Result<Option<Author<'a>>, KeyspaceError> {
         match command {
             _ if !command.adds_data() || !self.is_share_full(author.name) => Ok(None),

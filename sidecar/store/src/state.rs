@@ -16,15 +16,17 @@ use crate::keyspace::Keyspace;
 use crate::restore::Staged;
 use crate::{ApplyError, MemberRecord, WeightTable};
 
-/// Maximum number of entries of a weight table. The chain allows at most 64 validators on a subnet of 256 slots.
+/// Maximum number of entries in a table of election weights. The chain allows at most 64 validators on a subnet of 256
+/// slots.
 pub const WEIGHTS_MAX: usize = 256;
 /// Number of elections that the group remembers.
 pub(crate) const ELECTIONS_MAX: usize = 10;
 
 /// The newest version of the state. The version decides which commands exist, and what they do.
 ///
-/// Every state starts with version 1, and [`crate::Command::Upgrade`] raises it. So old log entries keep their results, and members of
-/// two releases agree. What changes the effect of a command must depend on [`ReplicatedState::version`].
+/// Every state starts at version 1, and [`crate::Command::Upgrade`] raises the version. Old log entries therefore keep
+/// their results, and members on different releases agree. Any change to a command's effect must be conditional on
+/// [`ReplicatedState::version`].
 pub const VERSION: u16 = 2;
 
 /// All data that the group has agreed on.
@@ -44,28 +46,29 @@ pub struct ReplicatedState {
     pub(crate) restored: Vec<Vec<u8>>,
     /// Current roles and rules. Readers compare the pointer to find out whether they have changed.
     pub(crate) access: Option<Arc<AccessTable>>,
-    /// Current key of replica 0 of each caller. Snapshots of version 1 have no place for other replicas.
+    /// Current signing key of each caller's replica 0. Version 1 snapshots have no field for other replicas.
     pub(crate) writers: BTreeMap<Hotkey, Writer>,
     pub(crate) keyspace: Keyspace,
     /// `None` while the state has version 1.
     pub(crate) v2: Option<Version2>,
 }
 
-/// The data that version 2 adds. Snapshots contain it by position.
+/// The part of the state that exists only from version 2. Snapshots encode its fields by position.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Version2 {
     /// Current Raft node of each replica other than 0.
     pub(crate) replicas: BTreeMap<MemberId, u64>,
-    /// Current keys of these replicas.
+    /// Current signing key of each replica other than 0.
     pub(crate) replica_writers: BTreeMap<MemberId, Writer>,
     pub(crate) charter: Option<Charter>,
-    /// The restart queue. The first node is the next to restart.
+    /// Ids of the Raft nodes that are queued for a restart. The first is the next to restart.
     pub(crate) restarts: Vec<u64>,
     /// Size at which the store refuses new values. `None` for the default.
     pub(crate) size_bytes: Option<u64>,
     /// Deregistered callers that have left data behind, each with the block at which the leader noticed this.
     pub(crate) departed: BTreeMap<String, u64>,
-    /// Highest generation of all certificates that were removed.
+    /// Highest generation of all removed certificates. A new caller's certificate must exceed it, so that a removed
+    /// signing key cannot become valid again.
     pub(crate) removed_generation: u64,
     /// The restore in progress, if any.
     pub(crate) staged: Option<Staged>,
@@ -88,7 +91,7 @@ impl ReplicatedState {
         self.v2.as_mut().ok_or(ApplyError::OldVersion)
     }
 
-    /// Returns the restart queue. The first node is the next to restart.
+    /// Returns the ids of the Raft nodes that are queued for a restart. The first is the next to restart.
     pub fn restarts(&self) -> &[u64] {
         self.v2.as_ref().map_or(&[], |v2| &v2.restarts)
     }
@@ -135,7 +138,7 @@ impl ReplicatedState {
         }
     }
 
-    /// Nodes whose volumes are almost full.
+    /// Returns the ids of the Raft nodes whose volumes are almost full.
     pub fn alarms(&self) -> &BTreeSet<u64> {
         &self.alarms
     }
@@ -161,7 +164,7 @@ impl ReplicatedState {
     }
 }
 
-/// The canonical encoding: fields by position, maps sorted by key.
+/// Serialises a value in the canonical encoding: fields by position, and maps sorted by key.
 pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
     append(value, Vec::new())
 }

@@ -8,13 +8,13 @@ use sidecar_util::Hotkey;
 
 use crate::envelope::is_signed_by;
 
-/// Start of a token. The signature is valid for this purpose only.
+/// Prefix of every token. It is part of the signed text, which makes the signature invalid for any other purpose.
 const PREFIX: &str = "mycelium-store-token-v1:";
 
 /// Maximum time for which a token is valid, in hours.
 pub const HOURS_MAX: u64 = 30 * 24;
 
-/// Time by which the clock of the signer can be ahead, in seconds.
+/// Maximum time by which the clock of a token's creator may be ahead, in seconds.
 const CLOCK_SKEW_S: u64 = 600;
 
 /// The content of a token.
@@ -70,7 +70,7 @@ impl Token {
         if is_signed { Ok(token) } else { Err(TokenError::Signature(token.hotkey)) }
     }
 
-    /// Returns the group and the content. The id of a group can contain colons.
+    /// Parses the signed part of a token into the group id and the token's content. The group id can contain colons.
     fn parse(statement: &str) -> Option<(&str, Self)> {
         let mut parts = statement.strip_prefix(PREFIX)?.rsplitn(3, ':');
         let (expires_s, hotkey) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);

@@ -6,18 +6,18 @@ use super::history::Version;
 use super::{Key, KeyRange, Keyspace};
 
 impl Keyspace {
-    /// Returns the callers that have a writer number or a lease. A name can appear more than once.
+    /// Returns the callers that are listed as writers of keys or that own a lease. A name can appear more than once.
     pub(crate) fn callers(&self) -> impl Iterator<Item = &str> {
         self.writers.callers().chain(self.leases.iter().filter_map(|(.., owner)| owner))
     }
 
-    /// Whether one of these callers has written a current value in a range.
+    /// Returns whether a caller selected by `is_wanted` wrote the current value of any key in `range`.
     pub(crate) fn has_writer(&self, range: &KeyRange, is_wanted: impl Fn(&str) -> bool) -> bool {
         self.existing(range, 0)
             .any(|(_, version)| self.writers.name(version.writer).is_some_and(|name| is_wanted(&name)))
     }
 
-    /// Returns whether a caller has a lease, or has a writer number but no keys.
+    /// Returns whether a caller owns a lease, or is still listed as a writer although it has no keys.
     pub(crate) fn has_lease_or_unused_number(&self, caller: &str) -> bool {
         let is_unused = self.writers.find(caller) != 0 && self.usage(caller).keys == 0;
         is_unused || self.leases.iter().any(|(.., owner)| owner == Some(caller))
@@ -32,8 +32,8 @@ impl Keyspace {
         }
     }
 
-    /// Deletes the keys in `ranges` whose current value `caller` wrote. Frees the caller's writer number if it has no
-    /// other keys.
+    /// Deletes the keys in `ranges` whose current value `caller` wrote. If the caller has no other keys, also removes
+    /// it from the list of writers.
     pub(crate) fn delete_keys_of(&mut self, caller: &str, ranges: &[KeyRange]) {
         let writer = self.writers.find(caller);
         if writer != 0 {
@@ -63,7 +63,7 @@ impl Keyspace {
                 let _ = self.leases.grant(id, ttl_s, owner);
             }
         }
-        // A watch that has seen everything continues at the next revision, which must be compacted too.
+        // An up-to-date watch resumes at the next revision, so that revision must be compacted too.
         let revision = revision_min.max(self.revision.max(previous.revision).saturating_add(2));
         if previous.revision == Self::default().revision {
             self.note([&revision.to_be_bytes()]);
@@ -74,13 +74,14 @@ impl Keyspace {
         }
     }
 
-    /// Continues at a later revision without a change, and compacts everything before it.
+    /// Advances to `revision` without changing any key, and compacts all earlier revisions.
     fn skip_to(&mut self, revision: i64) {
         self.note([&revision.to_be_bytes()]);
         (self.revision, self.compacted, self.history_bytes) = (revision, revision, 0);
     }
 
-    /// Deletes keys in one revision. The ranges may overlap.
+    /// Deletes the keys in `ranges` whose current version satisfies `is_wanted`, all in one revision. The ranges may
+    /// overlap.
     fn delete_where(&mut self, ranges: &[KeyRange], is_wanted: impl Fn(&Version) -> bool) {
         let existing = ranges.iter().flat_map(|range| self.existing(range, 0));
         let keys: BTreeSet<Key> =

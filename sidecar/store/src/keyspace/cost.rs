@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use super::request::{Command, Operation, Put, Range, Transaction};
 use super::{KeyRange, Keyspace, wide};
 
-/// Memory of a returned key in addition to its name and value, in bytes.
+/// Memory overhead of each key in a reply, in bytes, in addition to its name and value.
 const RETURNED_KEY_BYTES: u64 = 80;
 
 impl Keyspace {
@@ -26,16 +26,17 @@ impl Keyspace {
 
 struct Cost<'a> {
     keyspace: &'a Keyspace,
-    /// Size of the largest value that an earlier put can have given to a key.
+    /// For each key, the size of the largest value that an earlier put may have written.
     written: BTreeMap<&'a [u8], usize>,
-    /// Whether an earlier operation can have changed a key.
+    /// Whether an earlier operation may have changed a key.
     has_changes: bool,
     bytes: u64,
     max: u64,
 }
 
 impl<'a> Cost<'a> {
-    /// Both branches count, because an earlier transaction can change the result of a comparison.
+    /// Adds the cost of a transaction. Both branches count, because an earlier transaction can change the result of a
+    /// comparison.
     fn add_transaction(&mut self, transaction: &'a Transaction) {
         for operation in transaction.success.iter().chain(&transaction.failure) {
             match operation {
@@ -65,7 +66,8 @@ impl<'a> Cost<'a> {
     }
 
     fn add_read(&mut self, read: &Range) {
-        // A read of a compacted revision fails. Its keys depend on the sweeps of this replica, so they must not count.
+        // A read of a compacted revision fails. The keys that it would find depend on what this replica has already
+        // freed, so they must not count.
         if read.count_only || (1..self.keyspace.compacted).contains(&read.revision) {
             return;
         }
@@ -74,7 +76,7 @@ impl<'a> Cost<'a> {
             self.bytes += self.keyspace.sum_returned(read, |key, value| bytes(key, value.len()));
             return;
         }
-        // After a change, any key of the range can be among those that the limit lets through.
+        // After a change, any key in the range could be among the keys returned within the read's limit.
         let existing = self.keyspace.existing(&read.range, read.revision);
         let sizes = existing.map(|(key, version)| bytes(key, version.value.len()));
         let sizes = sizes.chain(self.written(&read.range).map(|(key, value)| bytes(key, value)));

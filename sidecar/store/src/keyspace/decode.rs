@@ -6,16 +6,18 @@ use serde::{Deserialize, Deserializer, de};
 
 use super::Transaction;
 
-/// Maximum depth of transactions in transactions. The decoder of etcd's messages accepts 50.
+/// Maximum nesting depth of transactions. The decoder of etcd's messages accepts a depth of 50.
 const DEPTH_MAX: u8 = 64;
 
 thread_local! {
     static DEPTH: Cell<u8> = const { Cell::new(0) };
-    /// Number of steps that may still be decoded. The log has no limit, because its entries must always be applied.
+    /// Number of commands, comparisons and operations that may still be decoded. `None` means unlimited, as for log
+    /// entries, which must always be applied.
     static STEPS_LEFT: Cell<Option<usize>> = const { Cell::new(None) };
 }
 
-/// Decodes the message of a client. `decode` fails if the message has more than `max` commands, comparisons and operations.
+/// Runs `decode` on a client's message with a limit: decoding fails if the message contains more than `max` commands,
+/// comparisons and operations in total.
 pub fn with_steps_max<T>(max: usize, decode: impl FnOnce() -> T) -> T {
     /// Removes the limit, also after a panic.
     struct Reset;
@@ -31,7 +33,7 @@ pub fn with_steps_max<T>(max: usize, decode: impl FnOnce() -> T) -> T {
     decode()
 }
 
-/// Decodes a list whose items count for [`with_steps_max`].
+/// Decodes a list, and counts each item towards the limit set by [`with_steps_max`].
 pub(crate) fn steps<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
     Ok(Vec::<Step<T>>::deserialize(deserializer)?.into_iter().map(|step| step.0).collect())
 }
@@ -48,7 +50,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Step<T> {
     }
 }
 
-/// Decodes a transaction in another one. Without the limit, a message of a client could use up the stack.
+/// Decodes a nested transaction, and limits the nesting depth so that a client's message cannot overflow the stack.
 pub(super) fn nested<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Transaction, D::Error> {
     let depth = DEPTH.get();
     if depth >= DEPTH_MAX {

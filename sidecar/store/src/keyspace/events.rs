@@ -12,13 +12,14 @@ pub struct Event<'a> {
     position: EventPosition,
 }
 
-/// A place in the history, from which a reader can get the same events again.
+/// A position in the keyspace's history, at which a reader can resume reading events.
 #[derive(Debug, Clone, Copy)]
 pub struct EventPosition {
     from: i64,
-    /// Number of changes since `from` that are before this place.
+    /// Number of changes between revision `from` and this position.
     skipped: usize,
-    /// The last compaction when the reader started. It decides which events have a previous value.
+    /// The compacted revision at the time when the reader started. Only events after this revision include the previous
+    /// value.
     compacted: i64,
 }
 
@@ -35,12 +36,12 @@ pub struct KeyValueRef<'a> {
 }
 
 impl<'a> Event<'a> {
-    /// The place of this event, for [`Keyspace::events_at`].
+    /// Returns the position of this event in the history, for resuming with [`Keyspace::events_at`].
     pub fn position(&self) -> EventPosition {
         self.position
     }
 
-    /// [`Self::key_value`] and [`Self::previous`] without copies.
+    /// Returns the same data as [`Self::key_value`] and [`Self::previous`], but borrowed instead of copied.
     pub fn borrowed(&self) -> (KeyValueRef<'a>, Option<KeyValueRef<'a>>) {
         let borrow = |entry: &'a Version| {
             let Version { create_revision, mod_revision, version, lease, .. } = *entry;
@@ -107,8 +108,8 @@ impl Keyspace {
         }))
     }
 
-    /// Returns the oldest revision that readers may retain after a compaction, if the compacted history may use at most
-    /// `max` bytes.
+    /// Returns the oldest compacted revision that may stay in memory for slow readers, given that compacted history may
+    /// use at most `max` bytes. Returns `i64::MIN` if all of it fits.
     pub fn oldest_within(&self, max: u64) -> i64 {
         let end = self.changes.partition_point(|change| change.revision <= self.compacted);
         let mut bytes = 0;

@@ -21,7 +21,7 @@ pub(super) struct Version {
     /// Shared between versions when `ignore_value` keeps the value, because logs of version 1 can do so any number of
     /// times. All sizes still count the value once for each version, as a snapshot does.
     pub(super) value: Arc<[u8]>,
-    /// First step of the proof of the author. Only the current version of a key has one.
+    /// First step of the Merkle proof of who wrote the value. Only the current version of a key has a proof.
     pub(super) proof: Option<Arc<Step>>,
 }
 
@@ -51,13 +51,13 @@ impl Version {
     }
 }
 
-/// All versions of a key since the last sweep.
+/// All versions of one key that are still in memory.
 ///
 /// The latest version is stored inline, so that reads of the current revision do not leave the map's own memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct History {
     latest: Version,
-    /// In the order of revisions.
+    /// The versions before `latest`, oldest first.
     older: ThinVec<Version>,
 }
 
@@ -89,12 +89,12 @@ impl History {
         Some(&self.latest).filter(|version| !version.is_deletion())
     }
 
-    /// The version that a read of this revision gets, unless the key did not exist.
+    /// Returns the version that was current at `revision`, or `None` if the key did not exist then.
     pub(super) fn at(&self, revision: i64) -> Option<&Version> {
         self.last_until(revision).filter(|version| !version.is_deletion())
     }
 
-    /// The change at exactly this revision.
+    /// Returns the version that was written at exactly `revision`, which can be a deletion.
     pub(super) fn changed_at(&self, revision: i64) -> Option<&Version> {
         self.last_until(revision).filter(|version| version.mod_revision == revision)
     }

@@ -68,14 +68,14 @@ impl Leases {
         self.0.iter().map(|(id, lease)| (*id, lease.ttl_s, lease.owner.as_deref()))
     }
 
-    /// Does nothing for id 0.
+    /// Attaches a key to a lease. Does nothing for id 0, which means no lease.
     pub(super) fn attach(&mut self, id: i64, key: &Key) {
         if let Some(lease) = self.0.get_mut(&id) {
             lease.keys.insert(key.clone());
         }
     }
 
-    /// Does nothing for id 0, and for a lease that is being revoked.
+    /// Detaches a key from a lease. Does nothing for id 0 (no lease), or for a lease that is being revoked.
     pub(super) fn detach(&mut self, id: i64, key: &Key) {
         if let Some(lease) = self.0.get_mut(&id) {
             lease.keys.remove(key);

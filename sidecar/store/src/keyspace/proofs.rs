@@ -12,7 +12,8 @@ use sidecar_util::proof::AuthorBody;
 use super::{Key, Keyspace};
 use crate::proof::{Content, Digest, Seal, Signer, Step, WIDTH, shared};
 
-/// A part of the proofs. Signers and steps have numbers from 0, in the order of their parts.
+/// One record in the proof section of a snapshot. Records refer to signers and proof steps by index. Each of the two is
+/// numbered from 0, in the order in which its records appear.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Part<'a> {
     Signer(#[serde(with = "shared")] Arc<Signer>),
@@ -27,7 +28,7 @@ pub(super) enum Part<'a> {
         digests: [Digest; WIDTH],
         next: u32,
     },
-    /// The first step of a key.
+    /// Links a key to the first step of its proof.
     Key {
         #[serde(with = "serde_bytes")]
         key: &'a [u8],
@@ -35,8 +36,8 @@ pub(super) enum Part<'a> {
     },
 }
 
-/// Numbers of the parts that have been written. They are looked up by memory address, so no step may be freed before
-/// the last part is written.
+/// The indices of the signers and proof steps that have already been written to a snapshot. They are looked up by
+/// memory address, so no step may be freed before the last part is written.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Numbers {
     signers: BTreeMap<usize, u32>,
@@ -44,7 +45,7 @@ pub(super) struct Numbers {
 }
 
 impl Numbers {
-    /// The parts of a key's proof that are new.
+    /// Returns the snapshot records for a key's proof, without the signers and steps that have already been written.
     pub(super) fn parts<'a>(&mut self, key: &'a [u8], step: &Arc<Step>) -> Vec<Part<'a>> {
         let mut parts = Vec::new();
         let step = self.write(step, &mut parts);
@@ -52,7 +53,8 @@ impl Numbers {
         parts
     }
 
-    /// Writes a step, if it is new, after everything that it needs.
+    /// Appends a proof step to `parts` after the records that it refers to, unless the step has already been written.
+    /// Returns the step's index.
     fn write(&mut self, step: &Arc<Step>, parts: &mut Vec<Part<'_>>) -> u32 {
         let address = Arc::as_ptr(step).addr();
         if let Some(number) = self.steps.get(&address) {
@@ -80,7 +82,7 @@ fn number(length: usize) -> u32 {
     u32::try_from(length).expect("a store has fewer than 2^32 keys")
 }
 
-/// The parts that were read.
+/// The signers and proof steps that have been decoded from a snapshot so far, by index.
 #[derive(Debug, Default)]
 pub(super) struct Parts {
     signers: Vec<Arc<Signer>>,
@@ -88,7 +90,8 @@ pub(super) struct Parts {
 }
 
 impl Parts {
-    /// Returns `None` if the part refers to something that does not exist.
+    /// Adds a decoded record, and attaches completed proofs to their keys. Returns `None` if the record is malformed,
+    /// or refers to a key, signer or step that does not exist.
     pub(super) fn add(&mut self, part: Part<'_>, keyspace: &mut Keyspace) -> Option<()> {
         let step = |number: u32| self.steps.get(usize::try_from(number).ok()?).cloned();
         let content = match part {
@@ -123,7 +126,7 @@ impl Keyspace {
         })
     }
 
-    /// The keys whose current value has a proof, with its first step.
+    /// Returns each key whose current value has a proof of authorship, together with the first step of that proof.
     pub(super) fn proven(&self) -> impl Iterator<Item = (Key, Arc<Step>)> {
         self.keys.iter().filter_map(|(key, history)| Some((key.clone(), history.latest()?.proof.clone()?)))
     }

@@ -54,7 +54,7 @@ impl KeyRange {
         }
     }
 
-    /// Size of the two names, in bytes.
+    /// Returns the combined length of the range's start and end keys, in bytes.
     pub fn bytes(&self) -> usize {
         self.key.len() + self.end.len()
     }
@@ -85,7 +85,8 @@ impl KeyRange {
             && other.upper().is_none_or(|upper| *self.first_key() < *upper)
     }
 
-    /// The first key that can be in the range. No key is empty, and only a later check rejects a range without a key.
+    /// Returns the lowest key that can be in the range. An empty start is treated as `[0]`, because keys are never
+    /// empty and a range without a start key is only rejected later.
     pub(crate) fn first_key(&self) -> &[u8] {
         if self.key.is_empty() { &[0] } else { &self.key }
     }
@@ -156,10 +157,10 @@ impl Keyspace {
         RangeOutput { revision: self.revision, keys, more, count }
     }
 
-    /// Starts to read keys one after the other.
+    /// Starts a range read that returns its keys one at a time.
     ///
     /// # Errors
-    /// Those of [`Self::range`].
+    /// Fails for the same reasons as [`Self::range`].
     pub fn read_range(&self, request: &Range) -> Result<RangeReader, KeyspaceError> {
         request.range.check()?;
         self.check_revision(request.revision)?;
@@ -178,7 +179,7 @@ impl Keyspace {
         self.sum_returned(request, |key, value| wide(key.len() + if request.keys_only { 0 } else { value.len() }))
     }
 
-    /// Adds up a size for each key that a read returns. `size` gets its name and its value.
+    /// Returns the sum of `size(name, value)` over the keys that a read would return.
     pub(super) fn sum_returned(&self, request: &Range, size: impl Fn(&[u8], &[u8]) -> u64) -> u64 {
         let bytes = |(key, version): (&Key, &Version)| size(key, &version.value);
         if request.count_only {
@@ -191,7 +192,8 @@ impl Keyspace {
         }
     }
 
-    /// Number of keys that reads of these ranges visit, at most `max`. Deleted keys count while they have a history.
+    /// Returns the number of keys that reading these ranges would visit, up to `max`. Deleted keys count as long as
+    /// their history is in memory.
     pub fn visited_keys<'a>(&self, ranges: impl Iterator<Item = &'a KeyRange>, max: usize) -> usize {
         ranges.flat_map(|range| self.keys.range::<[u8], _>(range.bounds())).take(max).count()
     }
@@ -221,12 +223,13 @@ impl Keyspace {
     }
 }
 
-/// Reads keys one after the other, while they change. Nobody may sweep revisions after [`Self::oldest`] before the last key.
+/// Returns the keys of a range read one at a time, while the keyspace continues to change. Revisions from
+/// [`Self::oldest`] onwards must stay in memory until the last key has been read.
 #[derive(Debug, Clone)]
 pub struct RangeReader {
     /// The result without its keys.
     pub output: RangeOutput,
-    /// The versions, by their names and revisions.
+    /// The name and modification revision of each key that has not been returned yet.
     found: std::vec::IntoIter<(Key, i64)>,
     keys_only: bool,
     oldest: i64,
@@ -277,7 +280,7 @@ impl Range {
     }
 }
 
-/// Keys with equal values stay in the order of their names.
+/// Sorts the result of a read by `target`. Keys that compare equal stay in the order of their names.
 fn sort(entries: &mut [(&Key, &Version)], target: SortTarget, order: SortOrder) {
     entries.sort_by(|(key, version), (other_key, other)| {
         let ordering = match target {

@@ -16,7 +16,7 @@ use crate::proof::Step;
 pub enum Command {
     /// Executes a transaction. A single put or delete is a transaction with one operation.
     Execute(Transaction),
-    /// Forbids reads of revisions below this one.
+    /// Compacts the history, so that revisions before `revision` can no longer be read.
     #[expect(missing_docs, reason = "the field name is clear")]
     Compact { revision: i64 },
     /// Creates a lease. The proposer has chosen the id.
@@ -109,7 +109,8 @@ pub struct Range {
     pub sort_target: SortTarget,
     pub keys_only: bool,
     pub count_only: bool,
-    /// The four filters are off if 0.
+    /// Lower bound on the modification revision of the returned keys. 0 disables this filter, and likewise each of the
+    /// next three.
     pub min_mod_revision: i64,
     pub max_mod_revision: i64,
     pub min_create_revision: i64,
@@ -170,7 +171,8 @@ pub struct Put {
     pub ignore_value: bool,
     /// Keeps the lease of the key.
     pub ignore_lease: bool,
-    /// First step of the proof of the author. Not in the log: each member adds the proof when it applies an envelope.
+    /// First step of the proof of who wrote the value. It is not stored in the log: each member adds the proof when it
+    /// applies the signed envelope that contains this put.
     #[serde(skip)]
     pub proof: Option<Arc<Step>>,
 }
@@ -236,7 +238,7 @@ pub enum OperationOutput {
 /// What a read returned.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RangeOutput {
-    /// Revision of the store, also if an older revision was read.
+    /// Current revision of the store, even if an older revision was read.
     pub revision: i64,
     /// The keys.
     pub keys: Vec<KeyValue>,

@@ -29,7 +29,7 @@ use crate::state::append;
 const MAGIC: &[u8; 4] = b"MYCK";
 /// The format that this version writes. Older formats stay readable while members may have such snapshots.
 const FORMAT: u16 = 1;
-/// Size after which a block of records ends.
+/// Size in bytes at which a snapshot block is closed. The last record can take the block beyond this size.
 const BLOCK_BYTES: usize = 64 * 1024;
 
 const HEAD: u8 = 0;
@@ -82,10 +82,11 @@ pub struct Hash {
     pub revision: i64,
 }
 
-/// Reads a keyspace in blocks, while the keyspace changes. [`Restore`] builds the same keyspace from the blocks.
+/// Encodes a keyspace as a sequence of snapshot blocks, while the keyspace continues to change. [`Restore`] rebuilds
+/// the keyspace from the blocks.
 ///
-/// Only one block is in memory at a time. The state is that of the start, because the history contains it. Until the last block, nobody
-/// may sweep revisions after [`Self::oldest`].
+/// Only one block is in memory at a time. The snapshot shows the state at the reader's creation, which it reads from
+/// the history. Revisions from [`Self::oldest`] onwards must therefore stay in memory until the last block.
 #[derive(Debug, Clone)]
 pub struct SnapshotReader {
     revision: i64,
@@ -95,12 +96,12 @@ pub struct SnapshotReader {
     /// version's proof.
     proofs: Vec<(Key, Arc<Step>)>,
     numbers: Numbers,
-    /// Identifies the keyspace.
+    /// The keyspace's counter of proof memory, used only to detect that the keyspace has been replaced.
     memory: Memory,
     digest: Sha256,
 }
 
-/// What the next block starts with.
+/// The section of the snapshot that the reader encodes next, and its position in that section.
 #[derive(Debug, Clone)]
 enum Next {
     Head(Vec<u8>),
@@ -119,7 +120,7 @@ impl SnapshotReader {
         self.compacted
     }
 
-    /// Returns the next block, or `None` after the last one.
+    /// Returns the next block of the encoded snapshot, or `None` after the last block.
     ///
     /// # Errors
     /// The revisions that the reader needs have been swept from memory, or the keyspace has been replaced.
@@ -150,7 +151,7 @@ impl SnapshotReader {
         Ok(Some(block))
     }
 
-    /// A block of records, or nothing.
+    /// Encodes the next snapshot block of key records. Returns an empty vector if no records remain.
     fn records(&mut self, keyspace: &Keyspace) -> Vec<u8> {
         let (revision, compacted, mut block) = (self.revision, self.compacted, Vec::new());
         if let Next::Keys(last) = &mut self.next {
@@ -185,7 +186,7 @@ impl SnapshotReader {
         block
     }
 
-    /// A block of proofs, or nothing.
+    /// Encodes the next snapshot block of proofs. Returns an empty vector if no proofs remain.
     fn proofs(&mut self) -> Vec<u8> {
         let mut block = Vec::new();
         if let Next::Proofs(read) = &mut self.next {
@@ -205,7 +206,7 @@ impl SnapshotReader {
 }
 
 impl Keyspace {
-    /// Starts to read the whole keyspace.
+    /// Returns a reader that encodes the keyspace's current state as a snapshot, one block at a time.
     pub fn read_snapshot(&self) -> SnapshotReader {
         let head = Head {
             revision: self.revision,
@@ -228,7 +229,7 @@ impl Keyspace {
         }
     }
 
-    /// The whole keyspace as blocks.
+    /// Encodes the whole keyspace as a sequence of snapshot blocks.
     pub fn snapshot(&self) -> impl Iterator<Item = Vec<u8>> {
         self.blocks(self.read_snapshot())
     }
@@ -285,7 +286,7 @@ impl Restore {
         block.first() == Some(&END)
     }
 
-    /// Adds the next block.
+    /// Decodes the next block of the snapshot, and adds its content to the keyspace.
     ///
     /// # Errors
     /// The block is damaged, or a newer version wrote it.
@@ -320,7 +321,7 @@ impl Restore {
         Ok(())
     }
 
-    /// Memory of the keyspace so far, in bytes.
+    /// Returns the memory used by the keyspace that has been restored so far, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.keyspace.as_ref().map_or(0, Keyspace::bytes)
     }
@@ -353,7 +354,7 @@ fn restore_head(content: &[u8]) -> Result<Keyspace, SnapshotError> {
     Ok(keyspace)
 }
 
-/// Adds an entry to a block of one kind.
+/// Appends an entry to a snapshot block. If the block is empty, writes the `kind` byte first.
 fn append_to(kind: u8, mut block: Vec<u8>, entry: &impl Serialize) -> Vec<u8> {
     if block.is_empty() {
         block.push(kind);

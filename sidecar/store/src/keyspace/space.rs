@@ -4,10 +4,11 @@
 use super::history::Version;
 use super::{Change, KEY_OVERHEAD_BYTES, Keyspace, Usage, VERSION_OVERHEAD_BYTES, key_bytes, wide};
 
-/// Typical share of a value in the proofs of its envelope. The real one depends on what else a replica holds.
+/// Estimated memory of one value's proof of authorship, in bytes. The real amount varies, because values from the same
+/// envelope share proof steps.
 const PROOF_BYTES: u64 = 64;
 
-/// Memory of a lease with the name of its owner.
+/// Estimated memory of one lease, including its owner's name, in bytes.
 const LEASE_BYTES: u64 = 160;
 
 impl Usage {
@@ -33,8 +34,8 @@ impl Keyspace {
         Usage { keys: self.existing, bytes: self.current_bytes }.data_bytes() + wide(self.leases.len()) * LEASE_BYTES
     }
 
-    /// The revision whose compaction shrinks the history to half of `bytes_max`, or as far as possible. `None` while the history is
-    /// within `bytes_max`.
+    /// Returns the revision to compact in order to shrink the history to half of `bytes_max`, or as far as possible.
+    /// Returns `None` if the history is within `bytes_max`, or is already fully compacted.
     pub fn old_history(&self, bytes_max: u64) -> Option<i64> {
         if self.history_bytes <= bytes_max || self.compacted == self.revision {
             return None;

@@ -12,10 +12,12 @@ use super::request::{
 use super::writers::{Author, Usage, Writer};
 use super::{Key, KeyRange, Keyspace, KeyspaceError, count};
 
-/// Maximum number of comparisons, and of operations in a branch. Nested transactions use what their parent has left.
+/// Maximum number of comparisons in a transaction, and of operations in each of its branches. A nested transaction's
+/// limit is its parent's limit minus the length of the parent's longest list.
 pub const OPERATIONS_MAX: usize = 128;
 
-/// Maximum of [`Transaction::steps`] in a request. Members check this before the log, because older logs can contain more.
+/// Maximum number of comparisons and operations in a request, as counted by [`Transaction::steps`]. Members check this
+/// before proposing a request, not when applying it, because older logs can exceed the limit.
 pub const STEPS_MAX: usize = 8192;
 
 impl Transaction {
@@ -98,17 +100,17 @@ impl Put {
     }
 }
 
-/// The operations that are executed.
+/// The outcome of checking a transaction: which branches and puts will be executed.
 #[derive(Default)]
 struct Chosen<'a> {
-    /// Whether each transaction has succeeded, in the order in which `run` needs this.
+    /// Whether the comparisons of each transaction hold, including nested transactions, in execution order.
     branches: Vec<bool>,
     puts: Vec<&'a Put>,
-    /// How much more the author stores afterwards, at most.
+    /// Upper bound on how much the transaction increases the caller's usage.
     growth: Usage,
 }
 
-/// What all versions of a transaction have in common.
+/// The revision and writer that all key versions written by one transaction share.
 #[derive(Clone, Copy)]
 struct Stamp {
     revision: i64,
@@ -190,7 +192,7 @@ impl Keyspace {
         self.choose(transaction, Some(author)).map(|chosen| chosen.growth)
     }
 
-    /// Checks everything that can fail.
+    /// Selects the branches to execute, and runs every check that could make the transaction fail.
     fn choose<'a>(
         &self,
         transaction: &'a Transaction,
@@ -205,7 +207,8 @@ impl Keyspace {
         Ok(chosen)
     }
 
-    /// Checks what the author would store, and returns the growth. Keys that the same transaction deletes still count.
+    /// Checks that the puts keep the caller within its quota, and returns the increase in its usage. Keys that the same
+    /// transaction deletes still count.
     fn check_quota(&self, Author { name, quota }: Author<'_>, puts: &[&Put]) -> Result<Usage, KeyspaceError> {
         let (writer, used) = (self.writers.find(name), self.writers.usage(name));
         let (mut added, mut replaced) = (Usage::default(), Usage::default());

@@ -7,15 +7,15 @@ use std::sync::Arc;
 
 use super::wide;
 
-/// Number of a caller in [`Writers`]. 0 is the store itself, which has no limits.
+/// The number that identifies a caller in [`Writers`]. 0 stands for the store itself, which has no limits.
 pub(super) type Writer = u32;
 
-/// What a caller stores.
+/// The number and total size of the keys that a caller stores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Usage {
     /// Number of keys.
     pub keys: u64,
-    /// Size of their names and values.
+    /// Total size of the keys' names and values, in bytes.
     pub bytes: u64,
 }
 
@@ -36,20 +36,21 @@ impl AddAssign for Usage {
     }
 }
 
-/// A caller with its limits.
+/// The caller that issues a command, with its storage quota.
 #[derive(Debug, Clone, Copy)]
 pub struct Author<'a> {
     /// Name of the caller.
     pub name: &'a str,
-    /// Maximum of what the caller may store.
+    /// Maximum number and total size of the keys that the caller may store.
     pub quota: Usage,
 }
 
-/// Prefix of the placeholder name of a free writer number. No caller has such a name, and earlier releases can still
-/// read the snapshot.
+/// Prefix of the placeholder name that marks an unused slot in the list of writers. No caller has such a name, and
+/// earlier releases can still read a snapshot that contains it.
 const FREE: &str = "#";
 
-/// The callers that have written a key. A new caller gets a free number, or else the next one.
+/// The callers that have written keys, with their usage. Key versions refer to a caller by its number in this list. A
+/// new caller reuses a freed number if there is one.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Writers {
     all: Vec<(Arc<str>, Usage)>,
@@ -57,7 +58,7 @@ pub(super) struct Writers {
 }
 
 impl Writers {
-    /// The number of a caller, which gets one with its first write.
+    /// Returns a caller's writer number, and assigns one if this is the caller's first write.
     pub(super) fn number(&mut self, name: &str) -> Writer {
         if let Some(number) = self.by_name.get(name) {
             return *number;
@@ -70,7 +71,7 @@ impl Writers {
         self.push(name)
     }
 
-    /// Gives a caller the next number.
+    /// Appends a caller to the list, and returns its new writer number.
     pub(super) fn push(&mut self, name: &str) -> Writer {
         let name: Arc<str> = name.into();
         self.all.push((name.clone(), Usage::default()));
@@ -94,7 +95,7 @@ impl Writers {
         self.by_name.insert(name, number);
     }
 
-    /// Names of the callers, without those of free numbers.
+    /// Returns the names of the callers, without the placeholders of freed numbers.
     pub(super) fn callers(&self) -> impl Iterator<Item = &str> {
         self.names().filter(|name| !name.starts_with(FREE))
     }
