@@ -67,7 +67,7 @@ fn address(axon: &Axon) -> SocketAddr {
     SocketAddr::new(axon.ip, axon.port)
 }
 
-/// Whether this sidecar receives authenticated messages from a hotkey.
+/// Whether this sidecar has recently received an authenticated message from a hotkey.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Liveness {
     /// No message was received yet.
@@ -75,7 +75,7 @@ pub enum Liveness {
     Unknown,
     /// A message was received recently.
     Alive,
-    /// The last message is older than the time limit.
+    /// The hotkey has sent messages before, but its next message is overdue.
     Silent,
 }
 
@@ -108,7 +108,7 @@ impl Change {
             (None, None) => None,
             (None, Some(_)) => Some(EntryEvent::Discovered),
             (Some(_), None) => Some(EntryEvent::Removed),
-            // The chain took the permit away.
+            // The validator has lost its validator permit.
             (Some(before), Some(after)) if accepted(before) && is_validator(before) && !is_validator(after) => {
                 Some(EntryEvent::Deactivated)
             }

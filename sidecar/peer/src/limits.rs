@@ -24,9 +24,9 @@ use crate::sync::Mutex;
 /// A request rate with a burst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rate {
-    /// Time until one request is refilled, in nanoseconds.
+    /// Time to refill the token for one request, in nanoseconds.
     cost: u64,
-    /// How far a bucket may be ahead of the clock, in nanoseconds.
+    /// Burst allowance, in nanoseconds: a request is accepted if its bucket would be full again within this time.
     credit: u64,
 }
 
@@ -47,21 +47,22 @@ impl Rate {
 /// Configuration of [`Limits`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LimitPolicy {
-    /// Requests from one IP address. For IPv6, all addresses of a /64 network count as one.
+    /// Rate limit for requests from one IP address. For IPv6, all addresses of a /64 network count as one.
     pub per_ip: Rate,
-    /// Requests from one address that name one hotkey as the sender, before the signature is verified. Unverified
-    /// requests do not count against [`Self::per_hotkey`]. Otherwise anyone could use up the limit of another hotkey.
+    /// Rate limit for requests from one address that name the same hotkey as their sender, applied before the signature
+    /// is verified. Unverified requests do not count against [`Self::per_hotkey`], because anyone could then use up
+    /// another hotkey's limit.
     pub per_claim: Rate,
-    /// Verified requests of one hotkey, from all addresses.
+    /// Rate limit for the verified requests of one hotkey, from all addresses together.
     pub per_hotkey: Rate,
-    /// Exchanges of symmetric keys by one hotkey. Each exchange needs an expensive RSA operation.
+    /// Rate limit for symmetric key exchanges by one hotkey. Each exchange needs an expensive RSA operation.
     pub exchanges: Rate,
-    /// All requests that need no signature.
+    /// Shared rate limit for all requests that need no signature.
     pub unsigned: Rate,
-    /// Garbage connections from an address that has no verified sender. A connection is garbage if its request is
-    /// rejected or incomplete.
+    /// Rate limit for connections with a rejected or incomplete request ("garbage"), for each public address that has
+    /// not recently sent a verified request.
     pub garbage: Rate,
-    /// All new clients while a table is full. They share one bucket.
+    /// Shared rate limit for all new clients while a table of buckets is full.
     pub overflow: Rate,
     /// Maximum number of buckets in each table.
     pub keys_max: usize,
@@ -91,7 +92,7 @@ impl Default for LimitPolicy {
     }
 }
 
-/// How long an address counts as known: each verified request adds one hour, up to a day.
+/// How long an address is exempt from connection throttling: each verified request adds one hour, up to a day.
 const KNOWN: Rate = Rate::every(Duration::from_hours(1), 24);
 
 /// Rate limits of a receiver.
@@ -104,12 +105,13 @@ pub struct Limits {
     exchanges: Buckets<Hotkey>,
     unsigned: Buckets<()>,
     garbage: Buckets<IpAddr>,
-    /// Verified requests from each address.
+    /// Tracks which addresses have recently sent verified requests, and are therefore exempt from connection
+    /// throttling.
     known: Buckets<IpAddr>,
 }
 
 impl Limits {
-    /// Creates the limits. All buckets are full.
+    /// Creates the rate limiters. Every client starts with its full burst allowance.
     pub fn new(policy: LimitPolicy) -> Self {
         let LimitPolicy { overflow, keys_max, .. } = policy;
         Self {
@@ -164,13 +166,14 @@ impl Limits {
         self.unsigned.take((), now).map_err(rate_limited)
     }
 
-    /// Whether an address may open a connection. An address that has sent only garbage may do so at the rate
-    /// [`LimitPolicy::garbage`].
+    /// Returns whether an address may open a connection. An address that has sent only rejected or incomplete requests
+    /// is limited to the rate [`LimitPolicy::garbage`].
     pub fn may_connect(&self, ip: IpAddr, now: UnixTime) -> bool {
         self.garbage.debt(&network(ip), now) <= self.policy.garbage.credit || self.is_known(ip, now)
     }
 
-    /// Counts garbage from an address. Returns `false` if the address is known, and garbage does not count.
+    /// Counts a rejected or incomplete request against an address. Returns `false`, and counts nothing, if the address
+    /// is private or has recently sent a verified request.
     pub fn count_garbage(&self, ip: IpAddr, now: UnixTime) -> bool {
         let counts = !self.is_known(ip, now);
         if counts {
@@ -186,8 +189,8 @@ impl Limits {
         let _ = self.known.take(network(ip), now);
     }
 
-    /// Whether verified senders use this address. Private addresses count as known: they belong to load balancers and
-    /// Kubernetes nodes, which can hide all clients behind one address.
+    /// Returns whether an address has recently sent a verified request, or is private. Private addresses belong to load
+    /// balancers and Kubernetes nodes, which can hide all clients behind one address.
     fn is_known(&self, ip: IpAddr, now: UnixTime) -> bool {
         let network = network(ip);
         let is_private = match network {
@@ -213,7 +216,7 @@ pub fn network(ip: IpAddr) -> IpAddr {
     }
 }
 
-/// A table of buckets with a maximum size.
+/// A table of token buckets, one for each key (such as an address or hotkey), with a maximum number of buckets.
 #[derive(Debug)]
 pub struct Buckets<K> {
     rate: Rate,
@@ -226,13 +229,15 @@ pub struct Buckets<K> {
 struct Table<K> {
     /// Time at which each bucket is full again, in nanoseconds since 1970.
     full_at: HashMap<K, u64>,
-    /// The same for the shared bucket of new keys.
+    /// Time at which the overflow bucket is full again, in nanoseconds since 1970. New keys share this bucket while the
+    /// table has no room.
     overflow_full_at: u64,
-    /// When full buckets were last removed.
+    /// Time at which refilled buckets were last removed from the table, in nanoseconds since 1970.
     last_sweep: u64,
 }
 
-/// Minimum time between two sweeps of a full table, in nanoseconds. A sweep checks every key.
+/// Minimum interval between two scans of a full table for refilled buckets to remove, in nanoseconds. A scan checks
+/// every key.
 const SWEEP_INTERVAL: u64 = 1_000_000_000;
 
 impl<K: Eq + Hash> Buckets<K> {
@@ -264,7 +269,7 @@ impl<K: Eq + Hash> Buckets<K> {
         take(table.full_at.entry(key).or_insert(0), self.rate, now)
     }
 
-    /// Returns a token that was not used.
+    /// Puts an unused token back into the bucket of `key`.
     pub fn give_back(&self, key: &K) {
         let mut table = self.state.lock();
         let full_at = match table.full_at.get_mut(key) {

@@ -14,11 +14,12 @@ use crate::handshake::UnixTime;
 use crate::sync::{Mutex, RwLock};
 use crate::watch::{Watch, WatchEvent};
 
-/// Number of events kept for watchers that are slow or reconnect: two epochs of a full subnet, about 600 bytes per
-/// event. A watcher that is further behind receives a new snapshot, which is smaller than the events it missed.
+/// Maximum number of events kept for watchers that are slow or reconnect. This covers two epochs of a full subnet, at
+/// about 600 bytes per event. A watcher that is further behind receives a new snapshot, which is smaller than the
+/// events it missed.
 const RECENT_EVENTS_MAX: usize = 2048;
 
-/// Entries by hotkey.
+/// A thread-safe list of the subnet's validators and miners with their state, indexed by hotkey.
 ///
 /// # Guarantees
 /// Readers see either all changes of a metagraph or none. The caller and every watcher receive the events of a hotkey
@@ -26,13 +27,13 @@ const RECENT_EVENTS_MAX: usize = 2048;
 #[derive(Debug)]
 pub struct Registry {
     state: RwLock<State>,
-    /// The messages of each hotkey. Locked before `state`.
+    /// When each hotkey last sent a message, and when the next is due. This lock must be taken before `state`.
     contacts: Mutex<BTreeMap<Hotkey, Contact>>,
     /// Number of the last event. A change wakes the watchers.
     last_seq: watch::Sender<u64>,
 }
 
-/// Authenticated messages of a hotkey.
+/// When a hotkey last sent an authenticated message, and when the next is due.
 #[derive(Debug)]
 struct Contact {
     last_message: Instant,

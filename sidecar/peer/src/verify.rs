@@ -15,8 +15,8 @@ use tokio::time::Instant;
 
 use crate::sync::Mutex;
 
-/// Time for which the last metagraph is used while the chain cannot be read: almost one tempo of an ordinary subnet, in
-/// which stakes and permits change little.
+/// Maximum age at which the last metagraph is still used while the chain cannot be read. This is almost one tempo of an
+/// ordinary subnet, during which stakes and permits change little.
 const OUTAGE_MAX: Duration = Duration::from_hours(1);
 
 /// A metagraph with its age.
@@ -55,7 +55,7 @@ pub trait StakeFacts: Send + Sync {
 pub struct VerifyRules {
     /// Minimum total stake.
     pub minimum_stake: Tao,
-    /// Age at which the metagraph in memory is no longer used without a check for a newer block.
+    /// Maximum age at which the metagraph in memory is used without checking the chain for a newer block.
     pub ttl: Duration,
 }
 
@@ -94,8 +94,8 @@ impl Verifier {
         }
     }
 
-    /// Checks a hotkey without a query to the chain, for clients that must not cause one. Returns `None` if there is no
-    /// metagraph of the last hour.
+    /// Verifies a hotkey against the metagraph in memory, for clients that must not trigger a chain query. Returns
+    /// `None` if the metagraph is missing, or older than both one hour and the TTL.
     pub fn verify_held(&self, hotkey: &Hotkey) -> Option<VerifyBody> {
         self.verify_younger_than(hotkey, |ttl, _| ttl.max(OUTAGE_MAX))
     }

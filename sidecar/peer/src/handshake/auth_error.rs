@@ -23,14 +23,14 @@ pub enum AuthError {
     #[error("header `{header}` {expected}")]
     MalformedHeader {
         header: &'static str,
-        /// The mistake and the fix, as the end of a sentence.
+        /// What is wrong and how to fix it, worded to follow the header's name in a sentence.
         expected: &'static str,
     },
     #[error("field `{field}` of the body {expected}")]
     MalformedBody {
         /// Name of the field, or empty for the whole body.
         field: &'static str,
-        /// The mistake and the fix, as the end of a sentence.
+        /// What is wrong and how to fix it, worded to follow the field's name in a sentence.
         expected: &'static str,
     },
     #[error("the sender's hotkey is not registered on this subnet: register the hotkey or use a registered one")]
@@ -111,7 +111,7 @@ impl AuthError {
         }
     }
 
-    /// Returns a word from a fixed set, for logs, metrics and clients.
+    /// Returns a short identifier of the error from a fixed set, for logs, metrics and clients.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::MissingHeaders(_) => "missing_headers",
@@ -147,14 +147,15 @@ impl AuthError {
             Self::RateLimited { retry_after } => {
                 Some(retry_after.as_secs() + u64::from(retry_after.subsec_nanos() > 0))
             }
-            // The nonces of one second are dropped every second.
+            // Expired nonces are dropped every second, which makes room for new ones.
             Self::Nonce(NonceProblem::Full) | Self::TooManyKeys => Some(1),
             Self::Unavailable { .. } => Some(5),
             _ => None,
         }
     }
 
-    /// Returns the value of `detail`. If Fiber's server has a text for the error, the text is identical.
+    /// Returns the `detail` field of the error response. Where Fiber's server has a text for the same error, that text
+    /// is used.
     pub fn detail(&self) -> Value {
         match self {
             Self::MissingHeaders(names) => names

@@ -36,7 +36,7 @@ pub const VERSION: &str = "X-Bittensor-Version";
 pub const HOTKEY: &str = "X-Bittensor-Hotkey";
 /// Header with the intended receiver's SS58 address. Optional.
 pub const RECEIVER: &str = "X-Bittensor-Receiver";
-/// Header with the time in nanoseconds since 1970. No two requests of a hotkey may have the same.
+/// Header with the request nonce: the time in nanoseconds since 1970. It must be unique among a hotkey's requests.
 pub const NONCE: &str = "X-Bittensor-Nonce";
 /// Header with the signature algorithm. Optional for sr25519.
 pub const CRYPTO: &str = "X-Bittensor-Crypto";
@@ -49,7 +49,7 @@ pub(crate) const HEADERS: [&str; 6] = [VERSION, HOTKEY, RECEIVER, NONCE, CRYPTO,
 /// The only value of [`VERSION`].
 pub const SUPPORTED_VERSION: &str = "1";
 
-/// Time window of the SDK's servers.
+/// Range of request times that the SDK's servers accept, relative to their own clock.
 pub const WINDOW: Window = Window { past: Duration::from_secs(10), future: Duration::from_secs(2) };
 
 /// Returns the text to sign.
@@ -69,7 +69,7 @@ pub fn message(
 /// Returns the headers of a request.
 ///
 /// # Errors
-/// The key is not available.
+/// The signing key is not available.
 pub async fn headers(
     sign: &dyn Sign,
     receiver: &Hotkey,
@@ -98,7 +98,8 @@ pub fn parse_nonce(text: &str) -> Option<UnixTime> {
     (time.nanos().to_string() == text).then_some(time)
 }
 
-/// Creates nonces. Requests that are signed at the same moment get different ones.
+/// Generates strictly increasing request nonces from the time, so that requests signed at the same moment get different
+/// nonces.
 #[derive(Debug, Default)]
 pub struct NonceClock(AtomicU64);
 
@@ -108,7 +109,7 @@ impl NonceClock {
         Self(AtomicU64::new(0))
     }
 
-    /// Returns the current time, or the next nanosecond that was not returned yet.
+    /// Returns the next nonce: `now`, or one nanosecond after the previous nonce if that is later.
     pub fn next(&self, now: UnixTime) -> UnixTime {
         let following = |last: u64| now.nanos().max(last.saturating_add(1));
         let last = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(following(last)));

@@ -20,7 +20,8 @@ pub const FIELDS_HASH: &str = "computed_body_hash";
 /// Header with the signature: `0x` and 128 hex digits.
 pub const SIGNATURE: &str = "bt_header_dendrite_signature";
 
-/// Response header with the reason for the status. A Dendrite that expects a stream reads no message from the body.
+/// Response header that explains the status code. A Dendrite that expects a streamed response does not read the message
+/// from the body.
 pub const STATUS_MESSAGE: &str = "bt_header_axon_status_message";
 
 /// Returns the signed text.

@@ -70,7 +70,8 @@ pub const EXCHANGE_BYTES_MAX: u64 = 4096;
 /// Size of the receiver's RSA key, the same as in Fiber's servers. Fiber's clients accept any size.
 const RSA_BITS: usize = 2048;
 
-/// Prefix of the statement with which a receiver proves its public key. The time in seconds and the key follow.
+/// Prefix of the text that a receiver's hotkey signs to vouch for its RSA public key. The time in seconds and the RSA
+/// key follow.
 pub const STATEMENT_PREFIX: &str = "mycelium-public-key-v1\n";
 
 /// Prefix of a uuid that contains a hash of its symmetric key.
@@ -79,7 +80,7 @@ pub const BOUND_PREFIX: &str = "mycelium-key-v1.";
 /// Returns the headers of an encrypted request in Fiber's order. The exchange request also needs a `Content-Type`.
 ///
 /// # Errors
-/// The key is not available.
+/// The signing key is not available.
 pub async fn headers(sign: &dyn Sign, receiver: &Hotkey, nonce: &str, uuid: &str) -> Result<Vec<Header>, SignError> {
     let receiver = receiver.to_string();
     let signature = sign.sign(plain::message(nonce, &receiver, Some(uuid)).as_bytes()).await?;
@@ -108,8 +109,8 @@ pub struct PublicKeyBody {
 }
 
 impl PublicKeyBody {
-    /// Checks whether the receiver signed the key at about this time. Fiber's receivers never sign, so `false` is not always
-    /// an error.
+    /// Returns whether the hotkey `receiver` signed the RSA key within two minutes of `now`. Fiber's receivers never
+    /// sign, so `false` is not always an error.
     pub fn is_signed_by(&self, receiver: &Hotkey, now: UnixTime) -> bool {
         let signature = self.signature.as_deref().and_then(parse_signature);
         signature.is_some_and(|signature| {
@@ -129,7 +130,7 @@ impl PublicKeyBody {
     }
 }
 
-/// Returns the time of the statement with which a receiver proves its public key; `None` for other texts.
+/// Returns the time in the text that a receiver signs to vouch for its RSA public key, or `None` for any other text.
 pub fn statement_time(text: &str) -> Option<UnixTime> {
     let (secs, _) = text.strip_prefix(STATEMENT_PREFIX)?.split_once('\n')?;
     secs.parse().ok().map(UnixTime::from_secs)
@@ -240,7 +241,7 @@ impl KeyExchange {
     /// Returns the signed response to a request for the public key.
     ///
     /// # Errors
-    /// The key is not available.
+    /// The signing key is not available.
     #[expect(clippy::cast_precision_loss, reason = "Fiber's timestamp is a float")]
     pub async fn public_key(&self, sign: &dyn Sign, now: UnixTime) -> Result<PublicKeyBody, SignError> {
         let mut body = PublicKeyBody {

@@ -26,7 +26,7 @@ use crate::sync::Mutex;
 /// Maximum difference between the time of a Fiber nonce and the receiver's clock, as in Fiber's `NONCE_WINDOW_NS`.
 pub const FIBER_WINDOW: Duration = Duration::from_mins(2);
 
-/// [`FIBER_WINDOW`] in both directions.
+/// The accepted time window of Fiber nonces: [`FIBER_WINDOW`] into both the past and the future.
 pub(crate) const FIBER: Window = Window { past: FIBER_WINDOW, future: FIBER_WINDOW };
 
 /// Accepted difference between the time of a nonce and the receiver's clock. Both limits are inclusive.
@@ -113,9 +113,9 @@ pub struct NonceStore {
 
 #[derive(Debug)]
 struct State {
-    /// Earlier times are rejected.
+    /// Earliest acceptable nonce time: the start of the store, or the end of the last dropped bucket.
     floor: UnixTime,
-    /// Nonces by the second of their own time.
+    /// Accepted nonces, grouped by the second of their timestamp.
     buckets: BTreeMap<u64, Bucket>,
     /// Number of nonces of each hotkey in all buckets.
     counts: HashMap<Hotkey, usize>,

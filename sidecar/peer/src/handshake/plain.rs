@@ -30,7 +30,7 @@ pub fn message(nonce: &str, receiver: &str, last: Option<&str>) -> String {
 /// Returns the headers of a request in Fiber's order. `body` is `None` for a GET without a body.
 ///
 /// # Errors
-/// The key is not available.
+/// The signing key is not available.
 pub async fn headers(
     sign: &dyn Sign,
     receiver: &Hotkey,
@@ -43,7 +43,7 @@ pub async fn headers(
 /// Like [`headers`], for a caller that has only the hash of the body.
 ///
 /// # Errors
-/// The key is not available.
+/// The signing key is not available.
 pub async fn headers_for_hash(
     sign: &dyn Sign,
     receiver: &Hotkey,

@@ -21,14 +21,14 @@ use super::{CryptoType, EMPTY_HASH, Request, Scheme, UnixTime, btauth, dendrite,
 use crate::limits::network;
 use crate::sync::Mutex;
 
-/// Maximum number of [`Receiver::proven`] senders: 256 validators with a few addresses each. If there are more, the
-/// receiver forgets them, which only costs time.
+/// Maximum number of senders in [`Receiver::proven`], the set whose signatures may be verified in batches. It allows
+/// for 256 validators with a few addresses each. A full set is cleared, which only slows down verification.
 const PROVEN_MAX: usize = 4096;
 
 /// Maximum length of the uuid of a Dendrite or Epistula request. An ordinary one has 36 characters.
 const ID_BYTES_MAX: usize = 64;
 
-/// The signed-request headers, not verified yet.
+/// What the headers of a signed request claim about its sender, receiver and time, before any verification.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names of the other fields are clear")]
 pub struct Claim {
@@ -37,7 +37,8 @@ pub struct Claim {
     pub sender: Hotkey,
     /// SS58 address of the intended receiver, as received. `btauth/1` and Epistula allow requests without one.
     pub receiver: Option<String>,
-    /// Text that no other request of the sender has. For Dendrite and Epistula, it is `{time}.{uuid}`.
+    /// Value that is unique among the sender's requests, to prevent replays. For Dendrite and Epistula, it is
+    /// `{time}.{uuid}`.
     pub nonce: String,
     /// Time of the request, from the nonce.
     pub time: UnixTime,
@@ -120,7 +121,8 @@ impl Receiver {
         }
     }
 
-    /// Returns the schemes that all senders can use.
+    /// Returns the signing schemes that every sender can use with this receiver: `btauth/1` and the configured Fiber
+    /// scheme.
     pub fn schemes(&self) -> [Scheme; 2] {
         [Scheme::Btauth, self.rules.fiber_scheme]
     }
@@ -130,7 +132,8 @@ impl Receiver {
         &self.symmetric_keys
     }
 
-    /// Checks receiver and time of a request, which need neither its body nor its signature.
+    /// Checks that a request is addressed to this receiver, and that its time is acceptable. Neither check needs the
+    /// body or the signature.
     ///
     /// # Errors
     /// The reason for rejecting the request.
@@ -269,7 +272,8 @@ impl<'a> Request<'a> {
 }
 
 impl Claim {
-    /// Reads the headers of a request in one of [`Scheme::NATIVE`]. Headers that only one scheme has determine the scheme.
+    /// Parses the headers of a request in one of the [`Scheme::NATIVE`] schemes. The scheme is detected from the
+    /// headers that are unique to it.
     ///
     /// # Errors
     /// A header is missing, malformed or duplicated.
@@ -434,7 +438,7 @@ fn header_signature(header: &'static str, text: &str) -> Result<[u8; 64], AuthEr
     parse_signature(text).ok_or(malformed(header, "is not `0x` and 128 hex digits"))
 }
 
-/// Checks a uuid. It has no dot, because dots separate the parts of the signed text.
+/// Validates the uuid in a header. It must not contain a dot, because dots separate the parts of the signed text.
 fn header_id<'a>(header: &'static str, text: &'a str) -> Result<&'a str, AuthError> {
     let is_valid = (1..=ID_BYTES_MAX).contains(&text.len()) && !text.contains('.');
     is_valid.then_some(text).ok_or(malformed(header, "does not have 1 to 64 characters without a dot: send a UUID"))
@@ -475,7 +479,7 @@ impl Reader<'_> {
     }
 }
 
-/// Returns the UID of a sender whose stake was verified.
+/// Returns the sender's UID if `verification` shows a validator with a permit and enough stake.
 ///
 /// # Errors
 /// The reason for rejecting the sender.

@@ -29,7 +29,7 @@ const VERSION: &str = "mycelium-record-v1";
 /// Maximum length of a text field.
 const FIELD_BYTES_MAX: usize = 256;
 
-/// Maximum difference between the clock of a peer and the local clock.
+/// Maximum difference between a record's creation time and the local clock.
 const WINDOW: Duration = Duration::from_mins(2);
 
 /// A signed description of a sidecar.
@@ -49,7 +49,7 @@ pub struct PeerRecord {
     pub consensus_address: Option<String>,
     /// Creation time in milliseconds since 1970.
     pub time_ms: u64,
-    /// Challenge from the request for this record.
+    /// The value that the client sent in its request for this record. It proves that the record is new.
     pub challenge: String,
     /// Signature over all other fields: `0x` and 128 hex digits.
     pub signature: String,
@@ -59,7 +59,7 @@ impl PeerRecord {
     /// Signs the record. Sets `hotkey` and `signature`.
     ///
     /// # Errors
-    /// The key is not available.
+    /// The signing key is not available.
     pub async fn signed(self, sign: &dyn Sign) -> Result<Self, SignError> {
         let unsigned = Self { hotkey: sign.hotkey(), ..self };
         let signature = signature_text(&sign.sign(unsigned.message().as_bytes()).await?);
@@ -87,7 +87,7 @@ impl PeerRecord {
         .join("\n")
     }
 
-    /// Parses a record, and checks that this hotkey created it just now for this challenge.
+    /// Parses a record, and checks that `hotkey` signed it in response to `challenge`, within two minutes of `now`.
     ///
     /// # Errors
     /// The first invalid field.
