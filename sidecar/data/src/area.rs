@@ -7,16 +7,17 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-/// Mycelium's own directory on a volume.
+/// Name of the directory on the state volume that contains Mycelium's own files.
 pub const INTERNAL: &str = ".mycelium-state";
 /// The directory of the volume that is mounted at `/code`.
 pub const SOURCE: &str = ".mycelium-state/source";
-/// Tells the installer that the checkout was restored without its code.
+/// Path of the marker file that tells the installer that the checkout was restored without its code.
 pub const NEEDS_CODE: &str = "/code/subnet/.mycelium-needs-code";
-/// Tells the installer which package versions a restored validator was running.
+/// Path of the file that tells the installer which package versions a restored validator was running.
 pub const PACKAGES: &str = "/code/restored-packages.txt";
 
-/// A data directory, without the other areas below it. A restore replaces each area as a whole.
+/// One of the directories that can contain a validator's data, excluding any other areas nested in it. A restore
+/// replaces each area as a whole.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Area {
@@ -35,7 +36,7 @@ pub enum Area {
 }
 
 impl Area {
-    /// All areas. Each comes before the areas below it.
+    /// All areas, ordered so that each area precedes the areas nested in it.
     pub const ALL: [Self; 6] =
         [Self::State, Self::BesideCheckout, Self::Checkout, Self::Replaced, Self::Home, Self::Bittensor];
 
@@ -73,17 +74,18 @@ impl Area {
     }
 }
 
-/// How the areas are arranged in a directory.
+/// How the data directories (areas) are arranged on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Layout {
-    /// As on the volume and in archives: the state at the top, and the rest below [`SOURCE`].
+    /// The layout of the volume and of archives: the content of `state.path` at the top, and the other areas under
+    /// [`SOURCE`].
     Volume,
     /// As in a saved file set: one directory for each area.
     Set,
 }
 
 impl Layout {
-    /// Where a file is stored, relative to the top directory.
+    /// Returns where the file that users know as `path` is stored in this layout, relative to the top directory.
     pub fn locate(self, path: &Path) -> PathBuf {
         let (directory, prefix) = match (self, Area::of(path)) {
             (Self::Volume, Area::State) => return path.into(),
@@ -99,7 +101,7 @@ impl Layout {
 pub struct Tree {
     /// The top directory. Only this path may lead through symlinks.
     pub root: PathBuf,
-    /// The arrangement below it.
+    /// How the data directories are arranged under `root`.
     pub layout: Layout,
 }
 
@@ -114,19 +116,21 @@ impl Tree {
         Self { root: root.into(), layout: Layout::Set }
     }
 
-    /// Where a file is stored.
+    /// Returns the location on disk of the file that users know as `path`.
     pub fn locate(&self, path: &Path) -> PathBuf {
         self.root.join(self.layout.locate(path))
     }
 
-    /// Where a directory is or can be created. `None` if a symlink or a file is in the way.
+    /// Returns the location on disk of the directory `path`, which need not exist yet. Returns `None` if the directory
+    /// or one of its parents is a symlink or a file.
     pub fn directory(&self, path: &Path) -> Option<PathBuf> {
         let relative = self.layout.locate(path);
         let is_blocked = |part: &Path| fs::symlink_metadata(self.root.join(part)).is_ok_and(|found| !found.is_dir());
         if relative.ancestors().any(is_blocked) { None } else { Some(self.root.join(relative)) }
     }
 
-    /// The areas that a copy of this tree covers.
+    /// Returns the areas that a copy of this tree covers: all areas if the tree has a git checkout, and otherwise only
+    /// the state directory.
     pub fn areas(&self) -> Vec<Area> {
         let has_checkout = self.directory(Area::Checkout.path()).is_some_and(|checkout| checkout.exists());
         if has_checkout { Area::ALL.into() } else { vec![Area::State] }

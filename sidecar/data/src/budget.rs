@@ -15,11 +15,14 @@ use crate::report::{Reason, Skipped};
 use crate::selection::Selection;
 use crate::walk::{Entry, ReadError};
 
-/// How many entries below a directory are weighed one by one. This bounds the memory for a dataset with millions of files.
+/// Maximum number of entries below a directory that are considered individually for skipping. Beyond this, directories
+/// are included or skipped as a whole, which bounds the memory for a dataset with millions of files.
 const DETAILS_MAX: usize = 2000;
-/// The same for the entries at the top of an area.
+/// Maximum number of entries at the top of an area that are considered individually for skipping. Beyond this, they are
+/// all included or skipped together.
 const CANDIDATES_MAX: usize = 100_000;
-/// An area with more skipped paths is skipped as a whole, because the list is stored with the copy.
+/// Maximum number of skipped paths in one area. An area with more is skipped as a whole, because the list of paths is
+/// stored with the copy.
 const SKIPPED_MAX: usize = 2000;
 
 /// An amount of data, or a limit for it.
@@ -40,7 +43,7 @@ impl Size {
         self.bytes <= limit.bytes && self.entries <= limit.entries
     }
 
-    /// What remains of a limit.
+    /// Returns what remains of this limit after subtracting `used`, stopping at zero.
     #[must_use]
     pub fn minus(self, used: Self) -> Self {
         Self { bytes: self.bytes.saturating_sub(used.bytes), entries: self.entries.saturating_sub(used.entries) }
@@ -51,27 +54,28 @@ impl Size {
     }
 }
 
-/// How a mechanism treats an entry.
+/// Whether a copy, such as a backup or checkpoint, must, may or cannot include a file or directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Need {
-    /// The copy fails without it.
+    /// The entry is always included, and counts towards the size limit. The copy fails without it.
     Required,
-    /// It is always taken, and does not count towards the limit.
+    /// The entry is always included, and does not count towards the size limit.
     Uncounted,
-    /// It is taken if it fits and can be read. The same then applies to its content.
+    /// The entry is included if it fits and can be read. The same applies to each entry inside a directory.
     Optional,
-    /// It is skipped, unless it is empty.
+    /// The entry cannot be copied. It is skipped for the given reason, unless it is empty.
     Impossible(Reason),
 }
 
-/// Something that can be skipped.
+/// A file, directory or database that can be skipped to keep a copy within its size limit.
 #[derive(Default)]
 struct Candidate {
     size: Size,
     modified: (i64, i64),
-    /// Empty if it cannot be taken in part.
+    /// The entries inside this candidate that can be skipped individually. Empty if it must be included or skipped as a
+    /// whole.
     parts: Candidates,
-    /// The number of candidates below it.
+    /// Total number of candidates in `parts`, at any depth.
     details: usize,
 }
 
@@ -79,7 +83,7 @@ type Candidates = BTreeMap<PathBuf, Candidate>;
 
 impl Candidate {
     fn of(entry: &Entry) -> Self {
-        // Logs change the time of their directory.
+        // Ignore a directory's modification time, because creating or rotating a log file changes it.
         let modified = if entry.metadata.is_dir() { (0, 0) } else { entry.modified() };
         Self { size: Size { bytes: entry.bytes(), entries: 1 }, modified, ..Self::default() }
     }
@@ -89,7 +93,8 @@ impl Candidate {
         self.modified = self.modified.max(other.modified);
     }
 
-    /// Adds a part. Beyond `parts_max`, it is only counted.
+    /// Adds `part` as a child of this candidate. Once there are more than `parts_max` children, further children only
+    /// add to the size and modification time.
     fn add(&mut self, entry: &Entry, part: Self, parts_max: usize) {
         self.count(&part);
         let path = if entry.metadata.is_dir() { &entry.path } else { database_file(&entry.path) };
@@ -106,7 +111,8 @@ impl Candidate {
         }
     }
 
-    /// Returns the number of candidates that are forgotten.
+    /// Discards the child candidates, so that this candidate is included or skipped as a whole. Returns the number of
+    /// discarded candidates.
     fn make_indivisible(&mut self) -> usize {
         self.parts.clear();
         std::mem::take(&mut self.details)
@@ -125,8 +131,8 @@ struct Survey<'a> {
 }
 
 impl Selection {
-    /// Skips optional entries in some areas until the rest fits. Returns the size of that rest, which exceeds the limit if the
-    /// required entries do.
+    /// Skips optional entries in `areas` until the remaining entries fit within `limit`, and returns their size. The
+    /// result exceeds the limit if the required entries alone do.
     pub fn fit(&mut self, areas: &[Area], limit: Size, need: &dyn Fn(&Entry) -> Need) -> Result<Size, ReadError> {
         let mut survey = Survey { selection: self, need, used: Size::default(), skipped: Vec::new() };
         let (mut candidates, mut totals) = (Candidates::new(), Vec::new());
@@ -160,7 +166,8 @@ impl Selection {
         Ok(used)
     }
 
-    /// Describes an entry with everything that the copy would take below it.
+    /// Returns the report for skipping `entry`, with the total size of everything that the copy would have included
+    /// under it.
     pub fn measure(&self, entry: &Entry, reason: Reason) -> Skipped {
         let mut survey = Survey { selection: self, need: &|_| Need::Optional, used: Size::default(), skipped: vec![] };
         survey.weigh(entry).unwrap_or_else(|_| Candidate::of(entry)).skipped(&entry.path, reason)
@@ -168,7 +175,8 @@ impl Selection {
 }
 
 impl Survey<'_> {
-    /// Whether an optional area is itself the directory of a database.
+    /// Returns whether `area` is the state directory, is optional, and is itself a database directory, which cannot be
+    /// copied in part.
     fn is_database(&self, area: Area) -> bool {
         let root = self.selection.root(area).ok().flatten();
         area == Area::State && root.is_some_and(|root| root.database.is_some() && (self.need)(&root) == Need::Optional)
@@ -182,7 +190,8 @@ impl Survey<'_> {
         self.add_content(root, optional, CANDIDATES_MAX)
     }
 
-    /// Adds the optional entries of a directory to `optional`, also those in subdirectories that must be taken.
+    /// Adds the optional entries of a directory to `optional`, including those inside subdirectories that are always
+    /// copied.
     fn add_content(&mut self, directory: &Entry, optional: &mut Candidate, parts_max: usize) -> Result<(), ReadError> {
         let selection = self.selection;
         for entry in selection.children(directory)? {
@@ -228,7 +237,8 @@ impl Survey<'_> {
         Ok(candidate)
     }
 
-    /// Takes the smallest candidates first. A directory that does not fit is replaced by its content.
+    /// Includes candidates from smallest to largest, and records those that do not fit as skipped. A directory that
+    /// does not fit is split into its entries, which are tried in the next round.
     fn choose(&mut self, candidates: Candidates, limit: Size) {
         let mut waiting = Vec::from_iter(candidates);
         while !waiting.is_empty() {

@@ -13,7 +13,7 @@ use crate::area::{Area, INTERNAL, NEEDS_CODE, PACKAGES};
 /// Suffixes of the files that belong to an SQLite database.
 pub const SQLITE_SUFFIXES: [&str; 3] = ["-journal", "-wal", "-shm"];
 
-/// Directories that a tool fills again when they are missing.
+/// Cache directories, whose content a tool downloads or builds again when it is missing.
 const CACHES: &[&str] = &[
     ".cache/clip",
     ".cache/go-build",
@@ -45,7 +45,7 @@ const CACHES: &[&str] = &[
     "runtime-cache",
 ];
 
-/// What the installer of `spec.source` creates in `/code`.
+/// Names of the files and directories that the installer of `spec.source` creates in `/code`.
 const INSTALLED: &[&str] = &[
     "build-constraints.txt",
     "cache",
@@ -95,7 +95,7 @@ impl Class {
         classes.reduce(Self::inside).unwrap_or(Self::Data)
     }
 
-    /// The class of an entry with this class in a directory with another one.
+    /// Returns the effective class of an entry whose own class is `self`, inside a directory of class `directory`.
     pub(crate) fn inside(self, directory: Self) -> Self {
         match (self, directory) {
             (Self::Data, Self::Cache) => Self::Cache,
@@ -141,8 +141,8 @@ impl Class {
     }
 }
 
-/// The known caches that are only recognised if a directory's own path is taken into account, relative to that directory.
-/// An empty path means that the directory is a cache itself, or part of one.
+/// Returns the known cache paths that begin within the path of `directory`, relative to `directory`. For example,
+/// `.cache` yields `pip`. An empty path means that the directory is itself a cache, or is inside one.
 pub fn caches_below(directory: &Path) -> impl Iterator<Item = &'static Path> {
     CACHES.iter().map(Path::new).filter_map(move |cache| {
         if directory.ancestors().any(|above| above.ends_with(cache)) {
@@ -153,7 +153,7 @@ pub fn caches_below(directory: &Path) -> impl Iterator<Item = &'static Path> {
     })
 }
 
-/// A directory whose files are only usable together.
+/// The kind of database stored in a directory. A database's files are only usable together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Database {
     /// LevelDB or RocksDB. A copy is consistent if none of its files changed in the meantime.
@@ -174,7 +174,8 @@ impl Database {
     }
 }
 
-/// The SQLite database that a journal belongs to. Any other path is returned unchanged.
+/// Returns the path of the SQLite database that a `-journal`, `-wal` or `-shm` file belongs to. Any other path is
+/// returned unchanged.
 pub fn database_file(path: &Path) -> &Path {
     let bytes = path.as_os_str().as_bytes();
     let stem = SQLITE_SUFFIXES.iter().find_map(|suffix| bytes.strip_suffix(suffix.as_bytes()));

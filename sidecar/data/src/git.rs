@@ -19,7 +19,7 @@ use crate::area::{Area, Tree};
 use crate::class::Class;
 use crate::walk::Entry;
 
-/// Enough for about 150,000 tracked files.
+/// Maximum number of bytes read from a git index. This is enough for about 150,000 tracked files.
 const INDEX_BYTES_MAX: u64 = 16 << 20;
 const SUBMODULE_MODE: u32 = 0o160_000;
 const EXTENDED_FLAG: u8 = 0x40;
@@ -32,23 +32,27 @@ const SHA256_BYTES: usize = 32;
 struct Blob {
     id: Vec<u8>,
     mode: u32,
-    /// Size and modification time that prove the file unchanged. `None` if it could have changed within the same tick.
+    /// Size and modification time from the git index. A file that still has both is unchanged. `None` if the file is
+    /// not older than the index, because an edit within the same clock tick would go unnoticed.
     stamp: Option<(u64, (i64, i64))>,
 }
 
-/// The tracked files of a checkout. A file without a blob is known to be unedited.
+/// The files that git tracks in a checkout, each with its index entry. A file without an index entry (`None`) is known
+/// to be unedited.
 #[derive(Debug, Default)]
 pub struct Tracked(BTreeMap<PathBuf, Option<Blob>>);
 
 impl Tracked {
-    /// For callers that can ask git. The paths are relative to the checkout.
+    /// Creates the list from files that are known to be unedited, for callers that can run git. The paths are relative
+    /// to the checkout.
     pub fn unedited(paths: impl Iterator<Item = PathBuf>) -> Self {
         Self(paths.map(|path| (Area::Checkout.path().join(path), None)).collect())
     }
 
-    /// For a directory in which the pod's `/code` is mounted as `code`.
+    /// Reads the tracked files from the git index, given a directory `root` in which the pod's `/code` is mounted as
+    /// `code`.
     pub fn of_mounts(root: &Path) -> Self {
-        // A saved set has the checkout under the same name as `/code` does.
+        // The layout of a saved file set fits here, because it also stores the checkout in `subnet`.
         Self::read(&Tree::set(root.join("code")))
     }
 
@@ -68,7 +72,8 @@ impl Tracked {
         Self(files)
     }
 
-    /// `Code` or `Data` for a tracked entry, and `None` for an untracked one.
+    /// Returns `Code` for an unedited tracked file or a directory that contains tracked files, `Data` for an edited
+    /// tracked file, and `None` for an untracked entry.
     pub(crate) fn class(&self, entry: &Entry) -> Option<Class> {
         if entry.metadata.is_dir() {
             let (next, _) = self.0.range::<Path, _>((Bound::Included(&*entry.path), Bound::Unbounded)).next()?;

@@ -5,10 +5,11 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-/// Entries by their path in the copied directory. Names that are not UTF-8 are not listed.
+/// The files, directories and symlinks that a migration copied, by their path in the copied directory. Names that are
+/// not UTF-8 are not listed.
 pub type Inventory = BTreeMap<PathBuf, Item>;
 
-/// An entry as it was copied.
+/// A file, directory or symlink as it was when a migration copied it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Item {
@@ -18,9 +19,9 @@ pub enum Item {
     Link(PathBuf),
     /// A regular file.
     File {
-        /// Its size.
+        /// Size of the file, in bytes.
         bytes: u64,
-        /// Its modification time, in seconds since 1970.
+        /// Modification time of the file, in seconds since 1970.
         modified: u64,
         /// The checksum of its content, in hexadecimal.
         sha256: String,
@@ -28,7 +29,7 @@ pub enum Item {
 }
 
 impl Item {
-    /// Whether it is a file with this size and modification time.
+    /// Returns whether the item is a regular file with this size and modification time.
     pub fn has_stamp(&self, size: u64, time: u64) -> bool {
         matches!(self, Self::File { bytes, modified, .. } if (*bytes, *modified) == (size, time))
     }

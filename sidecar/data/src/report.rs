@@ -10,48 +10,48 @@ use sidecar_util::escape;
 
 use crate::area::Area;
 
-/// How many paths fit into the message of a condition.
+/// Maximum number of skipped paths that a summary names, so that it fits into the message of a status condition.
 const DESCRIBED_MAX: usize = 5;
 
 /// Why a copy lacks some data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Reason {
-    /// It exceeds the limit for the size or the number of files.
+    /// The data exceeds the limit on the size or the number of files.
     TooLarge,
-    /// It kept changing during the copy.
+    /// The data kept changing during the copy.
     Busy,
-    /// It belongs to a running database server.
+    /// The data belongs to a running database server.
     InUse,
-    /// The copy's user lacks the permission.
+    /// The user that makes the copy cannot read the data.
     Inaccessible,
-    /// It is a wallet.
+    /// The path is a wallet.
     Key,
-    /// This mechanism cannot copy this symlink.
+    /// The path is a symlink that this kind of copy cannot store.
     Symlink,
 }
 
-/// A file or directory that a copy lacks.
+/// A file or directory that was left out of a copy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Skipped {
-    /// Its path. Bytes that are not UTF-8 are replaced.
+    /// Path of the skipped file or directory. Bytes that are not UTF-8 are replaced.
     pub path: String,
-    /// The size of its files.
+    /// Total size of the skipped files, in bytes.
     pub bytes: u64,
-    /// Why it was skipped.
+    /// Why the path was skipped.
     pub reason: Reason,
-    /// The last change of any of its files: seconds since 1970, and nanoseconds.
+    /// Latest modification time of the skipped files, as seconds since 1970 and nanoseconds.
     #[serde(skip)]
     pub modified: (i64, i64),
 }
 
 impl Skipped {
-    /// An entry without a modification time.
+    /// Creates the record of a skipped path, without a modification time.
     pub fn new(path: &Path, bytes: u64, reason: Reason) -> Self {
         Self { path: path.to_string_lossy().into(), bytes, reason, modified: (0, 0) }
     }
 
-    /// The area that contains it.
+    /// Returns the area (data directory) that contains the skipped path.
     pub fn area(&self) -> Area {
         Area::of(Path::new(&self.path))
     }
@@ -100,7 +100,7 @@ pub fn format_size(bytes: u64) -> String {
 pub struct ExportReport {
     /// The number of data files in each area that has any.
     pub data_files: BTreeMap<Area, u64>,
-    /// Their total size.
+    /// Total size of the data files, in bytes.
     pub data_bytes: u64,
     /// The data that is missing, or that may be inconsistent.
     pub skipped: Vec<Skipped>,
@@ -113,14 +113,14 @@ pub struct ExportReport {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SetSummary {
-    /// The name by which it is restored.
+    /// Name of the file set, used to select it for a restore.
     pub name: String,
     /// The commit or image that wrote the files, if that is on record.
     pub revision: Option<String>,
-    /// When it was saved, in milliseconds since 1970.
+    /// Time at which the file set was saved, in milliseconds since 1970.
     pub time_ms: i64,
-    /// The size of its files.
+    /// Total size of the saved files, in bytes.
     pub bytes: u64,
-    /// The data that it lacks.
+    /// The data that was left out of the file set.
     pub skipped: Vec<Skipped>,
 }

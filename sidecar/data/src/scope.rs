@@ -7,7 +7,7 @@ use crate::area::Area;
 use crate::class::Class;
 use crate::report::Skipped;
 
-/// The files that a copy stands for.
+/// Describes which files a copy covers, and therefore which files a restore of the copy replaces.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Scope {
@@ -15,7 +15,8 @@ pub struct Scope {
     pub areas: Vec<Area>,
     /// The classes that the copy leaves out.
     pub omitted: Vec<Class>,
-    /// Whether the copy contains all classes but logs in [`Area::State`], which the user has chosen explicitly.
+    /// Whether caches, environments and wallets in [`Area::State`] are copied even if `omitted` lists them, because the
+    /// user has chosen that directory explicitly.
     pub has_whole_state: bool,
     /// The patterns in `state.exclude` when the copy was made.
     pub exclude: Vec<String>,
@@ -29,12 +30,13 @@ impl Scope {
         Self { areas, omitted: omitted.into(), has_whole_state: false, exclude: exclude.into(), skipped: Vec::new() }
     }
 
-    /// The scope of an archive or checkpoint that does not state one: all of `state.path`.
+    /// Returns the scope assumed for an archive or checkpoint that does not record one: all of `state.path`.
     pub fn plain() -> Self {
         Self::new(vec![Area::State], &[], &[])
     }
 
-    /// Whether a copy can be restored without its scope.
+    /// Returns whether the copy covers only `state.path`, in full, so that it can be restored without recording its
+    /// scope.
     pub fn is_plain(&self) -> bool {
         self.areas == [Area::State] && self.has_whole_state && self.exclude.is_empty() && self.skipped.is_empty()
     }
@@ -48,24 +50,24 @@ impl Scope {
     }
 }
 
-/// What the operator and the plugin tell the sidecar's `state` commands. It is JSON in an environment variable, because an
-/// earlier sidecar would reject a flag.
+/// Settings that the operator and the plugin pass to the sidecar's `state` commands. They are passed as JSON in an
+/// environment variable, because an earlier sidecar would reject an unknown flag.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Settings {
-    /// `state.exclude`.
+    /// The gitignore patterns in `state.exclude`.
     pub exclude: Vec<String>,
     /// Whether the pod runs `spec.source`, with an installer that can complete a checkout from a checkpoint.
     pub has_source: bool,
-    /// The id of the update that the pod tries.
+    /// Id of the update that the pod is trying out, if any.
     pub update: Option<String>,
     /// The commit or image from before the update.
     pub old_revision: Option<String>,
-    /// The commit or image of the update. Outside an update, the one that runs.
+    /// The commit or image that the update installs. Outside an update, the commit or image that is running.
     pub new_revision: Option<String>,
 }
 
 impl Settings {
-    /// The name of the environment variable.
+    /// Name of the environment variable that contains the settings.
     pub const VARIABLE: &str = "MYCELIUM_STATE_SETTINGS";
 }

@@ -10,7 +10,7 @@ use crate::report::Skipped;
 use crate::scope::Scope;
 use crate::walk::{Entry, ReadError, Walker};
 
-/// Walks the files that a copy takes.
+/// The files in a directory tree that a copy includes, according to its scope.
 #[derive(Debug)]
 pub struct Selection {
     tree: Tree,
@@ -28,7 +28,8 @@ impl Selection {
         Ok(selection)
     }
 
-    /// Selects the files that a restore replaces. Those include tracked files, which may belong to another commit.
+    /// Selects the files that a restore replaces. These include files tracked by git, which may belong to another
+    /// commit.
     pub fn replaced_by(tree: &Tree, scope: Scope) -> Result<Self, PatternError> {
         let walker = Walker { exclusions: Exclusions::new(&scope.exclude)?, tracked: Tracked::default() };
         let skipped = scope.skipped.iter().map(|one| one.path.clone()).collect();
@@ -55,7 +56,7 @@ impl Selection {
         }
     }
 
-    /// Whether the copy takes an entry of a directory that it takes.
+    /// Returns whether the copy includes `entry`, assuming that it includes the entry's parent directory.
     pub fn takes(&self, entry: &Entry) -> bool {
         // A directory with tracked files can contain data too.
         let may_contain_data = entry.class == Class::Code && entry.metadata.is_dir() && entry.name() != ".git";
@@ -73,7 +74,8 @@ impl Selection {
         Ok(root.map_err(|cause| ReadError { path: area.path().into(), cause })?.filter(|root| root.metadata.is_dir()))
     }
 
-    /// All entries of a directory that belong to its area, whether or not the copy takes them.
+    /// Returns the entries of a directory, whether or not the copy includes them. Subdirectories that are areas of
+    /// their own are left out.
     pub fn children(&self, directory: &Entry) -> Result<impl Iterator<Item = Result<Entry, ReadError>>, ReadError> {
         Ok(self.walker.children(directory)?.filter(|child| !child.as_ref().is_ok_and(|it| Area::is_root(&it.path))))
     }
@@ -92,7 +94,8 @@ impl Selection {
         Ok(())
     }
 
-    /// Whether the copy would contain anything but directories and code. What cannot be read counts.
+    /// Returns whether the copy would contain anything other than directories and code. Also returns `true` if a
+    /// directory cannot be read.
     pub fn has_data(&self) -> bool {
         let stop_at_data = |entry: &Entry| -> Result<(), Option<ReadError>> {
             if entry.metadata.is_dir() || entry.class == Class::Code { Ok(()) } else { Err(None) }

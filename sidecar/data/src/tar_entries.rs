@@ -17,7 +17,8 @@ const PATH_BYTES_MAX: usize = 4096;
 #[error(transparent)]
 pub struct DamagedArchive(io::Error);
 
-/// The input of [`for_each_tar_entry`], which fails once it has used up its allowance.
+/// The reader that [`for_each_tar_entry`] wraps around its input. It fails if the headers of one entry exceed their
+/// size limit.
 #[derive(Debug)]
 pub struct TarInput<R> {
     input: R,

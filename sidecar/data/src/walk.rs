@@ -18,7 +18,7 @@ use crate::class::{Class, Database};
 use crate::exclusions::Exclusions;
 use crate::git::Tracked;
 
-/// Maximum depth of directories. Each level keeps one of them open.
+/// Maximum directory depth of a walk. Each level keeps one directory open.
 const DEPTH_MAX: usize = 128;
 
 /// A file or directory that could not be read.
@@ -47,22 +47,23 @@ pub fn open(directory: &File, name: impl AsRef<OsStr>) -> io::Result<Option<File
 /// A file, a directory or a symlink.
 #[derive(Debug, Clone)]
 pub struct Entry {
-    /// The path by which it is classified and reported.
+    /// The path as users know it, by which the entry is classified and reported.
     pub path: PathBuf,
-    /// Its path for this process.
+    /// The path at which this process can access the entry.
     pub local: PathBuf,
-    /// Its attributes when it was listed.
+    /// The entry's metadata at the time when it was listed.
     pub metadata: Metadata,
-    /// What it is.
+    /// The kind of content, such as data, code or cache.
     pub class: Class,
-    /// Set for the directory of a database, and for everything in it.
+    /// The kind of database, if the entry is a database directory or is inside one.
     pub database: Option<Database>,
-    /// The directory that contains it, unless it is where a walk starts.
+    /// Open handle of the parent directory. `None` for the entry at which a walk starts.
     pub parent: Option<Rc<File>>,
 }
 
 impl Entry {
-    /// The start of a walk. `path` is the name of `local` in the pod.
+    /// Creates the entry at which a walk starts. `local` is its path for this process, and `path` is its path in the
+    /// pod.
     pub fn root(local: &Path, path: &Path) -> io::Result<Self> {
         let (metadata, database) = (fs::symlink_metadata(local)?, Database::of(local));
         Ok(Self { path: path.into(), local: local.into(), metadata, class: Class::Data, database, parent: None })
@@ -84,7 +85,7 @@ impl Entry {
         Ok(Some(entry))
     }
 
-    /// Its name in its directory.
+    /// Returns the entry's file name.
     pub fn name(&self) -> &OsStr {
         self.local.file_name().unwrap_or_default()
     }
@@ -94,12 +95,12 @@ impl Entry {
         if self.metadata.is_file() { self.metadata.len() } else { 0 }
     }
 
-    /// Seconds since 1970, and nanoseconds.
+    /// Returns the modification time, as seconds since 1970 and nanoseconds.
     pub fn modified(&self) -> (i64, i64) {
         (self.metadata.mtime(), self.metadata.mtime_nsec())
     }
 
-    /// Opens it for reading.
+    /// Opens the file or directory for reading.
     pub fn open(&self) -> io::Result<File> {
         match &self.parent {
             Some(parent) => Ok(open(parent, self.name())?.ok_or(ErrorKind::NotFound)?),
@@ -115,7 +116,7 @@ impl Entry {
         }
     }
 
-    /// Adds the path to an error.
+    /// Wraps an IO error together with this entry's path.
     pub fn error(&self, cause: io::Error) -> ReadError {
         ReadError { path: self.path.clone(), cause }
     }
