@@ -49,7 +49,7 @@ pub(crate) fn show_wait(line: &mut Option<ProgressBar>, state: &str) {
     line.get_or_insert_with(|| start(WAIT_TEMPLATE, text.clone(), None)).set_message(text);
 }
 
-/// Starts the line for a copy, which counts the bytes that pass through `wrap_read` or `wrap_write`.
+/// Starts the progress line for a copy, which counts the bytes that pass through `wrap_read` or `wrap_write`.
 pub(crate) fn copy(text: &str, total_bytes: Option<u64>) -> ProgressBar {
     print_step(&output::line(text));
     check(text, total_bytes)

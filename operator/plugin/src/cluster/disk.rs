@@ -18,7 +18,7 @@ pub(crate) const GIB: u64 = 1 << 30;
 pub(crate) struct Disk {
     pub(crate) capacity: u64,
     pub(crate) free: u64,
-    /// The eviction threshold: the kubelet evicts pods when less than this is free.
+    /// The eviction threshold: the kubelet evicts pods when fewer bytes than this are free.
     pub(crate) limit: u64,
     /// Whether the threshold is a percentage of the disk, which can be a lot of space on a large disk.
     pub(crate) is_share: bool,

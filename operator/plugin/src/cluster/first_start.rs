@@ -24,7 +24,8 @@ pub(crate) const COPYING: &str = "mycelium.network/copying-";
 /// Workload annotation that records a successful `copy`.
 pub(crate) const COPIED: &str = "mycelium.network/copied";
 
-/// Finds a workload, and fails unless the state gate is still holding back its whole pod.
+/// Finds a workload, and fails unless its whole pod is still waiting for its data behind the state gate, a ConfigMap
+/// that does not exist yet.
 pub(crate) fn find_held(kubectl: &Kubectl, name: &str) -> Result<Target> {
     let target = Target::find(kubectl, name)?;
     ensure!(
@@ -36,8 +37,8 @@ pub(crate) fn find_held(kubectl: &Kubectl, name: &str) -> Result<Target> {
     Ok(target)
 }
 
-/// Fails if an archive seems to contain a wallet key. The first archive comes from the user's host, where a wallet may
-/// be stored next to the scores.
+/// Fails if an archive seems to contain a wallet key. The archive for a first start comes from the user's host, where a
+/// wallet may be stored next to the scores.
 pub(crate) fn refuse_keys(archive: File, not_a_key: &[String]) -> Result<()> {
     for_each_tar_entry(MultiGzDecoder::new(archive), |entry| {
         // Skip the git checkout, whose tests often contain example keys. Only a pod's backup has this directory.
@@ -76,13 +77,14 @@ pub(crate) fn until_scheduled(target: &Target, timeout: &Timeout) -> Result<Targ
     })
 }
 
-/// Opens the state gate by creating its ConfigMap, which lets the program start.
+/// Lets a workload that is waiting for its data start, by creating the ConfigMap that it waits for (the state gate).
 pub(crate) fn allow(target: &Target) -> Result<()> {
     let name = state_gate::name(&target.object_name());
     target.create_owned(json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": name } }))
 }
 
-/// Removes the first-start instructions from the spec, if that is possible without a restart.
+/// Removes the settings that only apply to the first start from the spec. Does nothing unless the workload has the
+/// `FIRST_START` annotation, without which the change would restart the pod.
 pub(crate) fn finish(target: &Target) -> Result<()> {
     if target.workload.annotation(FIRST_START).is_none() {
         return Ok(());

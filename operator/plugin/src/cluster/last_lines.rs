@@ -11,10 +11,10 @@ use crate::cluster::kubectl::Kubectl;
 use crate::cluster::workload::Workload;
 use crate::output::without_colours;
 
-/// The number of lines shown in human-readable output.
+/// The maximum number of log lines shown in human-readable output.
 const SHOWN: usize = 10;
 
-/// Returns the saved log lines by revision, for the revisions in `status.history`.
+/// Returns the last log lines of the workload's removed pods, keyed by their revision number in `status.history`.
 pub(crate) fn read(kubectl: &Kubectl, workload: &Workload) -> Result<BTreeMap<u32, Vec<String>>> {
     let name = logs_secret(&format!("{}-{}", workload.kind.to_lowercase(), workload.name()));
     let text = kubectl.in_namespace(workload.namespace()).run(&[

@@ -10,7 +10,8 @@ use crate::output;
 
 const SELECTOR: &str = "--selector=app.kubernetes.io/name=mycelium,app.kubernetes.io/component=operator";
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Grace period for another replica to take over an expired Lease, and for clock skew.
+/// How long after its Lease has expired the operator counts as down. This allows for clock skew, and for another
+/// operator pod to take over.
 const TAKEOVER_SECONDS: u64 = 20;
 
 /// Returns a warning to show before any status if no operator is running. Also returns `None` if the user may not list

@@ -13,12 +13,14 @@ use crate::cluster::disk::{self, Disk, GIB, size};
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::workload::Workload;
 
-/// The space that a copy leaves free for logs and other programs.
+/// The bytes that a copy or download must leave free above the kubelet's eviction threshold, for logs and other
+/// programs.
 const RESERVE: u64 = GIB;
-/// The assumed size of an image or Python environment, whose real size is unknown before the download. Few are smaller
-/// than this.
+/// The assumed size in bytes of an image or Python environment, whose real size is unknown before the download. Few of
+/// them are smaller.
 const DOWNLOAD: u64 = GIB;
-/// The space that a backup leaves free. `install` configures the kubelet to evict pods below 3 GiB.
+/// The bytes that a backup normally leaves free on its disk. This is above the 3 GiB at which `install` configures the
+/// kubelet to evict pods.
 const BACKUP_RESERVE: u64 = 4 * GIB;
 
 #[derive(clap::Args, Clone, Copy, Default)]
@@ -110,8 +112,8 @@ impl FreeSpace {
 pub(crate) struct Reserve(pub(crate) u64);
 
 impl Reserve {
-    /// Chooses the reserve for a local disk of this capacity. Kubernetes does not report which local paths are on a
-    /// kubelet's disk, so a disk of exactly the same size is assumed to be the same disk.
+    /// Chooses how much to leave free on a local disk of this capacity. Kubernetes does not report which local paths
+    /// are on a kubelet's disk, so a disk of exactly the same size is assumed to be the same disk.
     fn of(capacity: u64, mut kubelet_disks: impl Iterator<Item = Disk>) -> Self {
         match kubelet_disks.find(|disk| disk.capacity == capacity) {
             Some(shared) => Self(BACKUP_RESERVE.max(shared.limit + RESERVE)),

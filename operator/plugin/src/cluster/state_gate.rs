@@ -16,19 +16,22 @@ use serde_json::{Value, json};
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::workload::Workload;
 
-/// Returns the gate's volume and its mount. The kubelet does not wait for a volume that no container mounts.
+/// Returns the volume and the mount that keep a pod from starting until the gate's ConfigMap exists. The mount is
+/// needed because the kubelet does not wait for a volume that no container mounts.
 pub(crate) fn volume(pod: &str) -> (Value, Value) {
     let mount = json!({ "name": VOLUME, "mountPath": "/var/run/first-start", "readOnly": true });
     (json!({ "name": VOLUME, "configMap": { "name": name(pod) } }), mount)
 }
 
-/// Returns whether the gate is mounted as a volume, and so applies to the whole pod.
+/// Returns whether the pod template mounts the gate's ConfigMap as a volume. If so, the whole pod waits for that
+/// ConfigMap, rather than only the program's container.
 pub(crate) fn is_mounted(workload: &Workload) -> bool {
     let mut volumes = workload.spec["template"]["spec"]["volumes"].as_array().into_iter().flatten();
     volumes.any(|volume| volume["name"] == VOLUME && volume["configMap"].is_object())
 }
 
-/// Returns the name of the gate's ConfigMap, if the workload's template refers to it.
+/// Returns the name of the ConfigMap that the workload waits for before it starts, or `None` if its pod template does
+/// not refer to that ConfigMap.
 pub(crate) fn of(workload: &Workload) -> Option<String> {
     let name = name(&format!("{}-{}", workload.kind.to_lowercase(), workload.name()));
     let containers = workload.spec["template"]["spec"]["containers"].as_array()?;
@@ -36,7 +39,8 @@ pub(crate) fn of(workload: &Workload) -> Option<String> {
     (is_mounted(workload) || sources.any(|source| source["configMapRef"]["name"] == name)).then_some(name)
 }
 
-/// Returns whether the workload has a gate whose ConfigMap does not exist yet.
+/// Returns whether the workload is still held back: its pod template refers to the gate's ConfigMap, which does not
+/// exist yet.
 pub(crate) fn is_closed(kubectl: &Kubectl, workload: &Workload) -> Result<bool> {
     let Some(name) = of(workload) else { return Ok(false) };
     let found = kubectl.in_namespace(workload.namespace()).run(&[

@@ -22,8 +22,8 @@ use crate::cluster::workload::Workload;
 use crate::output;
 
 const SIDECAR_IMAGE: &str = "MYCELIUM_SIDECAR_IMAGE";
-/// PVC annotation with the time at which a restore or copy last filled the volume. A backup accepts such a PVC as the
-/// replacement for an earlier PVC.
+/// PVC annotation with the time at which a restore or copy last filled the volume. It tells a backup that a new PVC has
+/// received the data, so that the change of PVC does not count as data loss.
 pub(crate) const FILLED_AT: &str = "mycelium.network/filled-at";
 
 /// Sets the `FILLED_AT` annotation on a PVC. A failure is only a warning, because the data is already in place.

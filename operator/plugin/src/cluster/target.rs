@@ -160,7 +160,8 @@ impl Target {
         self.annotate_pod(&json!({ annotation: Timestamp::now() }))
     }
 
-    /// Waits for a pod that is not about to be replaced, because a request is lost when its pod is deleted.
+    /// Waits until the workload has a pod that is not about to be replaced. A request to the operator is an annotation
+    /// on the pod, so it would be lost if the pod were deleted.
     pub(crate) fn until_settled(&self, timeout: &Timeout) -> Result<Self> {
         self.until(timeout, |now| {
             let stays = now.pod.as_ref().is_some_and(|pod| pod.metadata.deletion_timestamp.is_none());
@@ -235,7 +236,8 @@ impl Target {
 
     /// Describes what the operator is waiting for, using `UpToDate` or else the condition `cause`.
     pub(crate) fn explain<T>(&self, cause: &str) -> Progress<T> {
-        // Commands are run in response to these reasons, so the reasons predate the request.
+        // Skip these reasons. The user runs a command in response to them, so they describe the state before the
+        // request rather than its progress.
         let answered = [reason::ROLLED_BACK, reason::UPDATE_FAILED, reason::AWAITING_APPROVAL];
         let mut conditions = [UP_TO_DATE, cause].into_iter().filter_map(|type_| self.current(type_));
         let found = conditions.find(|found| found.status == "False" && !answered.contains(&found.reason.as_str()));
@@ -290,8 +292,8 @@ pub(crate) fn kube_node(pod: &Pod) -> &str {
     pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default()
 }
 
-/// Returns a string that distinguishes a pod from the pod to which it is rolled back. It includes the images, because a
-/// rollback replaces a tag that has moved with a digest.
+/// Returns a string that identifies what a pod runs, and so changes with an update or rollback. It includes the images,
+/// because a rollback may only change an image from a tag to the digest that the tag used to point to.
 pub(crate) fn fingerprint(pod: &Pod) -> String {
     format!("{:?} {}", [SPEC_HASH, SETTINGS_HASH, SIDECAR_IMAGE].map(|name| annotation(pod, name)), images(pod))
 }

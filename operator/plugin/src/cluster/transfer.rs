@@ -91,7 +91,8 @@ pub(crate) fn upload<T>(file: File, activity: &str, run: impl FnOnce(Stdio) -> R
     beside(send, || run(reader.into()))
 }
 
-/// Runs both ends of a pipe concurrently. A local error takes precedence, because it also makes the command fail.
+/// Runs the plugin's end of a pipe (`local`) concurrently with the `command` at the other end. If both fail, returns
+/// the error from `local`, because that error also makes the command fail.
 fn beside<T>(local: impl FnOnce() -> Result<()> + Send, command: impl FnOnce() -> Result<T>) -> Result<T> {
     thread::scope(|scope| {
         let local = scope.spawn(local);

@@ -25,13 +25,14 @@ use crate::cluster::wait::{Progress, Timeout};
 use crate::output;
 
 pub(crate) const DIRECTORY: &str = "/var/lib/mycelium-state";
-/// The pod stops after this time, in case the plugin is killed before it can delete the pod.
+/// The maximum lifetime of the temporary pod, in case the plugin is killed before it can delete the pod.
 const LIFETIME_SECONDS: i64 = 3600;
-/// Enough memory for the names of a few million files. File contents are streamed.
+/// The default memory limit of each container in the temporary pod. It is enough for the names of a few million files,
+/// and file contents are streamed.
 pub(crate) const MEMORY_MIB: u32 = 1024;
-/// The emptyDir in which large SQLite databases are buffered.
+/// The name of the `emptyDir` volume in which large SQLite databases are buffered.
 const BUFFER: &str = "mycelium-buffer";
-/// Label whose value is the name of the workload's own pod.
+/// Label on the temporary pod that says whose volumes it mounts. Its value is the name of the workload's own pod.
 pub(crate) const FILES_OF: &str = "mycelium.network/files-of";
 
 /// A handle to the temporary pod. Dropping it deletes the pod.
@@ -43,8 +44,8 @@ pub(crate) struct VolumePod {
 }
 
 impl VolumePod {
-    /// Starts a pod that mounts the `spec.state` volume. The memory limit allows for four times `max_mib`, which older
-    /// sidecars need.
+    /// Starts a pod that mounts the `spec.state` volume. `max_mib` is the archive's size limit. The memory limit allows
+    /// for four times that size, which older sidecars need.
     pub(crate) fn start(target: &Target, max_mib: u32, timeout: &Timeout) -> Result<Self> {
         let name = format!("mycelium-files-{:08x}", random::value::<u32>());
         let pod = storage::model_pod(target)?;

@@ -42,7 +42,8 @@ pub(crate) fn parse(text: &str) -> Result<Duration, &'static str> {
     parsed.and_then(|time| time.try_into().ok()).ok_or("enter a time with its unit, such as 90s, 10m or 1h30m")
 }
 
-/// Shows each new state of a wait, and chooses the pause before the next check.
+/// Paces a polling loop: shows each new progress message, and lengthens the pause between checks while the message
+/// stays the same.
 #[derive(Default)]
 pub(crate) struct Pacer {
     shown: Option<String>,

@@ -197,7 +197,7 @@ fn exactly_one<T>(mut found: Vec<T>, name: &str, name_of: fn(&T) -> &str) -> Res
     })
 }
 
-/// Prints a table of the apps on this host, followed by the migrations that have taken an app off it.
+/// Prints a table of the apps on this host, followed by the apps that have been, or are being, migrated to the cluster.
 fn list() -> Result<ExitCode> {
     let (on_host, off_host): (Vec<_>, Vec<_>) =
         Migration::all()?.into_iter().partition(|migration| migration.stage.is_on_host());

@@ -80,7 +80,8 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     target.say(&format!("runs {image}"))
 }
 
-/// The pending images, and the digest with which they are approved.
+/// The images of an update that is waiting for approval, and the value of `spec.updates.approvedDigest` that approves
+/// it.
 struct Release {
     images: Vec<String>,
     digest: String,

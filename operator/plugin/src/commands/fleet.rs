@@ -43,7 +43,8 @@ use crate::{host, output};
 
 /// Annotation on a workload, PVC or Network that identifies the backup from which its data or store was restored.
 const RESTORED_FROM: &str = "mycelium.network/restored-from";
-/// The value of `RESTORED_FROM` once an unfinished restore is allowed to overwrite the data.
+/// The value of `RESTORED_FROM` while a restore is writing to a PVC or a store. It lets a repeated command overwrite
+/// the partly restored data.
 const IN_PROGRESS: &str = "in-progress";
 /// Annotation on a restored workload that is suspended only until the user confirms that the old server is off.
 const AWAITS_START: &str = "mycelium.network/awaits-start";
@@ -97,7 +98,8 @@ pub(super) struct Request<'a> {
     pub(super) timeout: &'a Timeout,
 }
 
-/// The subjects that have failed so far. Each failure is printed immediately, and work on other workloads continues.
+/// The names of the workloads, stores and other parts whose backup or restore has failed so far. Each failure is
+/// printed immediately, and work on other workloads continues.
 #[derive(Default)]
 struct Failures(Vec<String>);
 

@@ -103,7 +103,7 @@ impl Args {
 
 /// The current installation and the changes to make to it.
 struct Plan {
-    /// `None` if k3s has to be installed.
+    /// The cluster to install into, or `None` if k3s has to be installed first.
     cluster: Option<Cluster>,
     new_k3s: Option<k3s::Installation>,
     /// Settings to save for an existing k3s that only has them as command-line flags.
@@ -111,7 +111,7 @@ struct Plan {
     helm: Helm,
     crds: Release,
     main: Release,
-    /// `None` keeps the installed images.
+    /// The new images, or `None` to keep the installed images.
     images: Option<Images>,
     values: Values,
 }
@@ -210,8 +210,8 @@ impl Plan {
         Ok(steps)
     }
 
-    /// Returns whether root may be used to save Helm. It is only used if importing the images needs root anyway,
-    /// because a copy of Helm alone does not justify a password prompt.
+    /// Returns whether the downloaded Helm binary may be saved as root. This is only allowed if importing the images
+    /// needs root anyway, because saving Helm alone does not justify a password prompt.
     fn keeps_helm_as_root(&self) -> bool {
         self.images.as_ref().is_some_and(Images::needs_root) && !self.main.is_current
     }

@@ -17,14 +17,15 @@ use crate::cluster::workload::Workload;
 use crate::output;
 use crate::output::own_errors;
 
-/// The default for `--tail` with a single workload. `TAIL_EACH` is the default for each of several workloads.
+/// The default for `--tail` when the user names a workload.
 const TAIL_ONE: u32 = 100;
+/// The default for `--tail` for each workload, when the user names none.
 const TAIL_EACH: u32 = 10;
 /// The maximum number of workloads to follow, because each needs its own kubectl process.
 const FOLLOWED_MAX: usize = 50;
-/// Longer lines are split, because a progress bar may never end its line.
+/// The maximum length of a log line. Longer lines are split, because a progress bar may never end its line.
 const LINE_BYTES_MAX: u64 = 64 << 10;
-/// The pause before looking for the program's next run.
+/// The pause before `--follow` reconnects after a log has ended, for example because the container has exited.
 const PAUSE: Duration = Duration::from_secs(3);
 
 /// Print validator and miner logs.

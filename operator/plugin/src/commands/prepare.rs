@@ -18,9 +18,10 @@ use crate::cluster::workload::Workload;
 use crate::cluster::{first_start, state_gate};
 use crate::output;
 
-/// The init containers of `spec.source`.
+/// The names of the init containers that fetch and install the code from `spec.source`.
 const INSTALLATION: [&str; 2] = [source::FETCH, source::INSTALL];
-/// The temporary pod stops after a week in case the plugin is killed. No copy takes that long.
+/// The maximum lifetime of the temporary pod, in case the plugin is killed before it can delete the pod. No copy takes
+/// a week.
 pub(super) const LIFETIME_SECONDS: i64 = 7 * 86400;
 
 /// Pull the images and install the code of an imported validator or miner.
@@ -87,7 +88,7 @@ pub(crate) fn prepare(target: &Target, check: &load_check::Flags, space: Space, 
     })
 }
 
-/// The name of the temporary pod.
+/// Returns the name of the temporary pod that installs the workload's code or copies its files.
 pub(crate) fn pod_name(workload: &Workload) -> String {
     format!("mycelium-files-{}", workload.metadata.uid.as_deref().unwrap_or_default())
 }

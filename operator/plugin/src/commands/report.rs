@@ -17,7 +17,7 @@ use crate::cluster::workload::Workload;
 use crate::host::local_file::LocalFile;
 use crate::output;
 
-/// Selects the end of a log, with a size limit in case of very long lines.
+/// The `kubectl logs` flags that select the end of a log, with a size limit in case of very long lines.
 const LOG_LIMITS: [&str; 2] = ["--tail=2000", "--limit-bytes=2000000"];
 /// The number of pods that are read in parallel.
 const PODS_AT_ONCE: usize = 4;

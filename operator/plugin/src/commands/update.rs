@@ -42,7 +42,8 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     let is_replaced = target.until(&args.wait.timeout, |now| {
         let Some(pod) = now.pod.as_ref().filter(|pod| !target.is_other(pod)) else { return Ok(Progress::Done(true)) };
         let Some(condition) = now.current(IMAGE_CURRENT) else { return Ok(now.explain(IMAGE_CURRENT)) };
-        // The operator removes the request before it writes the status, so only trust the status one check later.
+        // The operator removes the `UPDATE_NOW` annotation before it writes the status, so only trust the status one
+        // check later.
         let is_answered = std::mem::replace(&mut was_answered, annotation(pod, UPDATE_NOW).is_none());
         match condition.reason.as_str() {
             _ if !is_answered => Ok(now.explain(IMAGE_CURRENT)),

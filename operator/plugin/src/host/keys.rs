@@ -14,14 +14,15 @@ use flate2::read::GzDecoder;
 
 use self::name::Name;
 
-/// How much of a file callers read and search. This is the size limit of a Secret.
+/// The maximum number of bytes of a file that are searched for wallet keys. This is the size limit of a Secret.
 pub(crate) const SEARCHED_BYTES: u64 = 1 << 20;
-/// The maximum number of nested encodings, which is enough for Base64 of a compressed file that contains Base64.
+/// The maximum number of nested encodings that are decoded in the search for a wallet key. This is enough for Base64 of
+/// a compressed file that contains Base64.
 const MAX_ENCODINGS: usize = 3;
 /// The length of the shortest text that can encode a key.
 pub(crate) const MIN_LENGTH: usize = 43;
 
-/// The kind of a key, in increasing order of the harm that its theft can cause.
+/// The kind of a wallet key, in increasing order of the harm that its theft can cause.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     Hotkey,

@@ -11,7 +11,8 @@ use crate::cluster::target::Target;
 use crate::cluster::volume_pod::VolumePod;
 use crate::cluster::wait::Timeout;
 
-/// A short timeout, so that `history` still answers when the volume's Kubernetes node is down.
+/// The timeout for starting the pod that lists the saved file sets. It is short, so that `history` still answers when
+/// the volume's Kubernetes node is down.
 const LIST_TIMEOUT: Timeout = Timeout::new(Duration::from_secs(30));
 
 /// Lists the file sets saved on the state volume, oldest first.
@@ -35,7 +36,8 @@ pub(crate) fn check_clean(target: &Target, is_asked: bool) -> Result<()> {
     Ok(())
 }
 
-/// Prints what the new pod did with the files. If it did nothing although the user asked for it (`is_asked`), fails.
+/// Prints what the new pod did with the workload's files, such as restoring them. Fails if the pod reports nothing
+/// although the user asked for the files to be restored or cleaned (`is_asked`).
 pub(crate) fn report(target: &Target, pod: &Pod, is_asked: bool) -> Result<()> {
     match result(pod) {
         Some(result) => crate::output::print(&format!("Files: {}\n", crate::output::line(result))),

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::workload::Workload;
 
-/// Smaller differences are ignored, because the chain rounds shares to 1/65535.
+/// The largest difference between a weight and the consensus that is ignored, because the chain rounds shares to
+/// 1/65535.
 const NOISE: f64 = 0.0001;
 
 /// The output of `mycelium-sidecar weights`.
@@ -48,10 +49,10 @@ struct Neuron {
     total_stake: String,
 }
 
-/// Shares by UID.
+/// Each miner's share of a validator's total weight, keyed by UID.
 pub(crate) type Shares = BTreeMap<u16, f64>;
 
-/// The weights of one mechanism.
+/// A validator's weights and the consensus in one mechanism, which is one of a subnet's competitions.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Plot {
@@ -110,13 +111,13 @@ impl Plot {
         all
     }
 
-    /// For a subnet with one mechanism: compares with the consensus of the last epoch.
+    /// Compares a validator's weights with the consensus of the last epoch. Used for a subnet with one mechanism.
     fn with_consensus(uid: u16, matrix: &Matrix, neurons: &Neurons) -> Self {
         Self::new(uid, matrix, &neurons.nodes.iter().map(|neuron| (neuron.uid, neuron.consensus)).collect(), false)
     }
 
-    /// For a subnet with several mechanisms: compares with the stake-weighted median of the active validators, because
-    /// the metagraph's consensus combines all mechanisms.
+    /// Compares a validator's weights with the stake-weighted median of the active validators. Used for a subnet with
+    /// several mechanisms, where the metagraph's consensus combines all of them.
     fn with_median(uid: u16, matrix: &Matrix, neurons: &Neurons) -> Self {
         let validators = neurons.nodes.iter().filter(|neuron| neuron.active && neuron.validator_permit);
         let votes: Vec<(f64, Shares)> = validators

@@ -24,7 +24,8 @@ struct Row {
 }
 
 impl Requests {
-    /// Returns the summary, or `None` if the miner has no axon gate to count its requests.
+    /// Returns the summary, or `None` if the miner's requests are not counted because they do not pass through the
+    /// sidecar's axon gate.
     pub(crate) fn of(workload: &Workload, now: Timestamp) -> Option<Self> {
         let requests = workload.status.requests.as_ref().filter(|requests| requests.counted)?;
         let [hour, day] = [1, 24].map(|hours| requests.since(now - SignedDuration::from_hours(hours)));

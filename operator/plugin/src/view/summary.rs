@@ -23,7 +23,7 @@ pub(crate) struct Summary {
     /// Time until the chain ignores the last weights. Negative if it already does.
     pub(crate) cutoff_seconds: Option<i64>,
     pub(crate) vtrust: Option<String>,
-    /// Time since a miner last answered a validator. Only the axon gate knows it.
+    /// Time since a miner last answered a validator. Only known if the requests pass through the sidecar's axon gate.
     pub(crate) answer_age_seconds: Option<u64>,
     /// The miner's rank among the paid miners. `paid_miners` is their number.
     pub(crate) rank: Option<u32>,
@@ -31,10 +31,11 @@ pub(crate) struct Summary {
     /// Daily earnings at the rate of the last epoch.
     pub(crate) alpha_per_day: Option<f64>,
     pub(crate) tao_per_day: Option<f64>,
-    /// Time until the immunity ends, as of the last status.
+    /// Time until the neuron's immunity from deregistration ends, as of the last status.
     pub(crate) immunity_seconds: Option<u64>,
     pub(crate) replaced_after_registrations: Option<u32>,
-    /// Whichever of the previous two fields matters, such as `immune 5h20m` or `12 registrations`.
+    /// How safe the UID is from deregistration: the remaining immunity, such as `immune 5h20m`, or the number of
+    /// registrations until the neuron is replaced, such as `12 registrations`.
     pub(crate) uid_safety: Option<String>,
     /// Number of the replica that runs the program. Absent without standbys.
     pub(crate) active_replica: Option<u8>,
@@ -42,16 +43,19 @@ pub(crate) struct Summary {
     pub(crate) machine: Option<String>,
     pub(crate) problem: Option<Problem>,
     pub(crate) phase: Option<Phase>,
-    /// Number of the running revision, and the image of its first container.
+    /// Number of the running revision in the workload's history.
     pub(crate) revision: Option<u32>,
+    /// The image of the running revision's first container.
     pub(crate) image: Option<String>,
     /// How long a newer release has been waiting.
     pub(crate) update_waiting_seconds: Option<u64>,
-    /// The mean over the epochs around this time yesterday. `change` is relative to it, so 0.1 means 10% more.
+    /// Daily earnings at this time yesterday, averaged over the nearby epochs.
     pub(crate) alpha_per_day_yesterday: Option<f64>,
+    /// The relative change in daily earnings since yesterday, where 0.1 means 10% more.
     pub(crate) change: Option<f64>,
-    /// Restarts of the program since yesterday, and the time since its last start.
+    /// The number of times that the program has restarted since yesterday.
     pub(crate) restarts: Option<u32>,
+    /// Time since the program last started.
     pub(crate) uptime_seconds: Option<u64>,
 }
 

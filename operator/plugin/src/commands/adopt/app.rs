@@ -114,7 +114,8 @@ impl StoppedApps {
         }
     }
 
-    /// Returns how the old validator has run since it was started at `started`.
+    /// Returns whether the old validator is running, restarting, finished or failed, after a revert started it at
+    /// `started`.
     pub(super) fn run(&self, name: &str, started: Timestamp) -> Result<Run> {
         match self {
             Self::Pm2(_) => pm2::run(name),

@@ -38,7 +38,7 @@ pub(super) struct Baseline {
 #[derive(Clone, Default)]
 pub(super) struct HotkeyState {
     pub(super) block: u64,
-    /// The age in blocks above which weights are late.
+    /// The maximum age of a validator's last weights, in blocks, before they count as late.
     pub(super) age_limit: u64,
     pub(super) has_permit: bool,
     pub(super) has_axon: bool,
@@ -126,8 +126,8 @@ impl HotkeyState {
         self.age_limit.saturating_mul(2)
     }
 
-    /// Returns the block of the current weights that will expire first. Mechanisms without emissions count only if no
-    /// other mechanism has current weights.
+    /// Returns the block at which the hotkey's oldest unexpired weights were set. Mechanisms without emissions count
+    /// only if no other mechanism has unexpired weights.
     pub(super) fn oldest_update(&self) -> Option<u64> {
         let paid = self.mechanisms.iter().filter(|mechanism| !mechanism.is_unpaid);
         if let Some(block) = paid.filter_map(|mechanism| mechanism.last_update).min() {
@@ -143,7 +143,8 @@ impl HotkeyState {
 }
 
 impl Baseline {
-    /// Reads the baseline from the chain, and computes the pod's deadline from now.
+    /// Reads the hotkey's current weights from the chain, and computes the deadline for the pod to work, counting from
+    /// now.
     pub(super) fn read(kubectl: &Kubectl, subject: Subject, revert_after: Option<Duration>) -> Result<Self> {
         let hotkey_state = subject.read(kubectl)?;
         let deadline = Deadline::new(&hotkey_state, subject.is_validator, revert_after);

@@ -36,7 +36,8 @@ pub(super) struct Chain {
 pub(super) struct SubnetWeights {
     pub(super) block: u64,
     pub(super) activity_cutoff: u64,
-    /// The age in blocks above which weights are late. Older sidecars omit this field and `is_paid`.
+    /// The maximum age of a validator's last weights, in blocks, before they count as late. Older sidecars omit this
+    /// field and `is_paid`.
     pub(super) age_limit: Option<u64>,
     pub(super) mechanisms: Vec<MechanismWeights>,
 }

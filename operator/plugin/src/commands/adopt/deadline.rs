@@ -16,16 +16,20 @@ use super::worker::say;
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::workload::Workload;
 
-/// The minimum default time for a validator, even if its weights are about to expire.
+/// The minimum time that a validator's pod gets to set weights before the migration is reverted, even if the old
+/// weights are about to expire. `--revert-after` overrides it.
 const VALIDATOR_MIN: Duration = Duration::from_mins(20);
-/// The default time for a miner, which has no activity cutoff but loses rank with each unanswered request.
+/// The default time that a miner's pod gets to start serving before the migration is reverted. A miner has no activity
+/// cutoff, but loses rank with each unanswered request.
 const MINER: Duration = Duration::from_hours(1);
 /// The interval between chain reads after the deadline.
 const READ_INTERVAL: Duration = Duration::from_mins(1);
-/// After this many consecutive failed reads, the endpoint counts as a fault that the old validator may not share.
+/// The number of consecutive failed chain reads, after the deadline, at which the migration is reverted. The pod's
+/// endpoint may be at fault, and the old validator may use a different one.
 const FAILED_READS_MAX: u32 = 10;
 
-/// A deadline as both a time and a block. Both must have passed, so that a chain halt does not count against the pod.
+/// The time and the block by which the pod must work, or the migration is reverted. Both must have passed, so that a
+/// chain halt does not count against the pod.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Deadline {
     pub(super) time: Timestamp,

@@ -23,7 +23,7 @@ pub(super) enum Action {
     StartPod,
     /// Compares the pod's weights with the old validator's and with the consensus, and records the verdict.
     Verify,
-    /// Requests that the pod stop, without waiting. A later observation shows when the pod is gone.
+    /// Asks Kubernetes to stop the pod, without waiting. A later observation shows when the pod is gone.
     StopPod,
     ReturnFiles,
     /// Resumes the suspended workload. If the migration was already verified, also waits until the pod's container
@@ -39,7 +39,7 @@ pub(super) enum Last {
     Nothing,
     Done(Action),
     Failed(Action),
-    /// The next stage could not be saved.
+    /// The migration's record could not be written to disk, so the next stage was not entered.
     NotSaved,
 }
 
@@ -66,15 +66,15 @@ pub(super) enum OldState {
     Removed,
 }
 
-/// A request from a command that the worker stop what it is doing.
+/// A request from a foreground `adopt` command to interrupt the worker, the background process of a migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Signal {
     CtrlC,
-    /// Another command, such as `--back`, is waiting for the lock.
+    /// Another command, such as `--back`, is waiting for the migration's lock.
     TakeOver,
 }
 
-/// What the worker sees before each step.
+/// The state of the pod and the old validator, which the migration's background process reads before each step.
 #[derive(Debug, Clone, Copy)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent observations")]
 pub(super) struct Observation {
@@ -83,11 +83,12 @@ pub(super) struct Observation {
     pub(super) signal: Option<Signal>,
     /// Whether the deadline for the first weights has passed, and there is no reason to keep waiting.
     pub(super) is_overdue: bool,
-    /// Whether the final copy is complete. The pod cannot start before then.
+    /// Whether the data has been copied to the pod after the old validator stopped. The pod cannot start before then.
     pub(super) is_copied: bool,
     /// Whether the pod has ever set weights or served requests.
     pub(super) has_worked: bool,
-    /// Whether the pod's weights have also been compared.
+    /// Whether the pod's weights have been compared with the old validator's and with the consensus, whatever the
+    /// result.
     pub(super) is_verified: bool,
     /// Whether the old validator is missing a file that it needs in order to start, such as its hotkey file.
     pub(super) is_old_broken: bool,

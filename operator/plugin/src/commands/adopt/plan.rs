@@ -52,7 +52,7 @@ pub(super) struct Plan<'a> {
     pub(super) hotkey: Option<(Hotkey, u16)>,
     pub(super) secret: Option<Secret>,
     pub(super) chain: Chain,
-    /// The objects from an earlier attempt that must be deleted first.
+    /// The objects left by an earlier attempt to migrate this app, which must be deleted first.
     pub(super) leftovers: Vec<String>,
 }
 
@@ -309,8 +309,8 @@ fn describe_endpoint(imported: &Imported, chain: &Chain, summary: &mut PlanSumma
     }
 }
 
-/// Adds the pod's ports and updates to the plan. Also marks the resource as being before its first start, and makes
-/// its updates wait until the first pod works.
+/// Adds the pod's ports and updates to the plan. Also sets the `FIRST_START` annotation on the resource, and delays
+/// auto-updates until the first pod works.
 fn describe_pod(imported: &mut Imported, summary: &mut PlanSummary) {
     for port in &imported.ports {
         summary.row("opens", port);
@@ -359,8 +359,8 @@ fn describe_deadline(record: &Migration, summary: &mut PlanSummary) {
     }
 }
 
-/// Returns the objects from an earlier attempt that must be deleted. That attempt is only continued if its volumes do
-/// not contain the validator's files yet, because those would mix with the new copy.
+/// Returns the objects left by an earlier attempt to migrate this app, which must be deleted. They are only reused if
+/// their volumes do not contain the validator's files yet, because those files would mix with the new copy.
 fn leftovers(
     record: &Migration,
     resource: &Value,

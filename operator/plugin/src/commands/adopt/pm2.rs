@@ -43,7 +43,7 @@ pub(super) struct Stopped {
     definitions: Vec<Value>,
     /// The apps' entries in `dump.pm2`, which pm2 restores after a reboot.
     dumped: Vec<Value>,
-    /// The clone and its git commit.
+    /// The path of the app's git clone, and its commit when the plan was made. `None` unless the pod runs from git.
     pub(super) code: Option<(PathBuf, String)>,
 }
 

@@ -27,11 +27,11 @@ const RECORD: &str = "move.json";
 const LOCK: &str = "lock";
 pub(super) const RESOURCES: &str = "resources.json";
 pub(super) const LOG: &str = "log";
-/// The file with the worker's current progress line.
+/// The file through which the worker, the migration's background process, shares its current progress line.
 pub(super) const PROGRESS: &str = "progress";
 /// Together with [`INTERRUPTED`], this file asks the worker to hand the migration over to another command.
 pub(super) const TAKEN_OVER: &str = "taken-over";
-/// While this file exists, the worker reverts the migration.
+/// The file that asks the worker, the migration's background process, to revert the migration. Ctrl-C creates it.
 pub(super) const INTERRUPTED: &str = "interrupted";
 
 /// The stage of a migration. See [`super::decide`] for the transitions.
@@ -90,11 +90,13 @@ pub(super) struct Migration {
     pub(super) pod: Value,
     /// Tracked files that are not copied back, because the clone stays at a different git commit.
     pub(super) code: Vec<PathBuf>,
-    /// Persistent directories in the pod that no transfer fully covers. Version 2 adds this field and those below.
+    /// Persistent directories in the pod that were not copied from the host, or only in part. Format version 2 adds
+    /// this field and those below.
     #[serde(default)]
     pub(super) not_copied: Vec<String>,
     pub(super) baseline: Option<Baseline>,
-    /// The result of the verification. Set once the pod has set weights or served requests.
+    /// The result of comparing the pod's weights with the old ones and with the consensus. Set once the pod has set
+    /// weights or served requests.
     pub(super) verdict: Option<Verdict>,
     /// Why the worker has reverted the migration.
     pub(super) failure: Option<String>,
@@ -118,7 +120,8 @@ pub(super) fn root() -> Result<PathBuf> {
     Ok(state_home.join("mycelium/adopt"))
 }
 
-/// Returns a migration's directory. The hash keeps names apart that are shortened to the same text.
+/// Returns a migration's directory. Its name ends with a hash, because different migration names can be shortened to
+/// the same text.
 pub(super) fn directory(name: &str) -> Result<PathBuf> {
     Ok(root()?.join(format!("{}-{:.8x}", slug(name, 40), Sha256::digest(name))))
 }
@@ -151,7 +154,7 @@ pub(super) fn wait_for_lock(name: &str) -> Result<File> {
     Ok(file)
 }
 
-/// Asks a worker that is waiting for the pod to exit, and returns the lock once it is free.
+/// Takes over a migration: asks its background process to exit, and returns the migration's lock once it is free.
 pub(super) fn take_over(name: &str) -> Result<File> {
     open(name, TAKEN_OVER)?;
     open(name, INTERRUPTED)?;

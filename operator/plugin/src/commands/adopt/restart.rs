@@ -13,7 +13,8 @@ use crate::output;
 
 /// How long the old validator must run before a revert counts as successful.
 const STABLE_AFTER: SignedDuration = SignedDuration::from_mins(1);
-/// How long the old validator may keep crashing at first, for example because its database is still starting.
+/// How long the old validator may keep crashing after a revert has started it, for example because its database is
+/// still starting.
 const CRASHES_MAX: SignedDuration = SignedDuration::from_mins(1);
 /// How many lines of each log are shown after a crash.
 pub(super) const LOG_LINES: usize = 15;

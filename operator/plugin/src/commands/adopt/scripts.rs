@@ -17,11 +17,11 @@ const SEARCHED_BYTES: u64 = 1 << 20;
 
 /// The words and paths that a script would use to refer to the old validator.
 pub(super) struct Mentions<'a> {
-    /// The commands that can start it.
+    /// The commands that can start the old validator, such as `pm2` or `docker`.
     pub(super) managers: &'a [&'a str],
-    /// Its pm2 app name or container name.
+    /// The old validator's pm2 app name or container name.
     pub(super) name: &'a str,
-    /// Its git clone, or its Compose project directory.
+    /// The old validator's git clone or Compose project directory.
     pub(super) directory: Option<&'a Path>,
 }
 

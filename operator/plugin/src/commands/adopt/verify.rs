@@ -19,14 +19,15 @@ use crate::cluster::workload::Workload;
 use crate::output::{self, shell};
 use crate::view::plot::{Shares, share};
 
-/// Two sets of weights differ if less than this fraction goes to the same miners.
+/// The minimum fraction of weight that must go to the same miners for two sets of weights to match.
 const OVERLAP_MIN: f64 = 0.7;
-/// Many subnets burn most of their weight on one UID. The remaining weights are also compared on their own if they make
-/// up at least this fraction.
+/// The minimum fraction of weight outside the top UID at which those remaining weights are also compared on their own.
+/// Many subnets burn most of their weight on one UID, which would hide differences among the miners.
 const REST_MIN: f64 = 0.02;
 const DIFFERENCES_SHOWN: usize = 5;
 const READ: Timeout = Timeout::new(Duration::from_mins(10));
-/// How long to wait for weights in the remaining mechanisms. Most validators set them one after the other.
+/// How long to wait for the pod's weights in the subnet's other mechanisms, once it has set them in one. Most
+/// validators set them one after the other.
 const OTHER_MECHANISMS: Timeout = Timeout::new(Duration::from_mins(2));
 const CAUSES: &str = "Likely causes:
   - Its scores are in a directory that was not copied. Revert, and add that directory with --copy or --keep-path.

@@ -136,8 +136,8 @@ impl<W: Write> Packer<W> {
         self.finish()
     }
 
-    /// Marks the suspected wallet directories that contain `key` as confirmed. In a stream, a directory has to be
-    /// judged by its name before its contents arrive.
+    /// Records that each skipped directory above `key`, the path of a wallet key, really contains wallets. In a tar
+    /// stream, a directory arrives before its contents, so at first it can only be suspected because of its name.
     fn confirm_wallets(&mut self, key: &Path) {
         for omission in &mut self.report.omitted {
             if omission.cause == Cause::SuspectedWallets && self.from.join(key).starts_with(&omission.path) {
@@ -254,8 +254,8 @@ impl<W: Write> Packer<W> {
     fn add_file(&mut self, path: &Path, class: Class, mut header: Header, content: impl Read) -> Result<Option<Item>> {
         let bytes = header.size()?;
         let (mut start, mut rest) = (Vec::new(), content.take(bytes));
-        // Searching for keys is slow, so a scan only searches data files, which are all that a plan has to decide
-        // about.
+        // Searching for wallet keys is slow, so a scan only searches data files. The plan does not ask the user about
+        // other files.
         if self.archive.is_some() || class == Class::Data {
             rest.by_ref().take(keys::SEARCHED_BYTES).read_to_end(&mut start)?;
         }

@@ -20,7 +20,7 @@ pub(crate) struct Omission {
     /// The full path on the host or in the old container.
     pub(crate) path: PathBuf,
     pub(crate) cause: Cause,
-    /// False for a log or a download cache.
+    /// Whether the path counts as the validator's data. False for a log or a download cache, for example.
     pub(super) is_data: bool,
 }
 

@@ -13,7 +13,8 @@ use sidecar_data::{Class, Entry, Inventory, Tracked, Walker};
 
 use crate::cluster::space::FreeSpace;
 
-/// An unrecognised file counts as a download if it has at least this size and has not changed for `DOWNLOAD_AGE`.
+/// The minimum size at which a file outside a known cache counts as a download, such as a model. The file must also not
+/// be a database, and must not have changed for `DOWNLOAD_AGE`.
 const DOWNLOAD_BYTES: u64 = 16 << 20;
 const DOWNLOAD_AGE: Duration = Duration::from_mins(10);
 
@@ -22,8 +23,8 @@ const DOWNLOAD_AGE: Duration = Duration::from_mins(10);
 pub(crate) enum Pass {
     #[default]
     Everything,
-    /// Only downloads. Other files, such as journals, may be deleted before the second pass and would then remain in
-    /// the pod.
+    /// Only downloaded files, such as models and caches. Other files, such as database journals, may be deleted before
+    /// the second pass and would then remain in the pod.
     Downloads,
     /// Files that were changed at or after this Unix time.
     Since(i64),

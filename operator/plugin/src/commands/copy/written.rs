@@ -21,14 +21,15 @@ pub(crate) struct Request<'a> {
     /// `[CONTAINER:]PATH`.
     pub(crate) path: &'a str,
     pub(crate) is_file: bool,
-    /// The Unix time of the copy.
+    /// The Unix time at which the files were copied to the pod. Newer files were written by the workload.
     pub(crate) since: i64,
     /// The files to compare with, or `None` if the migration has no file list. In that case, the sidecar may be too old
     /// to compare files.
     pub(crate) compare: Option<&'a PackRequest>,
 }
 
-/// Returns those of `others` that are below `path`, relative to it. All inputs have the form `[CONTAINER:]PATH`.
+/// Returns the paths in `others` that are below `path`, made relative to `path`. All inputs have the form
+/// `[CONTAINER:]PATH`.
 pub(crate) fn nested<'a>(pod: &Pod, path: &str, others: impl Iterator<Item = &'a str>) -> Result<Vec<PathBuf>> {
     let pod = volume_pod::spec(pod)?;
     let (top, mut found) = (copy::destination(pod, path, &[], false)?.0, Vec::new());

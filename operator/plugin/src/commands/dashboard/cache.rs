@@ -9,7 +9,8 @@ use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-/// How long a request waits for a read, so that one slow part does not hold up the rest of the page.
+/// How long an HTTP request waits for a refresh before it gets the cached value, so that one slow part does not hold up
+/// the rest of the page.
 const WAIT: Duration = Duration::from_secs(2);
 
 /// The latest data, and the error if the last read failed. Both are `None` until the first read ends.

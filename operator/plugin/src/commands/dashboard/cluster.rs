@@ -19,12 +19,14 @@ use crate::view::plot::Plot;
 use crate::view::requests::Requests;
 use crate::view::summary::Summary;
 
-/// Shorter than the page's polling interval of five seconds, so that each request gets a fresh list.
+/// The minimum interval between reads of the workload list. It is shorter than the page's polling interval of five
+/// seconds, so that each request gets a fresh list.
 const LIST_INTERVAL: Duration = Duration::from_secs(4);
-/// About one block. These reads do not query the chain.
+/// The minimum interval between reads of a workload's events, submissions, group and log, and of the operator's Lease.
+/// It is about one block, and these reads do not query the chain.
 const DETAIL_INTERVAL: Duration = Duration::from_secs(12);
-/// Plots are refreshed less often, because weights come from the rate-limited chain endpoint, and the consensus only
-/// changes once per epoch.
+/// The minimum interval between reads of the weight plots. It is long because weights come from the rate-limited chain
+/// endpoint, and the consensus only changes once per epoch.
 const PLOT_INTERVAL: Duration = Duration::from_mins(1);
 const LOG_LINES: u32 = 20;
 
@@ -32,7 +34,7 @@ pub(super) struct Cluster {
     kubectl: Kubectl,
     all_namespaces: bool,
     context: String,
-    /// `None` if all namespaces are shown.
+    /// The namespace that the dashboard shows, or `None` if it shows all namespaces.
     namespace: Option<String>,
     workloads: Arc<Cache<Arc<Vec<Workload>>>>,
     outage: Arc<Cache<Option<String>>>,

@@ -25,7 +25,7 @@ const DEFAULT_NOTIFICATION_SECRET: &str = "mycelium-notifications";
 
 /// Mycelium's Helm release.
 pub(super) struct Release {
-    /// Uses the release's namespace.
+    /// A `Kubectl` for the namespace of the Helm release.
     kubectl: Kubectl,
     /// The values that the user has set. `None` if another tool has rendered the chart, as Argo CD does.
     pub(super) values: Option<Value>,
@@ -107,8 +107,8 @@ fn without_images(mut values: Value) -> Value {
     values
 }
 
-/// Restores every Secret and ConfigMap that the chart values refer to. A practice restore skips the notification
-/// Secret, because it would send false alerts, and its heartbeat would hide a real outage.
+/// Restores every Secret and ConfigMap that the chart values refer to. A practice restore (`is_production` is false)
+/// skips the notification Secret, because it would send false alerts, and its heartbeat would hide a real outage.
 pub(super) fn restore(kubectl: &Kubectl, directory: &Directory, is_production: bool) -> Result<()> {
     let Some(chart) = &directory.index.chart else { return Ok(()) };
     let (values, release) = (directory.read_yaml(&chart.values)?, Release::find(kubectl)?);

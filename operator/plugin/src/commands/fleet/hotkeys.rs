@@ -23,8 +23,8 @@ use crate::cluster::kubectl::Kubectl;
 use crate::cluster::workload::Workload;
 use crate::host::keys::{self, Kind};
 
-/// The minimum length for substring matches. A shorter secret, such as a password, could occur in another value by
-/// chance.
+/// The minimum length of a secret that is also searched for inside other values. A shorter secret, such as a password,
+/// could occur there by chance.
 const DISTINCTIVE_LENGTH: usize = 32;
 
 #[derive(Default, Deserialize)]
@@ -108,7 +108,7 @@ fn normalize(content: &[u8]) -> String {
     String::from_utf8_lossy(content).trim().trim_start_matches("0x").to_lowercase()
 }
 
-/// The fleet's keys, which are used to recognise copies in other Secrets.
+/// The hotkeys and other secret keys that the workloads use. They are used to recognise copies in other Secrets.
 #[derive(Default)]
 pub(super) struct KnownKeys(BTreeSet<String>);
 
@@ -192,7 +192,7 @@ impl KnownKeys {
     }
 }
 
-/// Where a restore finds a key.
+/// Where a restore finds a secret key, such as a hotkey, that the backup has left out.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum KeySource {
     Cluster,

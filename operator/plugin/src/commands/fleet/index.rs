@@ -58,7 +58,7 @@ pub(super) struct Saved {
     pub(super) revisions: Revisions,
     /// The Validator or Miner, and the objects that it needs.
     pub(super) resources: StoredFile,
-    /// Keyed by the volume's name in the pod.
+    /// The archive of each volume, keyed by the volume's name in the pod.
     pub(super) volumes: BTreeMap<String, Volume>,
     pub(super) omitted_keys: Vec<OmittedKey>,
     /// The reasons why the backup is incomplete. Empty if it is complete.
@@ -77,7 +77,7 @@ pub(super) struct Volume {
     pub(super) claim_uid: Option<String>,
     /// The last known value of the PVC's annotation [`crate::cluster::storage::FILLED_AT`].
     pub(super) filled_at: Option<String>,
-    /// Set if the archive is kept from an earlier backup.
+    /// Set if the volume has lost its data, in which case `archive` is kept from an earlier backup.
     pub(super) loss: Option<Loss>,
 }
 

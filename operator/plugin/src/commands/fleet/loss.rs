@@ -101,7 +101,8 @@ fn cause(earlier: &Volume, archive_time: Timestamp, is_restored: bool, now: Opti
     if known == Some(Cause::Emptied) {
         return known;
     }
-    // After a loss, a checkpoint only contains the fresh scores.
+    // A standby that took over from a checkpoint has the data on a different PVC. That does not clear an earlier loss,
+    // because the checkpoint then only contains the scores written since the loss.
     let is_takeover = now.is_from_checkpoint && known.is_none();
     if is_same_claim || is_takeover { None } else { Some(Cause::Replaced) }
 }

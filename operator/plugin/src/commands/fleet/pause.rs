@@ -23,7 +23,7 @@ use crate::output::own_errors;
 
 /// Workload annotation with the time at which a backup suspended the workload.
 pub(super) const PAUSED: &str = "mycelium.network/stopped-for-backup";
-/// How long to keep trying while the API server is down.
+/// How long to keep trying to resume a workload while the API server is down.
 const RESUME_TIMEOUT: Timeout = Timeout::new(Duration::from_mins(30));
 const EXIT_INTERRUPTED: i32 = 130;
 

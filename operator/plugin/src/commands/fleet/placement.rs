@@ -10,10 +10,12 @@ use crate::cluster::target::Target;
 use crate::commands::r#move;
 use crate::output::shell;
 
-/// `import` sets this label to pin code that uses Docker to its server.
+/// The label that holds a Kubernetes node's hostname. `import` selects it to keep code that uses Docker on the same
+/// server.
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
-/// Removes a placement that no Kubernetes node matches, and returns whether it did.
+/// Removes the pod's `nodeName`, `nodeSelector` and `affinity` if no Kubernetes node matches them. Returns whether they
+/// were removed.
 pub(super) fn remove_unmatched(kubectl: &Kubectl, pod: &mut PodSpec) -> bool {
     // If the user may not list Kubernetes nodes, leave the decision to the scheduler.
     let Ok(kube_nodes) = kubectl.get::<List<Node>>(&["nodes"]) else { return false };

@@ -60,8 +60,8 @@ impl Saver<'_> {
         let mut saved = Saved {
             time,
             network: target.workload.network().into(),
-            // A closed gate counts as suspended, because the old process of an unfinished migration may still be
-            // running.
+            // A workload that is still waiting for its data counts as suspended, because the old process of an
+            // unfinished migration may still be running.
             is_suspended: (target.workload.is_suspended() || state_gate::is_closed(&target.kubectl, &target.workload)?)
                 && target.workload.annotation(AWAITS_START).is_none(),
             resources: directory.add_yaml(&file_stem(name), &objects::list(&resources))?,
@@ -211,7 +211,8 @@ fn missing_objects(target: &Target, saved: &[Object]) -> Result<Vec<String>> {
     Ok(problems)
 }
 
-/// Waits until the files on the volume match the revision in the history, which is not the case during a rollback.
+/// Waits until the workload's pod is not being replaced or rolled back. Until then, the files on the volume may not
+/// belong to the revision that the history records.
 fn until_settled(target: &Target, timeout: &Timeout) -> Result<Target> {
     let has_its_files = |pod: &Pod| {
         let mut containers = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());

@@ -5,9 +5,10 @@ use super::service::Service;
 use super::source::{Level, Place};
 use super::text::{Origin, Text};
 
-/// A reference to the variable that the operator sets. The SDKs accept a URL in place of a network name.
+/// A reference to the environment variable in which the operator passes the Network's chain endpoint. The SDKs accept a
+/// URL in place of a network name.
 const ENDPOINT: &str = "$(BT_CHAIN_ENDPOINT)";
-/// SDK environment variables that the operator would otherwise set.
+/// Environment variables with which the Bittensor SDKs select a chain. The operator sets them unless the template does.
 const VARIABLES: [&str; 4] = ["BT_SUBTENSOR_NETWORK", "BT_NETWORK", "SUBTENSOR_NETWORK", "SUBTENSOR_ADDRESS"];
 
 /// Replaces the chain in a service's flags and environment variables with the Network's endpoint.
@@ -74,7 +75,8 @@ fn is_known(name: &str) -> bool {
         || (name.ends_with("CHAIN_ENDPOINT") && name.starts_with("BT_"))
 }
 
-/// If a setting names a chain, returns whether to replace it, with the level and text of the message to report.
+/// Decides what to do with a flag or environment variable. Returns `None` unless it names a chain. Otherwise returns
+/// true if its value must be replaced with the Network's endpoint, and the level and text of the message to report.
 fn judge(name: &str, value: &str, is_known: bool, is_program: bool) -> Option<(bool, Level, &'static str)> {
     let name = name.to_lowercase();
     let has = |words: &[&str]| name.split(['_', '.', '-']).any(|word| words.contains(&word));

@@ -16,7 +16,8 @@ use super::volumes;
 
 /// Directories in which no volume can be mounted.
 const RESERVED: [&str; 6] = ["/code", "/dev", "/proc", "/run", "/sys", "/var/run"];
-/// A volume at or above one of these would hide the image's own files.
+/// Directories that contain the image's own files. A volume must not be mounted at or above any of them, because it
+/// would hide those files.
 const OF_IMAGE: [&str; 12] = [
     "/bin",
     "/etc",

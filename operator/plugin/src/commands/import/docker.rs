@@ -102,8 +102,9 @@ pub(super) fn connect(selection: &mut Selection, context: &mut Context) -> Resul
     Ok(Some(kube_node))
 }
 
-/// Fails if a service with Docker access names another service's Docker network. It presumably starts containers in
-/// that network to call the other service, which they could not reach in the pod.
+/// Fails if a service with Docker access names another service's Docker network. The first service presumably starts
+/// containers in that network to call the second. Those containers could not reach the second service once it runs in
+/// the pod.
 fn check_networks(services: &[Service]) -> Result<()> {
     for starter in services.iter().filter(|service| service.mounts.iter().any(is_socket)) {
         for called in services.iter().filter(|service| service.name != starter.name) {

@@ -18,7 +18,8 @@ use super::{Args, volumes};
 use crate::host::keys::{self, Kind};
 use crate::output::{flag, shell};
 
-/// A detected key, with the name by which flags refer to it: a variable, a file, `command` or `healthcheck`.
+/// A detected wallet key. `name` is how flags such as `--not-a-key` refer to it: the name of a variable or file,
+/// `command` or `healthcheck`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
     kind: Kind,
@@ -189,7 +190,8 @@ impl<'a> Guard<'a> {
         Ok(self.find(&file.to_string_lossy(), kind, &String::from_utf8_lossy(&content)))
     }
 
-    /// Returns the most harmful key among `own` and the known keys that occur in `text`.
+    /// Returns the most sensitive wallet key in `text`. The candidates are `own`, the kind that the caller has detected
+    /// in `text`, and any copies of keys from other variables. A key that `--mount-hotkey` allows ranks last.
     fn find(&self, name: &str, own: Option<Kind>, text: &str) -> Option<Key> {
         let copies = self.known.iter().filter(|(_, value)| text.contains(value)).map(|(key, _)| key.clone());
         let all = copies.chain(self.unless_overruled(name, own));

@@ -79,7 +79,7 @@ fn is_gpu(device: &Path) -> bool {
 }
 
 /// Returns the URL of the local subtensor node that the service is connected to, even if no setting names it. In a pod,
-/// the relay listens on that port instead.
+/// `localhost` leads to the sidecar's relay for the Network's chain instead.
 pub(super) fn local_chain(service: &Service) -> Option<String> {
     let mut servers = sockets(service).called().into_iter();
     servers

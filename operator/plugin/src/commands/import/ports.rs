@@ -13,8 +13,8 @@ use super::settings::AXON_PORT;
 use super::source::Place;
 
 const DEFAULT_AXON_PORT: u16 = 8091;
-/// The largest port range that is imported. Each port becomes an entry in the pod, and several firewall rules on the
-/// Kubernetes node.
+/// The maximum number of ports in an imported port range. Each port becomes an entry in the pod, and several firewall
+/// rules on the Kubernetes node.
 const MAX_RANGE: usize = 256;
 
 /// Parses `[[ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL]`, and adds its ports to the service.
@@ -119,7 +119,8 @@ fn tidy(service: &mut Service, args: &Args) {
             Some(_) => {}
         }
     }
-    // Sort plain entries first, because the operator treats the first entry with the axon's port number as the axon.
+    // Sort the entries that match `exposure: HostPort` first, because the operator treats the first entry with the
+    // axon's port number as the axon.
     let key = |port: &Port| (port.target, !is_plain(port), port.is_udp, port.published, port.address);
     service.ports.sort_by_key(key);
     service.ports.dedup_by_key(|port| key(port));

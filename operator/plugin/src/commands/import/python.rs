@@ -10,7 +10,7 @@ use super::source;
 /// Python 3 minor versions, in order of preference. Most of the dependencies that subnets pin have wheels for the first
 /// ones.
 const PREFERRED: [u32; 6] = [12, 11, 10, 13, 14, 9];
-/// The files and keys that can constrain the Python version.
+/// The settings that can constrain the Python version, each as a file name and a key in that file.
 const LIMITS: [(&str, &str); 4] = [
     ("pyproject.toml", "requires-python"),
     ("pyproject.toml", "python"),

@@ -133,7 +133,7 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
     Ok(Output { network: new_network, objects, resource, steps, decided })
 }
 
-/// Reports an obstacle if the pod would be pinned to a git commit without the user asking for it. The subnet's own
+/// Reports a problem if the pod would be pinned to a git commit without the user asking for it. The subnet's own
 /// updater does not work in the pod, so the code would never be updated.
 fn check_pinned_commit(program: &Service, context: &mut Context) {
     let Some(commit) = context.repository.as_ref().and_then(|repository| repository.source.commit()) else { return };

@@ -19,7 +19,7 @@ const MAX_SERVICES: usize = 32;
 pub(super) struct Selection {
     /// The services in the pod. The main service comes first.
     pub(super) services: Vec<Service>,
-    /// The number of services at the start of the list that receive the wallet.
+    /// The number of services that receive the wallet. They come first in `services`.
     pub(super) programs: usize,
     pub(super) role: Role,
     pub(super) is_role_known: bool,
@@ -143,8 +143,8 @@ fn profiles(context: &Context) -> Vec<String> {
     }
 }
 
-/// Returns the miners' names if the file has several miners with different hotkeys, and no flag applies to just one.
-/// Otherwise the list is empty.
+/// Returns the services to import as separate Miners. The list is empty unless the file has several miners with
+/// different hotkeys, and the user has passed no flag that applies to a single miner.
 pub(super) fn miners(services: &[Service], context: &Context) -> Vec<String> {
     let args = context.args;
     let is_for_one = !args.service.is_empty()
@@ -183,8 +183,9 @@ fn may_restart(app: &Service, program: &Service, of_program: Role) -> bool {
         && !app.words().take(2).eq(program.words().take(2))
 }
 
-/// Activates the services that ran with a main service whose profiles are all disabled. If it has one profile, that
-/// profile is enabled. Otherwise it was started by name, in which case Compose starts only its dependencies.
+/// Enables the services that Compose started together with the main service, if none of the main service's profiles is
+/// enabled. If it has exactly one profile, that profile is enabled. Otherwise it was started by name, in which case
+/// Compose starts only its dependencies.
 fn activate(program: &Service, others: &mut [Service], profiles: &mut Vec<String>) {
     if is_active(program, profiles) {
         return;

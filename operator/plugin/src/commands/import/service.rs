@@ -12,7 +12,8 @@ use super::text::{Origin, Text, slug};
 use super::variables::Environment;
 
 pub(super) const GPU: &str = "nvidia.com/gpu";
-/// The minimum length of a value to conceal. Shorter values, such as a wallet name, occur in arguments by chance.
+/// The minimum length of a variable's value that is treated as a secret when it appears in a command. Shorter values,
+/// such as a wallet name, occur in arguments by chance.
 const MIN_SECRET_LENGTH: usize = 12;
 
 pub(super) struct Service {
@@ -28,32 +29,32 @@ pub(super) struct Service {
     pub(super) environment: Environment,
     pub(super) mounts: Vec<Mount>,
     pub(super) ports: Vec<Port>,
-    /// Whether it uses the host's network, so that all its ports are host ports.
+    /// Whether the service uses the host's network, so that all its ports are host ports.
     pub(super) is_on_host_network: bool,
     pub(super) dependencies: BTreeMap<String, (Condition, Place)>,
     pub(super) health: Health,
-    /// The hostnames by which other services reach it.
+    /// The hostnames by which other services reach this service.
     pub(super) host_names: Vec<String>,
     /// Additional hostnames, each with its IP address.
     pub(super) extra_hosts: BTreeMap<String, String>,
-    /// The Docker names of its networks, if the file sets them.
+    /// The Docker names of the service's networks, if the file sets them.
     pub(super) networks: Vec<String>,
     pub(super) profiles: Vec<String>,
-    /// Its Watchtower labels, without their prefix.
+    /// The service's Watchtower labels, without their prefix.
     pub(super) watchtower: BTreeMap<String, String>,
     pub(super) restart_behaviour: RestartBehaviour,
-    /// The cron schedule on which pm2 restarts it, even after `pm2 stop`.
+    /// The cron schedule on which pm2 restarts the app, even after `pm2 stop`.
     pub(super) cron: Option<String>,
-    /// Host directories that may be its virtual environment, most likely first.
+    /// Host directories that may be the app's virtual environment, most likely first.
     pub(super) pythons: Vec<PathBuf>,
     /// The host paths in a running pm2 app's settings, each with the name of its setting.
     pub(super) named_paths: BTreeMap<PathBuf, String>,
-    /// The PID of its first process, if it is running on this host.
+    /// The PID of the service's first process, if it is running on this host.
     pub(super) pid: Option<u32>,
     pub(super) grace_seconds: Option<u32>,
     /// Container fields that need no further conversion.
     pub(super) container: Value,
-    /// The pod fields that it sets to true, such as `hostPID`.
+    /// The pod fields that the service needs set to true, such as `hostPID`.
     pub(super) host_namespaces: Vec<&'static str>,
     pub(super) needs_host_access: bool,
     pub(super) report: Report,
@@ -155,11 +156,11 @@ impl Service {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum RestartBehaviour {
     Restarts,
-    /// It has `restart: "no"`.
+    /// The service has `restart: "no"`.
     Ends,
-    /// It has `restart: on-failure` or no `restart` key, which is common for both servers and jobs.
+    /// The service has `restart: on-failure` or no `restart` key, which is common for both servers and jobs.
     MayEnd,
-    /// Its script starts or restarts other pm2 apps.
+    /// The app's script starts or restarts other pm2 apps.
     Supervises,
 }
 

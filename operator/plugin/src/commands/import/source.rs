@@ -16,8 +16,8 @@ const LIST_BYTES_MAX: usize = 16 << 20;
 /// The maximum nesting depth, which prevents stack overflows. Real files have fewer than 10 levels.
 pub(super) const MAX_DEPTH: usize = 32;
 
-/// The prefix that marks a `Place` as a running app, which has a name but no line numbers. No path can contain this
-/// character.
+/// The prefix that marks a `Place` as the name of a running app rather than a file, so that it is shown without a line
+/// number. No path can contain this character.
 const RUNNING: char = '\0';
 
 /// A location in the input: a file and a line number.
@@ -104,7 +104,7 @@ impl Report {
         self.warn(place, format!("`{what}` is left out: {reason}"));
     }
 
-    /// Notes that something is left out that the subnet's code does not need.
+    /// Adds a note, shown only with `--verbose`, that `what` is left out and that the subnet's code does not need it.
     pub(super) fn needless(&mut self, place: &Place, what: &str, reason: &str) {
         self.add(Level::Harmless, place, format!("`{what}` is left out: {reason}"));
     }

@@ -109,7 +109,7 @@ impl Transfer {
     }
 }
 
-/// A title with its commands.
+/// One step of the printed instructions: its title and its shell commands.
 type Step = (&'static str, Vec<String>);
 
 /// Formats the steps for all workloads as one list, with indented commands.

@@ -26,7 +26,8 @@ pub(crate) struct ImportSummary {
     pub(crate) named_paths: BTreeMap<PathBuf, String>,
     /// Each service in the pod, with its container name. The main service comes first.
     pub(crate) services: Vec<(String, String)>,
-    /// Each service that could restart the old validator, and whether its script confirms that.
+    /// Each service that could restart the old validator, with true if its script is known to start or restart pm2
+    /// apps.
     pub(crate) updaters: Vec<(String, bool)>,
 }
 

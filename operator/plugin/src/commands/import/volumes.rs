@@ -24,7 +24,7 @@ const CLAIM_VOLUME: &str = "volumes";
 pub(super) const SCORES: &str = "~/.bittensor/miners";
 pub(super) const CACHE: &str = "~/.cache";
 
-/// `state.path`, and the mount source that it replaces.
+/// The directory chosen as `spec.state.path`, and the source of the mount that the state volume replaces, if any.
 pub(super) type State = (String, Option<Source>);
 
 /// Where the old validator or miner stores a directory.
@@ -64,7 +64,7 @@ pub(super) struct Volumes {
     writers: Vec<(Source, String)>,
     /// The pod's volumes, by name.
     pub(super) of_pod: BTreeMap<String, Value>,
-    /// Each source with its directory on the PVC.
+    /// Each mount source that is stored on the PVC, with the name of its directory there.
     on_claim: Vec<(Source, String)>,
     /// The containers that write to the PVC.
     claim_writers: BTreeSet<String>,
@@ -76,8 +76,8 @@ pub(super) struct Volumes {
 enum Kind {
     Wallet,
     Data,
-    /// Data that is never chosen as `spec.state`, because workloads from earlier imports store a different directory on
-    /// the state volume.
+    /// A data mount that is never chosen as `spec.state`. Earlier imports of the same file chose another directory,
+    /// whose files are already on the state volume.
     MoreData,
     /// A directory in `/var/log`.
     Log,
@@ -91,8 +91,8 @@ enum Kind {
 
 impl Volumes {
     pub(super) fn new(services: &[Service], mut state: Option<State>, prefix: &str, args: &Args) -> Self {
-        // If the chosen state directory stays on the host, do not give the state volume to another mount, which would
-        // find the first directory's files there.
+        // If the directory chosen for `spec.state` stays on the host, do not give the state volume to another mount.
+        // The volume may still hold the chosen directory's files from an earlier import.
         if let Some((path, Some(source))) = &state
             && services[0].mounts.iter().all(|mount| mount.source != *source)
         {

@@ -8,7 +8,7 @@ use super::source::Level;
 use super::text::Text;
 use crate::output;
 
-/// The maximum number of followed images: the first image plus the limit of `updates.additionalImages`.
+/// The maximum number of auto-updated images: the first image plus the limit of `updates.additionalImages`.
 const MAX_IMAGES: usize = 9;
 /// Other Watchtower flags that take a value, apart from the notification flags and those that `import` reads.
 const WITH_VALUE: &str = "--schedule -s --stop-timeout -t --host -H --api-version -a --log-level --log-format -l \
@@ -83,7 +83,7 @@ fn is_pinned(service: &Service) -> bool {
 }
 
 pub(super) struct Followed {
-    /// The index of one service for each followed image.
+    /// For each auto-updated image, the index of the first service that uses it.
     services: Vec<usize>,
     interval: Option<u32>,
 }
@@ -118,7 +118,8 @@ impl Followed {
             followed.interval = followed.interval.or(watchtower.and_then(|one| one.interval.parse().ok()));
         }
         for service in services.iter_mut().filter(|service| images.contains(&service.image)) {
-            // Pulling on every restart would bypass the trial of a new image.
+            // Remove the pull policy. Pulling on every restart would install a new image without the operator checking
+            // that it works and rolling it back if not.
             service.container["imagePullPolicy"].take();
         }
         Ok(followed)

@@ -23,10 +23,10 @@ const MINOR_MIN: u32 = 33;
 const DISKS_MAX: usize = 10;
 
 pub(super) struct Cluster {
-    /// Pinned to `context`, because the current context could change during the installation.
+    /// A `Kubectl` that always uses `context`, because the current context could change during the installation.
     pub(super) kubectl: Kubectl,
     pub(super) context: String,
-    /// A kubeconfig for Helm with only that context. Unlike k3s's kubectl, Helm does not find the k3s kubeconfig.
+    /// A kubeconfig for Helm that contains only `context`. Unlike k3s's kubectl, Helm does not find the k3s kubeconfig.
     pub(super) kubeconfig: PathBuf,
     /// Whether the cluster is this host's k3s, and the user's kubectl has no context for it.
     pub(super) is_without_context: bool,
@@ -95,7 +95,8 @@ impl Cluster {
         self.version.contains("+k3s") || self.is_only_this_host()
     }
 
-    /// Returns whether the cluster is a k3s on this host alone. Without a registry, images can only reach this host.
+    /// Returns whether the cluster is a k3s whose only Kubernetes node is this host. Without a registry, images can
+    /// only be loaded on this host.
     pub(super) fn is_only_this_host(&self) -> bool {
         self.kube_nodes.len() == 1 && self.includes_local_k3s()
     }

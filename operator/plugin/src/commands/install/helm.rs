@@ -42,9 +42,9 @@ pub(super) struct Release {
     pub(super) name: String,
     pub(super) namespace: String,
     last: Option<Revision>,
-    /// The number of the last revision that the cluster did not reject.
+    /// The number of the last Helm revision that the cluster did not reject.
     accepted: Option<u32>,
-    /// The values that the user has set in that revision.
+    /// The chart values that the user has set in the `accepted` revision.
     pub(super) values: Value,
     /// Whether an upgrade would change nothing.
     pub(super) is_current: bool,
@@ -157,7 +157,8 @@ impl Helm {
         objects(&host::run(&mut helm)?)
     }
 
-    /// Returns whether the release was installed from the embedded chart. Only then do its images match that chart.
+    /// Returns whether the Helm release was installed from the same chart that this plugin embeds. Only then do the
+    /// installed images match the embedded chart.
     pub(super) fn has_chart_of(&self, cluster: &Cluster, release: &Release) -> Result<bool> {
         let Some(number) = release.accepted else { return Ok(false) };
         let installed =

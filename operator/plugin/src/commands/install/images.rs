@@ -22,7 +22,8 @@ const PARTS: [&str; 3] = ["operator", "sidecar", "devchain"];
 pub(crate) struct Loader(ImageDestination);
 
 impl Loader {
-    /// Returns a loader, or `None` unless the cluster is kind or a k3s on this host alone.
+    /// Returns a loader if the cluster is kind, or a k3s whose only Kubernetes node is this host. Otherwise returns
+    /// `None`.
     pub(crate) fn find(kubectl: &Kubectl) -> Result<Option<Self>> {
         let scratch = tempfile::tempdir()?;
         Ok(Cluster::find(kubectl, scratch.path())?.as_ref().and_then(local_way).map(Self))

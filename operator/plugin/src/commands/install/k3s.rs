@@ -27,12 +27,13 @@ use super::server::Server;
 use crate::cluster::disk::Disk;
 use crate::{host, output};
 
-/// A release from the k3s stable channel. The local test cluster runs an older Kubernetes version.
+/// The k3s version to install, from the stable channel. The local test cluster runs an older Kubernetes version.
 pub(super) const VERSION: &str = "v1.36.4+k3s1";
 const INSTALLER: &str = "https://get.k3s.io";
 /// The network that covers k3s's default address ranges for both pods and Services.
 pub(super) const POD_NETWORK: &str = "10.42.0.0/15";
-/// The free space below which the kubelet evicts pods. By default, k3s evicts at 5% and only readmits pods at 15%.
+/// The free space below which the kubelet evicts pods. It replaces the default of k3s, which evicts pods at 5% free
+/// space and only admits them again at 15%.
 pub(super) const DISK_LIMIT_GIB: u64 = 3;
 
 /// A private /15 network. Pods use the first half, and Services use the second half.

@@ -13,14 +13,14 @@ use super::k3s::{self, PodNetwork};
 use crate::cluster::disk::{self, Disk, GIB, size};
 use crate::host;
 
-/// Red Hat 8 has the oldest kernel that k3s supports.
+/// The oldest Linux version that k3s supports, which is that of Red Hat 8.
 const KERNEL_MIN: (u32, u32) = (4, 18);
-/// The ports of the API server, its load balancer, containerd, the kubelet, kube-proxy, the controllers and the
-/// scheduler.
+/// The ports that must be free for k3s: those of the API server, its load balancer, containerd, the kubelet,
+/// kube-proxy, the controllers and the scheduler.
 const PORTS: [u16; 10] = [6443, 6444, 10010, 10248, 10249, 10250, 10256, 10257, 10258, 10259];
 /// The disk space needed for k3s, its images and Mycelium's images.
 const DISK_MIN: u64 = 3 * GIB;
-/// With less disk space than this, the check warns. A subnet that uses `torch` takes about half of it.
+/// The free disk space below which the preflight check warns. A subnet that uses `torch` takes about half of it.
 const DISK_COMFORTABLE: u64 = 20 * GIB;
 
 /// Information about the host, mostly as raw file contents and command output.
@@ -175,7 +175,7 @@ impl Server {
         }
     }
 
-    /// The interface of the default route.
+    /// Returns the network interface of the default route, or `eth0` if there is no default route.
     pub(super) fn public_interface(&self) -> &str {
         self.routes().find(|route| route.prefix == 0).map_or("eth0", |route| route.interface)
     }

@@ -21,7 +21,7 @@ const PUBLIC_ENDPOINTS: [&str; 2] = ["wss://entrypoint-finney.opentensor.ai:443"
 const FALLBACK: &str = "wss://lite.sub.latent.to:443";
 /// Two names for the same server, which were the default endpoints of earlier releases.
 const ALIASES: [&str; 2] = ["wss://entrypoint-finney.opentensor.ai", "wss://lite.chain.opentensor.ai"];
-/// The kubelet does not evict pods of this priority class.
+/// The default priority class of the operator and the gateway on k3s. The kubelet does not evict pods of this class.
 const PRIORITY_CLASS: &str = "system-cluster-critical";
 
 #[derive(Default)]

@@ -26,8 +26,9 @@ pub(crate) struct Flags {
 }
 
 impl Flags {
-    /// Returns the container that runs the check with the program's launcher. It is based on the installer's container,
-    /// which has neither the wallet nor the sidecar's socket.
+    /// Returns the container that checks whether the program's libraries load. It starts Python in the same way as the
+    /// program's container, but is based on the init container that installs the code, which has neither the wallet nor
+    /// the sidecar's socket.
     pub(crate) fn container(&self, pod: &PodSpec) -> Option<Container> {
         let installer = containers(pod).find(|one| one.name == source::INSTALL)?;
         let launcher = installer.command.as_ref()?;

@@ -14,11 +14,12 @@ use crate::output;
 /// The timeout for each request, because a gateway on a frozen Kubernetes node does not answer.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The fraction of the gateway's rate at which the limit counts as exhausted. That rate is an estimate, which rises
-/// above the real limit until the endpoint refuses a call.
+/// The fraction of the gateway's allowed call rate that its clients must use for the rate limit to count as exhausted.
+/// It is below 1 because the allowed rate is an estimate, which rises above the endpoint's real limit until the
+/// endpoint refuses a call.
 const USED_UP: f64 = 0.7;
 
-/// The number of clients shown, busiest first.
+/// The maximum number of the gateway's clients shown, busiest first.
 const ROWS_MAX: usize = 10;
 
 /// Returns the report, or `None` if the limit is sufficient for these workloads or the user may not read Networks.
@@ -52,8 +53,8 @@ pub(super) fn report(kubectl: &Kubectl, workloads: &[Workload]) -> Option<String
     }
     let cause = match short {
         Some(condition) => text(&condition["message"]),
-        // Check the metrics too. The condition only covers the operator's reads, which still get their turn while a few
-        // busy programs are queued.
+        // Check the metrics too. The condition only covers the operator's reads, which the gateway still serves
+        // promptly while the calls of a few busy programs are queued.
         None if metrics.iter().any(|one| is_used_up(one)) => {
             "calls are queued at the gateway: make fewer calls, or use your own subtensor node"
         }

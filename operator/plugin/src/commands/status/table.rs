@@ -6,13 +6,14 @@ use crate::view::summary::Summary;
 
 /// The terminal width, in characters, that the short table must fit.
 const TERMINAL: usize = 120;
-/// Names are not shortened below this length, because workloads could no longer be told apart.
+/// The minimum length to which a name is shortened to fit the terminal. With shorter names, workloads could no longer
+/// be told apart.
 const NAME_CHARS_MIN: usize = 9;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Width {
     Terminal,
-    /// Scripts rely on these columns.
+    /// The output is not a terminal. Scripts rely on the columns of this layout.
     Pipe,
     Wide,
 }

@@ -19,7 +19,8 @@ use crate::view::problems::{self, Health, Problem};
 pub(super) const STATUS_OUTDATED: &str = "StatusOutdated";
 /// How long a crash counts as recent. The kubelet resets its crash back-off after the same time.
 const CRASH_RECENT: SignedDuration = SignedDuration::from_mins(10);
-/// A shorter run with exit code 0 is more likely a failed start than a round of work.
+/// The minimum time that a container must run for an exit with code 0 to count as a finished round of work. A shorter
+/// run is more likely a failed start.
 const ROUND_MIN: SignedDuration = SignedDuration::from_mins(1);
 /// Conditions whose problems prevent even a healthy pod from earning. They are listed before problems with the pod and
 /// its submissions.
@@ -108,8 +109,8 @@ impl Evidence {
         Some(Problem::new(Health::Failing, reason, format!("the last weights were refused: {fix}")))
     }
 
-    /// Returns a problem if the sidecar sees newer weights than the status. While the operator is down, weights appear
-    /// late in every status.
+    /// Returns a problem if the sidecar sees newer weights than the status. This happens while the operator is down,
+    /// and makes every validator's weights look late.
     fn outdated(&self, workload: &Workload, problems: &[Problem]) -> Option<Problem> {
         let sidecar = self.sidecar.as_ref()?;
         let oldest = sidecar.mechanisms.iter().filter_map(|mechanism| mechanism.weights_age_blocks).max()?;
@@ -177,8 +178,8 @@ impl Evidence {
     }
 }
 
-/// Returns whether a container is a validator's side container. The status already says whether its crashes stop the
-/// program from working.
+/// Returns whether a container runs beside a validator's program, such as a database. The status already says whether
+/// its crashes stop the program from working.
 fn is_beside_validator(workload: &Workload, container: &str) -> bool {
     let mut others = workload.spec["template"]["spec"]["containers"].as_array().into_iter().flatten().skip(1);
     let mut programs = workload.spec["sidecar"]["containers"].as_array().into_iter().flatten();

@@ -15,12 +15,13 @@ use crate::commands::install::k3s;
 use crate::output::shell;
 use crate::view::problems::{self, Problem};
 
-/// The chain only accepts weights from a different release of the subnet's code.
+/// The cause reported when the chain only accepts weights from a different release of the subnet's code.
 const PROGRAM_OUTDATED: &str = "ProgramOutdated";
-/// Dividends have fallen because stake has left the hotkey.
+/// The cause reported when dividends have fallen because stake has left the hotkey.
 const STAKE_LEFT: &str = "StakeLeft";
 
-/// Returns the reason that selects the command. For a lost weight commit, it depends on which check the commit failed.
+/// Returns the cause of a problem, which selects the command to suggest. For a lost weight commit, the cause depends on
+/// which of the chain's checks the commit failed.
 fn cause<'a>(workload: &'a Workload, problem: &'a Problem) -> &'a str {
     let check = workload.status.lost_commits.first().and_then(|lost| lost.reason.as_deref());
     match (problem.reason.as_str(), check) {

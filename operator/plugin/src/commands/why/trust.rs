@@ -10,10 +10,11 @@ use crate::cluster::workload::Workload;
 use crate::output;
 use crate::view::plot::Difference;
 
-/// How long before the drop a cause can lie. Scores are averages, and weights are revealed with a delay.
+/// How far before the drop in vtrust to look for causes. A cause takes time to show, because scores are averages and
+/// weights are revealed with a delay.
 const NEAR: SignedDuration = SignedDuration::from_secs(6 * 360 * BLOCK_SECONDS.cast_signed());
-/// Stake below this fraction of its recent maximum is a possible cause, because miners prioritise validators with more
-/// stake.
+/// The fraction of its recent maximum below which the validator's stake is listed as a possible cause of a low vtrust.
+/// Miners prioritise validators with more stake.
 const STAKE_LOW: f64 = 0.8;
 
 pub(super) fn causes(workload: &Workload, now: Timestamp) -> Vec<String> {

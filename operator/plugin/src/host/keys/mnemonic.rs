@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use bip39::{Language, Mnemonic};
 
 const LENGTHS: [usize; 5] = [12, 15, 18, 21, 24];
-/// Rules out repetitive text: one in 16 sequences of 12 words has a valid checksum, and the word list includes `true`
-/// and `false`.
+/// The minimum number of distinct words in a mnemonic. This rules out repetitive text: one in 16 sequences of 12 words
+/// has a valid checksum, and the word list includes `true` and `false`.
 const MIN_DIFFERENT_WORDS: usize = 9;
 
 pub(super) fn is_word(word: &str) -> bool {

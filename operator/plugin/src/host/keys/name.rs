@@ -50,8 +50,9 @@ impl Name {
         is_password && self.contains(&["coldkey", "btcoldpw"])
     }
 
-    /// Classifies a value of 32 or 64 bytes that has this name. `has_prefix` says whether it starts with `0x`, which
-    /// wallets write but API tokens do not have.
+    /// Returns the kind of wallet key that a 32-byte or 64-byte value with this name is, or `None` if the name does not
+    /// suggest a key. `has_prefix` says whether the value starts with `0x`, which wallets write but API tokens do not
+    /// have.
     pub(super) fn of_seed(&self, has_prefix: bool) -> Option<Kind> {
         let is_key = self.is_of_key() || (has_prefix && self.contains(&["key", "secret"]) && !self.is_other());
         if !is_key {

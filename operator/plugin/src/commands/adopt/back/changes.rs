@@ -26,12 +26,14 @@ pub(super) enum Existing {
     Link,
 }
 
-/// The copied and pod versions of one directory. All paths are relative to that directory.
+/// The contents of one directory at two times: when it was copied to the pod, and when the pod stopped. All paths are
+/// relative to that directory.
 pub(super) struct Comparison {
     pub(super) copied: Inventory,
     pub(super) pod: Listing,
     pub(super) excluded: Vec<PathBuf>,
-    /// Whether the destination is new, such as a recreated container, and so also needs the unchanged files.
+    /// Whether the destination no longer has the original files, as in a recreated container. If so, the files that the
+    /// pod has not changed are copied back too.
     pub(super) is_new: bool,
 }
 
@@ -122,8 +124,9 @@ impl Comparison {
         removals
     }
 
-    /// Returns whether the host still has the `copied` entry, although the pod has deleted it or replaced it with
-    /// something that cannot be written over it. A file does not count if it has changed on the host.
+    /// Returns whether the entry at `path` must be removed from the host, because the pod has deleted it or replaced it
+    /// with something that cannot be written over it. `copied` is the entry as it was copied to the pod. A file that
+    /// has since changed on the host is never obsolete.
     fn is_obsolete(&self, path: &Path, copied: &Item, existing: Lookup) -> bool {
         let in_pod = self.pod.get(path);
         match (copied, existing(path)) {
@@ -153,8 +156,8 @@ impl Comparison {
         }
 
         match on_host {
-            // The same size and time show that the file is already there, unless the copied version has them too and
-            // only the content differs.
+            // If the host's file has the size and time of the pod's file, it was already copied back. The exception is
+            // if the pod changed only the content, so that the original has the same size and time too.
             Existing::File { bytes, modified } if item.has_stamp(bytes, modified) => {
                 !is_same && copied.is_some_and(|copied| copied.has_stamp(bytes, modified))
             }
@@ -205,7 +208,7 @@ impl Comparison {
         }
     }
 
-    /// Returns whether a file has changed on the host, and later than in the pod. A database and its journals are
+    /// Returns whether a file has changed on the host more recently than in the pod. A database and its journals are
     /// compared as a whole, because they must all come from the same side, either the host or the pod.
     fn is_newer_on_host(&self, path: &Path, existing: Lookup) -> bool {
         let time_in_pod = |file: PathBuf| match self.pod.get(&file) {
@@ -242,8 +245,8 @@ impl Comparison {
         None
     }
 
-    /// Returns whether a parent of `path` is not a directory on the host. If the pod has `path`, its parents in the pod
-    /// are checked too.
+    /// Returns whether any parent of `path` is a symlink or a file on the host. If the pod has `path`, its parents in
+    /// the pod are checked too.
     fn is_below_link_or_file(&self, path: &Path, existing: Lookup) -> bool {
         let is_in_pod = self.pod.contains_key(path);
         for parent in path.ancestors().skip(1) {

@@ -91,7 +91,8 @@ pub(in crate::commands::adopt) fn return_files(kubectl: &Kubectl, record: &Migra
     Ok(if is_complete { target.workload.metadata.generation } else { None })
 }
 
-/// Returns where a transfer's files are copied back to, and whether that destination was recreated or deleted.
+/// Returns where a transfer's files are copied back to. The flag is true if that destination has been recreated or
+/// deleted since the migration, and so needs all files rather than only the changed ones.
 ///
 /// A service's files belong to the container's user, so they are written through Docker. The exception is a file that
 /// is mounted on its own, which Docker cannot replace.

@@ -169,8 +169,8 @@ fn pin(container: &Container, name: &str, imported: &mut Imported, summary: &mut
     Ok(pinned)
 }
 
-/// Returns the image name `named` with a digest, or `None` if the image is not in a registry. `image` is its output of
-/// `docker inspect`.
+/// Returns the image name `named` with its digest appended, or `None` if the image is not in a registry. `image` is the
+/// output of `docker inspect` for that image.
 fn registry_reference(named: &str, image: &Value) -> Option<String> {
     if named.contains('@') {
         return Some(named.to_owned());
@@ -189,7 +189,7 @@ fn registry_reference(named: &str, image: &Value) -> Option<String> {
 }
 
 /// Checks whether a container that stays in Docker depends on a migrated service or vice versa, because the pod cannot
-/// join Docker's networks. Also checks whether that container could restart the old one.
+/// join Docker's networks. Also checks whether that container could restart the old validator's container.
 fn check_neighbour(neighbour: &Container, in_pod: &[&Container], summary: &mut PlanSummary) {
     let name = neighbour.name();
     let stop = flag("--stop", name);

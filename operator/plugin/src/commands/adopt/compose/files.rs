@@ -64,8 +64,8 @@ pub(super) fn check_program(program: &Container, imported: &Imported, summary: &
     Ok(())
 }
 
-/// Checks a supporting service for files outside its volumes. `--keep-path` only applies to the main service, so the
-/// others need a volume in the Compose file.
+/// Checks a supporting service, such as a database, for files outside its volumes. `--keep-path` only applies to the
+/// main service, so the others need a volume in the Compose file.
 pub(super) fn check_supporting(container: &Container, imported: &Imported, summary: &mut PlanSummary) -> Result<()> {
     let changes = docker(&["diff", "--", container.name()])?;
     let directories = top_directories(&lost_files(&changes, &kept_paths(container, imported)));

@@ -11,7 +11,8 @@ use crate::commands::adopt::Check;
 use crate::commands::adopt::plan::PlanSummary;
 use crate::commands::import::ImportedSpec;
 
-/// Prints a `Python` as JSON. With `-S`, it runs none of the image's code except the standard library.
+/// A Python script that prints the fields of the `Python` struct as JSON. With `-S`, the interpreter runs none of the
+/// image's code except the standard library.
 const PROBE: &str = "
 import importlib.machinery, json, os, sys
 path = os.environ.get('PYTHONPATH', '')
@@ -22,9 +23,10 @@ print(json.dumps({'prefix': sys.base_prefix, 'path': path, 'is_hidden': is_hidde
 #[derive(Deserialize)]
 struct Python {
     prefix: String,
-    /// `PYTHONPATH`.
+    /// The value of `PYTHONPATH` in the container.
     path: String,
-    /// Whether this Python would miss a hook installed under its prefix.
+    /// Whether this Python would fail to load the signing hook from its prefix, because `PYTHONPATH` has another
+    /// `sitecustomize` module or the library directory is not `lib`.
     is_hidden: bool,
 }
 
@@ -65,8 +67,8 @@ fn find(container: &str) -> Result<Option<Python>> {
     Ok(None)
 }
 
-/// Configures the spec so that this Python loads the hook, and returns the name of the added setting, if any. A prefix
-/// is preferred, because `PYTHONPATH` would also override the value in every later image.
+/// Configures the spec so that this Python loads the hook, and returns the name of the added setting, if any.
+/// `wallet.pythonPrefixes` is preferred, because `PYTHONPATH` would also override the value in every later image.
 fn add_setting(python: &Python, spec: &mut ImportedSpec) -> Option<&'static str> {
     let program = spec.containers().next()?;
     if program.env.iter().flatten().any(|variable| variable.name == "PYTHONPATH") {

@@ -22,7 +22,8 @@ pub(in crate::commands::adopt) struct Stopped {
     /// Whether the container was running. False for a one-off job that had already finished.
     runs: bool,
     pub(in crate::commands::adopt) moved: Option<Moved>,
-    /// `None` in a version 1 migration record, and for a container that is not a Compose service.
+    /// How to recreate the container if it is removed. `None` in a version 1 migration record, and for a container that
+    /// is not a Compose service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     recipe: Option<Recipe>,
 }
@@ -91,7 +92,8 @@ impl Stopped {
         }
     }
 
-    /// Returns the container that has this name now, which may be a different one, or `None` if there is none.
+    /// Looks up the container by name. Returns `None` if it was removed. The result may be a newer container with the
+    /// same name.
     fn find(&self) -> Result<Option<Container>> {
         match inspect("container", &self.name) {
             Ok(found) => Ok(Some(Container(found))),
@@ -109,7 +111,8 @@ impl Stopped {
         Ok(self.find()?.is_none_or(|now| now.0["Id"] != self.id))
     }
 
-    /// Returns how the container has run since it was started at `started`.
+    /// Returns whether the container is running, restarting, finished or failed, after a revert started it at
+    /// `started`.
     pub(in crate::commands::adopt) fn run(&self, started: Timestamp) -> Result<Run> {
         // A restart resets the exit code, so only Docker's events show a normal exit.
         let since = format!("--since={started}");

@@ -138,7 +138,7 @@ enum Content {
     Data,
     /// A program, a cache or logs. The app may need it, but it is not data.
     Other,
-    /// It belongs to the system, the shell or Python.
+    /// The path does not exist, or belongs to the system, the shell or Python.
     Irrelevant,
 }
 
@@ -186,7 +186,8 @@ fn to_copy(path: &Path, home: &Path) -> PathBuf {
     path.into()
 }
 
-/// Formats the failed check, suggesting only the flags that `adopt` accepts for this path.
+/// Formats the failed check for a path that is not copied, suggesting only the flags that `adopt` accepts for that
+/// path. `sign` says how the app is known to use the path.
 fn describe(path: &Path, sign: &str, runs_from_git: bool) -> String {
     let name = path.to_string_lossy();
     let copy = flag("--copy", &name);

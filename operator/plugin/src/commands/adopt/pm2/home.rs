@@ -11,9 +11,10 @@ use sidecar_data::{Class, Entry, ReadError, Walker};
 
 use super::git;
 
-/// Directories in which each program has its own subdirectory.
+/// Directories, relative to the home directory, in which each program has its own subdirectory.
 const SHARED: [&str; 4] = ["", ".config", ".local/share", ".local/state"];
-/// Names that shells, editors and tools use. A hidden name also matches with a suffix after `.`, `-` or `_`.
+/// The names of files and directories that shells, editors and tools create in the home directory. A hidden name also
+/// matches with a suffix after `.`, `-` or `_`.
 const TOOLS: &str = "anaconda3 ansible aws bash bashrc bin bittensor btop cache cargo claude codex conda config containers cursor \
     docker emacs fish gcloud gh git gitconfig gnupg go helm htop ipython jupyter k9s keras kube lesshst local logs miniconda3 \
     miniforge3 mycelium mysql nano netrc node nohup npm nv nvim nvm oh-my-zsh pip pipx pm2 procps profile psql pyenv python \
@@ -25,8 +26,9 @@ pub(super) struct Search<'a> {
     pub(super) home: &'a Path,
     /// The paths that are copied, left out, or in use by other apps.
     pub(super) known: Vec<PathBuf>,
-    /// The results of [`references`] for this app, and for all others.
+    /// The lines of this app's code that refer to the home directory, as returned by [`references`].
     pub(super) own_code: String,
+    /// The lines of the other apps' code that refer to the home directory.
     pub(super) other_code: String,
     /// The Unix time at which the app started.
     pub(super) started: i64,

@@ -14,7 +14,7 @@ use crate::commands::import::{clone_of, split_login};
 pub(super) struct Package {
     pub(super) name: String,
     pub(super) version: String,
-    /// The URL or directory that it was installed from, or `None` for a package index.
+    /// The URL or directory that the package was installed from, or `None` for a package index.
     origin: Option<String>,
     commit: Option<String>,
     subdirectory: Option<String>,
@@ -26,7 +26,7 @@ pub(super) enum Origin {
     Index,
     /// Installing the subnet's repository provides the package.
     Repository,
-    /// `./PATH` or a URL.
+    /// The package is installed from `./PATH` in the subnet's repository, or from a URL.
     Direct(String),
     Unreachable,
 }

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus};
 
-/// A run that lasts this long is not part of a crash loop, however it ends.
+/// How long a container must run for its exit not to count as a crash, whatever the exit code.
 const STABLE_AFTER: SignedDuration = SignedDuration::from_mins(1);
-/// How long a container may keep crashing. The subnet owner's API may refuse a new session until the old one has
-/// expired.
+/// How long a container may keep crashing before it counts as being in a crash loop. The subnet owner's API may refuse
+/// a new session until the old one has expired.
 const CRASH_LOOP_MAX: SignedDuration = SignedDuration::from_mins(5);
 
 /// The time of the first crash in each container's current series of crashes.

@@ -26,7 +26,8 @@ const RUNS_AFTER: SignedDuration = SignedDuration::from_secs(30);
 /// Time limit for the pod to start. Everything is already downloaded and installed, so a pod in which nothing runs by
 /// then will not start.
 const START: Duration = Duration::from_mins(10);
-/// A running operator acts on a suspension within this time, and does not create a pod afterwards.
+/// How long to wait for the operator to notice that the workload is suspended. A running operator does so within this
+/// time, and does not create a pod afterwards.
 const OPERATOR_DELAY: Duration = Duration::from_secs(30);
 /// Time limit for each group of API requests, so that a frozen API server cannot block a revert that does not need it.
 const REQUESTS: Duration = Duration::from_secs(30);
@@ -37,7 +38,7 @@ pub(super) struct Pod {
     kubectl: Kubectl,
     /// `validator/NAME` or `miner/NAME`.
     reference: String,
-    /// `pod/NAME`.
+    /// The pod's reference for kubectl, `pod/NAME`.
     object: String,
     /// Whether the old validator or miner listened on a port.
     serves: bool,
@@ -161,7 +162,8 @@ impl Pod {
     fn works(&self, target: &Target) -> bool {
         let Some(watchdog) = &target.workload.status.watchdog else { return false };
         if target.workload.is_validator() {
-            // An update that was waiting for the first weights resets the proof immediately, so also check the history.
+            // An update that was waiting for the first weights resets `watchdog.proof` immediately, so also check the
+            // history.
             let has_worked = watchdog.applied_block.is_some() && target.workload.status.history.len() > 1;
             return watchdog.proof == Some(Proof::Weights) || has_worked;
         }

@@ -12,7 +12,7 @@ const HOST_CAPABILITIES: [&str; 8] =
     ["ALL", "BPF", "DAC_READ_SEARCH", "PERFMON", "SYS_ADMIN", "SYS_MODULE", "SYS_PTRACE", "SYS_RAWIO"];
 
 impl Reader<'_, '_> {
-    /// Reads a resource or privilege key. Returns `false` if `key` is not one.
+    /// Reads a Compose key that sets resources or privileges, such as `mem_limit`. Returns `false` for any other key.
     pub(super) fn limits(&mut self, key: &str, node: &Node) -> Result<bool> {
         match key {
             "mem_limit" => self.resource("limits", "memory", node)?,

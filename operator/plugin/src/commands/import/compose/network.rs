@@ -11,7 +11,7 @@ use crate::commands::import::tree::Node;
 use crate::output::flag;
 
 impl Reader<'_, '_> {
-    /// Reads a networking key. Returns `false` if `key` is not one.
+    /// Reads a Compose key that configures networking, such as `ports`. Returns `false` for any other key.
     pub(super) fn network(&mut self, key: &str, node: &Node) -> Result<bool> {
         match key {
             "ports" => node.items().iter().try_for_each(|port| self.port(port))?,

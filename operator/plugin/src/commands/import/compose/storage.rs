@@ -11,7 +11,7 @@ use crate::commands::import::tree::Node;
 use crate::commands::import::variables::Scope;
 
 impl Reader<'_, '_> {
-    /// Reads a storage key. Returns `false` if `key` is not one.
+    /// Reads a Compose key that configures storage, such as `volumes`. Returns `false` for any other key.
     pub(super) fn storage(&mut self, key: &str, node: &Node) -> Result<bool> {
         match key {
             "volumes" => node.items().iter().try_for_each(|volume| self.volume(volume))?,

@@ -24,7 +24,7 @@ const OF_HOST: &str = "_ _CE_* BASH* COLORTERM CONDA_* CUDA_HOME CUDA_VISIBLE_DE
     INVOCATION_ID JOURNAL_STREAM KUBECONFIG LANG LANGUAGE LC_* LD_* LESS* LOGNAME LS_COLORS MAIL MOTD_SHOWN NODE_APP_INSTANCE NVM_* \
     OLDPWD PAGER PATH PM2_* PS1 PWD PYENV_* PYTHONHOME SHELL SHLVL SSH_AGENT_PID SSH_AUTH_SOCK SSH_CLIENT SSH_CONNECTION SSH_TTY STY \
     SUDO_* SYSTEMD_* TERM TERMCAP TERM_* TMPDIR TMUX* USER UV VIRTUAL_ENV* VSCODE_* XDG_* unique_id";
-/// Fields of a pm2 process, which the apps that it starts inherit as environment variables.
+/// The names of pm2's own settings, which an app inherits as environment variables if another pm2 app starts it.
 const OF_PARENT: &str = "pm_* axm_* exec_* kill_retry_time restart_time args automation autorestart autostart created_at cwd env exit_code filter_env instance_var \
     instances km_link merge_logs name namespace node_args pmx status treekill unstable_restarts username version vizion* watch windowsHide";
 
@@ -47,7 +47,8 @@ struct Process {
     fields: Value,
 }
 
-/// The processes of one subnet. Never empty.
+/// The pm2 processes to import, which share a git clone or working directory unless `--service` names others. Never
+/// empty.
 pub(in crate::commands::import) struct Processes(Vec<Process>);
 
 impl Processes {
@@ -91,14 +92,15 @@ impl Processes {
     }
 }
 
-/// Keeps the items that pass the test, unless none does.
+/// Keeps only the items that pass `test`. If no item passes, keeps all of them.
 fn narrow<T>(items: &mut Vec<T>, test: impl Fn(&T) -> bool) {
     if items.iter().any(&test) {
         items.retain(test);
     }
 }
 
-/// Returns the root directory of the subnet that the flags or the current directory select.
+/// Returns the git clone or working directory of the pm2 apps to import. `--service`, `--netuid` and the current
+/// directory select them. Fails if the remaining candidates are in several directories.
 fn choose(all: &[Process], start: &Place, args: &Args) -> Result<PathBuf> {
     let (mut candidates, here) = (Vec::from_iter(all), git::root(Path::new(".")));
     narrow(&mut candidates, |process| args.service.first() == Some(&process.name));

@@ -22,7 +22,7 @@ pub(super) const FIXED_FLAGS: [&str; 4] = [
     "--flannel-backend=host-gw",
     "--write-kubeconfig-mode=0600",
 ];
-/// Without this flag, the kubelet of Kubernetes 1.35 and newer exits on cgroup v1.
+/// The k3s flag that allows cgroup v1. Without it, the kubelet of Kubernetes 1.35 and newer exits on cgroup v1.
 pub(super) const ALLOW_CGROUP_V1: &str = "--kubelet-arg=fail-cgroupv1=false";
 
 /// Settings to write, in the form `--name` or `--name=value`.

@@ -14,16 +14,17 @@ use crate::commands::install::check::Check;
 use crate::{host, output};
 
 const SETTING: &str = "fs.inotify.max_user_instances";
-/// The value of the setting in the running kernel.
+/// The file that shows the running kernel's limit on inotify instances.
 const KERNEL_FILE: &str = "/proc/sys/fs/inotify/max_user_instances";
-/// Applies the setting again after a reboot.
+/// The sysctl file that applies the raised limit again after a reboot.
 const FILE: &str = "/etc/sysctl.d/90-mycelium.conf";
-/// The limit that the installer sets. Unused instances cost nothing.
+/// The limit on inotify instances that `install` sets if the current limit is too low. Unused instances cost nothing.
 const WANTED: u32 = 8192;
-/// The lowest limit that is left unchanged. It is enough for more pods than a kubelet runs by default.
+/// `install` only raises the limit on inotify instances if it is below this value, which is enough for more pods than a
+/// kubelet runs by default.
 const ENOUGH: u32 = 1024;
 
-/// A limit that is too low for a server with many validators.
+/// A limit on inotify instances that is too low for a server with many validators.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LowInotifyLimit(u32);
 
