@@ -19,13 +19,14 @@ use crate::ChainError;
 use crate::rpc::{Rpc, params};
 use crate::runtime::Header;
 
-/// Maximum age of a node's best block: 25 blocks of the public chain. This leaves room for missed slots and for an inexact clock.
+/// Maximum age of a subtensor node's best block before the node counts as behind. This is 25 blocks on mainnet, which
+/// leaves room for missed slots and for an inexact clock.
 pub(crate) const BLOCK_AGE_MAX: Duration = Duration::from_mins(5);
 
-/// Id of the consensus engine in a header.
+/// ID that marks the Aura consensus engine's entries in a block header.
 const AURA: [u8; 4] = *b"aura";
 
-/// The age of the best block of one connection.
+/// Tracks the age of the best block that one connection has received.
 #[derive(Debug, Default)]
 pub(crate) struct BlockAge {
     /// Slot of the last best block, if its header has one.
@@ -66,7 +67,7 @@ impl BlockAge {
 async fn is_development_chain(rpc: &Rpc) -> Result<bool, ChainError> {
     match rpc.call("the subtensor node's health", "system_health", params([])).await {
         Ok(Health { is_syncing, should_have_peers }) => Ok(!is_syncing && !should_have_peers),
-        // All nodes have this method. Only the proxies of public chains hide it.
+        // Every subtensor node has `system_health`. Only proxies in front of public chains block the method.
         Err(ChainError::Rpc { .. }) => Ok(false),
         Err(error) => Err(error),
     }

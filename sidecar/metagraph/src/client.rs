@@ -26,7 +26,7 @@ use crate::runtime::{Hasher, Header, Runtimes, RuntimesOfBlock, Versions, follow
 use crate::source::{ChainSource, Connect, EndpointProbe, Head, Heads};
 use crate::subnet_state::SubnetState;
 
-/// Connects over a WebSocket.
+/// Opens real WebSocket connections to chain endpoints. Tests use other implementations of `Connect`.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SubxtConnect;
 
@@ -61,9 +61,10 @@ pub struct ChainConnection {
 struct Inner {
     rpc: Rpc,
     runtimes: Arc<Runtimes>,
-    /// Read once, because it cannot change.
+    /// Hash of block 0. It cannot change, so it is read only once.
     genesis_hash: BlockHash,
-    /// Read once. A runtime that changes the block time would break its own consensus.
+    /// Time between two blocks, if the runtime declares it. It is read only once, because a runtime upgrade that
+    /// changed the block time would break the chain's consensus.
     block_time: Option<Duration>,
     /// Hashes headers. All runtimes of a chain use the same hasher.
     hasher: Hasher,
@@ -156,7 +157,8 @@ impl ChainConnection {
         &self.inner.runtimes
     }
 
-    /// The newest final block that this connection has received. Queries the node if there is none yet.
+    /// Returns the newest finalised block that this connection has received. Queries the subtensor node if the
+    /// connection has not received one yet.
     pub(crate) async fn newest_finalized(&self) -> Result<Head, ChainError> {
         let finalized = *self.inner.finalized.lock();
         match finalized {

@@ -84,7 +84,7 @@ pub(crate) fn to_metagraph(
             weights_rate_limit: raw.weights_rate_limit.ok_or(ConvertError::Missing("weights_rate_limit"))?,
             immunity_period: raw.immunity_period.ok_or(ConvertError::Missing("immunity_period"))?,
             max_uids: raw.max_uids.ok_or(ConvertError::Missing("max_uids"))?,
-            // The chain's metagraph lacks this value.
+            // The metagraph response lacks this value, so the caller fills it in from storage.
             min_non_immune_uids: 0,
         },
         neurons,
@@ -135,7 +135,8 @@ fn column<T>(field: &'static str, values: Option<Vec<T>>, neurons: usize) -> Res
     if found == neurons { Ok(values) } else { Err(ConvertError::Length { field, found, neurons }) }
 }
 
-/// An axon that was never published contains only zeros.
+/// Converts the chain's axon. Returns `None` if the address is unusable or the port is 0, as for an axon that was never
+/// published, which contains only zeros.
 pub(crate) fn to_axon(raw: &RawAxon) -> Option<Axon> {
     let ip = ip_from_chain(raw.ip, raw.ip_type)?;
     let axon = Axon { ip, port: raw.port, protocol: raw.protocol.into(), version: raw.version, block: raw.block };

@@ -14,7 +14,7 @@ use scale_info::{PortableRegistry, TypeDef, TypeDefPrimitive};
 
 use crate::queries::{RawAxon, RawMetagraph};
 
-/// Maximum number of nested newtypes. The chain uses two.
+/// Maximum number of nested newtypes that a plan unwraps to find a field's type. The chain nests at most two.
 const WRAPPERS_MAX: usize = 8;
 
 /// Reasons why a response cannot be decoded.
@@ -35,7 +35,7 @@ pub(crate) enum PlanError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Number {
     Compact,
-    /// Number of bytes, little-endian.
+    /// A little-endian integer with this number of bytes.
     Fixed(usize),
 }
 
@@ -100,14 +100,15 @@ enum DecodeOp {
     },
 }
 
-/// Decodes a metagraph. The module documentation describes how.
+/// The steps that decode a metagraph response of one runtime: for each field in order, either read it or skip it.
 #[derive(Debug, Clone)]
 pub(crate) struct MetagraphPlan {
     ops: Vec<DecodeOp>,
 }
 
 impl MetagraphPlan {
-    /// A plan for responses of this type, or `None` if the type of a wanted field is not supported.
+    /// Builds the plan for responses with the type ID `answer`. Returns `None` if a required field has an unsupported
+    /// type.
     pub(crate) fn of(types: &PortableRegistry, answer: u32) -> Option<Self> {
         let inside = option(types, answer)?;
         let TypeDef::Composite(composite) = &types.resolve(inside)?.type_def else { return None };
@@ -148,7 +149,7 @@ impl MetagraphPlan {
     }
 }
 
-/// A plan for a list of shares, such as the validator trust.
+/// Decodes a list of `u16` fractions, such as the validator trust of each neuron.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SharesPlan(Number);
 
@@ -243,7 +244,7 @@ fn sequence(types: &PortableRegistry, type_id: u32) -> Option<u32> {
     }
 }
 
-/// The type inside nested newtypes.
+/// Returns the ID of the type inside any nested newtypes.
 fn unwrapped(types: &PortableRegistry, mut type_id: u32) -> Option<u32> {
     for _ in 0..WRAPPERS_MAX {
         match &types.resolve(type_id)?.type_def {
@@ -296,7 +297,7 @@ fn axon(types: &PortableRegistry, type_id: u32) -> Option<Vec<(AxonField, Number
         Some((known, number(types, field.ty.id)?))
     };
     let fields: Vec<_> = composite.fields.iter().map(field).collect::<Option<_>>()?;
-    // If a field is missing, decoding by name reports the error.
+    // Build no plan if an axon field is missing. Decoding by name then reports the error.
     let has = |wanted: AxonField| fields.iter().any(|(known, _)| *known == wanted);
     let all =
         [AxonField::Block, AxonField::Version, AxonField::Ip, AxonField::Port, AxonField::IpType, AxonField::Protocol];

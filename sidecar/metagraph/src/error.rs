@@ -49,7 +49,7 @@ pub enum ChainError {
     /// The node's pool does not accept an extrinsic.
     #[error("the subtensor node rejected the extrinsic: {detail}")]
     Extrinsic {
-        /// The chain's name of the error, if the response is about the extrinsic.
+        /// The chain's name for the error. `None` if the subtensor node's response is not about the extrinsic itself.
         name: Option<String>,
         /// Response of the node, and the fix.
         detail: String,
@@ -61,7 +61,7 @@ pub enum ChainError {
         operation: &'static str,
         /// Response of the endpoint.
         detail: String,
-        /// Time to wait, if the endpoint named one.
+        /// How long to wait before a retry, if the endpoint specified a delay.
         retry_after: Option<Duration>,
     },
     /// The node has deleted the state of the block.
@@ -96,7 +96,8 @@ pub enum ChainError {
 }
 
 impl ChainError {
-    /// Replaces the name of the operation by the one that the caller uses.
+    /// Sets the operation name of a timeout or rate limit error to the caller's name for it. Other errors are returned
+    /// unchanged.
     pub(crate) fn during(self, operation: &'static str) -> Self {
         match self {
             Self::Timeout { after, .. } => Self::Timeout { operation, after },
@@ -143,17 +144,18 @@ impl ChainError {
         matches!(self, Self::StateDiscarded { .. })
     }
 
-    /// Whether this version cannot read the response.
+    /// Returns whether the response could not be decoded by this Mycelium release.
     pub fn is_decode(&self) -> bool {
         matches!(self, Self::Decode { .. })
     }
 
-    /// Whether the runtime lacks a name, or has changed its type. A retry would fail too.
+    /// Returns whether the runtime lacks a requested item, such as a storage entry, or uses a different type for it. A
+    /// retry would fail too.
     pub fn is_runtime_mismatch(&self) -> bool {
         matches!(self, Self::Unsupported { .. } | Self::Argument(_) | Self::Decode { .. })
     }
 
-    /// The error and all its causes in one line.
+    /// Formats the error and all its causes as one line.
     pub fn chain(&self) -> String {
         let mut text = self.to_string();
         let mut source = std::error::Error::source(self);
@@ -179,9 +181,9 @@ pub enum ChainProblem {
     Connecting,
     /// No endpoint is configured.
     NoEndpoint,
-    /// No endpoint can be reached. The fields describe the last one that was tried.
+    /// No endpoint can be reached. The fields describe the last endpoint that was tried.
     EndpointDown { endpoint: Endpoint, error: String },
-    /// The endpoint does not accept the API key, or has blocked this address.
+    /// The endpoint does not accept the API key, or has blocked this client's IP address.
     AccessDenied { endpoint: Endpoint, status: u16 },
     /// The endpoint serves another chain.
     GenesisMismatch { endpoint: Endpoint, expected: BlockHash, found: BlockHash },
@@ -193,13 +195,13 @@ pub enum ChainProblem {
     Refused { error: String },
     /// A response could not be decoded.
     Decode { error: String },
-    /// The runtime lacks something that the metagraph needs. Signing does not depend on it.
+    /// The runtime lacks something that is needed to read the metagraph. Signing still works.
     MetagraphUnreadable { what: String },
     /// All working endpoints are rate limited. `endpoint` is the one that was used last.
     RateLimited { endpoint: Endpoint },
     /// The chain creates new blocks, but no block after `block` has become final.
     FinalityStalled { block: u64 },
-    /// The node answers, but has had no block after `block` for three block times.
+    /// The subtensor node has had no new block after `block` for three block times.
     Stale { block: u64 },
     /// The node's best block is minutes old. It may still announce new blocks.
     Behind { endpoint: Endpoint },
@@ -235,7 +237,7 @@ impl ChainProblem {
         )
     }
 
-    /// The problem that a failed request causes.
+    /// Returns the problem to report when a request to `endpoint` fails with `error`.
     pub(crate) fn of(endpoint: &Endpoint, error: &ChainError) -> Self {
         let endpoint = endpoint.clone();
         match error {

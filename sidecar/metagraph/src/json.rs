@@ -92,7 +92,7 @@ fn composite_to_json(content: &Composite<u32>, types: &PortableRegistry, unwrap:
     }
 }
 
-/// The content of a list of bytes, inside any wrappers.
+/// Returns the bytes if the value is a list of bytes, possibly inside newtypes.
 fn bytes_of(content: &Composite<u32>, of_type: Option<&Type>, types: &PortableRegistry) -> Option<Vec<u8>> {
     let Composite::Unnamed(items) = content else { return None };
     if item_type(of_type?).is_some_and(|item| is_byte(item, types)) {
@@ -107,7 +107,7 @@ fn bytes_of(content: &Composite<u32>, of_type: Option<&Type>, types: &PortableRe
     }
 }
 
-/// Converts an argument to a value of this type. `field` is its name in errors.
+/// Converts a JSON argument to a chain value of type `type_id`. `field` names the argument in errors.
 pub(crate) fn to_value(json: &Json, type_id: u32, types: &PortableRegistry, field: &str) -> Result<Value, ValueError> {
     let wrong = |expected: &str| ValueError::new(field, json, expected);
     let of_type = types.resolve(type_id).ok_or_else(|| wrong("has a type that the runtime does not describe"))?;
@@ -126,7 +126,7 @@ pub(crate) fn to_value(json: &Json, type_id: u32, types: &PortableRegistry, fiel
             let content = content.ok_or_else(|| wrong("has an unknown type"))?;
             Ok(Value::unnamed_variant("Some", [to_value(json, content.id, types, field)?]))
         }
-        // An address can be written without its kind.
+        // A `MultiAddress` can be given as a plain account, without the `Id` variant.
         (TypeDef::Variant(_), Json::String(text)) if is_named(of_type, "MultiAddress") => {
             Ok(Value::unnamed_variant("Id", [account(text)?]))
         }
@@ -174,7 +174,7 @@ pub(crate) fn to_value(json: &Json, type_id: u32, types: &PortableRegistry, fiel
     }
 }
 
-/// Fields of a struct or of an enum's variant.
+/// Converts JSON to the fields of a struct or an enum variant. `of_field` names the value in errors.
 pub(crate) fn composite_to_value(
     json: &Json,
     fields: &[Field<PortableForm>],

@@ -31,15 +31,15 @@ pub use encrypted::{Password, read_hotkey, read_hotkey_with};
 /// Maximum size of a wallet file. Real files have a few hundred bytes.
 const FILE_BYTES_MAX: u64 = 64 * 1024;
 
-/// First bytes of the encrypted formats.
+/// Prefixes that identify the three formats of encrypted wallet files: this constant and the next two.
 const NACL: &[u8] = b"$NACL";
 const ANSIBLE: &[u8] = b"$ANSIBLE_VAULT";
 const FERNET: &[u8] = b"gAAAAA";
 
-/// Context of Substrate's signatures.
+/// The sr25519 signing context that Substrate uses.
 const SIGNING_CONTEXT: &[u8] = b"substrate";
 
-/// The only supported `accountType`. The keys of other accounts change with each use.
+/// The only `accountType` in a wallet file that is supported. Other account types change their key with each use.
 const STANDARD_ACCOUNT: &str = "standard";
 
 /// Number of PBKDF2 rounds with which Substrate derives a seed from a phrase.
@@ -56,7 +56,7 @@ pub enum KeyError {
         #[source]
         source: std::io::Error,
     },
-    /// The file can be read, but not used.
+    /// The file at `path` was read, but its content is unusable. `source` gives the reason.
     #[error("cannot use hotkey file `{}`", path.display())]
     File {
         path: PathBuf,
@@ -82,7 +82,7 @@ pub enum KeyError {
          count as part of the password"
     )]
     WrongPassword,
-    /// The file starts like an encrypted file, but has another format.
+    /// The file has the prefix of an encrypted format, but the rest does not match that format.
     #[error("{problem}: copy the file from the wallet again")]
     EncryptedForm { problem: &'static str },
     #[error(
@@ -122,7 +122,7 @@ pub enum KeyError {
         /// Expected format, as the end of a sentence.
         expected: &'static str,
     },
-    /// A phrase, URI or private key of the user is invalid. The message does not contain it.
+    /// A phrase, URI or private key that the user supplied is invalid. The message omits the secret value.
     #[error("{argument} {expected}")]
     Secret {
         argument: &'static str,
@@ -140,7 +140,7 @@ pub enum KeyError {
          (`hotkeypub.txt`, `coldkeypub.txt`)"
     )]
     NoSecret,
-    /// The fields belong to different keys.
+    /// The wallet file's `field` belongs to a different key than its address.
     #[error(
         "`{field}` belongs to {found}, but `ss58Address` is {address}: the file was edited, or `cryptoType` is wrong; \
          copy the file from the wallet again"
@@ -259,7 +259,7 @@ pub fn verify_as(crypto: CryptoType, hotkey: &Hotkey, message: &[u8], signature:
     }
 }
 
-/// Like [`read_hotkey`], for the content of a file.
+/// Like [`read_hotkey`], but takes the content of the wallet file instead of its path.
 pub fn parse_hotkey(bytes: &[u8]) -> Result<HotkeyPair, KeyError> {
     let (hotkey, pair) = parse(bytes)?;
     let pair = pair.ok_or(KeyError::NoSecret)?;
@@ -290,7 +290,7 @@ struct WalletFile {
     account_type: Option<String>,
 }
 
-/// Wallets write the number of the algorithm, older ones also its name.
+/// The `cryptoType` field of a wallet file: the signature algorithm's number or, in older wallets, possibly its name.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum CryptoField {
@@ -299,7 +299,8 @@ enum CryptoField {
 }
 
 impl WalletFile {
-    /// The signature algorithm. Files without these fields contain sr25519 keys.
+    /// Returns the key's signature algorithm. A file with neither `signingScheme` nor `cryptoType` contains an sr25519
+    /// key.
     fn crypto(&self) -> Result<CryptoType, KeyError> {
         let unsupported = |field, found: &str| KeyError::Unsupported { field, found: found.to_owned() };
         if let Some(account) = self.account_type.as_deref().filter(|account| *account != STANDARD_ACCOUNT) {
@@ -368,7 +369,7 @@ fn secret(file: &WalletFile, crypto: CryptoType) -> Result<Option<HotkeyPair>, K
         return HotkeyPair::from_seed_of(crypto, &seed).map(Some);
     }
     let Some(phrase) = &file.secret_phrase else {
-        // Files of keys with a derivation path contain only this field.
+        // For a key with a derivation path, `privateKey` is the only secret in the file.
         return file.private_key.as_ref().map(|key| private_key(key, file, crypto)).transpose();
     };
     let wrong = |expected| KeyError::Field { field: "secretPhrase", expected };
@@ -379,7 +380,8 @@ fn secret(file: &WalletFile, crypto: CryptoType) -> Result<Option<HotkeyPair>, K
     HotkeyPair::from_seed_of(crypto, &seed).map(Some)
 }
 
-/// Derives a seed from a phrase. Substrate uses the entropy for this, not the words.
+/// Derives a seed from a BIP-39 phrase's entropy and a password. Unlike BIP-39, Substrate hashes the entropy instead of
+/// the words.
 fn substrate_seed(entropy: &[u8], password: &str) -> Option<Zeroizing<[u8; 32]>> {
     let (mut seed, salt) = (Zeroizing::new([0; 64]), Zeroizing::new(format!("mnemonic{password}")));
     pbkdf2::pbkdf2_hmac::<sha2::Sha512>(entropy, salt.as_bytes(), PHRASE_ROUNDS, seed.as_mut_slice());
@@ -412,7 +414,7 @@ fn expanded(text: &str, file: &WalletFile) -> Result<HotkeyPair, KeyError> {
         Some(hotkey) => {
             let mut pairs: Vec<HotkeyPair> = pairs.collect();
             let right = pairs.iter().position(|pair| pair.hotkey == hotkey).unwrap_or(0);
-            // If neither notation fits, the comparison in `parse` reports both keys.
+            // If neither encoding matches, `parse` reports the mismatch with both public keys.
             if right < pairs.len() { Ok(pairs.swap_remove(right)) } else { Err(wrong()) }
         }
         None => pairs.next().ok_or_else(wrong),

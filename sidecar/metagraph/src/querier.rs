@@ -24,10 +24,10 @@ use crate::{ChainError, ChainProblem, Unreadable};
 use demand::Demand;
 use follower::Follower;
 
-/// Time for which a caller waits for a refresh.
+/// Maximum time that `QuerierHandle::refresh` waits for the metagraph to be read.
 const REFRESH_DEADLINE: Duration = Duration::from_secs(15);
 
-/// Maximum number of callers that wait for a refresh. They share one query.
+/// Capacity of the channel that carries refresh requests to the querier's task. Waiting callers share one query.
 const REQUESTS_MAX: usize = 256;
 
 /// Configuration of a [`Querier`].
@@ -54,7 +54,7 @@ impl ChainConfig {
     /// Default of `min_interval`. The public chain creates a block every 12 s.
     pub const MIN_INTERVAL: Duration = Duration::from_secs(1);
 
-    /// Follows a netuid on any chain.
+    /// Creates a configuration that follows subnet `netuid`, and accepts endpoints with any genesis hash.
     pub fn new(endpoints: Vec<Endpoint>, netuid: NetUid) -> Self {
         Self {
             endpoints,
@@ -70,11 +70,11 @@ impl ChainConfig {
 
 /// Current data of the chain and one of its subnets.
 ///
-/// Refreshes and problems notify the watchers of this value. New block numbers and the health of endpoints change more
-/// often and notify nobody. They are current when the view is read.
+/// Watchers are notified of each metagraph refresh and each new problem. Block numbers and endpoint health change more
+/// often, so they are updated without a notification.
 #[derive(Debug, Clone, Default)]
 pub struct ChainView {
-    /// The endpoint in use, or the last one.
+    /// The endpoint in use or, while disconnected, the endpoint that was used last.
     pub endpoint: Option<Endpoint>,
     /// Genesis hash of the chain at `endpoint`.
     pub genesis_hash: Option<BlockHash>,
@@ -90,11 +90,11 @@ pub struct ChainView {
     pub metagraph: Option<Arc<Metagraph>>,
     /// Set if the last refresh found the subnet, but could not read its metagraph. `metagraph` is then outdated or absent.
     pub unreadable: Option<Unreadable>,
-    /// The subnet that the querier follows. `None` if the runtime does not store registration blocks.
+    /// Identity of the subnet that the querier follows. `None` if the runtime does not store registration blocks.
     pub registration: Option<Registration>,
     /// The hotkey that has replaced [`ChainConfig::hotkey`] with `swap_hotkey`. `None` while the hotkey is registered.
     pub successor: Option<Hotkey>,
-    /// Whether a final block after `block` was skipped, because nobody needed it.
+    /// Whether the querier has skipped a finalised block after `block`, because nobody was using the metagraph.
     pub is_idle: bool,
     /// Time of the last refresh.
     pub refreshed_at: Option<Instant>,
@@ -126,7 +126,8 @@ impl ChainView {
         self.metagraph.is_some() || self.unreadable.is_some()
     }
 
-    /// The metagraph that decides roles and access. See [`Unreadable::roles`].
+    /// Returns the metagraph from which peers' roles and access are determined. While the full metagraph is unreadable,
+    /// this is the partial one in [`Unreadable::roles`].
     pub fn roles(&self) -> Option<&Arc<Metagraph>> {
         self.unreadable.as_ref().map_or(self.metagraph.as_ref(), |unreadable| unreadable.roles.as_ref())
     }
@@ -140,7 +141,7 @@ impl ChainView {
 /// Owns the task that follows a chain. The task ends when this is dropped.
 #[derive(Debug)]
 pub struct Querier {
-    /// The task ends when the sender is dropped.
+    /// Sends configuration changes to the task. The task ends when this sender is dropped.
     config: watch::Sender<ChainConfig>,
     handle: QuerierHandle,
     task: JoinHandle<()>,
@@ -165,7 +166,7 @@ impl Querier {
         Self::spawn_with(config, Arc::new(SubxtConnect))
     }
 
-    /// Like [`Self::spawn`], with another way to connect.
+    /// Like [`Self::spawn`], but opens connections with `connect`.
     pub fn spawn_with(config: ChainConfig, connect: Arc<dyn Connect>) -> Self {
         Self::resume(config, connect, None)
     }
@@ -223,8 +224,8 @@ impl Querier {
         self.handle.clone()
     }
 
-    /// Replaces the configuration. A new subnet or genesis hash removes the current metagraph, new endpoints do not. An
-    /// equal configuration has no effect.
+    /// Replaces the configuration. Changing the subnet or the genesis hash discards the current metagraph, while
+    /// changing the endpoints keeps it. An unchanged configuration has no effect.
     pub fn reconfigure(&self, config: ChainConfig) {
         self.config.send_if_modified(|current| {
             let changed = *current != config;
@@ -254,23 +255,23 @@ impl QuerierHandle {
         self.view.borrow().clone()
     }
 
-    /// Keeps the metagraph current for the next minutes.
+    /// Records that the metagraph is in use, so that the querier does not skip blocks for the next two minutes.
     pub fn mark_used(&self) {
         self.demand.mark_used();
     }
 
-    /// Reads other data of the same chain over the same connection.
+    /// Returns the interface for reading other chain data over the querier's connection.
     pub fn reads(&self) -> &Reads {
         &self.reads
     }
 
-    /// The connection in use, which a submitter shares.
+    /// Subscribes to the querier's current connection, so that a submitter can share it.
     #[cfg(feature = "signing")]
     pub(crate) fn connections(&self) -> watch::Receiver<Option<crate::client::ChainConnection>> {
         self.reads.connections()
     }
 
-    /// The limiters of the endpoints, for other clients of the same process.
+    /// Returns the endpoints' rate limiters, so that other chain clients in this process can share them.
     pub fn request_limiters(&self) -> RequestLimiters {
         self.limiters.clone()
     }

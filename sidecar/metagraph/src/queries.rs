@@ -9,16 +9,17 @@ use sidecar_util::EpochConsensus;
 /// Runtime API that returns a whole subnet.
 pub(crate) const METAGRAPH_API: (&str, &str) = ("SubnetInfoRuntimeApi", "get_selective_metagraph");
 
-/// The metagraph structs of the chain do not contain this vector.
+/// Storage entry with the validator trust of each neuron, which the metagraph response does not include.
 pub(crate) const VALIDATOR_TRUST: (&str, &str) = ("SubtensorModule", "ValidatorTrust");
 
-/// Consensus of a subnet. Runtimes before spec version 474 have only Yuma, and not this entry.
+/// Storage entry with a subnet's epoch consensus, Yuma or Null. Runtimes before spec version 474 lack the entry, and
+/// only support Yuma.
 pub(crate) const EPOCH_CONSENSUS: (&str, &str) = ("SubtensorModule", "SubnetEpochConsensus");
 
-/// Number of mechanisms of a subnet.
+/// Storage entry with the number of mechanisms in a subnet.
 pub(crate) const MECHANISM_COUNT: (&str, &str) = ("SubtensorModule", "MechanismCountCurrent");
 
-/// Milliseconds of an Aura slot, which is the time between two blocks.
+/// Runtime constant with the length of an Aura slot in milliseconds, which is the time between two blocks.
 pub(crate) const SLOT_DURATION: (&str, &str) = ("Aura", "SlotDuration");
 
 /// Indices of the requested fields in the chain's enum `SelectiveMetagraphIndex`: owner 6, tempo 8, last step 9, blocks since

@@ -38,14 +38,14 @@ pub(crate) mod commits;
 mod mechanisms;
 mod revealed;
 
-/// Time limit of one read. A whole matrix has a few pages of a thousand rows. Each page also has the time limit of a
-/// call.
+/// Timeout of one complete read, which can take several RPC calls: a weight matrix, for example, is read in pages. Each
+/// call also has its own timeout.
 pub const READ_DEADLINE: Duration = Duration::from_mins(1);
 
 /// Number of storage indices per mechanism. A 16-bit index combines the mechanism and the netuid.
 const NETUIDS_PER_MECHANISM: u16 = 4096;
 
-/// The block of a read.
+/// The block at which to read chain data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum At {
     /// The last final block.
@@ -80,7 +80,7 @@ impl Reads {
         Self { connection, config, view, limiters, archive: Arc::default() }
     }
 
-    /// Reads over one connection, without a querier. After the connection is lost, all reads fail.
+    /// Creates a reader that uses a single connection, without a querier. Once that connection is lost, all reads fail.
     pub fn over(connection: ChainConnection) -> Self {
         let config = ChainConfig::new(Vec::new(), NetUid(0));
         let (connection, config) = (watch::channel(Some(connection)).1, watch::channel(config).1);
@@ -92,7 +92,7 @@ impl Reads {
         self.connection.clone()
     }
 
-    /// The current connection. If there is none, this waits for as long as a connection attempt may take.
+    /// Returns the current connection. If there is none, waits for one until a connection attempt would time out.
     ///
     /// # Errors
     /// [`ChainError::NotConnected`] with the reason.
@@ -343,8 +343,8 @@ impl Reads {
         Ok(row.map(|row: Option<Vec<(u16, u16)>>| weight_row(uid, row.unwrap_or_default())))
     }
 
-    /// Reads at a block. If the connection is lost, the read continues on the next one of the querier. If the node does
-    /// not have the block or its state, the read uses an archive node.
+    /// Runs `read` at the block `at`. If the connection is lost, retries once on the querier's next connection. If the
+    /// subtensor node lacks the block or its state, retries on an archive endpoint, if one is configured.
     pub(crate) async fn read<T, F>(&self, at: At, read: impl Fn(Block) -> F) -> Result<AtBlock<T>, ChainError>
     where
         F: Future<Output = Result<T, ChainError>>,
@@ -450,7 +450,7 @@ impl Reads {
     }
 }
 
-/// Pallets of the chain.
+/// Names of the pallets whose storage this module reads.
 const PALLET: &str = "SubtensorModule";
 const COMMITMENTS: &str = "Commitments";
 
@@ -501,7 +501,7 @@ struct RawStake {
     is_registered: bool,
 }
 
-/// Index of a mechanism in the chain's maps.
+/// Returns the index under which the chain stores the data of a subnet's mechanism.
 fn index_of(netuid: NetUid, mechanism: u8) -> Result<u16, ChainError> {
     let index = u16::from(mechanism).checked_mul(NETUIDS_PER_MECHANISM).and_then(|base| base.checked_add(netuid.0));
     index.filter(|_| netuid.0 < NETUIDS_PER_MECHANISM).ok_or_else(|| {
@@ -514,13 +514,13 @@ fn weight_row(uid: Uid, targets: Vec<(u16, u16)>) -> WeightRow {
     WeightRow { uid, targets: targets.into_iter().map(|(uid, value)| (Uid(uid), value)).collect() }
 }
 
-/// Text that users have written. Invalid UTF-8 is replaced.
+/// Converts user-supplied bytes from the chain to text, replacing invalid UTF-8.
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// The newest version of the call for hyperparameters that the runtime supports: `get_subnet_hyperparams`, `..._v2` and
-/// so on.
+/// Returns the version and name of the runtime's newest method for reading hyperparameters: `get_subnet_hyperparams`,
+/// `..._v2` and so on.
 fn hyperparameters_method(block: &Block) -> Result<(u8, String), ChainError> {
     const FIRST: (&str, &str) = ("SubnetInfoRuntimeApi", "get_subnet_hyperparams");
     let runtime = &block.runtimes.calls;
@@ -534,10 +534,12 @@ fn hyperparameters_method(block: &Block) -> Result<(u8, String), ChainError> {
     newest.ok_or_else(|| unsupported(FIRST, runtime))
 }
 
-/// Hyperparameters that are amounts of TAO. The struct versions of the response do not mark them.
+/// Names of the hyperparameters that are TAO amounts. Runtime API versions that return a struct give them as plain
+/// integers.
 const TAO_NAMES: [&str; 2] = ["min_burn", "max_burn"];
 
-/// Reads all versions of the response: a struct with one field for each hyperparameter, or a list of names and values.
+/// Parses a hyperparameters response in either of its formats: a struct with one field for each hyperparameter, or a
+/// list of names and values.
 fn hyperparameters(answer: &Json) -> Option<BTreeMap<String, HyperparamValue>> {
     match answer {
         Json::Object(fields) => {
@@ -562,7 +564,7 @@ fn hyperparameters(answer: &Json) -> Option<BTreeMap<String, HyperparamValue>> {
                     name,
                     match (kind.as_str(), hyperparameter(content)?) {
                         ("TaoBalance", HyperparamValue::Integer(rao)) => HyperparamValue::Tao(Tao::from_rao(rao)),
-                        // `U64F64` has 64 fractional bits, the other types have 32.
+                        // `hyperparameter` assumed 32 fractional bits, but `U64F64` has 64.
                         ("U64F64", HyperparamValue::Fraction(value)) => {
                             HyperparamValue::Fraction(value / 2_f64.powi(32))
                         }
@@ -576,7 +578,8 @@ fn hyperparameters(answer: &Json) -> Option<BTreeMap<String, HyperparamValue>> {
     }
 }
 
-/// Reads one value. Fixed-point numbers are read with 32 fractional bits, which most of the chain's types have.
+/// Parses the value of one hyperparameter. Fixed-point numbers are assumed to have 32 fractional bits, as most of the
+/// chain's types do.
 fn hyperparameter(value: &Json) -> Option<HyperparamValue> {
     // Numbers above 2^64 are text.
     let float = |number: &Json| number.as_f64().or_else(|| number.as_str()?.parse().ok());
@@ -591,7 +594,7 @@ fn hyperparameter(value: &Json) -> Option<HyperparamValue> {
     }
 }
 
-/// The chain's `Registration`.
+/// A commitment as the chain stores it, in the `Registration` type of the `Commitments` pallet.
 #[derive(Deserialize)]
 struct RawCommitment {
     deposit: u64,
@@ -614,7 +617,8 @@ fn commitment(hotkey: Hotkey, raw: Json) -> Result<Option<Commitment>, ChainErro
     }))
 }
 
-/// The chain has one variant for each length of short data: `Raw0` to `Raw128`.
+/// Converts one field of a commitment. The chain's variants for raw data (`Raw0` to `Raw128`, one for each length, and
+/// `BigRaw`) all become `CommitmentField::Raw`.
 fn commitment_field(field: Json) -> CommitmentField {
     let (form, content) = match field {
         Json::Object(variant) => variant.into_iter().next().unwrap_or_default(),

@@ -12,12 +12,13 @@ pub struct Registration {
     pub genesis_hash: BlockHash,
     /// Its netuid.
     pub netuid: NetUid,
-    /// Block in which it got the netuid.
+    /// Block in which the subnet was registered under this netuid.
     pub block: u64,
 }
 
 impl Registration {
-    /// Compares this registration with the configured block or, without one, with the registration that was followed so far.
+    /// Fails with `SubnetReplaced` if the subnet was not registered in the expected block. That block is `configured`
+    /// or, if none is configured, the block of `followed`, provided that `followed` has the same chain and netuid.
     pub(crate) fn check(self, configured: Option<u64>, followed: Option<Self>) -> Result<Self, ChainProblem> {
         let Self { genesis_hash, netuid, block: found } = self;
         let followed = followed.filter(|followed| (followed.genesis_hash, followed.netuid) == (genesis_hash, netuid));

@@ -38,29 +38,30 @@ pub const CONNECT_DEADLINE: Duration = Duration::from_secs(10);
 /// submissions for up to 40 seconds. Pings find a dead connection sooner.
 pub const CALL_DEADLINE: Duration = Duration::from_secs(45);
 
-/// Longest wait for the limiter. After a longer pause, another endpoint is the better choice.
+/// Maximum time that a call waits for the local rate limiter. If the wait would be longer, the call fails so that
+/// another endpoint can be tried.
 const ADMISSION_DEADLINE: Duration = Duration::from_secs(15);
 
-/// Maximum number of unread notifications. A reader that falls further behind has to reconnect.
+/// Maximum number of unread notifications per subscription. A subscriber that falls further behind has to reconnect.
 const NOTIFICATIONS_BUFFER: usize = 64;
 
-/// Maximum size of a response. Today the metadata has 0.8 MB as hex, and all neurons of a subnet with weights have 1.5
-/// MB.
+/// Maximum size of an RPC response, in bytes. The metadata currently takes 0.8 MB as hex, and all neurons of a subnet
+/// with their weights take 1.5 MB.
 const RESPONSE_BYTES_MAX: u32 = 32 << 20;
 
-/// Maximum number of retries after the endpoint's rate limit rejected a call. The limiter is slow by then, so a second
-/// rejection means that other clients use the same address.
+/// Maximum number of retries for a submitter's RPC call that the endpoint's rate limit has rejected. The local limiter
+/// slows down after the first rejection, so further rejections mean that other clients share this IP address.
 #[cfg(feature = "signing")]
 const RETRIES: u32 = 4;
 
 /// Error text of a node that has deleted the state of the block.
 const STATE_DISCARDED: &str = "State already discarded";
 
-/// A connection. Clones share it.
+/// A JSON-RPC connection to one chain endpoint. Clones share the connection.
 #[derive(Clone)]
 pub(crate) struct Rpc {
     inner: Arc<Inner>,
-    /// Number of retries, see [`Self::for_submissions`].
+    /// Maximum number of retries for a subxt call that the rate limit rejects. See [`Self::for_submissions`].
     retries: u32,
     /// Time limit of one call. The time that a call waits for the limiter does not count.
     deadline: Duration,
@@ -71,12 +72,14 @@ struct Inner {
     limiter: Arc<RequestLimiter>,
     endpoint: Endpoint,
     calls: AtomicU64,
-    /// Whether the limiter knows that the rate limit has closed this connection.
+    /// Whether the limiter has been told that the endpoint closed this connection for exceeding its rate limit. This
+    /// prevents a second report.
     is_close_counted: AtomicBool,
 }
 
 impl Inner {
-    /// Reports a connection that the rate limit has closed to the limiter, so that the next one is slower.
+    /// If the endpoint closed the connection for exceeding its rate limit, reports this to the limiter once, so that
+    /// the next connection sends requests more slowly.
     fn count_close(&self, error: &RpcError) {
         if websocket::policy_violation(error).is_some() && !self.is_close_counted.swap(true, Ordering::Relaxed) {
             self.limiter.budget().record_closed(Instant::now());
@@ -216,7 +219,8 @@ impl Rpc {
         Ok(keys.iter().map(value).collect())
     }
 
-    /// Starts a subscription. Its last item is always an error.
+    /// Starts a subscription. When the subscription ends, the stream yields `ChainError::Disconnected` as its last
+    /// item.
     pub(crate) async fn subscribe<R: DeserializeOwned + Send + 'static>(
         &self,
         operation: &'static str,
@@ -242,7 +246,7 @@ impl Rpc {
         tokio::time::timeout(after, call).await.map_err(|_| ChainError::Timeout { operation, after })
     }
 
-    /// Reports an answer to the limiter, and converts its error.
+    /// Reports a call's outcome to the rate limiter, and converts any error to a `ChainError`.
     fn classify<T>(&self, operation: &'static str, method: &str, answer: Result<T, RpcError>) -> Result<T, ChainError> {
         match &answer {
             Ok(_) => {
@@ -302,7 +306,8 @@ fn from_code(operation: &'static str, code: i32, message: &str, data: Option<&st
     }
 }
 
-/// Classifies an error of subxt, which reports rejections and lost connections in the same variants.
+/// Returns a function that converts a subxt error to a `ChainError`. It inspects the error's sources, because subxt
+/// uses the same variants for rejections and for lost connections.
 pub(crate) fn refused<E: Into<Cause>>(operation: &'static str) -> impl Fn(E) -> ChainError {
     move |error| {
         let source: Cause = error.into();
@@ -384,7 +389,8 @@ impl RpcClientT for Rpc {
 }
 
 impl Rpc {
-    /// Makes a call of subxt within the rate limit. If the endpoint rejects the call, the limiter slows down.
+    /// Makes an RPC call for subxt, subject to the rate limiter. If the endpoint's rate limit rejects the call, slows
+    /// the limiter down and retries up to `self.retries` times.
     async fn call_with_retries<'a, T>(
         &'a self,
         operation: &'static str,

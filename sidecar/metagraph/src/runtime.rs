@@ -35,10 +35,12 @@ use crate::{ChainError, error::Cause};
 /// around an upgrade, and those of old blocks.
 const RUNTIMES_MAX: usize = 4;
 
-/// Maximum number of remembered upgrade blocks. Reads of recent blocks use them.
+/// Maximum number of remembered blocks that contain a runtime upgrade. Reading such a block's storage requires the
+/// parent's runtime.
 const UPGRADES_MAX: usize = 8;
 
-/// Maximum number of remembered recent blocks. A refresh can start after the next blocks have arrived.
+/// Maximum number of recent finalised blocks that are remembered as using the current runtime. More than one is needed,
+/// because newer blocks can arrive before a refresh starts.
 const RECENT_MAX: usize = 16;
 
 /// Requested version of the metadata format. All runtimes since 2023 support it. Older ones return version 14 through
@@ -48,8 +50,7 @@ const METADATA_VERSION: u32 = 15;
 pub(crate) type Header = SubstrateHeader<H256>;
 pub(crate) type Hasher = <RuntimeConfig as Config>::Hasher;
 
-/// Settings of the client library for one runtime. They contain versions and metadata, so the library does not query
-/// them.
+/// The subxt configuration for one runtime. It contains the versions and metadata, so that subxt does not query them.
 #[derive(Debug, Clone)]
 pub(crate) struct RuntimeConfig {
     genesis_hash: H256,
@@ -114,14 +115,15 @@ impl Runtime {
         storage_entry(&self.metadata, name)
     }
 
-    /// The client library at a block. This sends no request to the node.
+    /// Returns a subxt client for the block `head`, without making an RPC call.
     pub(crate) async fn at(&self, head: Head) -> Result<AtBlock, ChainError> {
         let block = BlockRef::from_hash(H256(head.hash.0));
         let at = self.client.at_block_hash_and_number(block, head.number).await;
         at.map_err(refused("the runtime's metadata"))
     }
 
-    /// The declared block time. Chains without Aura and chains that create blocks on demand declare none.
+    /// Returns the block time that the runtime declares. Returns `None` for chains without Aura, and for chains that
+    /// create blocks on demand.
     pub(crate) fn block_time(&self) -> Option<Duration> {
         let (pallet, constant) = SLOT_DURATION;
         let constant = self.metadata.pallet_by_name(pallet)?.constant_by_name(constant)?;
@@ -142,7 +144,8 @@ pub(crate) fn storage_entry<'a>(
     metadata.pallet_by_name(pallet)?.storage()?.entry_by_name(entry)
 }
 
-/// Number and hash of a header. Nodes do not send the hash.
+/// Returns the number and hash of a block. The hash is computed from the header, because subtensor nodes do not send
+/// it.
 pub(crate) fn head_of(header: &Header, hasher: Hasher) -> Head {
     Head { number: header.number, hash: BlockHash(hasher.hash(&header.encode()).0) }
 }
@@ -158,13 +161,14 @@ pub(crate) struct Versions {
 
 #[derive(Clone)]
 pub(crate) struct RuntimesOfBlock {
-    /// The runtime of calls at the block.
+    /// The runtime that executes runtime API calls at the block. If the block contains an upgrade, this is the new
+    /// runtime.
     pub(crate) calls: Arc<Runtime>,
     /// The runtime that wrote the storage and the events of the block, which is the parent's.
     pub(crate) storage: Arc<Runtime>,
 }
 
-/// The runtimes that a connection has used.
+/// A connection's cache of runtimes, which also tracks the runtime version of recent blocks.
 pub(crate) struct Runtimes {
     rpc: Rpc,
     genesis_hash: H256,
@@ -174,15 +178,18 @@ pub(crate) struct Runtimes {
 #[derive(Default)]
 struct State {
     known: BTreeMap<u32, Arc<Runtime>>,
-    /// Versions in the order of their last use. The newest is the last.
+    /// Spec versions of the cached runtimes, in the order in which they were loaded. The oldest is evicted first,
+    /// unless it is `confirmed`.
     used: VecDeque<u32>,
-    /// The last version that a node confirmed for a block that was read.
+    /// The spec version that the subtensor node last reported for a finalised block. `None` if it must be queried
+    /// again.
     confirmed: Option<u32>,
-    /// The version of the best block. Final blocks reach this version a little later.
+    /// The spec version that the subtensor node has announced for its best block. Finalised blocks reach it a little
+    /// later.
     announced: Option<u32>,
     /// Blocks with an upgrade, and the hash of each block's parent.
     upgrades: VecDeque<(BlockHash, BlockHash)>,
-    /// The last final blocks, and the version of their runtime.
+    /// A spec version, and the hashes of the recent finalised blocks that are assumed to use it.
     recent: (u32, VecDeque<BlockHash>),
 }
 
@@ -191,13 +198,13 @@ impl Runtimes {
         Self { rpc, genesis_hash, state: RwLock::default() }
     }
 
-    /// The last confirmed runtime.
+    /// Returns the runtime that the subtensor node last reported for a finalised block, unless it has been invalidated.
     pub(crate) fn current(&self) -> Option<Arc<Runtime>> {
         let state = self.state.read();
         state.known.get(&state.confirmed?).cloned()
     }
 
-    /// Reads version and metadata at the first block of a connection.
+    /// Loads a new connection's first runtime, from the version and metadata at block `at`.
     pub(crate) async fn load_first(&self, at: BlockHash) -> Result<Arc<Runtime>, ChainError> {
         let (versions, metadata) = futures::try_join!(self.versions(at), metadata(&self.rpc, at))?;
         let runtime = self.store(versions, metadata).await?;
@@ -207,7 +214,7 @@ impl Runtimes {
         Ok(runtime)
     }
 
-    /// Stores the version of the best block.
+    /// Records the spec version that the subtensor node has announced for its best block.
     pub(crate) fn announce(&self, spec_version: u32) {
         self.state.write().announced = Some(spec_version);
     }
@@ -243,7 +250,7 @@ impl Runtimes {
         self.state.write().confirmed = None;
     }
 
-    /// The runtimes of a recent block. If nothing has changed, this sends no request to the node.
+    /// Returns the runtimes of a recent finalised block. Makes no RPC call unless the runtime may have changed.
     pub(crate) async fn at_head(&self, head: Head) -> Result<RuntimesOfBlock, ChainError> {
         let (confirmed, parent) = {
             let state = self.state.read();
@@ -279,7 +286,8 @@ impl Runtimes {
         Ok(RuntimesOfBlock { calls, storage })
     }
 
-    /// The runtime in the state of a block. This queries the node for the version.
+    /// Returns the runtime whose code is in the state of block `hash`. Always queries the version, but downloads the
+    /// metadata only if it is not cached.
     pub(crate) async fn at(&self, hash: BlockHash) -> Result<Arc<Runtime>, ChainError> {
         let versions = self.versions(hash).await?;
         let known = self.state.read().known.get(&versions.spec_version).cloned();

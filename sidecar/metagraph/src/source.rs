@@ -13,7 +13,7 @@ use crate::client::ChainConnection;
 use crate::request_limiter::RequestLimiter;
 use crate::subnet_state::SubnetState;
 
-/// A block.
+/// The number and hash that identify a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[expect(missing_docs, reason = "the field names are clear")]
 pub struct Head {
@@ -34,7 +34,7 @@ pub trait ChainSource: Send + Sync {
     /// Hash of block 0.
     fn genesis_hash(&self) -> BlockHash;
 
-    /// Runtime version of the last call.
+    /// Returns the spec version of the runtime that was last used to read a finalised block, if known.
     fn spec_version(&self) -> Option<u32>;
 
     /// Time between two blocks, if the chain declares one.
@@ -43,8 +43,8 @@ pub trait ChainSource: Send + Sync {
     /// The newest block, which may still be reverted.
     async fn head(&self) -> Result<Head, ChainError>;
 
-    /// Fails with [`ChainError::Behind`] if the last best block of [`Self::head`] or [`Self::heads`] is minutes old. For a
-    /// current node this makes no call.
+    /// Fails with [`ChainError::Behind`] if the newest block from [`Self::head`] or [`Self::heads`] is minutes old.
+    /// Makes no RPC call if the subtensor node is up to date.
     async fn check_current(&self) -> Result<(), ChainError>;
 
     /// The last final block.
@@ -56,16 +56,18 @@ pub trait ChainSource: Send + Sync {
     /// Subscribes to final blocks. If several blocks become final at once, the stream may skip some of them.
     async fn finalized_heads(&self) -> Result<Heads, ChainError>;
 
-    /// Returns the subnet at a block, or `None` if it does not exist. The result includes the successor of `hotkey`.
+    /// Returns the subnet at a block, or `None` if it does not exist. If `hotkey` was replaced with `swap_hotkey`, the
+    /// result names its successor.
     async fn subnet(&self, netuid: NetUid, hotkey: Option<Hotkey>, at: Head)
     -> Result<Option<SubnetState>, ChainError>;
 
-    /// The metagraph of [`Self::subnet`].
+    /// Like [`Self::subnet`], but returns only the metagraph.
     async fn metagraph(&self, netuid: NetUid, at: Head) -> Result<Option<Metagraph>, ChainError> {
         Ok(self.subnet(netuid, None, at).await?.map(|subnet| subnet.metagraph).transpose()?)
     }
 
-    /// The connection of this source, for reads and extrinsics outside this trait. Sources in memory have none.
+    /// Returns the underlying connection, for reads and extrinsics that this trait does not cover. In-memory test
+    /// sources return `None`.
     fn connection(&self) -> Option<ChainConnection> {
         None
     }

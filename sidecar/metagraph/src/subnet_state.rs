@@ -25,7 +25,8 @@ const PALLET: &str = "SubtensorModule";
 const REGISTERED_AT: Name<'_> = (PALLET, "NetworkRegisteredAt");
 const MIN_NON_IMMUNE: Name<'_> = (PALLET, "MinNonImmuneUids");
 const SUCCESSOR: Name<'_> = (PALLET, "HotkeySuccessor");
-/// The next three entries are only read if the metagraph is unreadable.
+/// Storage entry that says whether a subnet exists. Like `UID` and `OWNER`, it is only read if the metagraph is
+/// unreadable.
 const EXISTS: Name<'_> = (PALLET, "NetworksAdded");
 const UID: Name<'_> = (PALLET, "Uids");
 const OWNER: Name<'_> = (PALLET, "Owner");
@@ -33,25 +34,25 @@ const OWNER: Name<'_> = (PALLET, "Owner");
 /// A subnet at one block.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SubnetState {
-    /// The neurons.
+    /// The subnet's metagraph, or what is still known if this release cannot read the metagraph.
     pub metagraph: Result<Metagraph, Unreadable>,
     /// Block in which the subnet got its netuid.
     pub registered_at: Option<u64>,
-    /// The hotkey that has replaced the requested one with `swap_hotkey`.
+    /// The hotkey that has replaced the caller's hotkey through `swap_hotkey`, if any.
     pub successor: Option<Hotkey>,
 }
 
 /// What is still known about a subnet when this Mycelium release cannot read the runtime's metagraph.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unreadable {
-    /// What the runtime lacks.
+    /// The runtime API, storage entry or metagraph field that is missing or has an unknown format.
     pub what: String,
-    /// Version of that runtime.
+    /// Spec version of the runtime whose metagraph cannot be read.
     pub spec_version: u32,
     /// The metagraph, if its keys, stake weights, permits and axons are intact. Never show it to users, because the
     /// other values may be placeholder zeros.
     pub roles: Option<Arc<Metagraph>>,
-    /// Owner of the requested hotkey, if that is registered.
+    /// The coldkey that owns the caller's hotkey, if the hotkey is registered on the subnet.
     pub coldkey: Option<Coldkey>,
     /// Time of the read.
     pub read_at: Instant,
@@ -63,7 +64,7 @@ impl From<Unreadable> for ChainError {
     }
 }
 
-/// The values of those storage entries that the runtime has.
+/// Storage values that were read at one block. Entries that the runtime lacks are omitted.
 struct Entries<'a> {
     runtime: &'a Runtime,
     values: BTreeMap<Name<'static>, Option<Vec<u8>>>,
@@ -74,7 +75,8 @@ impl Entries<'_> {
         self.values.get(&name)?.as_deref().or_else(|| self.runtime.storage_entry(name)?.default_value())
     }
 
-    /// The value of an entry, or its default. `None` also if its type has changed.
+    /// Returns the entry's value or its default. Returns `None` if there is neither, or if the entry's type has
+    /// changed.
     fn get<V: DecodeAsType>(&self, name: Name<'static>) -> Option<V> {
         let of_type = self.runtime.storage_entry(name)?.value_ty();
         V::decode_as_type(&mut self.bytes(name)?, of_type, self.runtime.metadata.types()).ok()
@@ -141,7 +143,8 @@ impl Block {
         Ok(Entries { runtime, values: names.into_iter().zip(values).collect() })
     }
 
-    /// The outer error is a fault of the endpoint, and the inner one a change of the runtime.
+    /// Calls the runtime API for the subnet's metagraph. The outer error means that the endpoint failed, and the inner
+    /// error that the runtime has changed in a way that this release cannot read.
     async fn raw_metagraph(&self, netuid: NetUid) -> Result<Result<Option<RawMetagraph>, Unreadable>, ChainError> {
         let ((api, method), runtime) = (METAGRAPH_API, &self.runtimes.calls);
         let call = dynamic::runtime_api_call::<_, ()>(api, method, (netuid.0, METAGRAPH_FIELDS.to_vec()));
@@ -166,7 +169,8 @@ impl Block {
         }
     }
 
-    /// Adds the storage values. A subnet with several mechanisms needs a third call.
+    /// Builds the metagraph from the runtime API's response and the storage values in `entries`. A subnet with several
+    /// mechanisms needs one more RPC call.
     async fn complete(
         &self,
         netuid: NetUid,

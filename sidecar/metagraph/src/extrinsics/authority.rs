@@ -18,20 +18,21 @@ use crate::reads::block::Block;
 /// Runtime API that returns the weight delegate of a hotkey.
 const DELEGATE: (&str, &str) = ("SubnetRegistrationRuntimeApi", "get_mech_weight_delegate");
 
-/// Proxy types that allow all calls of a sidecar.
+/// Proxy types that allow every call that a sidecar makes.
 const PROXY_TYPES: [&str; 5] = ["Validate", "NonFungible", "NonTransfer", "NonCritical", "Any"];
 
 /// Proxy type that allows weights only.
 const WEIGHTS_PROXY: &str = "Weights";
 
-/// Why a key may submit extrinsics for a hotkey.
+/// The relationship between a signing key and a hotkey that allows the key to submit the hotkey's extrinsics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Authority {
-    /// It is the hotkey.
+    /// The signing key is the hotkey itself.
     Hotkey,
-    /// The hotkey has made the key its weight delegate for each mechanism.
+    /// The hotkey has registered the signing key as its weight delegate, which may only set weights. This permission is
+    /// granted separately for each mechanism.
     WeightDelegate,
-    /// The hotkey has made the key its proxy.
+    /// The hotkey has registered the signing key as its proxy in the chain's `Proxy` pallet.
     Proxy,
 }
 
@@ -47,17 +48,18 @@ pub struct Signatory {
 }
 
 impl Signatory {
-    /// A hotkey that signs for itself.
+    /// Creates a signatory for a hotkey that signs its own extrinsics.
     pub fn own(key: Arc<dyn Sign>) -> Self {
         Self { hotkey: key.hotkey(), key, authority: Authority::Hotkey }
     }
 
-    /// The account that signs. The nonce belongs to it.
+    /// Returns the account of the signing key. Extrinsics use this account's nonce.
     pub fn account(&self) -> Hotkey {
         self.key.hotkey()
     }
 
-    /// The account that pays the fees. `coldkey` is the owner of the hotkey, if it has one.
+    /// Returns the account that pays the fees. If the hotkey signs for itself and has an owner, this is the owner,
+    /// `coldkey`. Otherwise it is the signing account.
     pub fn payer(&self, coldkey: Option<Coldkey>) -> Coldkey {
         match (self.authority, coldkey) {
             (Authority::Hotkey, Some(coldkey)) => coldkey,
@@ -82,9 +84,9 @@ impl fmt::Debug for Signatory {
 /// A permission that a hotkey grants to another key, or revokes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grant {
-    /// Account of the other key.
+    /// Account that receives or loses the permission.
     pub delegate: Hotkey,
-    /// What the other key may do.
+    /// What the delegate may do for the hotkey.
     pub scope: GrantScope,
     /// Whether to revoke the permission instead of granting it.
     pub revoke: bool,
@@ -108,7 +110,7 @@ pub enum GrantScope {
 }
 
 impl Grant {
-    /// Name and arguments of the call that the hotkey must sign.
+    /// Returns the name and arguments of the call that the hotkey must sign to grant or revoke the permission.
     pub fn call(&self) -> ((&'static str, &'static str), Json) {
         let Self { delegate, scope, revoke } = self;
         match scope {
@@ -220,7 +222,7 @@ pub(crate) async fn missing_grant(
     )))
 }
 
-/// The account that pays the fees of a key, and its balance.
+/// Returns the account that pays the signatory's fees, and that account's free balance.
 pub(crate) async fn payer(block: &Block, signatory: &Signatory) -> Result<(Coldkey, Tao), ChainError> {
     let what = "the account that pays the fees";
     let owner = block.storage(what, ("SubtensorModule", "Owner"), &[json!(signatory.hotkey)]).await?;

@@ -26,7 +26,7 @@ pub enum Beacon {
     OfLocalChain,
 }
 
-/// A compressed BLS public key with quicknet's scheme.
+/// The public key of a drand beacon: a compressed BLS key that uses the same scheme as drand's quicknet network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BeaconKey(pub(super) Vec<u8>);
 
@@ -37,7 +37,7 @@ struct RawBeaconConfig {
 }
 
 impl BeaconKey {
-    /// The key of the beacon that the public chains follow.
+    /// Returns the built-in key of drand's quicknet network, which the public Bittensor chains use.
     pub fn quicknet() -> Self {
         Self(hex::decode(QUICKNET_KEY).unwrap_or_default())
     }
@@ -53,7 +53,7 @@ impl Beacon {
         self == Self::OfLocalChain && !PUBLIC_CHAINS.contains(&&*genesis_hash.to_string())
     }
 
-    /// The key for a commit at this block.
+    /// Returns the beacon key with which to encrypt a commit made at `block`.
     pub(super) async fn key(self, block: &Block) -> Result<BeaconKey, ChainError> {
         const WHAT: &str = "the key of the beacon";
         if !self.is_chosen_by(block.connection.genesis_hash()) || !block.has_entry(BEACON_CONFIG) {

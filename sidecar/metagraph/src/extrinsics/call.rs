@@ -10,7 +10,7 @@ use super::authority::{Authority, Signatory};
 use super::decoded::CallName;
 use super::request::{AxonInfo, CommitmentField, Weights};
 
-/// Maximum length of the commitment fields `Raw0` to `Raw128`.
+/// Maximum number of bytes that fit into the commitment field variants `Raw0` to `Raw128`. Longer data uses `BigRaw`.
 const SHORT_BYTES_MAX: usize = 128;
 
 /// When the chain reveals timelocked weights.
@@ -108,7 +108,8 @@ impl Call {
         Self { pallet: name.pallet, name: name.call, arguments, reveal: None }
     }
 
-    /// The call as the signatory must submit it.
+    /// Returns the call in the form that the signatory must submit: unchanged for a hotkey, as the delegate variant for
+    /// a weight delegate, or wrapped in `Proxy.proxy` for a proxy.
     pub(crate) fn payload(&self, signatory: &Signatory) -> DynamicPayload<Composite<()>> {
         let arguments = self.arguments.clone();
         match signatory.authority {
@@ -152,7 +153,7 @@ fn address(account: &Hotkey) -> Value {
     Value::unnamed_variant("Id", [Value::from_bytes(account.as_bytes())])
 }
 
-/// The chain's byte for a transport.
+/// Returns the number with which the chain represents an axon's protocol.
 pub(crate) fn protocol_byte(protocol: AxonProtocol) -> u8 {
     match protocol {
         AxonProtocol::Tcp => 0,

@@ -25,7 +25,7 @@ use super::unsigned::Signed;
 use crate::source::Head;
 use crate::{ChainConnection, ChainError};
 
-/// A connection to a node: a real one, or one of a simulation.
+/// A submitter's connection to a real or simulated subtensor node.
 pub(crate) type Link = dyn ChainLink;
 
 /// Connects a submitter to its endpoints, or to simulated subtensor nodes. Release binaries never refer to the
@@ -36,7 +36,7 @@ pub struct Connector(pub(crate) Arc<Connect>);
 type Connect = dyn Fn(Endpoint) -> BoxFuture<'static, Result<Box<Link>, ChainError>> + Send + Sync;
 
 impl Connector {
-    /// Begins with an open connection. After its loss, the submitter opens new ones.
+    /// Returns a connector that uses `connection` first, and opens a new connection each time the submitter reconnects.
     pub fn starting_with(connection: ChainConnection) -> Self {
         let first = Mutex::new(Some(connection));
         Self(Arc::new(move |endpoint| {
@@ -52,7 +52,7 @@ impl Connector {
         }))
     }
 
-    /// Always uses this connection, like a submitter that shares the querier's connection.
+    /// Returns a connector that always uses `connection`, like a submitter that shares the querier's connection.
     pub fn over(connection: ChainConnection) -> Self {
         Self(Arc::new(move |_| {
             std::future::ready(Ok(Box::new(RpcLink::over(connection.clone())) as Box<Link>)).boxed()
@@ -68,7 +68,7 @@ pub(crate) trait ChainLink: Send + Sync {
 
     fn block_time(&self) -> Option<Duration>;
 
-    /// The best and the last final block. This queries the node.
+    /// Queries the subtensor node for its best block and its last finalised block.
     async fn tips(&self) -> Result<Tips, ChainError>;
 
     /// Returns the latest announced best and final blocks. Only queries the subtensor node if they may be outdated.
@@ -76,16 +76,16 @@ pub(crate) trait ChainLink: Send + Sync {
         self.tips().await
     }
 
-    /// An item for each new best or final block.
+    /// Returns a stream that yields an item whenever the subtensor node announces a best or finalised block.
     async fn wakeups(&self) -> Result<BoxStream<'static, Result<(), ChainError>>, ChainError>;
 
-    /// The number of an account's extrinsics up to this block.
+    /// Returns the account's nonce at block `at`, which is the number of its extrinsics up to that block.
     async fn nonce(&self, account: &Hotkey, at: Head) -> Result<u64, ChainError>;
 
     /// Returns the account's next free nonce, counting its extrinsics both on the chain and in the transaction pool.
     async fn pool_nonce(&self, account: &Hotkey) -> Result<u64, ChainError>;
 
-    /// Searches the blocks up to `at` for changes that a second signer has made to the neuron.
+    /// Searches the blocks up to `at` for changes to the neuron that another process signed with the same account.
     async fn second_signer(
         &self,
         at: Head,
@@ -94,10 +94,11 @@ pub(crate) trait ChainLink: Send + Sync {
         own: &OwnActivity,
     ) -> Result<Findings, ChainError>;
 
-    /// Makes the call for a request, for inclusion in one of the next blocks.
+    /// Builds the call for a request from the state at the best block, unless the chain already has the requested
+    /// value.
     async fn plan(&self, tips: Tips, signatory: &Signatory, request: &Request, beacon: Beacon) -> Planned<Plan>;
 
-    /// The number of blocks after which a request can succeed.
+    /// Converts `pause` to the number of blocks to wait before the request can succeed.
     async fn pause(&self, tips: Tips, request: &Request, hotkey: &Hotkey, pause: Pause) -> Result<u64, ChainError>;
 
     /// If the signatory may not set weights on the subnet, returns the reason and the call that grants permission.
@@ -108,7 +109,7 @@ pub(crate) trait ChainLink: Send + Sync {
         netuid: NetUid,
     ) -> Result<Option<String>, ChainError>;
 
-    /// The account that pays the fees of the signatory, and its balance.
+    /// Returns the account that pays the signatory's fees, and that account's free balance.
     async fn payer(&self, at: Head, signatory: &Signatory) -> Result<(Coldkey, Tao), ChainError>;
 
     /// Signs a call for inclusion in the blocks of an era.
@@ -121,10 +122,12 @@ pub(crate) trait ChainLink: Send + Sync {
         era: Era,
     ) -> Result<Signed, SignError>;
 
-    /// Sends an extrinsic to the node's pool. A rejection is a value. An error means a lost connection or a timeout.
+    /// Sends an extrinsic to the subtensor node's transaction pool. The inner error is a rejection. The outer error
+    /// means that no response arrived, for example after a lost connection or a timeout.
     async fn submit(&self, bytes: &[u8]) -> Result<Result<(), Refusal>, ChainError>;
 
-    /// Searches the blocks from `tip` down to `first` for extrinsics. Blocks after `last` cannot contain them.
+    /// Searches the blocks from `tip` back to number `first` for any of the `wanted` extrinsics. `last` is the last
+    /// block that can contain one, so later blocks may be skipped.
     async fn find(
         &self,
         wanted: &BTreeSet<ExtrinsicHash>,
@@ -133,6 +136,6 @@ pub(crate) trait ChainLink: Send + Sync {
         last: u64,
     ) -> Result<Option<Found>, ChainError>;
 
-    /// Events of an extrinsic, and whether its call succeeded.
+    /// Returns the events of an included extrinsic, and the result of its call.
     async fn outcome(&self, found: Found) -> Result<(Vec<ChainEvent>, CallResult), ChainError>;
 }

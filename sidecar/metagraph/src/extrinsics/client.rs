@@ -22,26 +22,27 @@ use crate::keys::HotkeyPair;
 use crate::nesting;
 use crate::{ChainConnection, ChainError};
 
-/// Maximum time until an extrinsic is in a block. The default era of 64 blocks takes 13 minutes on the public chain.
+/// Maximum time to wait for a block to include an extrinsic. The default era of 64 blocks lasts 13 minutes on mainnet.
 const INCLUSION_DEADLINE: Duration = Duration::from_mins(15);
 
-/// Default and limits of an era, in blocks. Chains remember the hashes of 4096 blocks.
+/// Default length of an era, which is the number of blocks in which an extrinsic can be included.
 const ERA_BLOCKS_DEFAULT: u64 = 64;
+/// Minimum and maximum length of an era, in blocks. The chain only stores the hashes of the last 4096 blocks.
 const ERA_BLOCKS: std::ops::RangeInclusive<u64> = 4..=4096;
 
 /// Signs and sends extrinsics over one connection.
 pub struct ExtrinsicClient(RpcLink);
 
-/// An extrinsic in a block.
+/// The result of an extrinsic that a block has included.
 #[derive(Debug, Clone)]
 pub struct Executed {
-    /// Block and events.
+    /// The block that contains the extrinsic, and the extrinsic's events.
     pub receipt: Receipt,
     /// Why the call failed, or `None` after a success.
     pub failure: Option<CallFailure>,
 }
 
-/// The chain's error of a call.
+/// The error that the chain reported for a failed call.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{pallet}.{name} ({docs}); {}", remedy_of(name))]
 #[expect(missing_docs, reason = "the field names are clear")]
@@ -52,7 +53,7 @@ pub struct CallFailure {
 }
 
 impl ExtrinsicClient {
-    /// Uses a connection, which others can use too.
+    /// Creates a client that uses an existing connection, which may be shared.
     pub fn over(connection: ChainConnection) -> Self {
         Self(RpcLink::over(connection))
     }
@@ -69,9 +70,9 @@ impl ExtrinsicClient {
         self.included(&signed.bytes, Wait::Finalized).await
     }
 
-    /// Prepares an encoded call for the signature of an account. The extrinsic can be included in the next `era_blocks`
-    /// blocks, rounded up to a power of two. Without a nonce, it follows the account's extrinsics on the chain and in the
-    /// node's pool.
+    /// Prepares an encoded call for `account` to sign. The extrinsic can be included in the next `era_blocks` blocks,
+    /// rounded up to a power of two. If `nonce` is `None`, uses the account's next free nonce, counting its extrinsics
+    /// in the transaction pool.
     ///
     /// # Errors
     /// The runtime does not have the call, or the node cannot be read.
@@ -97,7 +98,8 @@ impl ExtrinsicClient {
         Unsigned::new(&block, call, nonce, Era::new(tips, era_blocks)).await
     }
 
-    /// Sends a signed extrinsic, and waits until it has reached this stage. The result is `None` if no block is awaited.
+    /// Sends a signed extrinsic, and waits until it reaches the stage `wait`. Returns `None` for `Wait::Sent`, which
+    /// does not wait for a block.
     ///
     /// # Errors
     /// The node's pool has rejected the extrinsic, or no block has included it in time.

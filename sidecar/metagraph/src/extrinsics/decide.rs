@@ -1,8 +1,9 @@
-//! Decides the next step for an intent, as a pure function of its journal entry and the current chain state.
+//! Decides the next step for a request, as a pure function of its attempts (the extrinsics that were signed for it) and
+//! the current chain state.
 
 use super::journal::{Attempt, AttemptOutcome, ExtrinsicHash};
 
-/// What the chain says about an open intent.
+/// The chain state from which the next step of an unfinished request is decided.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Seen {
     /// Number of the best block. All blocks up to it have been searched, and none contains an attempt.
@@ -15,19 +16,19 @@ pub(crate) struct Seen {
     pub(crate) nonce_final: u64,
 }
 
-/// The next step.
+/// The next step for a request that no block has included yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Next {
     /// No earlier attempt can be included any more, so sign with the next free nonce.
     SignFresh,
     /// An earlier attempt may still be included. Sign with the same nonce, so that at most one attempt is included.
     SignAgain {
-        /// The nonce.
+        /// The nonce of the earlier attempt.
         nonce: u64,
     },
-    /// Send this attempt again.
+    /// Send the attempt with this hash again.
     Send(ExtrinsicHash),
-    /// See what the next block brings.
+    /// Do nothing until the next block.
     Wait,
 }
 
@@ -48,13 +49,13 @@ pub(crate) fn next(attempts: &[Attempt], seen: Seen) -> Next {
     }
 }
 
-/// Whether an attempt can never be included, on any fork that can still win.
+/// Returns whether no block can include the attempt any more, even after a reorganisation.
 pub(super) fn is_dead(attempt: &Attempt, seen: Seen) -> bool {
     // `death` is the first block that cannot include the attempt. A nonce used in a final block cannot be reused.
     seen.finalized.saturating_add(1) >= attempt.death || seen.nonce_final > attempt.nonce
 }
 
-/// Whether the block after the best one could include it.
+/// Returns whether the attempt's era still covers the block after the best block.
 fn is_valid_next(attempt: &Attempt, seen: Seen) -> bool {
     seen.best.saturating_add(1) < attempt.death
 }

@@ -14,7 +14,7 @@ use super::request::{AxonInfo, Request};
 use crate::reads::block::Block;
 use crate::{At, ChainError, Reads, json};
 
-/// Maximum size of a call. The chain's largest commit of weights has 32 KiB.
+/// Maximum size of an encoded call, in bytes. The largest weight commit that the chain accepts is 32 KiB.
 const CALL_BYTES_MAX: usize = 128 * 1024;
 
 /// What a call is for.
@@ -28,7 +28,7 @@ pub enum CallPurpose {
     Serve,
     /// Publishes a commitment.
     Commitment,
-    /// Anything else. A policy must allow such a call by its name.
+    /// Any other call. The signing policy must allow it by name.
     Other,
 }
 
@@ -37,7 +37,7 @@ pub enum CallPurpose {
 pub struct CallName {
     /// The chain's name of the pallet.
     pub pallet: &'static str,
-    /// The chain's name of the call. No two entries of [`CALLS`] have the same.
+    /// The chain's name for the call. It is unique within [`CALLS`], even without the pallet.
     pub call: &'static str,
     /// What the call is for.
     pub purpose: CallPurpose,
@@ -69,7 +69,7 @@ pub const CALLS: [CallName; 21] = [
     subtensor("associate_evm_key", CallPurpose::Other),
     CallName { pallet: "System", call: "remark", purpose: CallPurpose::Other },
     CallName { pallet: "System", call: "remark_with_event", purpose: CallPurpose::Other },
-    // The policy names the contract, and refuses a value above 0.
+    // The signing policy must name the contract, and refuses calls that transfer funds to it.
     CallName { pallet: "Contracts", call: "call", purpose: CallPurpose::Other },
 ];
 
@@ -115,7 +115,7 @@ impl<'de> Deserialize<'de> for CallName {
 pub struct DecodedCall {
     /// Pallet and call.
     pub name: CallName,
-    /// Object with the runtime's names of the arguments, in the format of `json.rs`.
+    /// The arguments as a JSON object, keyed by the runtime's argument names. `json.rs` describes the value format.
     pub arguments: Json,
 }
 
@@ -149,23 +149,23 @@ impl DecodedCall {
         }
     }
 
-    /// An argument, if it has this type.
+    /// Returns the argument `name`, or `None` if it is missing or is not a `T`.
     pub fn argument<T: serde::de::DeserializeOwned>(&self, name: &str) -> Option<T> {
         T::deserialize(self.arguments.get(name)?).ok()
     }
 
-    /// The subnets that the call names.
+    /// Returns the subnets in the call's `netuids` or `netuid` argument.
     pub fn netuids(&self) -> Vec<NetUid> {
         self.argument("netuids").or_else(|| self.argument("netuid").map(|netuid| vec![netuid])).unwrap_or_default()
     }
 
-    /// The mechanism that the call names. Calls without one apply to mechanism 0.
+    /// Returns the mechanism in the call's `mecid` argument. Calls without that argument apply to mechanism 0.
     pub(crate) fn mechanism(&self) -> u8 {
         self.argument("mecid").unwrap_or(0)
     }
 
-    /// The request for this call on a subnet. An ordinary axon becomes [`Request::Axon`], which is not submitted if the chain
-    /// already has it.
+    /// Converts the call into a request for subnet `netuid`. A valid `serve_axon` call becomes [`Request::Axon`], so
+    /// that it is not submitted if the chain already has the same axon.
     pub fn into_request(self, netuid: NetUid) -> Request {
         let axon = self.axon(netuid).map(Request::Axon).filter(|axon| axon.check().is_ok());
         axon.unwrap_or(Request::Call { netuid, call: self })
@@ -191,7 +191,7 @@ impl DecodedCall {
 }
 
 impl Reads {
-    /// Decodes a call with the runtime of the best block. `Err` in the result means that a sidecar cannot sign these bytes.
+    /// Decodes a call with the runtime of the best block. The inner error means that a sidecar cannot sign these bytes.
     ///
     /// # Errors
     /// The chain cannot be read.

@@ -54,7 +54,8 @@ impl DropCause {
         Self { reason: reason.to_owned(), message: format!("{text}: {fix}") }
     }
 
-    /// Returns whether the commit's content is at fault. If not, any weights from this hotkey would have failed.
+    /// Returns true if the commit's content caused the failure, and false if any weights from this hotkey would have
+    /// failed.
     pub fn is_in_content(&self) -> bool {
         !matches!(
             self.reason.as_str(),
@@ -115,7 +116,7 @@ async fn causes(
         Some(facts) if !facts.owner => stake_shortfall(parent, committer, facts.uid).await?,
         _ => None,
     };
-    // The development chain stores a pulse only in the block that uses it.
+    // The development chain only stores a pulse (the drand signature for a round) in the block that uses it.
     let rounds: Vec<_> = commits.iter().map(|(.., round)| [json!(round)]).collect();
     let entries: Vec<_> = rounds.iter().map(|round| (PULSES, &round[..])).collect();
     let pulses = block.values(WHAT, &entries).await?;
@@ -151,7 +152,7 @@ async fn stake_shortfall(block: &Block, committer: Committer, uid: u16) -> Resul
     })
 }
 
-/// The weights in a commit.
+/// Decrypts a commit with the drand signature of its round, and returns the weights in it.
 fn open(committer: Committer, ciphertext: &[u8], round: u64, signature: &[u8]) -> Result<Weights, DropCause> {
     let Some(message) = decrypt(ciphertext, signature) else {
         let text = format!("it could not decrypt the weights with drand round {round} of its beacon");

@@ -29,15 +29,16 @@ use crate::reads::block::{Block, Encoded};
 use crate::source::{ChainSource as _, Head};
 use crate::{ChainConnection, ChainError, SubnetState};
 
-/// The shortest era that the chain knows.
+/// Length of the dry run's era, in blocks. This is the shortest era that the chain supports.
 const ERA_BLOCKS: u64 = 4;
 
-/// Number of weights in a test: the size of most subnets.
+/// Default number of weights in a dry run, which is the number of neurons in most subnets.
 const USUAL_WEIGHTS: u16 = 256;
 
 const WHAT: &str = "the dry run";
 
-/// The variants of Substrate's `InvalidTransaction` before `Custom`, by their names in `failure.rs`.
+/// Names of the variants of Substrate's `InvalidTransaction` that precede `Custom`, in index order. The names are those
+/// that `failure.rs` uses.
 const INVALID: [&str; 7] =
     ["CallFiltered", "Payment", "Future", "Stale", "BadProof", "AncientBirthBlock", "ExhaustsResources"];
 
@@ -48,7 +49,7 @@ pub struct DryRun {
     era: Era,
 }
 
-/// Why the chain has given no verdict.
+/// Why a dry run ended without showing whether the chain would accept the call.
 #[derive(Debug, thiserror::Error)]
 pub enum DryRunError {
     /// The chain could not be read.
@@ -57,7 +58,7 @@ pub enum DryRunError {
     /// A real submission would be rejected before it is signed.
     #[error(transparent)]
     Plan(#[from] SubmitError),
-    /// The key has not signed.
+    /// The signing key failed to sign.
     #[error(transparent)]
     Key(sidecar_util::SignError),
 }
@@ -67,7 +68,7 @@ pub enum DryRunError {
 pub enum DryRunVerdict {
     /// The extrinsic succeeds. For a proxy, this says nothing about the inner call.
     Accepted,
-    /// The signature is valid, and the hotkey has set weights recently.
+    /// The signature is valid, but the weights rate limit rejects the call because the hotkey has set weights recently.
     TooFast,
     /// The block had no room for the extrinsic.
     BlockFull,
@@ -80,10 +81,10 @@ pub enum DryRunVerdict {
     },
 }
 
-/// Equal weights that keep to the rules of a subnet.
+/// Weights for a dry run. All values are equal, and their number is within the subnet's limits.
 #[derive(Debug, Clone)]
 pub struct TestWeights {
-    /// The weights, with the subnet's lowest version key.
+    /// The weights, with the lowest version key that the subnet accepts.
     pub weights: Weights,
     hotkey: Hotkey,
     facts: WeightsFacts,
@@ -95,7 +96,7 @@ impl TestWeights {
         self.facts.commit_reveal
     }
 
-    /// Whether the hotkey is that of the subnet's owner, which needs no stake.
+    /// Returns whether the hotkey belongs to the subnet's owner, and therefore needs no stake to set weights.
     pub fn is_of_owner(&self) -> bool {
         self.facts.owner
     }
@@ -131,7 +132,7 @@ impl DryRun {
         self.block.subnet(netuid, None).await
     }
 
-    /// Why the signing key may not set weights for the hotkey.
+    /// If the signing key may not set weights for the hotkey, returns the reason and the fix.
     pub async fn missing_grant(&self, signatory: &Signatory, netuid: NetUid) -> Result<Option<String>, ChainError> {
         missing_grant(&self.block, signatory, (netuid, 0), true).await
     }
@@ -143,7 +144,7 @@ impl DryRun {
         Encoded::or_default(threshold.as_ref(), what).map(Tao::from_rao)
     }
 
-    /// Weights for the first mechanism of a subnet. `None` if the hotkey is not registered.
+    /// Builds test weights for the subnet's first mechanism. Returns `None` if the hotkey is not registered.
     pub async fn test_weights(&self, netuid: NetUid, hotkey: Hotkey) -> Result<Option<TestWeights>, ChainError> {
         let Some(facts) = weights_facts(&self.block, netuid, 0, &hotkey).await? else { return Ok(None) };
         let count = facts.min_weights.max(USUAL_WEIGHTS).min(facts.neurons);
@@ -155,7 +156,8 @@ impl DryRun {
         Ok(Some(TestWeights { weights, hotkey, facts }))
     }
 
-    /// Plans and signs weights as a submission does. Returns the name of the call with the verdict.
+    /// Builds and signs the weights call like a real submission, and dry-runs it. Returns the call's name and the
+    /// verdict.
     pub async fn weights(
         &self,
         signatory: &Signatory,
@@ -166,12 +168,12 @@ impl DryRun {
         Ok((call.name, self.apply(signatory, &call).await?))
     }
 
-    /// Decodes the call of another program.
+    /// Decodes a call that other code, such as a validator's Bittensor library, has encoded.
     pub fn decode(&self, bytes: &[u8]) -> Result<DecodedCall, ValueError> {
         DecodedCall::of(&self.block, bytes)
     }
 
-    /// Signs the call of another program as a submission does.
+    /// Signs a decoded call like a real submission, and dry-runs it.
     pub async fn call(&self, signatory: &Signatory, call: &DecodedCall) -> Result<DryRunVerdict, DryRunError> {
         self.apply(signatory, &plan_decoded(&self.block, call)?).await
     }
@@ -196,7 +198,9 @@ impl DryRun {
     }
 }
 
-/// Reads a `Result<Result<(), DispatchError>, TransactionValidityError>`.
+/// Converts the result of `BlockBuilder_apply_extrinsic`, an encoded
+/// `Result<Result<(), DispatchError>, TransactionValidityError>`, to a verdict. Returns `None` if the result is not
+/// recognised.
 fn verdict_of(result: &[u8], metadata: &ArcMetadata) -> Option<DryRunVerdict> {
     let name = match result {
         [0, 0] => return Some(DryRunVerdict::Accepted),

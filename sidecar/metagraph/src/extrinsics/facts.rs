@@ -17,7 +17,7 @@ use crate::{At, ChainError, Reads};
 
 const PALLET: &str = "SubtensorModule";
 
-/// The chain's `CommitRevealWeightsVersion` whose payload this version can encrypt.
+/// The value of the chain's `CommitRevealWeightsVersion` whose commit format this Mycelium release produces.
 pub(crate) const COMMIT_REVEAL_VERSION: u16 = 4;
 
 /// Storage entries of a subnet that decide how weights are set.
@@ -38,18 +38,21 @@ const OF_SUBNET: [&str; 10] = [
 /// the last epoch.
 const NEXT_EPOCH: (&str, &str) = ("SubnetInfoRuntimeApi", "get_next_epoch_start_block");
 
-/// Storage entries without which [`weights_facts`] fails: on all subnets, and on those with commit-reveal.
+/// Storage entries that [`weights_facts`] requires on every subnet.
 const NEEDED: [Name<'_>; 2] = [(PALLET, "Uids"), COMMIT_REVEAL];
+/// Additional storage entries that are required on subnets with commit-reveal.
 const NEEDED_FOR_COMMITS: [Name<'_>; 3] = [("Timestamp", "Now"), (PALLET, "RevealPeriodEpochs"), (PALLET, "Tempo")];
 
 const COMMIT_REVEAL: Name<'_> = (PALLET, "CommitRevealWeightsEnabled");
 
-/// The chain's limits for a subnet with Null consensus, which its mechanisms share: weights in a row, and bytes of a
-/// timelocked commit.
+/// Maximum number of weights that a validator can set on a subnet with Null consensus. The chain divides this limit
+/// evenly between the subnet's mechanisms.
 const NULL_WEIGHTS_MAX: usize = 2500;
+/// Maximum size of a timelocked commit on a subnet with Null consensus, in bytes. The chain divides this limit evenly
+/// between the subnet's mechanisms.
 const NULL_COMMIT_BYTES_MAX: usize = 32 << 10;
 
-/// The chain's limit for a timelocked commit in a subnet with Yuma consensus.
+/// Maximum size of a timelocked commit on a subnet with Yuma consensus, in bytes. The chain sets this limit.
 const COMMIT_BYTES_MAX: usize = 5000;
 
 /// Number of blocks over which the block time is measured, if the chain does not declare it.
@@ -59,7 +62,8 @@ const MEASURED_BLOCKS: u64 = 16;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct WeightsFacts {
     pub(crate) block: u64,
-    /// Milliseconds since 1970 of that block. Like the last three fields, it is 0 without commit-reveal.
+    /// Timestamp of `block`, in milliseconds since 1970. Without commit-reveal it is 0, as are `reveal_period_epochs`,
+    /// `tempo` and `next_epoch`.
     pub(crate) now_ms: u64,
     pub(crate) uid: u16,
     pub(crate) neurons: u16,
@@ -79,15 +83,15 @@ pub(crate) struct WeightsFacts {
 }
 
 impl WeightsFacts {
-    /// Blocks until the rate limit lets the next weights or commit through.
+    /// Returns the number of blocks until the rate limit allows the hotkey to set or commit weights again.
     pub(crate) fn rate_pause(&self) -> u64 {
         // The chain checks the limit in the next block. A `last_update` of 0 means that weights were never set.
         let allowed = if self.last_update == 0 { 0 } else { self.last_update.saturating_add(self.rate_limit) };
         allowed.saturating_sub(self.block + 1)
     }
 
-    /// Maximum number of weights in a row. The chain accepts a longer row as a commit, and drops it without an error when
-    /// it reveals the commit.
+    /// Returns the maximum number of weights that the hotkey can set in one mechanism. The chain accepts a commit with
+    /// more weights, but drops it without an error at the reveal.
     pub(crate) fn weights_max(&self) -> usize {
         match self.consensus {
             EpochConsensus::Yuma => self.neurons.into(),
@@ -106,11 +110,11 @@ impl WeightsFacts {
 
 /// Storage values of one block, by the name of their entry.
 ///
-/// The chain has a new runtime every few days, and entries disappear. Most of them only serve a check that the chain repeats, so
-/// their loss must not stop a submission.
+/// The chain gets a new runtime every few days, which can remove storage entries. Most entries are only used for a
+/// local check that the chain repeats, so a missing entry must not stop a submission.
 struct Values<'a> {
     block: &'a Block,
-    /// `None` for an entry without a value or a default.
+    /// The value of each entry. `None` if the entry has neither a stored value nor a default.
     by_entry: BTreeMap<&'static str, Option<Encoded>>,
 }
 
@@ -128,7 +132,8 @@ impl<'a> Values<'a> {
         self.by_entry.get(entry).ok_or_else(missing)?.as_ref().map(|value| value.decode(entry)).transpose()
     }
 
-    /// A value without which no call can be made.
+    /// Returns a value that is required to build the call. Fails if the runtime lacks the entry or has changed its
+    /// type.
     fn get<V: DecodeAsType + Default>(&self, entry: &'static str) -> Result<V, ChainError> {
         Ok(self.find(entry)?.unwrap_or_default())
     }
@@ -141,13 +146,14 @@ impl<'a> Values<'a> {
     }
 }
 
-/// Block at which the next epoch of a subnet starts.
+/// Returns the block at which the subnet's next epoch starts, or `None` if the subnet has tempo 0 and thus no epochs.
 async fn next_epoch(block: &Block, netuid: NetUid) -> Result<Option<u64>, ChainError> {
     let what = "the next epoch";
     block.call(what, NEXT_EPOCH, &[json!(netuid)]).await?.decode(what)
 }
 
-/// Everything that decides how this hotkey may set weights. `None` if the hotkey is not registered.
+/// Reads the chain state that determines how the hotkey may set weights. Returns `None` if the hotkey is not
+/// registered.
 pub(crate) async fn weights_facts(
     block: &Block,
     netuid: NetUid,
@@ -168,7 +174,7 @@ pub(crate) async fn weights_facts(
     let values = values?;
     let Some(uid) = values.find::<u16>("Uids")? else { return Ok(None) };
     let slot = usize::from(uid);
-    // Runtimes without this entry have only Yuma.
+    // Runtimes without the `EPOCH_CONSENSUS` entry only support Yuma consensus.
     let consensus = block.has_entry(EPOCH_CONSENSUS).then(|| values.for_check::<RawEpochConsensus>(EPOCH_CONSENSUS.1));
     let permits: Option<Vec<bool>> = values.for_check("ValidatorPermit");
     let updates: Vec<u64> = values.for_check("LastUpdate").unwrap_or_default();
@@ -196,6 +202,8 @@ pub(crate) async fn weights_facts(
         facts.now_ms = values.get("Now")?;
         facts.reveal_period_epochs = values.get("RevealPeriodEpochs")?;
         facts.tempo = values.get("Tempo")?;
+        // The runtime reports no next epoch only for a subnet with tempo 0, which has no epochs. In that case, fall
+        // back to the current block plus the tempo.
         facts.next_epoch = next_epoch?.unwrap_or(block.head.number.saturating_add(facts.tempo.into()));
     }
     Ok(Some(facts))
@@ -225,7 +233,7 @@ impl Reads {
     }
 }
 
-/// The axon that a hotkey has published, and the subnet's rate limit for axons.
+/// Returns the axon that a hotkey has published, and the subnet's minimum number of blocks between axon updates.
 pub(crate) async fn axon(block: &Block, netuid: NetUid, hotkey: &Hotkey) -> Result<(Option<RawAxon>, u64), ChainError> {
     let (axon, limit) = ((PALLET, "Axons"), (PALLET, "ServingRateLimit"));
     let (neuron, subnet) = ([json!(netuid), json!(hotkey)], [json!(netuid)]);
@@ -233,7 +241,7 @@ pub(crate) async fn axon(block: &Block, netuid: NetUid, hotkey: &Hotkey) -> Resu
     Ok((values.for_check(axon.1), values.for_check(limit.1).unwrap_or(0)))
 }
 
-/// The number of blocks after which a request can succeed.
+/// Converts `pause` to the number of blocks to wait before the request can succeed.
 pub(crate) async fn pause(block: &Block, request: &Request, hotkey: &Hotkey, pause: Pause) -> Result<u64, ChainError> {
     let (netuid, number) = (request.netuid(), block.head.number);
     match pause {
@@ -262,7 +270,8 @@ pub(crate) async fn pause(block: &Block, request: &Request, hotkey: &Hotkey, pau
     }
 }
 
-/// Time between two blocks. If the chain does not declare it, this measures the time. `now_ms` is the time of the block.
+/// Returns the time between two blocks. If the chain does not declare it, measures it over recent blocks, and returns
+/// `None` if there are too few. `now_ms` is the timestamp of `block`.
 pub(crate) async fn block_interval(block: &Block, now_ms: u64) -> Result<Option<Duration>, ChainError> {
     if let Some(time) = block.connection.block_time() {
         return Ok(Some(time));

@@ -29,7 +29,7 @@ pub enum FailureClass {
     Stop,
 }
 
-/// Time to wait. Only the chain knows the number of blocks.
+/// What a rejected request must wait for. Converting most variants to a number of blocks requires the chain state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pause {
     /// Until the rate limit of weights has passed: `WeightsSetRateLimit` after `LastUpdate`.
@@ -74,13 +74,13 @@ impl Verdict {
     }
 }
 
-/// One row: the chain's name of an error, its class, and the fix.
+/// How to handle one chain error: the chain's name for the error, its class, and the fix to show to the user.
 struct Rule(&'static str, Verdict, &'static str);
 
 use Pause::{Blocks, NextEpoch, ServingRate, WeightsRate};
 use Verdict::{Configuration, RetryNow, Stop, Wait};
 
-/// Every error that the calls of this module can meet, by the chain's names.
+/// The rules for all errors that the chain can return for the calls that this crate submits.
 const RULES: &[Rule] = &[
     // ---- weights
     Rule("SettingWeightsTooFast", Wait(WeightsRate), "wait until the subnet's rate limit for weights allows new ones"),
@@ -273,7 +273,7 @@ fn rule(name: &str) -> Option<&'static Rule> {
     RULES.iter().find(|rule| rule.0 == name)
 }
 
-/// Class of an error by its name.
+/// Returns how to handle the chain error with this name. Unknown errors end the submission.
 pub(crate) fn verdict(name: &str) -> Verdict {
     rule(name).map_or(Verdict::Stop, |rule| rule.1)
 }
@@ -292,7 +292,7 @@ pub(crate) fn remedy_of(name: &str) -> &'static str {
     )
 }
 
-/// Names of the numbers in `InvalidTransaction::Custom`, by the chain's table.
+/// Error names for the codes in `InvalidTransaction::Custom`, as subtensor defines them.
 pub(super) const CUSTOM: &[(u8, &str)] = &[
     (0, "ColdkeyInSwapSchedule"),
     (1, "StakeAmountTooLow"),
@@ -337,18 +337,18 @@ const INVALID: &[(&str, &str)] = &[
     ("Transaction call is not expected", "CallFiltered"),
 ];
 
-/// Rejection by the pool.
+/// The JSON-RPC error with which a subtensor node or its endpoint rejected a submitted extrinsic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Refusal {
     /// JSON-RPC code.
     pub(crate) code: i32,
-    /// Response of the node, with its data.
+    /// The error's message, followed by its data.
     pub(crate) text: String,
 }
 
 impl Refusal {
-    /// The name in the table. `None` if the response is not about the extrinsic, but for example about a rate limit of the
-    /// endpoint.
+    /// Returns the error's name, as used in `RULES`. Returns `None` if the error is not about the extrinsic itself, as
+    /// with the endpoint's rate limit.
     pub(crate) fn name(&self) -> Option<String> {
         let name = match self.code {
             1010 => match custom_code(&self.text) {
@@ -386,7 +386,7 @@ fn custom_code(text: &str) -> Option<u8> {
     digits.parse().ok()
 }
 
-/// A value of a request, and the rule of the subnet that it breaks.
+/// A subnet limit that a request violates: the value that the subnet requires, and the request's actual value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the field names are clear")]
 pub struct Limit {
@@ -414,7 +414,7 @@ pub enum SubmitError {
     NotOffered { call: &'static str, why: String },
     #[error("idempotency key `{key}` was already used for another request: use a new key for each request")]
     KeyReused { key: String },
-    /// The gate denied a signature.
+    /// Signing was not permitted, for example by the `Gate` that the submitter consults before every signature.
     #[error("{call} was not submitted: {source}")]
     Gate {
         call: &'static str,
@@ -429,7 +429,7 @@ pub enum SubmitError {
         name: String,
         /// Response of the node.
         text: String,
-        /// The broken rule, if it was checked before the signature.
+        /// The subnet limit that the request violates, if a local check found it before signing.
         limit: Option<Limit>,
         class: FailureClass,
     },
@@ -445,7 +445,7 @@ pub enum SubmitError {
         receipt: Box<Receipt>,
         class: FailureClass,
     },
-    /// There is no result yet. The submitter continues.
+    /// The caller's wait timed out before the request had a result. The submitter keeps working on the request.
     #[error(
         "{call} has no result after {} s and is still in progress: repeat the request with the same idempotency key",
         after.as_secs()
@@ -453,7 +453,7 @@ pub enum SubmitError {
     Pending {
         call: &'static str,
         after: Duration,
-        /// The last problem.
+        /// The most recent problem that delayed the request.
         trouble: Option<String>,
     },
     #[error("{call}: {why}; search for extrinsic {extrinsic} with an archive endpoint before you submit again")]
@@ -476,8 +476,8 @@ pub enum SubmitError {
 }
 
 impl SubmitError {
-    /// The error of a call in its block, or `None` after a success. `blocks` is the number of blocks to wait, if it is
-    /// known.
+    /// Returns the error for an included call, or `None` if the call succeeded. `blocks` is the number of blocks to
+    /// wait before a retry, if known.
     pub(crate) fn of(request: &Request, receipt: &Receipt, result: &CallResult, blocks: Option<u64>) -> Option<Self> {
         let call = request.name();
         match result {
@@ -498,7 +498,7 @@ impl SubmitError {
         }
     }
 
-    /// What the caller can do about it.
+    /// Returns what the caller can do about this error.
     pub fn class(&self) -> FailureClass {
         match self {
             Self::Argument { .. } | Self::NotOffered { .. } | Self::KeyReused { .. } | Self::Genesis { .. } => {
@@ -512,7 +512,7 @@ impl SubmitError {
         }
     }
 
-    /// The fix, as the end of a sentence.
+    /// Returns the fix for this error, as a lower-case phrase that can end a message.
     pub fn remedy(&self) -> &'static str {
         match self {
             Self::Refused { name, .. } | Self::Dispatch { name, .. } => remedy_of(name),
@@ -560,7 +560,7 @@ impl SubmitError {
         }
     }
 
-    /// Pallet and description of the chain's error, as far as the chain has given them.
+    /// Returns the pallet and the description of the chain's error. Each is `None` if the chain did not provide it.
     pub fn documentation(&self) -> (Option<&str>, Option<&str>) {
         match self {
             Self::Dispatch { pallet, docs, .. } => (Some(pallet), Some(docs)),
@@ -569,7 +569,7 @@ impl SubmitError {
         }
     }
 
-    /// The broken rule of the subnet, if it was checked before the signature.
+    /// Returns the subnet limit that the request violates, if a local check found it before signing.
     pub fn limit(&self) -> Option<Limit> {
         if let Self::Refused { limit, .. } = self { *limit } else { None }
     }

@@ -13,10 +13,10 @@ use super::request::Weights;
 use crate::reads::block::{Block, Name};
 
 impl Weights {
-    /// Like [`Self::from_scores`], for hotkeys.
+    /// Like [`Self::from_scores`], but identifies the neurons by hotkey instead of by UID.
     ///
     /// # Errors
-    /// The wrong field, its value and the rule.
+    /// A field is invalid. The error names the field, its value and the rule.
     pub fn from_hotkey_scores(
         netuid: NetUid,
         mecid: Option<u8>,

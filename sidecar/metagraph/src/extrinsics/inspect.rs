@@ -19,7 +19,7 @@ pub struct Inspected {
     pub payload: Vec<u8>,
 }
 
-/// Reads extrinsics with the metadata of a node.
+/// Decodes unsigned extrinsics and derives their signing payloads, using the metadata of a trusted subtensor node.
 pub struct ExtrinsicInspector(RpcLink, ChainConnection);
 
 impl ExtrinsicInspector {
@@ -42,8 +42,8 @@ impl ExtrinsicInspector {
         self.0.genesis_hash()
     }
 
-    /// Reads an extrinsic with the current runtime. Its own `payload` is ignored. `Err` in the result means that a
-    /// sidecar cannot sign the call.
+    /// Decodes the extrinsic's call with the current runtime, and derives the bytes to sign. The `payload` that comes
+    /// with `extrinsic` is ignored. The inner error means that a sidecar cannot sign the call.
     ///
     /// # Errors
     /// The node cannot be read.

@@ -23,27 +23,30 @@ use super::call::Reveal;
 use super::failure::SubmitError;
 use super::request::Request;
 
-/// Version of the files with weights, axons and commitments.
+/// Format version of journal files for weights by UID, axons and plain commitments.
 const VERSION: u32 = 1;
 
 /// Format version of files that contain a [`Request::Call`]. Other files keep the lower version, so an older sidecar
 /// can still read a journal without such calls.
 const VERSION_OF_CALLS: u32 = 2;
 
-/// Version of the files with weights for hotkeys or with a timelocked commitment. Files with a higher version are rejected.
+/// Format version of journal files for weights by hotkey and for timelocked commitments. This is the newest version, so
+/// files with a higher version are rejected.
 const VERSION_NEWEST: u32 = 3;
 
-/// Time for which a result is remembered. No client repeats a key for longer.
+/// How long a finished request stays in the journal, counted from when it was made. No client retries with the same
+/// idempotency key for longer.
 pub(super) const KEEP: Duration = Duration::from_hours(48);
 
-/// Maximum number of remembered results. The oldest are removed first.
+/// Maximum number of finished requests in the journal, not counting those that had no effect. The oldest are removed
+/// first.
 const KEEP_MAX: usize = 1024;
 
 /// Maximum number of remembered requests that had no effect. Such requests are safe to repeat, so their entries only
 /// serve to tell clients the reason.
 const KEEP_FAILED_MAX: usize = 64;
 
-/// Maximum length of an idempotency key.
+/// Maximum length of an idempotency key, in bytes.
 const KEY_MAX: usize = 256;
 
 /// Hash of an extrinsic's bytes, shown as `0x` and 64 hex digits.
@@ -70,7 +73,7 @@ pub struct ChainEvent {
     pub pallet: String,
     /// Its name.
     pub name: String,
-    /// Its fields, for people.
+    /// The event's fields, formatted as human-readable text.
     pub fields: String,
 }
 
@@ -90,7 +93,7 @@ pub struct Receipt {
 }
 
 impl Receipt {
-    /// Whether the chain emitted such an event.
+    /// Returns whether the extrinsic emitted the event `name` of `pallet`.
     pub fn has_event(&self, pallet: &str, name: &str) -> bool {
         self.events.iter().any(|event| event.pallet == pallet && event.name == name)
     }
@@ -100,10 +103,11 @@ impl Receipt {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum AttemptOutcome {
-    /// It may be in a pool. Earlier versions also recorded signatures that they had not sent.
+    /// The extrinsic may be in a transaction pool. The alias `signed` is for files from earlier releases, which also
+    /// recorded extrinsics that they had not sent.
     #[serde(alias = "signed")]
     Sent,
-    /// The only node that received it rejected it.
+    /// Only one subtensor node received the extrinsic, and that node rejected it.
     Refused,
 }
 
@@ -114,12 +118,13 @@ pub(crate) struct Attempt {
     pub(crate) call: String,
     pub(crate) reveal: Option<Reveal>,
     pub(crate) nonce: u64,
-    /// It may be included in blocks after this one.
+    /// Block at which the extrinsic's era starts. Only later blocks can include the extrinsic.
     pub(crate) birth: u64,
-    /// First block in which it can no longer be included.
+    /// First block that can no longer include the extrinsic.
     pub(crate) death: u64,
     pub(crate) hash: ExtrinsicHash,
-    /// The signed extrinsic. Empty if it cannot be sent again: its result is final, pools ban it, or another process signed it.
+    /// The signed extrinsic. Empty if it cannot be sent again, because the request's result is final, transaction pools
+    /// no longer accept the extrinsic, or another process signed it.
     #[serde(with = "hex_bytes")]
     pub(crate) bytes: Vec<u8>,
     pub(crate) fate: AttemptOutcome,
@@ -147,7 +152,7 @@ pub(crate) enum CallResult {
         name: String,
         docs: String,
     },
-    /// The node has the block, but no longer its state.
+    /// The result is unknown, usually because the subtensor node has pruned the block's state.
     Unreadable {
         why: String,
     },
@@ -157,19 +162,20 @@ pub(crate) enum CallResult {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "state", rename_all = "snake_case")]
 pub(crate) enum State {
-    /// No block contains it.
+    /// No block contains an extrinsic for the request yet.
     Open,
-    /// A block contains it. If the block is final, nothing changes any more.
+    /// A block contains an extrinsic for the request. Once that block is finalised, this state is permanent.
     Included { receipt: Receipt, result: CallResult },
-    /// The chain already had the requested value since this block, so nothing was submitted.
+    /// Nothing was submitted, because the chain has had the requested value since `block`.
     Unchanged { block: u64 },
     /// The request failed. None of its extrinsics is on the chain or can still be included.
     Failed { reason: String, detail: String },
-    /// The node no longer has the blocks that could contain it.
+    /// The outcome cannot be determined: the subtensor node has pruned the blocks that could contain the extrinsic, or
+    /// the endpoint serves another chain.
     Unknown { detail: String },
 }
 
-/// One request with everything that was done for it.
+/// The journal's record of one request: the request, the extrinsics that were signed for it, and its state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Entry {
     pub(crate) version: u32,
@@ -205,7 +211,7 @@ pub struct Submission {
     pub block: Option<u64>,
     /// When the chain reveals timelocked weights.
     pub reveal: Option<Reveal>,
-    /// Mechanism of weights, and 0 for other requests.
+    /// The subnet mechanism that the weights are for. 0 for other requests.
     pub mechanism: u8,
     /// Why the request did not succeed: a `CamelCase` reason, and a message that includes the fix.
     pub problem: Option<(String, String)>,
@@ -233,7 +239,7 @@ impl Entry {
         }
     }
 
-    /// Whether a request with the entry's key is the same request.
+    /// Returns whether `request`, which has this entry's idempotency key, repeats the entry's request.
     pub(crate) fn is_for(&self, request: &Request) -> bool {
         if self.legacy { legacy::is_repeated(&self.request, request) } else { self.request == *request }
     }
@@ -247,7 +253,7 @@ impl Entry {
         }
     }
 
-    /// Whether the request had no effect, so that its key is free for any other request.
+    /// Returns whether the request ended without any effect on the chain, so that its idempotency key can be reused.
     pub(crate) fn is_void(&self) -> bool {
         matches!(self.state, State::Unchanged { .. } | State::Failed { .. })
     }
@@ -307,7 +313,7 @@ impl Entry {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum JournalError {
-    /// Another process has it.
+    /// Another process has locked the journal.
     #[error(
         "journal `{}` is in use by another process: run one submitter per hotkey, each with its own directory",
         path.display()
@@ -316,7 +322,7 @@ pub enum JournalError {
         /// The folder.
         path: PathBuf,
     },
-    /// It belongs to another key.
+    /// The journal contains requests of another signing account.
     #[error(
         "journal `{}` belongs to hotkey {found}, but this process signs with {signer}: use one directory per hotkey",
         path.display()
@@ -334,7 +340,7 @@ pub enum JournalError {
     Io {
         /// The folder or file.
         path: PathBuf,
-        /// Why.
+        /// The underlying IO error.
         #[source]
         source: std::io::Error,
     },
@@ -358,9 +364,9 @@ pub(crate) struct Journal {
     /// Holds the lock.
     _lock: File,
     entries: BTreeMap<String, Entry>,
-    /// Keys of the entries that are newer than their files.
+    /// Idempotency keys of the entries whose latest changes have not been written to disk.
     deferred: BTreeSet<String>,
-    /// The write that is in progress, also if its caller was cancelled.
+    /// The file write in progress. It continues even if the `put` call that started it is cancelled.
     writing: Option<JoinHandle<std::io::Result<()>>>,
 }
 
@@ -409,7 +415,8 @@ impl Journal {
         self.entries.values()
     }
 
-    /// Remembers an entry. If anything was signed for it, this returns after the entry is safe on disk.
+    /// Stores an entry. If any extrinsic was signed for it, returns only after the entry is synced to disk. Other
+    /// entries are only kept in memory.
     ///
     /// # Cancel safety
     /// A write that has begun is completed. [`Self::settle`] waits for it.
@@ -438,7 +445,7 @@ impl Journal {
         self.deferred.insert(entry.key.clone());
     }
 
-    /// Writes the deferred entries.
+    /// Writes to disk the entries that `defer` has kept in memory.
     pub(crate) async fn flush(&mut self) -> Result<(), JournalError> {
         while let Some(entry) = self.deferred.first().and_then(|key| self.entries.get(key)).cloned() {
             self.put(&entry).await?;
@@ -466,7 +473,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Removes old results.
+    /// Removes finished requests that are too old, or that exceed the maximum number.
     pub(crate) fn prune(&mut self) -> Result<(), JournalError> {
         let oldest = now_s().saturating_sub(KEEP.as_secs());
         for (is_void, max) in [(false, KEEP_MAX), (true, KEEP_FAILED_MAX)] {

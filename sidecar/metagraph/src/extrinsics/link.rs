@@ -43,13 +43,14 @@ use crate::rpc::{CALL_DEADLINE, refused};
 use crate::runtime::{Hasher, Runtime, RuntimeConfig, RuntimesOfBlock};
 use crate::source::{ChainSource as _, Head};
 
-/// Minimum time limit of a call, for chains with blocks of milliseconds.
+/// Minimum timeout of an RPC call. It applies on chains whose blocks take only milliseconds.
 const CALL_DEADLINE_MIN: Duration = Duration::from_secs(3);
 
-/// Time limit of a call, in blocks. After this time, another node is the better choice.
+/// Timeout of an RPC call, in block times. After this long, trying another subtensor node is better than waiting.
 const CALL_DEADLINE_BLOCKS: u32 = 4;
 
-/// Number of blocks whose extrinsics are remembered: twice the longest era, and the blocks that are not final.
+/// Maximum number of blocks whose extrinsic hashes are cached. This covers twice the longest era, plus the blocks that
+/// are not finalised yet.
 const BLOCKS_KEPT: usize = 512;
 
 /// Maximum number of blocks past the end of an era from which a search follows parent hashes. If the tip is further
@@ -65,12 +66,12 @@ const EVENTS_KEY: [u8; 32] = [
     0x5e, 0x16, 0x05, 0x67, 0x65, 0xbc, 0x84, 0x61, 0x85, 0x10, 0x72, 0xc9, 0xd7,
 ];
 
-/// Time without a new block after which the node is queried.
+/// Returns how long to wait for a block announcement before querying the subtensor node for its newest blocks.
 pub(crate) fn quiet(block_time: Option<Duration>) -> Duration {
     block_time.map_or(QUIET, |time| (3 * time).clamp(Duration::from_secs(1), Duration::from_mins(1)))
 }
 
-/// The newest blocks of a node.
+/// A subtensor node's best block and its last finalised block.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Tips {
     pub(crate) best: Head,
@@ -78,20 +79,21 @@ pub(crate) struct Tips {
 }
 
 impl Tips {
-    /// The two values come from different messages, so the final block can be the newer one.
+    /// Combines the two blocks. They come from different messages, so `finalized` can be newer than `best`, in which
+    /// case it is also used as the best block.
     fn new(best: Head, finalized: Head) -> Self {
         Self { best: if finalized.number > best.number { finalized } else { best }, finalized }
     }
 }
 
-/// The last blocks that a node has announced.
+/// The last best and finalised blocks that a subtensor node has announced, and when the best block arrived.
 #[derive(Debug, Default)]
 struct Announced {
     best: Option<(Head, Instant)>,
     finalized: Option<Head>,
 }
 
-/// The extrinsics of a block, in order.
+/// The hashes and signers of a block's extrinsics, in block order.
 #[derive(Debug)]
 struct Body {
     number: u64,
@@ -117,7 +119,7 @@ pub(crate) struct Found {
 /// The blocks in which an extrinsic can be included.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Era {
-    /// The block before the first one.
+    /// The block at which the era starts. Only later blocks can include the extrinsic.
     pub(crate) anchor: Head,
     pub(crate) blocks: u64,
 }
@@ -150,13 +152,13 @@ pub(crate) struct RpcLink {
     connection: ChainConnection,
     methods: LegacyRpcMethods<RpcConfigFor<RuntimeConfig>>,
     announced: Arc<Mutex<Announced>>,
-    /// The runtime of the last signature, with its block.
+    /// The most recently used runtime, with the hash of the block for which it was looked up.
     runtime: Mutex<Option<(BlockHash, Arc<Runtime>)>>,
     bodies: Mutex<BTreeMap<H256, Arc<Body>>>,
 }
 
 impl RpcLink {
-    /// Uses a connection, which others can use too.
+    /// Creates a link that uses an existing connection, which may be shared.
     pub(crate) fn over(connection: ChainConnection) -> Self {
         let deadline = connection
             .block_time()
@@ -166,7 +168,7 @@ impl RpcLink {
         Self { connection, methods, announced, runtime, bodies }
     }
 
-    /// A block with the runtime of its state.
+    /// Returns a `Block` for `head` that uses the runtime in that block's state for both calls and storage.
     pub(crate) async fn block(&self, head: Head) -> Result<Block, ChainError> {
         let known = self.runtime.lock().clone().filter(|(hash, _)| *hash == head.hash);
         let runtime = match known {
@@ -178,7 +180,8 @@ impl RpcLink {
         Ok(Block { connection: self.connection.clone(), head, runtimes })
     }
 
-    /// The extrinsics of an account in a block.
+    /// Returns the extrinsics that `account` signed in block `number` and that are not in `known`, and whether the
+    /// block contains a known extrinsic.
     pub(super) async fn signed_in(
         &self,
         number: u64,
@@ -384,7 +387,7 @@ impl ChainLink for RpcLink {
         let bytes = self.methods.state_get_storage(&EVENTS_KEY, Some(hash)).map_err(refused(operation));
         let (runtime, bytes) = match futures::try_join!(runtime, bytes) {
             Ok((runtime, bytes)) => (runtime, bytes.unwrap_or_default()),
-            // The node keeps blocks for longer than states.
+            // Subtensor nodes prune a block's state, which contains the events, earlier than the block itself.
             Err(error) if error.is_state_discarded() => {
                 return Ok((Vec::new(), CallResult::Unreadable { why: error.chain() }));
             }
@@ -403,13 +406,13 @@ impl ChainLink for RpcLink {
                 // This event follows the result of a proxied call, and must not overwrite that call's failure.
                 ("System", "ExtrinsicSuccess") => result = result.or(Some(CallResult::Success)),
                 ("Proxy", "ProxyExecuted") => {
-                    // `Result<(), DispatchError>`.
+                    // The event's only field is a `Result<(), DispatchError>`, in which a first byte of 1 means `Err`.
                     if let [1, error @ ..] = event.field_bytes() {
                         result = Some(failed_call(error, metadata));
                     }
                 }
                 ("SubtensorModule", "BatchWeightItemFailed") => {
-                    // The error follows the netuid.
+                    // The event's fields are the netuid, followed by the error.
                     failed_item = event.field_bytes().get(size_of::<u16>()..).map(|error| failed_call(error, metadata));
                 }
                 ("System", "ExtrinsicFailed") => result = Some(failed_call(event.field_bytes(), metadata)),

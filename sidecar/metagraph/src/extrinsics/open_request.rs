@@ -10,13 +10,14 @@ use super::journal::{Entry, now_s};
 /// shorter than an epoch.
 const AGE_MAX: Duration = Duration::from_mins(15);
 
-/// A request without a final result, with its signed extrinsics. Its JSON is that of a file in the journal.
+/// A request without a final result, together with the extrinsics that were signed for it. It has the same JSON format
+/// as a journal file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct OpenRequest(pub(crate) Entry);
 
 impl Entry {
-    /// Whether the request is recent enough to be signed without a client.
+    /// Returns whether the request is recent enough for a successor to sign it although no client is waiting for it.
     pub(crate) fn is_recent(&self) -> bool {
         now_s() < self.made_at_s.saturating_add(AGE_MAX.as_secs())
     }

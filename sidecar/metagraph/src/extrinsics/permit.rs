@@ -33,7 +33,8 @@ async fn forecast(block: &Block, netuid: NetUid, hotkey: &Hotkey) -> Result<bool
     Ok(is_too_low(own.total_stake, stakes, permits))
 }
 
-/// The chain gives its permits to the highest stakes above zero.
+/// Returns whether the stake `own` is too low for one of the subnet's `permits` validator permits. The chain gives them
+/// to the highest non-zero stakes.
 fn is_too_low(own: Tao, stakes: impl Iterator<Item = Tao>, permits: u16) -> bool {
     let is_ahead = |stake: &Tao| u128::from(stake.rao) * 100 > u128::from(own.rao) * (100 + LEAD_PERCENT);
     own == Tao::ZERO || stakes.filter(is_ahead).count() >= usize::from(permits)

@@ -25,16 +25,17 @@ use crate::source::ChainSource as _;
 #[derive(Debug)]
 pub(crate) enum Plan {
     Submit(Call),
-    /// The chain has had the requested value since this block.
+    /// Nothing needs to be submitted, because the chain has had the requested value since `block`.
     Unchanged {
         block: u64,
     },
 }
 
-/// The outer error means that the chain could not be read. The inner one rejects the request.
+/// The result of planning a request. The outer error means that the chain could not be read, and the inner error that
+/// the request is rejected.
 pub(crate) type Planned<T> = Result<Result<T, SubmitError>, ChainError>;
 
-/// Makes the call for a request, for inclusion in one of the next blocks.
+/// Builds the call for a request from the state at `block`, unless the chain already has the requested value.
 pub(crate) async fn plan(block: &Block, signatory: &Signatory, request: &Request, beacon: Beacon) -> Planned<Plan> {
     // On a subtensor node that is behind, the UIDs, limits and drand round would be outdated.
     block.connection.check_current().await?;
@@ -53,7 +54,7 @@ pub(crate) async fn plan(block: &Block, signatory: &Signatory, request: &Request
     let (mechanism, only_weights) = ((request.netuid(), request.mecid()), delegate_call(request.name()).is_some());
     let missing = async {
         match missing_grant(block, signatory, mechanism, only_weights).await {
-            // The chain checks the permission too.
+            // Skip the check if the runtime does not support it. The chain checks the permission anyway.
             Err(error) if error.is_runtime_mismatch() => Ok(None),
             missing => missing,
         }
@@ -102,7 +103,8 @@ async fn plan_weights(block: &Block, hotkey: &Hotkey, weights: &Weights, beacon:
     Ok(call)
 }
 
-/// The call for weights that name their neurons by uid.
+/// Checks weights whose neurons are given by UID, and builds their call: a timelocked commit if the subnet uses
+/// commit-reveal, and otherwise a call that sets the weights directly.
 pub(super) async fn weights_call(
     block: &Block,
     hotkey: &Hotkey,
@@ -171,9 +173,9 @@ fn commit(
 /// The stage at which the chain checks weights.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// In an extrinsic, plain or as a commit. The pool checks the stake.
+    /// When an extrinsic sets or commits the weights. The stake check is left to the transaction pool.
     Submit,
-    /// At the reveal of a commit.
+    /// When the chain reveals a commit. Contains the shortfall if the hotkey has too little stake.
     Reveal(Option<StakeShortfall>),
 }
 
@@ -189,7 +191,7 @@ fn check_weights(facts: &WeightsFacts, weights: &Weights) -> Result<(), SubmitEr
     check_weights_at(Stage::Submit, facts, weights)
 }
 
-/// The chain's own checks, in its order.
+/// Runs the checks that the chain applies to weights at `stage`, in the chain's order.
 pub(super) fn check_weights_at(stage: Stage, facts: &WeightsFacts, weights: &Weights) -> Result<(), SubmitError> {
     let reject =
         |name: &str, text: String, limit: Option<Limit>| Err(rejected("set_weights", name, &text, limit, None));
@@ -230,7 +232,7 @@ pub(super) fn check_weights_at(stage: Stage, facts: &WeightsFacts, weights: &Wei
         return Err(rejected("set_weights", name, &text, limit, Some(pause)));
     }
     let only_self = *uids == [facts.uid];
-    // A commit needs its permit only at the reveal, and the epoch before that can grant one.
+    // A commit only needs a validator permit at its reveal, and the hotkey can gain a permit in the epoch before then.
     let is_exempt = facts.consensus == EpochConsensus::Yuma && (facts.owner || only_self || is_commit);
     if !(facts.permit || is_exempt) {
         let text = format!("uid {} has no validator permit", facts.uid);

@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 use super::call::Reveal;
 use super::journal::{Attempt, AttemptOutcome, Entry, ExtrinsicHash, KEEP, now_s};
 
-/// An extrinsic that may have been sent. Its JSON is a stored format.
+/// A record of an extrinsic that may have been sent. Its JSON is stored in a Lease, so the format must stay compatible.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttemptRecord {
     /// Digest of the signing account, the idempotency key and the request.

@@ -12,22 +12,24 @@ use sidecar_util::{AxonProtocol, Hotkey, NetUid, ValueError, check_port, check_p
 use super::decoded::DecodedCall;
 use super::timelocked_commitment::TimelockedCommitment;
 
-/// Distance between the mechanisms of a subnet in the chain's maps: the maximum number of subnets.
+/// Offset between a subnet's consecutive mechanisms in the chain's storage index. It equals the maximum number of
+/// subnets.
 const MECHANISM_STRIDE: u16 = 4096;
 
-/// Maximum number of mechanisms of a subnet that fit into the chain's index.
+/// Maximum number of mechanisms per subnet. No more fit into the chain's 16-bit storage index.
 pub(super) const MECHANISMS: u8 = 16;
 
-/// The chain's limits for a commitment: number of fields, and bytes of a raw field.
+/// Maximum number of fields that the chain accepts in a commitment.
 const COMMITMENT_FIELDS_MAX: usize = 3;
+/// Maximum size of a raw commitment field that the chain accepts, in bytes.
 const RAW_BYTES_MAX: usize = 512;
 
-/// Index of a subnet's mechanism in the chain's maps of weights and updates.
+/// Returns the index under which the chain stores the weights and last updates of a subnet's mechanism.
 pub fn mechanism_index(netuid: NetUid, mecid: u8) -> u16 {
     netuid.0.saturating_add(u16::from(mecid).saturating_mul(MECHANISM_STRIDE))
 }
 
-/// A change of the chain that a caller requests.
+/// A change to the chain's state that a caller requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Request {
@@ -45,9 +47,10 @@ pub enum Request {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         timelocked: Option<TimelockedCommitment>,
     },
-    /// Submit a call of another program as it is.
+    /// Submit, unchanged, a call that other code has encoded, such as a validator's Bittensor library.
     Call {
-        /// Subnet of the program. Some calls name no subnet.
+        /// Subnet of the validator or miner that made the call. It is stored separately because some calls have no
+        /// netuid argument.
         netuid: NetUid,
         /// The call.
         call: DecodedCall,
@@ -72,7 +75,7 @@ pub struct Weights {
     pub version_key: u64,
 }
 
-/// The axon that the chain should show.
+/// The axon address to publish on the chain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AxonInfo {
     /// Subnet.
@@ -167,7 +170,8 @@ fn quantize(share: f64) -> u16 {
 }
 
 impl Request {
-    /// The chain's name of the usual call for this request. Subnets with commit-reveal need another one.
+    /// Returns the chain's name for the request's usual call. On a subnet with commit-reveal, weights are submitted
+    /// with a different call.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Weights(_) => "set_weights",
@@ -192,7 +196,7 @@ impl Request {
         sidecar_util::chain::is_weights_call(self.name()).then(|| self.mecid())
     }
 
-    /// The mechanism of the request, or 0.
+    /// Returns the subnet mechanism that the request applies to, or 0 if it does not specify one.
     pub(crate) fn mecid(&self) -> u8 {
         match self {
             Self::Weights(weights) => weights.mecid.unwrap_or(0),
@@ -204,7 +208,7 @@ impl Request {
     /// Rejects values that no chain accepts.
     ///
     /// # Errors
-    /// The first wrong field, its value and the rule.
+    /// A field is invalid. The error names the first invalid field, its value and the rule.
     pub fn check(&self) -> Result<(), ValueError> {
         let mecid = self.mecid();
         if mecid >= MECHANISMS {
@@ -226,7 +230,7 @@ impl Request {
 impl AxonInfo {
     fn check(&self) -> Result<(), ValueError> {
         check_public_ip("ip", self.ip, self.allow_private)?;
-        // The chain rejects these on local networks too.
+        // The chain rejects loopback and broadcast addresses, even on a local network.
         if self.ip == Ipv4Addr::LOCALHOST || self.ip == Ipv6Addr::LOCALHOST || self.ip == Ipv4Addr::BROADCAST {
             let expected = "cannot be reached by other hosts: use the address that peers connect to, or 127.0.0.2 on a local chain";
             return Err(ValueError::new("ip", self.ip, expected));

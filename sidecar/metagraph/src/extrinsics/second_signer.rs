@@ -31,7 +31,7 @@ use crate::{ChainError, nesting};
 const PALLET: &str = "SubtensorModule";
 const LAST_UPDATE: Name<'_> = (PALLET, "LastUpdate");
 
-/// First bytes of a signed extrinsic of version 4 whose signer is an account.
+/// The bytes that follow the length prefix in a version 4 extrinsic that is signed by an account ID.
 const SIGNED_BY_ACCOUNT: [u8; 2] = [0x84, 0];
 
 /// Maximum number of changes that one search examines, newest first. Each costs up to five RPC calls, during which
@@ -56,7 +56,7 @@ pub struct Watched {
     pub for_successor: bool,
 }
 
-/// An extrinsic of a second signer.
+/// An extrinsic that another process has signed with the same account.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ForeignExtrinsic {
     /// The block that contains it.
@@ -65,14 +65,14 @@ pub struct ForeignExtrinsic {
     pub has_weights: bool,
 }
 
-/// What this signer has done itself.
+/// This process's own extrinsics and mechanisms, which a search uses to tell them from those of a second signer.
 pub(crate) struct OwnActivity {
     pub(crate) extrinsics: BTreeSet<ExtrinsicHash>,
     /// The mechanisms for which weights were requested.
     pub(crate) mechanisms: BTreeSet<u8>,
 }
 
-/// The result of a search.
+/// The result of a search for another process that signs with the same account.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     /// The newest extrinsic that conflicts with this signer.
@@ -81,7 +81,7 @@ pub(crate) struct Findings {
     pub(crate) other_weights: BTreeMap<u8, u64>,
 }
 
-/// What an unknown extrinsic changes on the subnet.
+/// What an extrinsic that this process did not sign changes on the subnet.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Change {
     Weights {
@@ -93,12 +93,12 @@ enum Change {
     Other,
 }
 
-/// What an account has signed in a block.
+/// The extrinsics that one account has signed in a block, divided into this signer's own and unknown ones.
 pub(super) struct SignedInBlock {
     pub(super) parent: Head,
-    /// Whether the block has an extrinsic of this signer.
+    /// Whether the block contains an extrinsic that this signer has a record of.
     pub(super) has_known: bool,
-    /// The account's other extrinsics.
+    /// The account's encoded extrinsics that this signer has no record of.
     pub(super) unknown: Vec<Vec<u8>>,
 }
 
@@ -159,7 +159,8 @@ async fn has_several_mechanisms(block: &Block, netuid: NetUid) -> Result<bool, C
     Ok(Encoded::or_default::<u8>(values.first().and_then(Option::as_ref), what)? > 1)
 }
 
-/// The blocks of the last weights in each mechanism, of the last axon and of the last commitment.
+/// Returns the numbers of the blocks in which the neuron last changed its weights (in each mechanism), its axon and its
+/// commitment.
 async fn last_changes(block: &Block, netuid: NetUid, hotkey: &Hotkey) -> Result<BTreeSet<u64>, ChainError> {
     let what = "the last changes of the neuron";
     let neuron = [json!(netuid), json!(hotkey)];
@@ -180,12 +181,12 @@ async fn last_changes(block: &Block, netuid: NetUid, hotkey: &Hotkey) -> Result<
             _ => changes.extend(value.json(what)?["block"].as_u64()),
         }
     }
-    // Root can write any number into the storage.
+    // Ignore future block numbers, because the chain's root account can write any value into storage.
     changes.retain(|number| *number <= block.head.number);
     Ok(changes)
 }
 
-/// The account that has signed an extrinsic.
+/// Returns the account that signed an encoded extrinsic, or `None` if it is unsigned or has another format.
 pub(super) fn signer(mut extrinsic: &[u8]) -> Option<Hotkey> {
     Compact::<u32>::decode(&mut extrinsic).ok()?;
     let account: &[u8; 32] = extrinsic.strip_prefix(&SIGNED_BY_ACCOUNT)?.first_chunk()?;
@@ -209,7 +210,8 @@ async fn foreign_change(
         Ok(call) if !call.netuids().contains(&watched.netuid) => return Ok(None),
         Ok(call) if is_weights_call(call.name.call) => Change::Weights { mechanism: call.mechanism() },
         Ok(_) => Change::Other,
-        // These contain other calls, and nothing else explains the change of the neuron in their block.
+        // Calls of these pallets wrap other calls. Count one only if no known extrinsic in the block explains the
+        // neuron's change.
         Err(_) if !has_known && ["Utility", "Proxy"].contains(&extrinsic.pallet_name()) => Change::Nested,
         Err(_) => return Ok(None),
     };

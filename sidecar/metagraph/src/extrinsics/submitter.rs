@@ -40,8 +40,8 @@ use super::journal::{Journal, JournalError};
 use super::open_request::OpenRequest;
 use crate::request_limiter::with_purpose;
 
-/// The running task. It ends after [`Self::shutdown`] or when this is dropped. The next submitter with the same journal
-/// continues the open requests.
+/// Owns the task that submits one account's requests. The task ends after [`Self::shutdown`] or when this value is
+/// dropped. The next submitter with the same journal continues the unfinished requests.
 pub struct Submitter {
     handle: SubmitterHandle,
     task: tokio::task::JoinHandle<Vec<OpenRequest>>,
@@ -60,7 +60,7 @@ impl Submitter {
     ) -> Result<Self, JournalError> {
         let signatory = signatory.into();
         let journal = Journal::open(&config.journal_dir, signatory.account())?;
-        // The chain rounds eras up to powers of two, and the journal must contain the same last block.
+        // Round the era up to a power of two, as the chain does, so that the journal records the correct last block.
         let era = config.era_blocks.clamp(*ERA_BLOCKS_RANGE.start(), *ERA_BLOCKS_RANGE.end());
         config.era_blocks = era.next_power_of_two();
         let (commands, receiver) = mpsc::channel(QUEUE_MAX);
@@ -71,7 +71,7 @@ impl Submitter {
         Ok(Self { handle: SubmitterHandle { commands }, task, stop })
     }
 
-    /// A handle for callers.
+    /// Returns a handle for sending requests to the submitter.
     pub fn handle(&self) -> SubmitterHandle {
         self.handle.clone()
     }

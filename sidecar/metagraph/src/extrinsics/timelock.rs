@@ -19,24 +19,25 @@ use zeroize::Zeroizing;
 
 use super::beacon::BeaconKey;
 
-/// Time of quicknet's first round, and between two rounds.
+/// Unix time of the first round of drand's quicknet network, in milliseconds.
 const QUICKNET_GENESIS_MS: u64 = 1_692_803_367_000;
+/// Interval between two quicknet rounds, in milliseconds.
 const QUICKNET_PERIOD_MS: u64 = 3_000;
 
 /// Number of blocks into the reveal epoch at which the drand round is due. The chain needs the round by the time it
 /// decrypts the commits, and no earlier.
 const REVEAL_OFFSET_BLOCKS: u64 = 3;
 
-/// Why nothing was encrypted.
+/// Why timelock encryption failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TimelockError {
-    /// The cryptography refused its input.
+    /// The encryption failed, for example because the beacon's key is invalid.
     #[error("could not encrypt the weights for drand round {round}: {why}")]
     Encrypt {
-        /// The round.
+        /// The drand round for which the data was to be encrypted.
         round: u64,
-        /// Why.
+        /// The underlying error.
         why: String,
     },
 }
@@ -46,10 +47,10 @@ pub fn drand_round_at(unix_ms: u64) -> u64 {
     unix_ms.saturating_sub(QUICKNET_GENESIS_MS) / QUICKNET_PERIOD_MS
 }
 
-/// What decides the round of a commit.
+/// The block and epoch timing from which a weight commit's reveal block and drand round are computed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RevealClock {
-    /// The best block, and its time in milliseconds since 1970.
+    /// Number of the best block. `now_ms` is that block's timestamp, in milliseconds since 1970.
     pub(crate) block: u64,
     pub(crate) now_ms: u64,
     /// Block at which the subnet's next epoch starts.
@@ -60,7 +61,7 @@ pub(crate) struct RevealClock {
 }
 
 impl RevealClock {
-    /// The first block of the epoch in which the chain opens a commit that is made now.
+    /// Returns the first block of the epoch in which the chain will reveal a commit that is made now.
     pub(crate) fn reveal_block(&self) -> u64 {
         // The commit is included in the next block at the earliest. If an epoch starts there, the commit belongs to it.
         let skipped = u64::from(self.next_epoch <= self.block + 1);
@@ -78,7 +79,7 @@ impl RevealClock {
 /// Encrypts a message for a round of quicknet, as `bittensor-drand` does.
 ///
 /// # Errors
-/// The cryptography refused its input.
+/// The encryption library rejected the input.
 pub fn encrypt_for_round(message: &[u8], round: u64) -> Result<Vec<u8>, TimelockError> {
     encrypt(&BeaconKey::quicknet(), message, round)
 }
@@ -120,7 +121,7 @@ pub(super) fn decrypt(mut bytes: &[u8], signature: &[u8]) -> Option<Vec<u8>> {
     AESGCMBlockCipherProvider::decrypt(AESOutput { ciphertext: message.to_vec(), nonce: nonce.to_vec() }, key).ok()
 }
 
-/// Splits off vectors of bytes, each of which follows its length.
+/// Splits `N` byte vectors off the start of `bytes`. Each has a 64-bit length prefix.
 fn vectors<const N: usize>(mut bytes: &[u8]) -> Option<[&[u8]; N]> {
     let mut vectors = [&[][..]; N];
     for vector in &mut vectors {
@@ -132,7 +133,7 @@ fn vectors<const N: usize>(mut bytes: &[u8]) -> Option<[&[u8]; N]> {
 
 /// The decrypted content of a commit.
 pub(super) struct Payload {
-    /// `None` in the format of older libraries, which the chain also accepts.
+    /// The hotkey that the weights belong to. `None` in the format of older libraries, which the chain also accepts.
     pub(super) hotkey: Option<Hotkey>,
     pub(super) uids: Vec<u16>,
     pub(super) values: Vec<u16>,
@@ -151,10 +152,10 @@ impl Payload {
     }
 }
 
-/// The payload of a timelocked commit of weights, encrypted.
+/// Encodes weights as the payload of a timelocked commit, and encrypts the payload for the drand round `round`.
 ///
 /// # Errors
-/// The cryptography refused its input.
+/// The beacon's key is invalid, or the encryption library rejected the input.
 pub fn timelocked_commit(
     key: &BeaconKey,
     hotkey: &Hotkey,

@@ -11,12 +11,12 @@ use super::plan::Planned;
 use super::timelock::{drand_round_at, encrypt};
 use crate::reads::block::Block;
 
-/// The content of a timelocked commitment. It is encrypted for each signature.
+/// The plaintext of a timelocked commitment. It is encrypted afresh each time that an extrinsic is signed for it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TimelockedCommitment {
     /// Up to 512 bytes.
     pub data: Vec<u8>,
-    /// Round whose signature decrypts the data.
+    /// The drand round whose signature decrypts the data.
     pub round: u64,
 }
 
@@ -31,7 +31,7 @@ impl TimelockedCommitment {
             let expected = format!("has passed, so everybody could read the data: use a round above {published}");
             return Ok(Err(SubmitError::Argument { call, source: ValueError::new("reveal_round", round, expected) }));
         }
-        // The SDKs encrypt the data with its length, and remove the length when they read it.
+        // Add a length prefix before encrypting, as the Bittensor SDKs do. They remove it when they read the data.
         Ok(match encrypt(&beacon.key(block).await?, &self.data.encode(), round) {
             Ok(encrypted) => Ok(Call::set_timelocked_commitment(netuid, &encrypted, round)),
             Err(error) => Err(SubmitError::NotOffered { call, why: error.to_string() }),

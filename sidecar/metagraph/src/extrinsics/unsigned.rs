@@ -17,7 +17,7 @@ use crate::client::undecodable;
 use crate::reads::block::Block;
 use crate::runtime::{AtBlock, RuntimeConfig};
 
-/// Name of the call in errors.
+/// How error messages refer to the call that is being encoded.
 const CALL: &str = "the call";
 
 /// A call that is ready to be signed, for inclusion in the blocks of an era.
@@ -40,7 +40,7 @@ pub struct Signed {
 }
 
 impl Unsigned {
-    /// `block` has the runtime that the extrinsic is for.
+    /// Prepares `call` for signing with the runtime of `block`.
     pub(crate) async fn new(
         block: &Block,
         call: DynamicPayload<Composite<()>>,
@@ -67,7 +67,7 @@ impl Unsigned {
         signable.and_then(|signable| signable.signer_payload()).map_err(undecodable(CALL))
     }
 
-    /// Everything that a signer needs to derive the payload again.
+    /// Returns the signing payload and the parts that it is built from, so that a signer can derive the payload itself.
     pub(crate) fn parts(&self) -> Result<UnsignedExtrinsic, ChainError> {
         Ok(UnsignedExtrinsic {
             payload: self.payload()?,

@@ -86,11 +86,11 @@ impl HotkeyPair {
         }
     }
 
-    /// Creates a key from the private key that [`Self::private_key`] returns. The two notations of sr25519 keys look alike,
-    /// so `hotkey` selects the right one. Without it, this uses the notation of Substrate.
+    /// Creates a key from the bytes that [`Self::private_key`] returns. An sr25519 private key has two encodings that
+    /// look alike, so this picks the encoding that matches `hotkey`. Without `hotkey`, it prefers Substrate's encoding.
     ///
     /// # Errors
-    /// The bytes are no private key of this algorithm, or belong to another hotkey.
+    /// The bytes are not a private key for this algorithm, or belong to another hotkey.
     pub fn from_private_key(crypto: CryptoType, key: &[u8], hotkey: Option<Hotkey>) -> Result<Self, KeyError> {
         let wrong = |expected| KeyError::Secret { argument: "private_key", expected };
         let pair = match crypto {

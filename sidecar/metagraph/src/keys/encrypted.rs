@@ -30,8 +30,9 @@ use super::{ANSIBLE, FILE_BYTES_MAX, HotkeyPair, KeyError, NACL, is_encrypted, p
 /// Salt of all `$NACL` files.
 const NACL_SALT: [u8; 16] =
     [0x13, 0x71, 0x83, 0xdf, 0xf1, 0x5a, 0x09, 0xbc, 0x9c, 0x90, 0xb5, 0x51, 0x87, 0x39, 0xe9, 0xb1];
-/// libsodium's `OPSLIMIT_SENSITIVE` and `MEMLIMIT_SENSITIVE` of Argon2i.
+/// Number of Argon2i passes for `$NACL` files: libsodium's `OPSLIMIT_SENSITIVE`.
 const NACL_PASSES: u32 = 8;
+/// Memory that Argon2i uses for `$NACL` files, in KiB: libsodium's `MEMLIMIT_SENSITIVE`.
 const NACL_MEMORY_KIB: u32 = 512 * 1024;
 const NACL_NONCE: usize = 24;
 
@@ -42,13 +43,13 @@ const FERNET_ROUNDS: u32 = 10_000_000;
 const ANSIBLE_ROUNDS: u32 = 10_000;
 const ANSIBLE_HEADER: &[u8] = b"$ANSIBLE_VAULT;1.1;AES256";
 
-/// Memory that the rest of the process needs.
+/// Bytes of memory that must remain free for the rest of the process while a `$NACL` file is decrypted.
 const MEMORY_RESERVE: u64 = 16 << 20;
 
 /// Maximum size of a password file.
 const PASSWORD_BYTES_MAX: u64 = 4096;
 
-/// Files with the memory limit and the memory usage of this process: cgroup v2 and v1.
+/// Paths of the files that contain this process's memory limit and memory usage, for cgroup v2 and for cgroup v1.
 const CGROUP_LIMITS: [(&str, &str); 2] = [
     ("/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory.current"),
     ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "/sys/fs/cgroup/memory/memory.usage_in_bytes"),
@@ -70,7 +71,7 @@ impl Password {
         Self(Zeroizing::new(password.as_ref().to_vec()))
     }
 
-    /// Reads a password from a file, without a byte order mark and without one line break at the end.
+    /// Reads a password from a file. Strips a byte order mark and one trailing line break.
     ///
     /// # Errors
     /// The file cannot be read, is empty or is too large.
@@ -101,7 +102,8 @@ impl Password {
         format!("BT_PW_{}", path.replace(['/', '\\', '.'], "_"))
     }
 
-    /// Decodes the value of such a variable. The wallet obfuscates it with the variable's name.
+    /// Decodes a password that Bittensor's wallet has stored in the environment variable `name`. The wallet obfuscates
+    /// the value with the variable's name.
     ///
     /// # Errors
     /// The value does not have the wallet's format.

@@ -11,18 +11,18 @@ use zeroize::Zeroizing;
 
 use super::KeyError;
 
-/// Path of the first account in Ethereum's wallets.
+/// Derivation path of the first account in an Ethereum wallet.
 const FIRST_ACCOUNT: &str = "m/44'/60'/0'/0/0";
 
-/// Phrase of the development keys, which everybody knows.
+/// The publicly known phrase from which Substrate's development keys are derived.
 const DEVELOPMENT: &str = "bottom drive obey lake curtain smoke basket hold race lonely fit walk";
 
 /// A key with its secret, which is wiped when the value is dropped.
 pub struct EthereumKey(SigningKey);
 
 impl EthereumKey {
-    /// Derives a key from a BIP-39 phrase, or from `PHRASE/m/44'/60'/0'/0/0///PASSWORD`. An empty phrase is that of the
-    /// development keys.
+    /// Derives a key from a BIP-39 phrase, or from `PHRASE/m/44'/60'/0'/0/0///PASSWORD`. An empty phrase stands for the
+    /// public development phrase.
     ///
     /// # Errors
     /// The phrase or the path is invalid. The error does not contain them.
@@ -43,7 +43,7 @@ impl EthereumKey {
     /// Creates a key from its 32 bytes.
     ///
     /// # Errors
-    /// The bytes are no private key.
+    /// The bytes are not a valid private key.
     pub fn from_private_key(key: &[u8]) -> Result<Self, KeyError> {
         let wrong = KeyError::Secret { argument: "private_key", expected: "is not an ECDSA key of 32 bytes" };
         SigningKey::from_slice(key).map(Self).map_err(|_| wrong)
@@ -59,7 +59,8 @@ impl EthereumKey {
         address_of(self.0.verifying_key())
     }
 
-    /// Signs the Keccak-256 hash of a message. The last byte is 0 or 1, and selects the public key.
+    /// Signs the Keccak-256 hash of a message. The signature's last byte is the recovery ID (0 or 1), which lets a
+    /// verifier recover the public key.
     #[expect(clippy::missing_panics_doc, reason = "a hash can always be signed")]
     pub fn sign(&self, message: &[u8]) -> [u8; 65] {
         let signed = self.0.sign_prehash_recoverable(keccak(message).as_bytes());
@@ -79,7 +80,7 @@ pub fn verify(address: &[u8], message: &[u8], signature: &[u8]) -> bool {
     key.is_some_and(|key| address_of(&key) == address)
 }
 
-/// The address as text, whose upper-case letters are a checksum (EIP-55).
+/// Formats an address as hex, with the EIP-55 checksum in the case of its letters.
 pub fn address_text(address: &[u8; 20]) -> String {
     let text = hex::encode(address);
     let hash = hex::encode(keccak(text.as_bytes()).as_bytes());

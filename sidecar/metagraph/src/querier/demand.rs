@@ -12,13 +12,14 @@ use super::ChainView;
 /// Maximum interval between reads, in blocks, while nobody uses the metagraph. This is three minutes on mainnet.
 const IDLE_BLOCKS: u64 = 15;
 
-/// How long every block is read after a request, so that a regular client does not have to wait for the chain.
+/// How long the metagraph is read at every finalised block after it was last used, so that a regular client does not
+/// have to wait for the chain.
 const IN_USE: Duration = Duration::from_mins(2);
 
 /// Minimum block time for skipping blocks. A faster chain is a local one, which has no rate limit to conserve.
 const BLOCK_TIME_MIN: Duration = Duration::from_secs(6);
 
-/// The time until which each block is read. `None` means always.
+/// The time until which the metagraph is read at every finalised block. `None` means that blocks are never skipped.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Demand(Arc<Mutex<Option<Instant>>>);
 

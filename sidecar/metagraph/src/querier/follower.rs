@@ -46,16 +46,17 @@ const SILENT_MIN: Duration = Duration::from_secs(1);
 /// than three block times during an epoch with many neurons.
 const STALL_MIN: Duration = Duration::from_secs(5);
 
-/// Number of block times without a new final block that count as a problem. Finality is usually two or three blocks
-/// behind, and sometimes needs a second round of votes.
+/// Number of block times without a newly finalised block after which finality counts as stalled. Finality is usually
+/// two or three blocks behind, and sometimes needs a second round of votes.
 const FINALITY_BLOCKS: u32 = 10;
 
 /// Number of times the newest blocks are queried during `FINALITY_BLOCKS`, because the subscription can be silent even
 /// though blocks are being finalised.
 const FINALITY_QUERIES: u32 = 4;
 
-/// Interval and time limit of best block queries on chains without a declared block time.
+/// Interval between queries for the newest blocks, on a chain that does not declare a block time.
 const POLL_INTERVAL: Duration = Duration::from_secs(15);
+/// Timeout of a query for the newest blocks, on a chain that does not declare a block time.
 const POLL_DEADLINE: Duration = Duration::from_secs(5);
 
 /// Number of failed refreshes in a row after which the connection is closed.
@@ -72,15 +73,16 @@ pub(super) const BUSY_MAX: Duration = Duration::from_mins(15);
 /// Interval between probes of endpoints that are preferred to the one in use.
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// A refresh that takes longer than this has waited for a rate limit.
+/// Maximum duration of a normal metagraph refresh. A slower refresh is assumed to have waited for a rate limit.
 const REFRESH_TIME_NORMAL: Duration = Duration::from_secs(2);
 
 /// Each second that a refresh takes beyond `REFRESH_TIME_NORMAL` delays the next refresh by this many seconds. This
 /// keeps the queue of a shared endpoint short, and leaves room for submissions.
 const REST_FACTOR: u32 = 12;
+/// Maximum delay that a slow refresh adds before the next refresh.
 const REST_MAX: Duration = Duration::from_mins(3);
 
-/// State of the task.
+/// The state of the querier's background task, which follows the chain and refreshes the metagraph.
 pub(super) struct Follower {
     pub(super) connect: Arc<dyn Connect>,
     pub(super) config: watch::Receiver<ChainConfig>,
@@ -94,7 +96,7 @@ pub(super) struct Follower {
     pub(super) stalled: Option<Head>,
     /// The final block at which finality stopped. As long as this is the final block, the view is not current.
     pub(super) finality_stalled: Option<Head>,
-    /// The most important problem since the last success of an endpoint.
+    /// The most important problem since an endpoint last worked. It is published once all endpoints have failed.
     pub(super) worst_problem: Option<ChainProblem>,
 }
 
@@ -104,22 +106,22 @@ enum End {
         problem: ChainProblem,
         class: FailureClass,
     },
-    /// A preferred endpoint works again.
+    /// An endpoint that is preferred to the current one works again, so the querier switches to it.
     Preferred,
 }
 
 type Refreshing = BoxFuture<'static, (Head, Instant, Result<Option<SubnetState>, ChainError>)>;
-/// Time of the query, and the best and the final block of the node.
+/// A running query for the newest blocks. It yields its start time, and the subtensor node's best and finalised blocks.
 type Checking = BoxFuture<'static, (Instant, Result<(Head, Head), ChainError>)>;
 type Probing = BoxFuture<'static, (usize, Duration, Result<EndpointProbe, ChainError>)>;
 
-/// The newest block of a subscription.
+/// The newest block known for one subscription, to either best or finalised blocks.
 #[derive(Debug, Clone, Copy)]
 struct Tip {
     head: Option<Head>,
     /// Time at which the block arrived.
     at: Instant,
-    /// The node has not announced this block.
+    /// Whether a query found this block before the subscription announced it.
     missed: bool,
 }
 
@@ -128,7 +130,8 @@ impl Tip {
         Self { head: None, at: Instant::now(), missed: false }
     }
 
-    /// Returns whether the block is new. The first item of a subscription is the current block.
+    /// Records the newest block, and returns whether it differs from the previous one. A subscription starts with the
+    /// current block, which may already be known.
     fn record(&mut self, head: Head, missed: bool) -> bool {
         let is_new = self.head != Some(head);
         if is_new {
@@ -148,7 +151,7 @@ struct Session {
     finalized: Tip,
     /// The running query of the newest blocks.
     checking: Option<Checking>,
-    /// Time of the last response to such a query.
+    /// When the last query for the newest blocks finished.
     checked_at: Instant,
     /// Time of the next refresh.
     refresh_at: Option<Instant>,
@@ -156,19 +159,19 @@ struct Session {
     /// Before this time, a refresh only starts if a caller requests one.
     rest_until: Instant,
     refreshing: Option<Refreshing>,
-    /// Block of the running refresh.
+    /// The block at which the running refresh reads the metagraph.
     refreshing_head: Option<Head>,
-    /// Start of the first attempt to read that block.
+    /// When the running refresh first tried to read its block. Immediate retries do not reset this time.
     refreshing_since: Instant,
     /// Number of failed refreshes in a row.
     failures: u32,
     /// Number of consecutive failed refreshes that were not caused by a busy endpoint.
     hard_failures: u32,
-    /// Time of the last successful refresh, or of the connection.
+    /// When the last refresh succeeded or, if none has, when the connection was opened.
     served_at: Instant,
     /// Callers that get the result of the running refresh.
     callers: Vec<Reply>,
-    /// Callers that came after a newer final block, and need the next refresh.
+    /// Callers that need a newer finalised block than the running refresh reads, and so wait for the next refresh.
     waiting: Vec<Reply>,
     probing: Option<Probing>,
     probe_at: Instant,
@@ -205,13 +208,14 @@ impl Session {
         End::Failed { problem: ChainProblem::of(&self.endpoint, error), class: error.class() }
     }
 
-    /// Whether a refresh has failed only because the endpoint has too much work.
+    /// Returns whether a refresh failed only because the endpoint is overloaded. Returns false once no refresh has
+    /// succeeded for `BUSY_MAX`.
     fn is_busy(&self, error: &ChainError, began: Instant) -> bool {
         let is_slow = matches!(error, ChainError::Timeout { .. }) && self.best.at > began;
         (is_slow || was_queued(error, began)) && self.served_at.elapsed() < BUSY_MAX
     }
 
-    /// Time without a new final block that counts as a problem.
+    /// Returns how long the chain may go without a newly finalised block before finality counts as stalled.
     fn finality_patience(&self) -> Duration {
         self.source.block_time().map_or(2 * POLL_INTERVAL, |time| (time * FINALITY_BLOCKS).max(STALL_MIN))
     }
@@ -261,7 +265,7 @@ impl Session {
         (self.last_refresh, self.refreshing_head) = (Some(now), Some(head));
         let has_best = self.best.head.is_some();
         let refresh = async move {
-            // The two subscriptions start in any order.
+            // `check_current` needs the best block, whose subscription may not have delivered its first item yet.
             if !has_best {
                 source.head().await?;
             }
@@ -310,7 +314,7 @@ impl Follower {
             self.worst_problem = None;
             return self.endpoints.record_disconnect(index, class, now);
         }
-        // Problems of the configuration are more important than an unavailable endpoint.
+        // A configuration problem takes precedence over an unavailable endpoint.
         if problem.is_configuration() || !self.worst_problem.as_ref().is_some_and(ChainProblem::is_configuration) {
             self.worst_problem = Some(problem);
         }
@@ -485,7 +489,8 @@ impl Follower {
         session.refresh_at = Some(session.refresh_at.map_or(due, |at| at.min(due)));
     }
 
-    /// Handles the response to the query of the newest blocks.
+    /// Handles the response to a query for the newest blocks. Ends the session if the connection or a subscription is
+    /// broken, or if the chain has stalled.
     fn checked(
         &mut self,
         session: &mut Session,
@@ -513,7 +518,7 @@ impl Follower {
                     self.record_finalized(session, finalized, true, config);
                 }
             }
-            // The node announces blocks, so it works.
+            // The query timed out, but the subtensor node has announced a block since, so the connection works.
             Err(ChainError::Timeout { .. }) if session.best.at >= queried_at => {}
             Err(error) if error.is_connection_lost() => {
                 if let Some(best) = session.best.head
@@ -531,7 +536,8 @@ impl Follower {
         self.check_progress(session, refreshed)
     }
 
-    /// Reports a chain without new blocks, or without new final blocks.
+    /// Publishes a problem and ends the session if the chain has stopped producing or finalising blocks. Stalled
+    /// finality does not end the session if there is only one endpoint.
     fn check_progress(&mut self, session: &Session, refreshed: &mut bool) -> Result<(), End> {
         let (best, finalized) = (session.best, session.finalized);
         let stalled =
@@ -643,7 +649,7 @@ impl Follower {
         }
     }
 
-    /// Handles the result of a probe.
+    /// Handles the result of testing a preferred endpoint, and ends the session if the querier should switch to it.
     fn probed(
         &mut self,
         config: &ChainConfig,
@@ -736,7 +742,7 @@ impl Follower {
         }));
     }
 
-    /// Changes the view without a notification of its watchers.
+    /// Changes the view without notifying its watchers.
     fn update_quietly(&self, change: impl FnOnce(&mut ChainView)) {
         self.view.send_if_modified(|view| {
             change(Arc::make_mut(view));
@@ -782,7 +788,7 @@ impl Follower {
     }
 }
 
-/// Waits for the future. Without a future this never returns.
+/// Waits for the future if there is one, and otherwise never returns.
 async fn next_if_some<T>(future: &mut Option<BoxFuture<'static, T>>) -> T {
     match future {
         Some(future) => future.await,

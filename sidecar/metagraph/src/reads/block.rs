@@ -19,7 +19,7 @@ use crate::runtime::{Runtime, RuntimesOfBlock};
 use crate::source::{ChainSource as _, Head};
 use crate::{ChainError, json};
 
-/// Pallet or API, and the name of the entry or method.
+/// The name of a runtime item: a pallet and its storage entry, call or event, or a runtime API and its method.
 pub(crate) type Name<'a> = (&'a str, &'a str);
 
 #[derive(Clone)]
@@ -45,7 +45,7 @@ impl Encoded {
         V::decode_as_type(&mut &*self.bytes, self.type_id, self.metadata.types()).map_err(undecodable(what))
     }
 
-    /// Decodes a storage value that may be absent.
+    /// Decodes a storage value, or returns `V::default()` if the value is absent.
     pub(crate) fn or_default<V: DecodeAsType + Default>(
         value: Option<&Self>,
         what: &'static str,
@@ -117,7 +117,8 @@ impl Block {
         Ok(values.into_iter().zip(found).map(value).collect())
     }
 
-    /// All entries of a map that begin with these keys. Keys that the chain stores only as a hash are left out.
+    /// Returns the keys and values of all entries in a storage map whose keys start with `first`. Keys that the chain
+    /// stores only as a hash are omitted from an entry's list of keys.
     pub(crate) async fn entries(
         &self,
         what: &'static str,
@@ -159,7 +160,8 @@ impl Block {
         })
     }
 
-    /// Finds a call in the metadata, and converts the arguments to its types. The number is the index of its pallet.
+    /// Finds a call in the metadata, and converts the JSON arguments to the call's types. Returns the pallet's index,
+    /// the call's metadata and the arguments.
     pub(crate) fn typed_call(
         &self,
         name: Name<'_>,

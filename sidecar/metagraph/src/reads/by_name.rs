@@ -33,7 +33,8 @@ impl Reads {
         self.read(at, read).await
     }
 
-    /// Storage values by pallet, entry and keys, all read with one call. A missing value is as for [`Self::storage`].
+    /// Reads several storage values with one RPC call. Each is given by pallet, entry and keys. A missing value becomes
+    /// the chain's default or null, as in [`Self::storage`].
     ///
     /// # Errors
     /// As for [`Self::storage`].
@@ -53,7 +54,7 @@ impl Reads {
         self.read(at, read).await
     }
 
-    /// Keys and values of all entries of a map whose first keys are these.
+    /// Returns the keys and values of all entries in a storage map whose keys start with `first`.
     ///
     /// # Errors
     /// As for [`Self::storage`].

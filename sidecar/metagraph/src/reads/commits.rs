@@ -18,13 +18,14 @@ const REVEALED: Name<'_> = (PALLET, "TimelockedWeightsRevealed");
 const CLOCK: [&str; 5] =
     ["SubnetEpochIndex", "LastEpochBlock", "Tempo", "RevealPeriodEpochs", "CommitRevealWeightsEnabled"];
 
-/// The chain's maximum of `RevealPeriodEpochs`. It limits the number of queues in a call.
+/// The chain's maximum for `RevealPeriodEpochs`. It bounds the number of per-epoch commit queues that one RPC call
+/// reads.
 const PERIOD_MAX: u64 = 100;
 
-/// The chain's entry of a queue: hotkey, block, ciphertext and drand round.
+/// A weight commit as the chain stores it: hotkey, block number, ciphertext and drand round.
 pub(crate) type RawCommit = ([u8; 32], u64, Vec<u8>, u64);
 
-/// A hotkey in one mechanism of a subnet.
+/// Identifies whose weight commits to read: a hotkey in one mechanism of a subnet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the field names are clear")]
 pub struct Committer {
@@ -33,7 +34,7 @@ pub struct Committer {
     pub hotkey: Hotkey,
 }
 
-/// The epochs of a subnet at one block.
+/// A subnet's current epoch and commit-reveal settings at one block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EpochClock {
     /// Number of the current epoch.
@@ -48,10 +49,10 @@ pub struct EpochClock {
     pub commit_reveal: bool,
 }
 
-/// A commit in a queue.
+/// A timelocked weight commit that is waiting on the chain to be revealed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueuedCommit {
-    /// Epoch of the queue.
+    /// The epoch under which the chain has queued the commit.
     pub epoch: u64,
     /// Block that contains the commit.
     pub block: u64,
@@ -59,12 +60,12 @@ pub struct QueuedCommit {
     pub round: u64,
 }
 
-/// The commits of a [`Committer`] that wait at one block.
+/// The weight commits of a [`Committer`] that are waiting to be revealed at one block.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommitQueue {
     /// The block that was read.
     pub block: u64,
-    /// The epochs at this block.
+    /// The subnet's epoch and commit-reveal settings at `block`.
     pub clock: EpochClock,
     /// The commits, oldest first.
     pub commits: Vec<QueuedCommit>,
@@ -90,7 +91,7 @@ impl Reads {
         Ok(self.read(At::Head, read).await?.value)
     }
 
-    /// The number of commits whose weights the chain has applied in a block.
+    /// Returns the number of the committer's weight commits that the chain revealed and applied in `block`.
     ///
     /// # Errors
     /// [`ChainError::Unsupported`] if the runtime has no event for a reveal.
@@ -113,7 +114,7 @@ impl Reads {
     }
 }
 
-/// The commits of one epoch that wait at a block, with their ciphertexts.
+/// Returns the committer's commits for `epoch` that are still unrevealed at `block`, with their ciphertexts.
 #[cfg(feature = "signing")]
 pub(crate) async fn own_commits(block: &Block, committer: Committer, epoch: u64) -> Result<Vec<RawCommit>, ChainError> {
     let key = [json!(index_of(committer.netuid, committer.mechanism)?), json!(epoch)];
@@ -142,7 +143,7 @@ async fn queue(block: &Block, committer: Committer, epoch: Option<u64>) -> Resul
         commit_reveal: Encoded::or_default(values[4].as_ref(), WHAT)?,
     };
 
-    // While the chain defers an epoch that is due, commits already belong to that epoch.
+    // Include the next epoch: if the chain postpones an epoch that is due, new commits already belong to that epoch.
     let all = clock.epoch.saturating_sub(clock.period.min(PERIOD_MAX))..=clock.epoch.saturating_add(1);
     let epochs = epoch.map_or(all, |epoch| epoch..=epoch);
     if epoch.is_none() && clock.commit_reveal {

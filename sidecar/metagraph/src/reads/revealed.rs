@@ -15,7 +15,7 @@ const WHAT: &str = "the revealed commitments";
 const REVEALED: Name<'_> = (COMMITMENTS, "RevealedCommitments");
 
 impl Reads {
-    /// [`Self::revealed_commitments`] of all hotkeys of a subnet.
+    /// Like [`Self::revealed_commitments`] without a channel, but for all hotkeys of a subnet.
     pub async fn all_revealed_commitments(
         &self,
         netuid: NetUid,

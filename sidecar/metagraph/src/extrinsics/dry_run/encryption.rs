@@ -17,15 +17,16 @@ const WHAT: &str = "the rounds of the beacon";
 /// How a commit made by this release compares with the chain's drand beacon and with other validators' commits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Encryption {
-    /// Whether a drand pulse from the chain decrypts a message for its round. `None` if the chain has no pulse.
+    /// Whether a test message that was encrypted for a past drand round can be decrypted with the signature that the
+    /// chain stores for that round. `None` if the chain stores no such signature.
     pub opens: Option<bool>,
-    /// Number of rounds by which the chain's beacon is behind the chain's clock.
+    /// Number of rounds by which the chain's newest stored drand round lags behind the block's timestamp.
     pub rounds_late: u64,
-    /// The round of a new commit.
+    /// The drand round for which a new commit would be encrypted.
     pub round: u64,
-    /// Number of commits that wait for the same epoch.
+    /// Number of commits that the chain has queued for the same epoch as a new commit.
     pub waiting: usize,
-    /// Number of waiting commits whose round is within half an epoch of `round`.
+    /// Number of those queued commits whose drand round is within half an epoch of `round`.
     pub agreeing: usize,
 }
 
@@ -36,7 +37,7 @@ struct RawPulse {
 }
 
 impl DryRun {
-    /// Examines the encryption of weights. `None` without commit-reveal.
+    /// Checks how the test weights would be encrypted. Returns `None` if the subnet does not use commit-reveal.
     pub async fn encryption(&self, test: &TestWeights, beacon: Beacon) -> Result<Option<Encryption>, DryRunError> {
         let Some(reveal) = self.plan(test, beacon).await?.reveal else { return Ok(None) };
         let (block, facts, netuid) = (&self.block, &test.facts, test.weights.netuid);
@@ -67,7 +68,8 @@ impl DryRun {
         }))
     }
 
-    /// Encrypts a message for the first of these rounds that the chain stores, and decrypts it with that pulse.
+    /// Returns whether a test message survives encryption and decryption, using the first of `rounds` whose drand
+    /// signature the chain stores. Returns `None` if the chain stores neither.
     async fn opens(&self, beacon: Beacon, rounds: [u64; 2]) -> Result<Option<bool>, ChainError> {
         const MESSAGE: &[u8] = b"weights";
         for round in rounds {

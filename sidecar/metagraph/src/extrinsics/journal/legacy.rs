@@ -37,7 +37,7 @@ struct LegacyAttempt {
     fate: AttemptOutcome,
 }
 
-/// The calls that a sidecar of that release could make.
+/// The calls that a sidecar of release 77bb755 could record in its journal.
 #[derive(Deserialize)]
 #[serde(tag = "call", rename_all = "snake_case")]
 enum LegacyCall {
@@ -81,14 +81,15 @@ pub(super) fn parse(bytes: &[u8]) -> serde_json::Result<Entry> {
         request => request.name(),
     };
     let attempts = attempts.into_iter().map(|LegacyAttempt { nonce, birth, death, hash, bytes, fate }| {
-        // The old file lacks the block of the reveal.
+        // Legacy files do not record the reveal block.
         Attempt { call: call.to_owned(), reveal: None, nonce, birth, death, hash, bytes, fate }
     });
     let attempts = attempts.collect();
     Ok(Entry { genesis_hash, made_at_s, attempts, state, legacy: true, ..Entry::new(&key, signer, request) })
 }
 
-/// Whether a request repeats a converted one, as far as the old file can tell.
+/// Returns whether `request` repeats a request that was converted from a legacy file. Only the details that such a file
+/// contains are compared.
 pub(super) fn is_repeated(converted: &Request, request: &Request) -> bool {
     match (converted, request) {
         // The weights in a commit cannot be read, so only the subnet and mechanism are compared.
@@ -128,7 +129,7 @@ impl LegacyCall {
     }
 }
 
-/// The call `{verb}_weights`, or `{verb}_mechanism_weights`.
+/// Builds a request for the call `{verb}_weights`, or for `{verb}_mechanism_weights` if `mecid` is set.
 fn weights_call(verb: &str, netuid: NetUid, mecid: Option<u8>, mut arguments: Json) -> serde_json::Result<Request> {
     arguments["netuid"] = json!(netuid);
     let name = if let Some(mecid) = mecid {

@@ -12,11 +12,12 @@ use crate::request_limiter::RequestLimiters;
 use crate::source::ChainSource as _;
 use crate::{ChainConnection, QuerierHandle};
 
-/// Default and limits of an era, in blocks. Eras are powers of two.
+/// Default length of an era, which is the number of blocks in which an extrinsic can be included.
 const ERA_BLOCKS: u64 = 64;
+/// Minimum and maximum length of an era, in blocks. The length must be a power of two.
 pub(super) const ERA_BLOCKS_RANGE: std::ops::RangeInclusive<u64> = 4..=128;
 
-/// Default time for which a caller waits: an era of 12-second blocks and a reserve.
+/// Default time that a caller waits for a result. It covers a default era of 12-second blocks, with a margin.
 const PATIENCE: Duration = Duration::from_mins(15);
 
 /// Configuration of a [`Submitter`](crate::extrinsics::Submitter).
@@ -32,7 +33,7 @@ pub struct SubmitConfig {
     pub journal_dir: PathBuf,
     /// Number of blocks in which an extrinsic can be included: a power of two from 4 to 128.
     pub era_blocks: u64,
-    /// Time after which a caller gets an error if there is no result.
+    /// How long a caller waits for a result before it gets an error.
     pub patience: Duration,
     /// Rate limits of the endpoints, shared with the querier of this process.
     pub limiters: RequestLimiters,
@@ -61,7 +62,8 @@ impl SubmitConfig {
         }
     }
 
-    /// Whether a connection is open and leads to a configured endpoint of this chain.
+    /// Returns whether the submitter may use `connection`: it is open, its endpoint is configured, and it has the
+    /// required genesis hash.
     pub(super) fn allows(&self, connection: &ChainConnection) -> bool {
         connection.is_open()
             && self.endpoints.contains(connection.endpoint())
@@ -69,16 +71,16 @@ impl SubmitConfig {
     }
 }
 
-/// A completed step of a request.
+/// A point in the processing of a request at which a test's `Probe` can stop the submitter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Step {
     /// The request is in the queue. Nothing is on disk.
     Accepted,
     /// The journal contains a signed extrinsic, but the node has received nothing.
     Sending,
-    /// The node has the extrinsic. Its response is not recorded.
+    /// The extrinsic was sent to the subtensor node, but the node's response has not been recorded yet.
     Sent,
-    /// A block contains the extrinsic, which is not recorded.
+    /// The extrinsic was found in a block, but the journal does not record the inclusion yet.
     Seen,
     /// The inclusion is in the journal.
     Included,
@@ -86,9 +88,9 @@ pub enum Step {
     Finalized,
 }
 
-/// Observes a submitter and can end it, as a kill of the process would.
+/// A test hook that observes a submitter, and can stop it abruptly to simulate a killed process.
 pub trait Probe: Send + Sync {
-    /// Whether to end right after this step.
+    /// Returns whether the submitter must stop immediately after `step`.
     fn kill_after(&self, step: Step) -> bool;
 
     /// Called each time that the submitter cannot use the chain, with the cause.

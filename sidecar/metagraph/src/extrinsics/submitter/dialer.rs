@@ -15,11 +15,11 @@ use crate::{ChainConnection, ChainError};
 /// Result of one attempt to connect.
 pub(super) enum Dialed {
     Connected(Box<Link>),
-    /// No endpoint may be tried for this time.
+    /// All endpoints are backing off. Try again after this delay.
     Paused(Duration),
-    /// Another attempt can succeed.
+    /// The connection failed, but a retry may succeed.
     Failed(SubmitError),
-    /// Only other settings can help.
+    /// No endpoint is configured, or all of them serve the wrong chain. Only a configuration change can fix this.
     Misconfigured(SubmitError),
 }
 
@@ -103,7 +103,8 @@ impl Dialer {
         None
     }
 
-    /// Records the end of a connection. Only one that has worked clears the earlier failures of its endpoint.
+    /// Records that the current connection has ended. If `has_worked` is true, clears the endpoint's earlier failures.
+    /// If there is an `error`, then records it as a new failure.
     pub(super) fn record_end(&mut self, has_worked: bool, error: Option<&ChainError>) {
         let Some(index) = self.connected.take() else { return };
         if has_worked {

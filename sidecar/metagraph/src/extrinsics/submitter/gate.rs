@@ -18,9 +18,10 @@ pub struct GateError {
     pub class: FailureClass,
 }
 
-/// The check before every signature and every transmission. All errors mean no.
+/// Decides whether the submitter may sign or send an extrinsic. It is consulted before every signature and every
+/// transmission, and any error counts as a refusal.
 ///
-/// A gate can also keep records of the extrinsics, for a process that continues without the journal.
+/// A gate can also store records of the sent extrinsics, so that a process without the journal can take over.
 #[async_trait]
 pub trait Gate: Send + Sync {
     /// Checks whether this process may submit a call for this subnet now. `call` is the chain's name for the call.
@@ -28,18 +29,19 @@ pub trait Gate: Send + Sync {
     /// then on.
     async fn permit(&self, call: &str, netuid: NetUid, attempt: Option<&AttemptRecord>) -> Result<(), GateError>;
 
-    /// The last extrinsics of this process and of those before it.
+    /// Returns the records of the most recent extrinsics that this process and its predecessors may have sent.
     fn recorded(&self) -> Vec<AttemptRecord> {
         Vec::new()
     }
 
-    /// Removes the record of an extrinsic that no pool has.
+    /// Removes the record of an extrinsic that was never sent or was rejected, and so is in no transaction pool.
     fn forget(&self, _extrinsic: ExtrinsicHash) {}
 
     /// Tells the gate which extrinsics belong to open requests, so that it evicts their records last.
     fn keep(&self, _extrinsics: &[ExtrinsicHash]) {}
 
-    /// Whether a request fails if the journal cannot be written. A gate with its own records does not need that.
+    /// Returns whether a request must fail if the journal cannot be written. A gate that stores its own records of the
+    /// extrinsics can return false.
     fn needs_journal(&self) -> bool {
         true
     }
@@ -51,7 +53,7 @@ pub trait Gate: Send + Sync {
     }
 }
 
-/// Permits everything, for hotkeys that only this process has.
+/// A gate that permits every call, for a hotkey that only this process holds.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct OpenGate;
 

@@ -21,18 +21,19 @@ pub enum Wait {
     Finalized,
 }
 
-/// A request with the key that makes it unique.
+/// A request together with its idempotency key, which ensures that the request takes effect at most once.
 #[derive(Debug, Clone)]
 pub struct Intent {
-    /// Idempotency key. Equal requests with the same key are one request.
+    /// Idempotency key. Repeating a request with the same key does not submit it a second time.
     pub key: String,
     /// The requested change.
     pub request: Request,
-    /// When to respond.
+    /// The stage that the extrinsic must reach before the caller gets a response.
     pub wait: Wait,
 }
 
-/// What the chain shows about the signing account on a subnet.
+/// The result of checking a subnet for a second process that signs with the same account, and for the account's
+/// permission to set weights.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SubnetCheck {
     /// The final block that was read.
@@ -42,13 +43,14 @@ pub struct SubnetCheck {
     /// The block of another process's newest weights, for each mechanism that this submitter was not asked to serve. These
     /// do not count for `foreign`.
     pub other_weights: BTreeMap<u8, u64>,
-    /// The newest final block with weights of this submitter.
+    /// The newest finalised block in which this submitter successfully set, committed or revealed weights.
     pub own_weights: Option<u64>,
-    /// Why a part of the journal is only in memory.
+    /// The write error, if some journal entries could not be saved to disk and exist only in memory.
     pub journal_problem: Option<String>,
-    /// Why the account may not set weights for the hotkey, and the call that allows it.
+    /// If the signing account may not set weights for the hotkey: the reason, and the call that grants permission.
     pub missing_grant: Option<String>,
-    /// Whether the chain has confirmed that permission.
+    /// Whether the signing account is known to be allowed to set weights for the hotkey. False if it is not allowed, or
+    /// if the runtime does not support the check.
     pub has_grant: bool,
 }
 
@@ -88,7 +90,8 @@ impl SubmitterHandle {
         self.ask(|reply| Command::Submit { intent, reply }).await
     }
 
-    /// Continues the requests of a stopped submitter. The gate must have the records of their extrinsics.
+    /// Takes over the unfinished requests of a stopped submitter. This submitter's `Gate` must have the records of the
+    /// extrinsics that were sent for them.
     ///
     /// # Errors
     /// The submitter has ended.
@@ -96,7 +99,7 @@ impl SubmitterHandle {
         self.commands.send(Command::Inherit(requests)).await.map_err(|_| SubmitError::Closed)
     }
 
-    /// The request with this key, if the submitter remembers one.
+    /// Returns the request with this idempotency key, if it is in the submitter's queue or journal.
     ///
     /// # Errors
     /// The submitter has ended.
@@ -113,7 +116,8 @@ impl SubmitterHandle {
         self.ask(|reply| Command::List { reply }).await
     }
 
-    /// Searches a second signer on a subnet, and checks the account's permission there.
+    /// Searches a subnet for another process that signs with the same account, and checks whether the account may set
+    /// weights there.
     ///
     /// # Errors
     /// The chain could not be read, or the submitter has ended.

@@ -14,7 +14,8 @@ use crate::extrinsics::journal::{Attempt, AttemptOutcome, Entry, ExtrinsicHash, 
 use crate::extrinsics::link::{Found, Tips};
 use crate::extrinsics::record::AttemptRecord;
 
-/// Blocks without inclusion after which the same bytes are sent again, because pools drop extrinsics.
+/// Number of blocks to wait for inclusion before sending the same extrinsic again. Transaction pools can drop
+/// extrinsics.
 const RESEND_BLOCKS: u64 = 4;
 
 /// A caller that waits for a request.
@@ -30,19 +31,21 @@ pub(super) struct Job {
     pub(super) waiters: Vec<Waiter>,
     /// Whether the request was inherited from a stopped submitter, so that its client is no longer waiting.
     pub(super) is_inherited: bool,
-    /// The last state of the chain in which no attempt was found. `None` before the first search.
+    /// The chain state at the last search that found none of the request's extrinsics in a block. `None` if the current
+    /// extrinsics have not been searched for yet.
     pub(super) seen: Option<Seen>,
-    /// Number of the connection over which an attempt was sent last, and the best block at that time.
+    /// Sequence number of the connection over which a subtensor node last accepted an extrinsic for this request, and
+    /// the best block number at that time.
     pub(super) sent: Option<(u64, u64)>,
     /// Nothing is signed before this block.
     pub(super) not_before: u64,
     /// Nothing is signed before this time.
     pub(super) retry_at: Option<Instant>,
-    /// Number of signatures, apart from those that lost the race for their nonce.
+    /// Number of extrinsics signed for this request, not counting those whose nonce another extrinsic took first.
     pub(super) signatures: usize,
-    /// Number of signatures that lost this race.
+    /// Number of extrinsics that the transaction pool rejected because another extrinsic took their nonce first.
     pub(super) collisions: u32,
-    /// The last problem.
+    /// The most recent problem that delayed this request, for error messages.
     pub(super) trouble: Option<String>,
 }
 
@@ -78,7 +81,7 @@ impl Job {
         matches!(self.entry.state, State::Included { .. })
     }
 
-    /// Whether a block may still include anything that was sent for this request.
+    /// Returns whether an extrinsic that was sent for this request is in a block, or may still be included.
     pub(super) fn is_out(&self) -> bool {
         self.is_included() || self.sent_attempts().any(|attempt| self.seen.is_none_or(|seen| !is_dead(attempt, seen)))
     }
@@ -94,18 +97,19 @@ impl Job {
         true
     }
 
-    /// Whether the request goes on without a client.
+    /// Returns whether the request may be signed although no client is waiting, because it is inherited and recent.
     pub(super) fn needs_no_client(&self) -> bool {
         self.is_inherited && self.entry.is_recent()
     }
 
-    /// Whether a client still waits, or none is needed.
+    /// Drops the clients that have disconnected, and returns whether a client is still waiting or the request needs
+    /// none.
     pub(super) fn is_wanted(&mut self) -> bool {
         self.waiters.retain(|waiter| !waiter.reply.is_closed());
         !self.waiters.is_empty() || self.needs_no_client()
     }
 
-    /// Responds to the callers that wait for this stage or an earlier one.
+    /// Sends `answer` to the callers that are waiting for the stage `reached` or an earlier stage.
     pub(super) fn answer(&mut self, reached: Wait, answer: &Answer) {
         let (answered, waiting): (Vec<_>, Vec<_>) = self.waiters.drain(..).partition(|waiter| waiter.wait <= reached);
         self.waiters = waiting;
@@ -120,7 +124,8 @@ impl Job {
         self.sent.is_some_and(|(over, block)| over == connection && best < block.saturating_add(RESEND_BLOCKS))
     }
 
-    /// Whether the node at the other end of this connection has accepted an attempt.
+    /// Returns whether the subtensor node accepted the last sent extrinsic over the connection with this sequence
+    /// number.
     pub(super) fn is_accepted_over(&self, connection: u64) -> bool {
         self.sent.is_some_and(|(over, _)| over == connection)
     }
@@ -136,7 +141,7 @@ impl Job {
         self.signatures -= 1;
     }
 
-    /// The last block that can contain an attempt.
+    /// Returns the number of the last block that can include an extrinsic that was sent for this request.
     pub(super) fn last_block(&self) -> u64 {
         self.sent_attempts().map(|attempt| attempt.death.saturating_sub(1)).max().unwrap_or(0)
     }
@@ -145,7 +150,7 @@ impl Job {
     pub(super) async fn find(&self, link: &Link, tips: Tips) -> Result<Option<Found>, ChainError> {
         let Some(first) = self.sent_attempts().map(|attempt| attempt.birth + 1).min() else { return Ok(None) };
         let wanted: BTreeSet<_> = self.sent_attempts().map(|attempt| attempt.hash).collect();
-        // The two tips come from different messages, so the best block may be on a fork that has lost.
+        // Search from both tips. They come from different messages, so the best block may be on an abandoned fork.
         for (tip, first) in [(tips.finalized, first), (tips.best, first.max(tips.finalized.number + 1))] {
             if first <= tip.number.min(self.last_block())
                 && let Some(found) = link.find(&wanted, tip, first, self.last_block()).await?

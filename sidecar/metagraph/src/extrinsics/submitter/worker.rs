@@ -34,38 +34,43 @@ use crate::{ChainConnection, ChainError, Head};
 /// Maximum number of requests in the queue. A hotkey makes a few calls per hour.
 pub(super) const QUEUE_MAX: usize = 64;
 
-/// Maximum number of signatures for one request. Each but the first follows a rejection or the end of an era.
+/// Maximum number of times that one request is signed. A request is only signed again after its extrinsic was rejected
+/// or has expired.
 const SIGNATURES_MAX: usize = 8;
 
-/// Time limit of the gate. It queries at most an API server or a group of peers.
+/// Timeout for the `Gate`'s decision on whether a call may be signed or sent. At most, the gate has to query an API
+/// server or a group of peers.
 const GATE_DEADLINE: Duration = Duration::from_secs(15);
 
 /// Maximum number of nonce collisions in the pool before a request fails. Reaching it takes about 20 blocks.
 const COLLISIONS_MAX: u32 = 24;
 
-/// Block time of a chain that declares none.
+/// Block time to assume for a chain that does not declare one.
 const BLOCK_TIME: Duration = Duration::from_secs(1);
 
-/// Maximum number of steps for one request without a new block: two signatures, and one step without any effect.
+/// Maximum number of consecutive steps for one request before it waits for a new block. This allows two signatures and
+/// one step without any effect.
 const STEPS_MAX: usize = 3;
 
-/// Pauses after a failure. An endpoint can have a longer one of its own.
+/// Initial delay before reconnecting after a failure. An endpoint's own backoff can be longer.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
+/// Maximum delay before reconnecting after repeated failures. An endpoint's own backoff can be longer.
 const BACKOFF_MAX: Duration = Duration::from_secs(15);
 
-/// Time for which an unused connection is kept, unless a reader shares its connection.
+/// How long the submitter keeps its own connection open without work. This does not apply while it shares the querier's
+/// connection.
 const IDLE: Duration = Duration::from_mins(1);
 
 /// Minimum time without a new block after which the submitter tries another endpoint.
 const STALL_MIN: Duration = Duration::from_secs(5);
 
-/// Why work over a connection ended.
+/// Why the submitter stopped using a connection.
 enum End {
     /// The process stops, or a probe ends the task.
     Stop,
     /// There was no work for a while.
     Idle,
-    /// The reader uses another connection now.
+    /// The querier has a new connection, which the submitter should share instead.
     Moved,
     Lost(ChainError),
     /// The journal could not be written, so the next step was not taken.
@@ -78,10 +83,10 @@ impl From<ChainError> for End {
     }
 }
 
-/// Result of one check of a request.
+/// What to do with a request after one processing step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Turn {
-    /// Check again immediately.
+    /// Take another step immediately.
     Again,
     /// Wait for the next block.
     Wait,
@@ -95,22 +100,23 @@ pub(super) struct Worker {
     gate: Arc<dyn Gate>,
     journal: Journal,
     commands: mpsc::Receiver<Command>,
-    /// Requests in their order.
+    /// The unfinished requests, in the order in which they are processed.
     queue: VecDeque<Job>,
-    /// The request that [`Self::tick`] has taken out of the queue. Kept here because a shutdown drops its job.
+    /// A copy of the request that [`Self::tick`] has taken out of the queue. A shutdown cancels `tick` and drops its
+    /// job, so the request would otherwise be lost.
     current: Option<Entry>,
-    /// Callers that wait for the check of a subnet.
+    /// Pending `SubmitterHandle::check` calls: the subnet to check, and where to send the result.
     checks: Vec<(Watched, Reply<SubnetCheck>)>,
-    /// The connection of the reader, if the submitter uses it.
+    /// The querier's connection, if the submitter is sharing it.
     shared: Option<ChainConnection>,
     dialer: Dialer,
-    /// Number of connections until now.
+    /// Number of connections used so far, which also identifies the current connection.
     connections: u64,
     trouble: Option<String>,
 }
 
 impl Worker {
-    /// A worker that continues the open requests of the journal.
+    /// Creates a worker whose queue starts with the journal's unfinished requests.
     pub(super) fn new(
         config: SubmitConfig,
         signatory: Signatory,
@@ -151,7 +157,7 @@ impl Worker {
         self.into_open_requests()
     }
 
-    /// All recent requests without a final result, oldest first.
+    /// Returns all recent requests without a final result, oldest first, for a successor to inherit.
     fn into_open_requests(mut self) -> Vec<OpenRequest> {
         self.commands.close();
         while let Ok(command) = self.commands.try_recv() {
@@ -222,7 +228,8 @@ impl Worker {
         self.trouble = Some(trouble);
     }
 
-    /// Connects while there is work. Returns `None` if the task must end.
+    /// Returns the querier's connection or opens a new one, retrying while there is work. Returns `None` if the task
+    /// must end.
     async fn connect(&mut self) -> Option<Box<Link>> {
         loop {
             let reader = self.config.reader.as_ref().and_then(|reader| reader.connections().borrow().clone());
@@ -258,13 +265,14 @@ impl Worker {
         }
     }
 
-    /// Responds to callers for this time, without a call to the chain. Returns `None` if the task must end.
+    /// Waits for `time` without calling the chain, while still accepting commands and timing out callers. Returns
+    /// `None` if the task must end.
     async fn rest(&mut self, time: Duration) -> Option<()> {
         let end = Instant::now() + time;
         while Instant::now() < end {
             let wake = self.next_expiry().map_or(end, |expiry| expiry.min(end));
             tokio::select! {
-                // A fixed order, so that a simulation can be repeated.
+                // Poll the branches in a fixed order, so that simulations are reproducible.
                 biased;
                 () = sleep_until(wake) => {}
                 command = self.commands.recv() => self.accept(command?).ok()?,
@@ -274,7 +282,7 @@ impl Worker {
         Some(())
     }
 
-    /// Waits until the reader has another connection that the submitter can use.
+    /// Waits until the querier has a usable connection other than `used`. Never returns if there is no querier.
     async fn next_connection(config: &SubmitConfig, used: Option<&ChainConnection>) {
         if let Some(reader) = &config.reader {
             let is_next = |connection: &ChainConnection| {
@@ -320,7 +328,7 @@ impl Worker {
             let wake = self.next_expiry().unwrap_or_else(|| Instant::now() + quiet).min(Instant::now() + quiet);
             let retry = self.queue.iter().filter_map(|job| job.retry_at).min();
             tokio::select! {
-                // A fixed order, so that a simulation can be repeated.
+                // Poll the branches in a fixed order, so that simulations are reproducible.
                 biased;
                 command = self.commands.recv() => {
                     let Some(command) = command else { return End::Stop };
@@ -333,14 +341,14 @@ impl Worker {
                 head = wakeups.next() => match head {
                     Some(Ok(())) => {
                         new_block_at = Instant::now();
-                        // Several new blocks need one check.
+                        // Drain the announcements that have already arrived, because one tick handles them all.
                         while let Some(Some(Ok(()))) = wakeups.next().now_or_never() {}
                     }
                     Some(Err(error)) => return End::Lost(error),
                     None => return End::Lost(ChainError::Disconnected { operation: "new blocks" }),
                 },
                 () = sleep_until(retry.unwrap_or(wake)), if retry.is_some() => {}
-                // Without this call, a dead connection without any work would stay unnoticed.
+                // Query the subtensor node after a quiet period. Otherwise an idle connection could die unnoticed.
                 () = sleep_until(wake) => {
                     if let Err(error) = link.tips().await && error.is_connection_lost() {
                         return End::Lost(error);
@@ -355,7 +363,7 @@ impl Worker {
         }
     }
 
-    /// Handles a command. The error ends the task, because a probe requires it.
+    /// Handles a command. Returns an error only if a test's `Probe` stops the task.
     fn accept(&mut self, command: Command) -> Result<(), End> {
         match command {
             Command::Submit { intent, reply } => return self.accept_intent(intent, reply),
@@ -402,7 +410,7 @@ impl Worker {
             return Ok(());
         }
         let mut entry = known.cloned().unwrap_or_else(|| Entry::new(&key, self.signatory.account(), request));
-        // Another node may have the blocks that the last one no longer had.
+        // Reopen a request whose outcome was unknown. Another subtensor node may still have the pruned blocks.
         entry.state = State::Open;
         let mut job = Job::new(entry);
         job.adopt(self.gate.recorded());
@@ -411,7 +419,8 @@ impl Worker {
         self.probe(Step::Accepted)
     }
 
-    /// Adds a request of a stopped submitter, unless this one has its result.
+    /// Queues a request from a stopped submitter, unless it is too old, belongs to another account, or is already known
+    /// to this submitter.
     fn inherit(&mut self, entry: Entry) {
         if entry.signer != self.signatory.account() || !entry.is_recent() {
             return;
@@ -431,7 +440,8 @@ impl Worker {
         }
     }
 
-    /// Ends the requests of which nothing was sent.
+    /// Fails all pending subnet checks and queued requests with `error`. Requests whose extrinsics may still be
+    /// included stay in the queue.
     async fn reject_all(&mut self, error: &SubmitError) {
         for (_, reply) in self.checks.drain(..) {
             let _ = reply.send(Err(error.clone()));
@@ -477,7 +487,8 @@ impl Worker {
         self.queue.iter().flat_map(|job| job.waiters.iter().map(|waiter| waiter.until)).min()
     }
 
-    /// Reads the chain and takes the next steps.
+    /// Advances the queued requests in order, and then runs the pending subnet checks. A request is not signed for the
+    /// first time until all requests ahead of it are in a block.
     async fn tick(&mut self, link: &Link) -> Result<(), End> {
         let (mut position, mut may_begin) = (0, true);
         while let Some(mut job) = self.queue.remove(position) {
@@ -486,7 +497,7 @@ impl Worker {
             self.current = Some(job.entry.clone());
             let turn = match if has_turn { self.advance(&mut job, link).await } else { Ok(Turn::Wait) } {
                 Err(End::Lost(error)) if !error.is_connection_lost() => {
-                    // The node responds, but rejects this call. The next block may change that.
+                    // The connection works, but the RPC call failed. It may succeed at the next block.
                     debug!(error = error.chain(), key = job.entry.key, "a submission is waiting");
                     job.trouble = Some(error.chain());
                     Ok(Turn::Wait)
@@ -544,7 +555,8 @@ impl Worker {
         link.second_signer(at, &self.signatory, watched, &own).await
     }
 
-    /// Searches for weights from a process that has taken over without the gate knowing.
+    /// Searches for weights from another process that has taken over the hotkey. The search only runs while the `Gate`
+    /// cannot rule out such a takeover.
     async fn successor(&self, link: &Link, at: Head) -> Result<Option<ForeignExtrinsic>, ChainError> {
         let Some(watched) = self.gate.unverified() else { return Ok(None) };
         match self.second_signer(link, at, Watched { for_successor: true, ..watched }).await {
@@ -621,8 +633,11 @@ impl Worker {
         Ok(Seen { best: tips.best.number, finalized: tips.finalized.number, nonce_best, nonce_final })
     }
 
-    /// Ends a request whose outcome cannot be determined. Its extrinsic can no longer be included, so the next request
-    /// can begin.
+    /// Ends a request whose outcome cannot be determined, so that the next request can begin.
+    ///
+    /// This happens in two cases. If the subtensor node has pruned the blocks that could contain the extrinsic, the
+    /// extrinsic has expired and can no longer be included. If the endpoint serves another chain, the extrinsic might
+    /// still be included on the original chain.
     async fn lose_track(&mut self, job: &mut Job, why: String) -> Result<Turn, End> {
         warn!(key = job.entry.key, why, "the result of a submission cannot be determined");
         let detail = why.clone();
@@ -682,7 +697,8 @@ impl Worker {
         Ok(Turn::Wait)
     }
 
-    /// The number of blocks after which the request can succeed.
+    /// Returns the number of blocks to wait before the request can succeed. Returns `None` if `verdict` is not a wait,
+    /// or if the chain cannot be read.
     async fn pause(&self, link: &Link, tips: Tips, job: &Job, verdict: Verdict) -> Option<u64> {
         let Verdict::Wait(pause) = verdict else { return None };
         link.pause(tips, &job.entry.request, &self.signatory.hotkey, pause).await.ok()
@@ -710,7 +726,8 @@ impl Worker {
                 job.answer(Wait::Finalized, &Ok(job.entry.submission()));
                 return Ok(Turn::Done);
             }
-            // The node may have a newer block, which allows the call, and not have announced it yet.
+            // Retry if the subtensor node has a newer block that it has not announced, because that block may allow the
+            // call.
             Err(_) if link.tips().await?.best != tips.best => return Ok(Turn::Again),
             Err(error) => return Ok(self.reject(job, error).await),
         };
@@ -746,7 +763,7 @@ impl Worker {
         self.send_first(job, link, tips, Attempt { call, reveal, nonce, birth, death, hash, bytes, fate }).await
     }
 
-    /// Records a new attempt with the gate and in the journal, and sends it.
+    /// Records a newly signed extrinsic with the `Gate` and in the journal, and then sends it.
     async fn send_first(&mut self, job: &mut Job, link: &Link, tips: Tips, attempt: Attempt) -> Result<Turn, End> {
         let hash = attempt.hash;
         // Ed25519 signatures are deterministic, so a new attempt can be identical to an earlier one.
@@ -888,7 +905,7 @@ impl Worker {
         Turn::Done
     }
 
-    /// Queries the gate.
+    /// Asks the `Gate` whether the call may be signed or, if `attempt` is given, sent. A timeout counts as a refusal.
     async fn permitted(&self, job: &Job, call: &str, attempt: Option<&AttemptRecord>) -> Result<(), SubmitError> {
         if attempt.is_some() {
             let open = self.queue.iter().chain([job]).flat_map(|job| &job.entry.attempts);
@@ -907,7 +924,8 @@ impl Worker {
         Err(SubmitError::Gate { call: job.call(), source })
     }
 
-    /// Applies a change to the journal before the job, so that no step depends on a change that a crash would lose.
+    /// Applies a change to the request's entry, first in the journal and then in `job`, so that no step depends on a
+    /// change that a crash would lose.
     async fn record(&mut self, job: &mut Job, change: impl FnOnce(&mut Entry)) -> Result<(), End> {
         let mut entry = job.entry.clone();
         change(&mut entry);
@@ -933,7 +951,7 @@ fn with_cause(error: &JournalError) -> String {
     format!("{error}{source}")
 }
 
-/// The final block in which a request has set or committed weights.
+/// Returns the finalised block in which the request successfully set, committed or revealed weights, if there is one.
 fn final_weights(entry: &Entry) -> Option<u64> {
     let State::Included { receipt, result: CallResult::Success } = &entry.state else { return None };
     (receipt.finalized && is_weights_call(entry.request.name())).then_some(receipt.block)
