@@ -9,11 +9,13 @@ use utoipa::ToSchema;
 
 use crate::{Hotkey, ValueError};
 
-/// Size of the keys and values in the store of a group, in MiB, unless the Network has another one.
+/// Default size limit for all keys and values in a group's store, in MiB. A Network can override it.
 pub const SIZE_MIB_DEFAULT: u32 = 64;
-/// Sizes that a Network can choose. Half of the smallest one is more than the largest request.
+/// Range of store size limits that a Network can choose, in MiB. The largest request fits into half of the smallest
+/// store.
 pub const SIZES_MIB: RangeInclusive<u32> = 8..=1024;
-/// Number of blocks for which the keys of a deregistered hotkey stay, unless the Network has another one: a day.
+/// Default number of blocks (one day) for which the store keeps a hotkey's data after the hotkey is deregistered. A
+/// Network can override it.
 pub const RETENTION_BLOCKS_DEFAULT: u32 = 7200;
 
 /// What a caller of the store is. A binding to a role also holds for the roles above it, and a denial also for those below it.
@@ -51,21 +53,21 @@ impl fmt::Display for StoreRole {
     }
 }
 
-/// The callers that a rule concerns.
+/// The store clients (callers) to which an access rule applies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Grantee {
     /// All callers with this role.
     Role(StoreRole),
-    /// One caller: a hotkey, or a user of a store on its own.
+    /// A single caller: a hotkey, or the name of a user of a standalone store.
     Caller(String),
 }
 
 impl Grantee {
-    /// Checks that a rule of a group is for a role or a hotkey.
+    /// Checks that the grantee is a role or a hotkey, as the rules of a group's store require.
     ///
     /// # Errors
-    /// The name is neither.
+    /// The name is neither a role nor a hotkey.
     pub fn check_hotkey(&self) -> Result<(), ValueError> {
         match self {
             Self::Role(_) => Ok(()),
@@ -98,7 +100,8 @@ impl fmt::Display for Grantee {
     }
 }
 
-/// Checks the name of a caller. A name with a slash would reach into the keys of another caller.
+/// Checks the name of a store client. Names are inserted into key prefixes, so a slash in a name could give access to
+/// another client's keys.
 ///
 /// # Errors
 /// The name contains other characters than letters, digits, `.`, `-` and `_`.
@@ -109,7 +112,8 @@ pub fn check_caller(name: &str) -> Result<(), ValueError> {
     Ok(())
 }
 
-/// The start of keys, in which `{hotkey}` and `{uid}` stand for the caller. The empty prefix means all keys.
+/// A prefix of store keys, in which `{hotkey}` and `{uid}` are placeholders for the caller's hotkey and UID. The empty
+/// prefix matches all keys.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct KeyPrefix(String);
@@ -118,31 +122,34 @@ impl KeyPrefix {
     const HOTKEY: &str = "{hotkey}";
     const UID: &str = "{uid}";
 
-    /// The prefix for one caller. `None` if the prefix contains `{uid}`, and the caller has none.
+    /// Returns the prefix with its placeholders filled in for a caller, or `None` if the prefix contains `{uid}` and
+    /// the caller has no UID.
     pub fn of_caller(&self, name: &str, uid: Option<u16>) -> Option<String> {
         let text = self.0.replace(Self::HOTKEY, name);
         if text.contains(Self::UID) { Some(text.replace(Self::UID, &uid?.to_string())) } else { Some(text) }
     }
 
-    /// The part before `{uid}`, for one caller.
+    /// Returns the part of the prefix before `{uid}`, with `{hotkey}` replaced by the caller's name.
     pub fn before_uid(&self, name: &str) -> String {
         self.0.split(Self::UID).next().unwrap_or_default().replace(Self::HOTKEY, name)
     }
 
-    /// Whether each hotkey has keys of its own with this prefix.
+    /// Returns whether the prefix contains `{hotkey}`, and so covers different store keys for each hotkey.
     pub fn is_per_hotkey(&self) -> bool {
         self.0.contains(Self::HOTKEY)
     }
 
-    /// Whether the next holder of a UID gets the same keys with this prefix.
+    /// Returns whether the prefix contains `{uid}` but not `{hotkey}`. The next neuron with the same UID then inherits
+    /// the store keys under it.
     pub fn is_per_uid(&self) -> bool {
         self.0.contains(Self::UID) && !self.is_per_hotkey()
     }
 
-    /// Checks that the keys of one UID are not among those of another one. Parsing accepts such a prefix, because logs contain it.
+    /// Checks that the prefix for one UID cannot match the store keys of another, as `{uid}` for UID 1 would match UID
+    /// 10. Parsing does not check this, because existing Raft logs contain such prefixes.
     ///
     /// # Errors
-    /// Nothing ends the number of the UID.
+    /// The prefix depends only on the UID, and no separator follows `{uid}`.
     pub fn check_uid(&self) -> Result<(), ValueError> {
         let after = self.0.split(Self::UID).skip(1);
         if self.is_per_uid() && after.flat_map(str::chars).all(|c| c.is_ascii_digit()) {
@@ -195,11 +202,11 @@ macro_rules! as_text {
 as_text!(Grantee);
 as_text!(KeyPrefix);
 
-/// Gives rights to callers.
+/// An access rule that allows callers to read or write the store keys with certain prefixes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Binding {
-    /// Holders of the rights.
+    /// Callers that receive the permissions.
     pub to: Grantee,
     /// Keys that the callers may read.
     #[serde(default)]
@@ -209,7 +216,7 @@ pub struct Binding {
     pub write: Vec<KeyPrefix>,
 }
 
-/// Takes rights away. A denial wins over all bindings.
+/// An access rule that forbids callers to use the store keys with certain prefixes. It overrides all bindings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Denial {
@@ -219,11 +226,12 @@ pub struct Denial {
     pub keys: Vec<KeyPrefix>,
 }
 
-/// How much callers may store, and how often they may send requests. A missing number is that of the built-in limits.
+/// A rule for how much callers may store, and how often they may send requests. Unset fields fall back to the built-in
+/// limits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LimitRule {
-    /// Callers that have the limits. A rule for a caller wins over a rule for its role.
+    /// Callers to which the limits apply. A rule for an individual caller overrides a rule for that caller's role.
     pub to: Grantee,
     /// Maximum number of keys.
     #[serde(default)]
@@ -247,7 +255,7 @@ pub struct StoreLimits {
     pub requests_per_second: Option<u32>,
 }
 
-/// The size of the store of a group, and access to it in addition to the built-in rules.
+/// Settings of a group's store: its size limit, and the access rules that apply in addition to the built-in rules.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct StoreAccess {
@@ -255,14 +263,16 @@ pub struct StoreAccess {
     pub owners: Vec<Hotkey>,
     /// Additional rights.
     pub bindings: Vec<Binding>,
-    /// Keys that some callers cannot use.
+    /// Rules that forbid some callers to use certain store keys.
     pub deny: Vec<Denial>,
     /// Limits that replace the built-in ones.
     pub limits: Vec<LimitRule>,
-    /// Size of all keys and values, in MiB. Absent for [`SIZE_MIB_DEFAULT`], because earlier releases refuse this field.
+    /// Size limit for all keys and values, in MiB. The field is omitted for [`SIZE_MIB_DEFAULT`], because earlier
+    /// releases reject it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub size_mib: Option<u32>,
-    /// Number of blocks for which the keys of a deregistered hotkey stay. Absent for [`RETENTION_BLOCKS_DEFAULT`].
+    /// Number of blocks for which the store keeps a hotkey's data after the hotkey is deregistered. `None` means
+    /// [`RETENTION_BLOCKS_DEFAULT`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retention_blocks: Option<u32>,
 }
@@ -272,21 +282,22 @@ impl StoreAccess {
         *self == Self::default()
     }
 
-    /// Size of all keys and values, in bytes.
+    /// Returns the size limit for all keys and values, in bytes.
     pub fn size_bytes(&self) -> u64 {
         u64::from(self.size_mib.unwrap_or(SIZE_MIB_DEFAULT)) << 20
     }
 
-    /// The first prefix of a binding that gives no rights. All other rules still hold.
+    /// Returns the error for the first binding prefix that is ignored because no separator follows its `{uid}`. All
+    /// other rules still apply.
     pub fn ignored_prefix(&self) -> Option<ValueError> {
         let mut prefixes = self.bindings.iter().flat_map(|binding| binding.read.iter().chain(&binding.write));
         prefixes.find_map(|prefix| prefix.check_uid().err())
     }
 
-    /// Checks the size, and that each rule is for a role or for a hotkey.
+    /// Checks that the size limit is in range, and that each rule applies to a role or a hotkey.
     ///
     /// # Errors
-    /// The size is out of bounds, or the name in a rule is neither.
+    /// The size limit is out of range, or a rule names something other than a role or a hotkey.
     pub fn check(&self) -> Result<(), ValueError> {
         if let Some(size) = self.size_mib.filter(|size| !SIZES_MIB.contains(size)) {
             return Err(ValueError::new("size_mib", size, "is out of bounds: use 8 to 1024"));

@@ -10,14 +10,14 @@ use crate::ValueError;
 /// SS58 address format of Bittensor chains ("generic Substrate").
 pub const SS58_PREFIX: u16 = 42;
 
-/// Maximum length of a text that is decoded. Addresses have at most 50 characters.
+/// Maximum length of a string that is parsed as an SS58 address. Real addresses have at most 50 characters.
 const ADDRESS_CHARACTERS_MAX: usize = 64;
 
 /// A 32-byte account. Displayed as its SS58 address with prefix [`SS58_PREFIX`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AccountId(pub [u8; 32]);
 
-/// Prefix of the bytes that the checksum of an address covers.
+/// Bytes that SS58 prepends to an address before hashing it for the checksum.
 const CHECKSUM_CONTEXT: &[u8] = b"SS58PRE";
 
 /// Length of a checksum.
@@ -67,12 +67,12 @@ impl AccountId {
         Ok((Self(*account), prefix))
     }
 
-    /// The address of the account on chains with this prefix, from 0 to 16383.
+    /// Returns the account's SS58 address for the given network prefix, which must be from 0 to 16383.
     pub fn address(&self, prefix: u16) -> String {
         let [low, high] = prefix.to_le_bytes();
         let mut address = match prefix {
             0..=63 => vec![low],
-            // Inverse of the two bytes in `parse_any`.
+            // Encode the prefix in the two-byte form that `parse_any` decodes.
             _ => vec![(low >> 2) | 0b0100_0000, high | (low << 6)],
         };
         address.extend(self.0);

@@ -20,7 +20,8 @@ pub enum AxonProtocol {
     Other(u8),
 }
 
-/// Accepts both names and bytes. A byte with a name becomes the named variant, so equal protocols compare equal.
+/// An axon protocol as it is deserialised, either by name or by number. The numbers of TCP and UDP are converted to the
+/// named variants, so that equal protocols compare equal.
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum ProtocolInput {

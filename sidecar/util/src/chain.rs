@@ -14,7 +14,7 @@ pub fn is_weights_call(name: &str) -> bool {
     name.contains("weights")
 }
 
-/// A value from the chain, with its block.
+/// A value from the chain, with the block at which it was read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AtBlock<T> {
     /// Block number.
@@ -45,13 +45,13 @@ impl<T> AtBlock<T> {
 pub struct WeightRow {
     /// UID of the neuron that set the values.
     pub uid: Uid,
-    /// UIDs that receive the values, with the values, in the order of the chain. Values are relative: the chain scales
-    /// each row so that the maximum is 65535. Zeros are omitted.
+    /// Pairs of target UID and value, in the order in which the chain stores them. Values are relative: the chain
+    /// scales each row so that the maximum is 65535. Zeros are omitted.
     pub targets: Vec<(Uid, u16)>,
 }
 
 impl WeightRow {
-    /// Values as shares that add up to 1. All shares are 0 if all values are 0.
+    /// Returns the row's values normalised to add up to 1, or all zeros if every value is 0.
     pub fn shares(&self) -> Vec<(Uid, f64)> {
         let sum: f64 = self.targets.iter().map(|(_, value)| f64::from(*value)).sum();
         let share = |value: u16| if sum > 0.0 { f64::from(value) / sum } else { 0.0 };
@@ -66,7 +66,7 @@ pub struct WeightMatrix {
     pub netuid: NetUid,
     /// Mechanism of the subnet, starting with 0. Most subnets have one.
     pub mechanism: u8,
-    /// Rows with values, sorted by UID.
+    /// One row for each neuron that has weights or bonds, sorted by UID.
     pub rows: Vec<WeightRow>,
 }
 
@@ -151,7 +151,7 @@ pub struct Balance {
     pub reserved: Tao,
     /// Part of `free` that cannot be spent.
     pub frozen: Tao,
-    /// Number of the account's next extrinsic.
+    /// Sequence number that the account's next extrinsic must use.
     pub nonce: u32,
 }
 
@@ -170,7 +170,7 @@ pub struct Stake {
     pub is_registered: bool,
 }
 
-/// A place for commitments. Each mechanism of a subnet has 256 of them.
+/// A numbered channel in which neurons publish commitments. Each mechanism of a subnet has 256 channels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Channel {
     /// Netuid of the subnet.

@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 use crate::access::StoreAccess;
 use crate::{BlockHash, Endpoint, Hotkey, MemberId, NetUid, Tao};
 
-/// Genesis hashes of the main network and the test network. They never count as local.
+/// Genesis hashes of Bittensor's mainnet and testnet. These chains are never treated as local, whatever the
+/// configuration says.
 pub const PUBLIC_CHAINS: [&str; 2] = [
     "0x2f0555cc76fc2840a25a6ea3b9637146806f1f44b090c175ffde2a7e5ab36c03",
     "0x8f9cf856bf558a14440e75569c9e58594757048d7b3a84b5d25f6bd978263105",
@@ -33,43 +34,47 @@ pub struct NetworkConfig {
     pub archive_endpoints: Vec<Endpoint>,
     /// Netuid of the subnet.
     pub netuid: NetUid,
-    /// Genesis hash of the chain. Sidecars do not use chains with another one. If absent, any chain is accepted.
+    /// Expected genesis hash. Sidecars reject a chain with a different hash. If absent, any chain is accepted.
     pub genesis_hash: Option<BlockHash>,
-    /// Block in which the subnet was registered. Sidecars do not use another subnet with the same netuid. If absent, a sidecar
-    /// keeps the first subnet that it reads. Earlier releases refuse a file with this field.
+    /// Block in which the subnet was registered, so that sidecars can reject a different subnet that reuses the netuid.
+    /// If absent, a sidecar stays with the first subnet that it reads. Earlier releases reject a file with this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subnet_registered_at: Option<u64>,
     /// Accept private and loopback axon addresses, and short probe intervals. For networks that are not on the
     /// internet. `local` is a deprecated alias. A file with both names is refused.
     ///
-    /// This also lets the chain name the key for timelocked weights, unless it is a known public chain.
+    /// This also trusts the chain to supply the key that encrypts timelocked weights, unless it is a known public
+    /// chain.
     #[serde(default, alias = "local")]
     pub allow_private_addresses: bool,
     /// Minimum stake weight of an accepted validator, in alpha.
     pub minimum_stake: Tao,
-    /// Age in seconds at which verifications no longer use the metagraph in memory without a check for a newer block.
+    /// How long the cached metagraph may be used to verify validators, in seconds. After that, a verification first
+    /// checks for a newer block.
     pub verification_ttl_s: u64,
     /// Stake tiers of the group, highest first.
     #[serde(default)]
     pub tiers: Vec<Tier>,
     /// Raft group of the validators. Absent until the Network has a group.
     pub group: Option<GroupConfig>,
-    /// Access to the keys of the store.
+    /// Access rules and size limit of the group's store.
     #[serde(default, skip_serializing_if = "StoreAccess::is_default")]
     pub store: StoreAccess,
-    /// The store that the miners use, if it is not the one of `group`.
+    /// Store that miners use instead of the store of `group`, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remote_store: Option<RemoteStore>,
-    /// Snapshots of the store that each validator writes. Absent if there are none.
+    /// Schedule on which each validator writes snapshots of the store. Absent if scheduled snapshots are disabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshots: Option<SnapshotSchedule>,
 }
 
 impl NetworkConfig {
-    /// The store that the miners use. `None` until there is one.
+    /// Returns the store that miners use: `remote_store` if it is set, and otherwise the group's store. Returns `None`
+    /// if neither exists yet.
     pub fn store_of_miners(&self) -> Option<RemoteStore> {
         let of_group = |group: &GroupConfig| {
-            // Only the founder's file says who votes. A member without a vote sends its clients on to the next one.
+            // Only the file of the group's founder says which members vote. Listing a non-voter is harmless, because it
+            // sends its clients on to the next member.
             let SharedGroup { external, join, .. } = &group.shared;
             let voters = external.iter().filter(|member| member.vote).map(Member::from);
             let validators = join.iter().chain(&group.members).cloned().chain(voters).collect();
@@ -78,7 +83,7 @@ impl NetworkConfig {
         self.remote_store.clone().or_else(|| self.group.as_ref().map(of_group))
     }
 
-    /// The store that the containers of validators use, if it is not the one of their group.
+    /// Returns the remote store if validators' containers use it instead of their own group's store.
     pub fn remote_store_of_validators(&self) -> Option<RemoteStore> {
         self.remote_store.clone().filter(|store| store.for_validators)
     }
@@ -95,7 +100,7 @@ impl NetworkConfig {
 pub struct SnapshotSchedule {
     /// Time between two snapshots, in seconds.
     pub interval_s: u64,
-    /// Number of snapshots that remain. The oldest ones are deleted.
+    /// Maximum number of snapshots to keep. The oldest are deleted first.
     pub keep: u32,
 }
 
@@ -111,8 +116,8 @@ pub struct Tier {
     pub weight: u32,
 }
 
-/// Heartbeat interval and lease of the Raft group. All members need the same profile, because leases of different
-/// lengths are unsafe.
+/// Heartbeat interval and leader lease duration of the Raft group. All members must use the same profile, because
+/// leader leases of different lengths are unsafe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TimingProfile {
@@ -129,15 +134,15 @@ pub enum TimingProfile {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GroupConfig {
-    /// Unique id of the group. A sidecar whose disk belongs to another group does not take part, unless `previous` contains that
-    /// group.
+    /// Unique ID of the group. A sidecar whose disk holds another group's data does not take part, unless that group's
+    /// ID is in `previous`.
     pub cluster_id: String,
     /// The only member that may bootstrap the group, and only while `bootstrapped` is false. `founder` is a deprecated
     /// alias.
     #[serde(alias = "founder")]
     pub bootstrap_member: Hotkey,
-    /// Whether the operator has seen the group. From then on, no member bootstraps the group again. `founded` is a
-    /// deprecated alias.
+    /// Whether the operator has observed that the group was bootstrapped. From then on, no member bootstraps it again.
+    /// `founded` is a deprecated alias.
     #[serde(alias = "founded")]
     pub bootstrapped: bool,
     /// Ids of the groups that this one replaces, oldest first. See [`crate::group`].
@@ -148,15 +153,16 @@ pub struct GroupConfig {
     /// Timing profile of all members.
     #[serde(default)]
     pub timing: TimingProfile,
-    /// The validators of this owner that may join the group, sorted by hotkey.
+    /// This owner's validators that may join the group, sorted by hotkey. Other owners' validators are in `shared`.
     pub members: Vec<Member>,
-    /// The other owners of the group. Earlier releases refuse a file with this field.
+    /// Settings for sharing the group with other owners' validators. Earlier releases reject a file with this field.
     #[serde(default, skip_serializing_if = "is_default")]
     pub shared: SharedGroup,
 }
 
 impl GroupConfig {
-    /// Whether a member may create the group now. Of the replicas of `bootstrap_member`, this is the lowest one in the list.
+    /// Returns whether `member` may bootstrap the group now. Only the lowest-numbered listed replica of
+    /// `bootstrap_member` may, and never for a group that exists or that another owner founded.
     pub fn is_bootstrapped_by(&self, member: MemberId) -> bool {
         let is_lower = |other: &Member| other.hotkey == member.hotkey && other.replica < member.replica;
         let is_named = self.bootstrap_member == member.hotkey && !self.members.iter().any(is_lower);
@@ -164,7 +170,8 @@ impl GroupConfig {
     }
 }
 
-/// A group with several owners. Its founder sets `external` and `addresses`, and every other owner sets `join`.
+/// Settings for a group whose validators belong to several owners. The owner who created the group (the founder) sets
+/// `external` and `addresses`, and every other owner sets `join`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SharedGroup {
@@ -174,23 +181,24 @@ pub struct SharedGroup {
     /// Addresses at which the other owners reach the founder's validators. Default: the address in `members`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<Member>,
-    /// Validators of the founder. They sign the list of members and the rules, and those of this file have no effect.
+    /// Validators of the owner who founded the group. They sign the group's member list and rules, which override the
+    /// members and rules in this file.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub join: Vec<Member>,
 }
 
-/// A validator of another owner.
+/// A validator that belongs to another owner and may join the group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ExternalMember {
     /// Hotkey of the validator.
     pub hotkey: Hotkey,
-    /// `--replica` of its sidecar.
+    /// Replica number of the validator's sidecar (`--replica`).
     #[serde(default, skip_serializing_if = "is_default")]
     pub replica: u8,
-    /// `host:port` at which all members reach its peer service.
+    /// `host:port` at which the other members reach this validator's sidecar.
     pub address: String,
-    /// Whether it may vote and lead.
+    /// Whether the validator may vote and become the leader.
     #[serde(default)]
     pub vote: bool,
 }
@@ -211,27 +219,27 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 pub struct Member {
     /// Hotkey of the validator.
     pub hotkey: Hotkey,
-    /// `--replica` of its sidecar. Earlier releases refuse a file with this field.
+    /// Replica number of the validator's sidecar (`--replica`). Earlier releases reject a file with this field.
     #[serde(default, skip_serializing_if = "is_default")]
     pub replica: u8,
-    /// `host:port` of the peer service.
+    /// `host:port` at which the validator's sidecar accepts connections for the group.
     pub address: String,
 }
 
 impl Member {
-    /// A member with its address.
+    /// Creates a member list entry from an ID and an address.
     pub fn new(id: impl Into<MemberId>, address: impl Into<String>) -> Self {
         let MemberId { hotkey, replica } = id.into();
         Self { hotkey, replica, address: address.into() }
     }
 
-    /// Hotkey and replica number.
+    /// Returns the member's ID: its hotkey and replica number.
     pub fn id(&self) -> MemberId {
         MemberId { hotkey: self.hotkey, replica: self.replica }
     }
 }
 
-/// The store of a group, for clients that are not members.
+/// Connection details of a group's store, for clients that are not members of the group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RemoteStore {
@@ -244,40 +252,42 @@ pub struct RemoteStore {
     pub for_validators: bool,
 }
 
-/// Content of `settings.json`: settings of a single node that can change while its sidecar runs.
+/// Content of `settings.json`: the settings of a single validator or miner that can change while its sidecar runs.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NodeSettings {
-    /// Extrinsics of other processes with the same key are accepted if the sidecar found them before this block.
+    /// Acknowledges that another process has signed with the same account. Such extrinsics do not stop the signer if
+    /// the sidecar detected them before this block.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub accept_foreign_before: Option<u64>,
     /// Address at which peers reach the axon, such as `203.0.113.7:8091`. The sidecar publishes the address on the chain.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub axon: Option<SocketAddr>,
-    /// Whether the sidecar is about to be restarted. In a group with several owners, it then waits in line, and its status shows when
-    /// it has the turn.
+    /// Whether the sidecar is about to be restarted. In a group with several owners, members restart in turn: the
+    /// sidecar then queues for permission, and reports it as `restart_turn` in its status.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restart: Option<bool>,
 }
 
-/// Corrects the address that a program with a wallet publishes itself. This is a file of its own beside that of [`NodeSettings`],
-/// because earlier sidecars refuse unknown settings.
+/// Overrides for the axon address that a subnet's code publishes itself through its wallet. They are stored in a
+/// separate file next to the [`NodeSettings`] file, because earlier sidecars reject unknown settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AxonCorrection {
     /// Address that peers connect to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ip: Option<IpAddr>,
-    /// The port at which the program listens, and the one that peers connect to. Any other port is the program's choice.
+    /// A port mapping: the port on which the subnet's code listens, and the port to publish instead. Any other port is
+    /// published unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ports: Option<(u16, u16)>,
 }
 
 impl AxonCorrection {
-    /// Replaces the extension of the settings file.
+    /// Extension that replaces the settings file's extension to form this file's path.
     pub const EXTENSION: &str = "axon.json";
 
-    /// The address to publish in place of the program's.
+    /// Returns the address to publish when the subnet's code asks to publish `address`.
     pub fn apply(self, address: SocketAddr) -> SocketAddr {
         let port = match self.ports {
             Some((inner, outer)) if inner == address.port() => outer,

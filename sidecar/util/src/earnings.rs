@@ -9,31 +9,34 @@ use crate::{Alpha, Coldkey, EpochConsensus, Metagraph, Neuron, RAO_PER_TAO, Scor
 /// Number of blocks per day at the mainnet block time.
 const BLOCKS_PER_DAY: f64 = 7200.0;
 
-/// The price of a subnet's alpha, and its owner.
+/// Subnet data that is needed to compute earnings: the alpha price, the owner and the emission per block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Market {
-    /// Moving average of the price of one alpha. Zero if the subnet has none yet.
+    /// Moving average of the price of one alpha, in TAO. Zero if the subnet has no price yet.
     pub price: Tao,
-    /// The chain burns the incentive of this coldkey's hotkeys.
+    /// Coldkey of the subnet's owner. The chain burns the miner rewards of this coldkey's hotkeys.
     pub owner: Option<Coldkey>,
-    /// What a block emits for all neurons, without the owner's cut. It is only read for a subnet with several mechanisms.
+    /// Alpha emitted per block for all neurons, excluding the subnet owner's cut. It is only read from the chain if the
+    /// subnet has several mechanisms.
     pub block_emission: Alpha,
 }
 
 /// The income of a neuron.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Earnings {
-    /// For a validator, its dividends before they are shared with delegators and parents. The subnet owner's cut is not included.
+    /// Alpha earned per day. For a validator, this is before its dividends are shared with delegators and parent
+    /// hotkeys. The subnet owner's cut is not included.
     pub alpha_per_day: Alpha,
-    /// Its value. `None` without a price.
+    /// Value of `alpha_per_day` in TAO. `None` if the subnet has no price.
     pub tao_per_day: Option<Tao>,
-    /// Place among the paid miners, from 1. Miners with the same pay share a place.
+    /// Rank by earnings among the paid miners, starting at 1. Equal earnings share a rank. `None` if the neuron is not
+    /// a paid miner.
     pub rank: Option<usize>,
     /// Number of miners that the last epoch has paid.
     pub paid_miners: usize,
-    /// What the other paid miners earn together.
+    /// Combined daily earnings of all other paid miners.
     pub other_miners_per_day: Alpha,
-    /// What the other validators earn together.
+    /// Combined daily earnings of all other validators.
     pub other_validators_per_day: Alpha,
     /// The part of the miners' emission that the chain burns, because it goes to hotkeys of the subnet's owner.
     pub burn: Score,
@@ -75,7 +78,8 @@ struct Payout<'a> {
     metagraph: &'a Metagraph,
     /// Share of each mechanism in the emission.
     shares: Vec<f64>,
-    /// The total of the epoch. `None` if each neuron's `Emission` is its pay.
+    /// Total amount that the epoch paid out. `None` if each neuron's `Emission` value can be used directly as its
+    /// earnings.
     total: Option<f64>,
     emission: f64,
     dividends: f64,
@@ -91,14 +95,15 @@ impl<'a> Payout<'a> {
         let mut total = None;
         if shares.len() > 1 && metagraph.epoch_consensus == EpochConsensus::Yuma {
             let unweighted = emission / shares.iter().map(|share| share * share).sum::<f64>();
-            // No epoch pays more than its blocks have emitted. That keeps the result right on a chain that weights only once.
+            // Cap the total at what the epoch's blocks emitted. This keeps the result correct on a chain that applies
+            // each mechanism's share only once.
             let emitted = float(metagraph.market.block_emission.rao) * f64::from(metagraph.tempo);
             total = Some(unweighted.min(emitted).max(emission));
         }
         Self { metagraph, shares, total, emission, dividends }
     }
 
-    /// The neuron's share of what miners get in all mechanisms.
+    /// Returns the neuron's share of the miners' emission across all mechanisms.
     fn incentive(&self, neuron: &Neuron) -> f64 {
         let mechanisms = self.metagraph.mechanisms_of(neuron).zip(&self.shares);
         mechanisms.map(|(values, share)| values.incentive.as_f64() * share).sum()
@@ -124,12 +129,13 @@ impl<'a> Payout<'a> {
                 let mined = if is_burnt { 0.0 } else { incentive };
                 total / 2.0 * (mined + dividends / self.dividends)
             }
-            // Before the first weights, the stake decides, and it is the same in each mechanism.
+            // Until weights are set, emission is divided by stake, which is the same in every mechanism.
             Some(total) => total * emission / self.emission.max(1.0),
         }
     }
 
-    /// The part of [`Self::pay`] that is no dividend. A neuron can earn both kinds.
+    /// Returns the part of [`Self::pay`] that the neuron earned as a miner. A neuron can earn both miner rewards and
+    /// validator dividends.
     fn mined(&self, neuron: &Neuron) -> f64 {
         if !self.is_paid_miner(neuron) {
             return 0.0;
@@ -141,7 +147,8 @@ impl<'a> Payout<'a> {
         self.pay(neuron) * incentive / (incentive + neuron.dividends.as_f64())
     }
 
-    /// An incentive below 1/65535 is stored as 0, so emission without dividends counts too.
+    /// Returns whether the last epoch paid the neuron as a miner. The chain stores an incentive below 1/65535 as 0, so
+    /// a neuron with emission but no dividends also counts.
     fn is_paid_miner(&self, neuron: &Neuron) -> bool {
         let mines = neuron.dividends == Score(0) || self.incentive(neuron) > 0.0;
         mines && neuron.emission > Alpha::ZERO && !self.is_owner(neuron)

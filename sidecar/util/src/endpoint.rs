@@ -9,7 +9,8 @@ use crate::ValueError;
 /// Minimum length of a word that [`Endpoint::redact`] hides. API keys are longer, and words such as `v2` are harmless.
 const SECRET_LENGTH_MIN: usize = 8;
 
-/// Start of the fragment with the id of a gateway's TLS key. Earlier releases ignore a fragment, and refuse a new field.
+/// Prefix of the URL fragment that holds the ID of a gateway's TLS key. The ID is in a fragment because earlier
+/// releases ignore fragments, but would reject a new configuration field.
 const KEY_ID: &str = "#id=";
 
 /// The names of networks that Bittensor's tools accept in place of an address.
@@ -19,7 +20,8 @@ const NETWORKS: [(&str, &str); 3] = [
     ("local", "ws://127.0.0.1:9944"),
 ];
 
-/// Address of a chain endpoint, such as `wss://host/v2/KEY`. It can be made from the name of a network, and spaces around it are ignored.
+/// URL of a chain endpoint, such as `wss://host/v2/KEY`. It can also be created from a network name such as `finney`.
+/// Surrounding whitespace is ignored.
 ///
 /// Providers put API keys into the path, the query or the user name. `Display`, `Debug` and `Serialize` show only
 /// scheme, host and port, so that no log, status or error contains a key. [`Self::url`] returns the whole address.
@@ -28,25 +30,25 @@ const NETWORKS: [(&str, &str); 3] = [
 pub struct Endpoint(String);
 
 impl Endpoint {
-    /// The whole address, with its secrets.
+    /// Returns the full URL, including any secrets.
     pub fn url(&self) -> &str {
         &self.0
     }
 
-    /// The id of the TLS key that the server must prove, from an address such as `ws://gateway:9944#id=ID`. Such an endpoint is
-    /// never reached in plain text.
+    /// Returns the ID of the TLS key with which the server must authenticate, from a URL such as
+    /// `ws://gateway:9944#id=ID`. Connections to an endpoint with a key ID are always encrypted.
     pub fn key_id(&self) -> Option<&str> {
         self.0.split_once(KEY_ID).map(|(_, id)| id)
     }
 
-    /// The same address with this id, or without any.
+    /// Returns a copy of the endpoint with its TLS key ID set to `id`, or removed if `id` is `None`.
     #[must_use]
     pub fn with_key_id(&self, id: Option<&str>) -> Self {
         let address = self.0.split(KEY_ID).next().unwrap_or_default();
         Self(id.map_or_else(|| address.to_owned(), |id| format!("{address}{KEY_ID}{id}")))
     }
 
-    /// Whether the server must prove who it is.
+    /// Returns whether connections use TLS, because the scheme is `wss` or the URL has a key ID.
     pub fn has_tls(&self) -> bool {
         self.parts().0 == "wss" || self.key_id().is_some()
     }
@@ -54,7 +56,7 @@ impl Endpoint {
     /// Rejects addresses that are not WebSocket addresses.
     ///
     /// # Errors
-    /// The rule, and the address without its secrets.
+    /// The URL is invalid. The error gives the reason, and shows the URL without its secrets.
     pub fn check(&self) -> Result<(), ValueError> {
         let wrong = |expected: &str| Err(ValueError::new("chain endpoint", self, expected));
         if self.key_id().is_some_and(|id| id.len() != 64 || !id.bytes().all(|digit| digit.is_ascii_hexdigit())) {
@@ -71,7 +73,8 @@ impl Endpoint {
         }
     }
 
-    /// Hides the secrets of the address in a text, such as the response of a server that repeats the address.
+    /// Returns `text` with this URL's secrets hidden. Use it for text that may quote the URL, such as a server's
+    /// response.
     pub fn redact(&self, text: &str) -> String {
         let (_, host) = self.parts();
         let words = self.0.split(|char: char| !(char.is_ascii_alphanumeric() || char == '-' || char == '_'));
@@ -79,14 +82,15 @@ impl Endpoint {
         secrets.fold(text.to_owned(), |text, secret| text.replace(secret, "…"))
     }
 
-    /// Scheme, and host with port.
+    /// Splits the URL into its scheme and its `host:port`.
     fn parts(&self) -> (&str, &str) {
         let (scheme, rest) = self.0.split_once("://").unwrap_or(("", &self.0));
         let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
         (scheme, authority.rsplit('@').next().unwrap_or_default())
     }
 
-    /// Serializes whole addresses, for `#[serde(serialize_with)]` of files that programs read.
+    /// Serialises full URLs, including their secrets. Use it with `#[serde(serialize_with)]` for configuration files
+    /// that other programs read.
     pub(crate) fn serialize_urls<S: Serializer>(endpoints: &[Self], serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(endpoints.iter().map(Self::url))
     }

@@ -1,6 +1,6 @@
 //! Makes untrusted text, such as a file name or a log line, safe to print in a terminal.
 
-/// Control characters, and those that change the direction of text.
+/// Returns whether a character is unsafe to print: a control character, or one that changes the direction of text.
 pub fn is_unsafe(c: char) -> bool {
     c.is_control() || matches!(c, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
@@ -15,7 +15,8 @@ pub fn lines(text: &str) -> String {
     text.lines().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// Escapes the unsafe characters that JSON and YAML allow in a quoted string. The document keeps its value.
+/// Escapes the unsafe characters in a JSON or YAML document, where quoted strings may contain them. The document still
+/// parses to the same value.
 pub fn document(text: &str) -> String {
     let escape = |c: char| if c != '\n' && is_unsafe(c) { format!("\\u{:04x}", u32::from(c)) } else { c.into() };
     text.chars().map(escape).collect()

@@ -9,12 +9,12 @@ use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-/// The content of a file that a person has saved, without the byte order mark that some editors add.
+/// Strips the byte order mark that some editors add to the start of a file.
 pub fn without_bom(content: &[u8]) -> &[u8] {
     content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(content)
 }
 
-/// A newer release wrote this file. The reader must leave it untouched.
+/// The error for a file that a newer release wrote in an unsupported format version. The file must be left untouched.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "`{}` has version {found}, but this program reads only versions up to {supported}: keep the file, and run the release \
@@ -30,7 +30,8 @@ pub struct NewerVersion {
     pub supported: u32,
 }
 
-/// Checks the version that a JSON file has in `field`. Content that is not JSON passes, because its decoder reports it.
+/// Checks the format version stored in `field` of a JSON file. Invalid JSON passes this check, so that the caller's
+/// decoder can report it.
 ///
 /// # Errors
 /// The version is above `supported`.

@@ -29,12 +29,13 @@ use crate::{Hotkey, MemberId, Tao};
 /// How long the group may lack a leader before another validator may bootstrap it, if the named validator does not
 /// respond. Pulling an image and attaching a volume take less time.
 pub const BOOTSTRAP_PATIENCE: Duration = Duration::from_mins(2);
-/// Time without a leader after which a group can be lost. Elections take seconds, and a restarted pod returns within a minute.
+/// Minimum time without a leader before a group can be declared lost. Elections take seconds, and a restarted pod
+/// returns within a minute.
 pub const LEADERLESS_MAX: Duration = Duration::from_mins(1);
 /// Maximum number of earlier group IDs in the record. An ID is only added after a failure or a user's decision.
 const PREVIOUS_MAX: usize = 32;
 
-/// What the operator has on record of a group.
+/// The operator's persistent record of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupRecord {
     /// Id of the group.
@@ -43,11 +44,11 @@ pub struct GroupRecord {
     pub bootstrap_member: Hotkey,
     /// Whether the group has been bootstrapped.
     pub bootstrapped: bool,
-    /// Ids of the groups before this one, oldest first.
+    /// IDs of the earlier groups that this group replaces, oldest first.
     pub previous: Vec<String>,
     /// The last known voters.
     pub voters: BTreeSet<Hotkey>,
-    /// Whether the store had keys when the group last had a leader.
+    /// Whether the group's store contained any data when the group last had a leader.
     pub has_keys: bool,
     /// Whether another owner has founded the group.
     pub joined: bool,
@@ -58,7 +59,7 @@ pub struct GroupRecord {
 pub struct Observation {
     /// Stake of each validator that may be part of the group; `None` if the validator is not registered on the subnet.
     pub members: BTreeMap<Hotkey, Option<Tao>>,
-    /// Whether a validator exists of which the operator does not know yet whether it will be a member.
+    /// Whether the operator has yet to determine, for any validator, if it will be a member.
     pub undecided: bool,
     /// The sidecars that respond, with their view of the group. Includes validators that are being deleted.
     pub reports: BTreeMap<Hotkey, Option<GroupStatus>>,
@@ -67,13 +68,13 @@ pub struct Observation {
     pub all_asked: bool,
     /// Whether any validator's volume exists, even if that validator was deleted.
     pub volumes_kept: bool,
-    /// Ids of groups on these volumes.
+    /// IDs of the groups whose data is on the validators' volumes.
     pub claimed: Vec<String>,
-    /// Time since which no member knows a leader.
+    /// How long no member has known a leader.
     pub leaderless_for: Duration,
-    /// Id of the group that the user gives up.
+    /// ID of the group that the user has chosen to abandon.
     pub abandon: Option<String>,
-    /// Id of the group of another owner that the user wants to join.
+    /// ID of another owner's group that the user wants to join.
     pub join: Option<String>,
     /// Validators of other owners that the user has listed. The operator cannot see them.
     pub external: BTreeSet<Hotkey>,
@@ -90,7 +91,7 @@ pub enum State {
 }
 
 impl State {
-    /// The state of a group before the next transition.
+    /// Returns the group's current state, before the record is advanced with this observation.
     pub fn of(record: Option<&GroupRecord>, seen: &Observation) -> Self {
         match record {
             // Without validators and without volumes, nothing of the group is left.
@@ -138,13 +139,13 @@ pub fn next(record: Option<&GroupRecord>, seen: &Observation, new_id: impl FnOnc
     Some(GroupRecord::named(new_id(), bootstrap_member, record.history()))
 }
 
-/// [`next`] for validators that are in the group of another owner, or are to join one.
+/// Implements [`next`] for validators that are in another owner's group, or are about to join one.
 fn next_shared(
     record: Option<&GroupRecord>,
     seen: &Observation,
     new_id: impl FnOnce() -> String,
 ) -> Option<GroupRecord> {
-    // No validator bootstraps such a group, so any member can be on record.
+    // Our validators never bootstrap another owner's group, so any member can be recorded as `bootstrap_member`.
     let join = |id: &String, previous| {
         let named = GroupRecord::named(id.clone(), *seen.members.keys().next()?, previous);
         Some(GroupRecord { joined: true, ..named }.updated(true, seen))
@@ -168,14 +169,16 @@ impl GroupRecord {
         Self { cluster_id, bootstrap_member, bootstrapped: false, previous, voters, has_keys, joined: false }
     }
 
-    /// `previous` of the next group.
+    /// Returns the `previous` list for a group that replaces this group: the most recent earlier IDs, followed by this
+    /// group's ID.
     fn history(&self) -> Vec<String> {
         let mut ids = [&self.previous[..], std::slice::from_ref(&self.cluster_id)].concat();
         ids.drain(..ids.len().saturating_sub(PREVIOUS_MAX));
         ids
     }
 
-    /// Whether nobody loses anything if a new group replaces this one. Other owners would have to join again.
+    /// Returns whether a new group can replace this group without loss: the store is empty, and there are no other
+    /// owners, who would have to join again.
     pub fn is_replaceable(&self, seen: &Observation) -> bool {
         !self.has_keys && seen.external.is_empty()
     }
@@ -186,7 +189,7 @@ impl GroupRecord {
             Some(newest) => newest.keys > 0,
             None => self.has_keys || seen.reports_of(&self.cluster_id).any(|report| report.keys > 0),
         };
-        // Without a leader, the newest log knows the last voters.
+        // Without a leader, take the voters from the member with the newest Raft log.
         let log = |report: &&GroupStatus| (report.last_log_term, report.last_log_index);
         let informed = newest.or_else(|| seen.reports_of(&self.cluster_id).max_by_key(log));
         let voters = informed.map(|report| report.voters.iter().copied().collect::<BTreeSet<_>>());
@@ -219,28 +222,31 @@ impl Observation {
         self.all_reports().filter(move |report| report.cluster_id == cluster_id)
     }
 
-    /// Ids of the groups that have a leader.
+    /// Returns the IDs of the groups for which a sidecar reports a leader.
     pub fn led(&self) -> BTreeSet<&str> {
         self.all_reports().filter(|report| report.leader.is_some()).map(|report| &*report.cluster_id).collect()
     }
 
-    /// The newest report of a group with a leader.
+    /// Returns the most up-to-date sidecar report for this group, among the reports that name a leader.
     pub fn newest(&self, cluster_id: &str) -> Option<&GroupStatus> {
         let led = self.reports_of(cluster_id).filter(|report| report.leader.is_some());
         led.max_by_key(|report| (report.term, report.role == GroupRole::Leader))
     }
 
-    /// A member that has left again has no role, but still knows the voters.
+    /// Returns whether any sidecar has joined this group. A member that has since left has no role, but still knows the
+    /// voters.
     fn has_joined(&self, cluster_id: &str) -> bool {
         self.reports_of(cluster_id).any(|report| report.role != GroupRole::None || !report.voters.is_empty())
     }
 
-    /// `leaderless_for` is from the last observation, so a new leader counts.
+    /// Returns whether the group has had no leader for at least `time`. The current reports are checked too, because
+    /// `leaderless_for` comes from the previous observation.
     fn is_leaderless(&self, record: &GroupRecord, time: Duration) -> bool {
         self.all_asked && self.leaderless_for >= time && self.newest(&record.cluster_id).is_none()
     }
 
-    /// Without known voters, as after a restore of the whole cluster, nothing is lost yet.
+    /// Returns whether too few of the last known voters can return to form a majority. Returns `false` if no voters are
+    /// known, such as after the whole cluster was restored.
     fn has_lost_quorum(&self, record: &GroupRecord) -> bool {
         let (voters, lost) = (record.voters.len(), record.lost_voters(self).count());
         voters > 0 && (voters - lost) * 2 <= voters
@@ -252,8 +258,9 @@ impl Observation {
         report.is_some_and(|report| report.as_ref().is_none_or(|report| report.problem.is_none()))
     }
 
-    /// The registered validator with the highest stake. If validators are created together, the first one that the operator
-    /// knows can have a low stake.
+    /// Chooses the validator that bootstraps a new group: the registered validator with the highest stake. Returns
+    /// `None` while any validator is undecided, because the first of several new validators to be seen may have a low
+    /// stake.
     fn first_member(&self) -> Option<Hotkey> {
         self.heaviest(|_| true).filter(|_| !self.undecided)
     }
@@ -264,7 +271,8 @@ impl Observation {
         weighed.max().map(|(_, Reverse(hotkey))| hotkey)
     }
 
-    /// The validator that bootstraps the next group. The one with the newest log keeps the data.
+    /// Chooses the healthy validator that bootstraps a replacement group. It prefers the newest Raft log, so that the
+    /// data is kept, and otherwise the highest stake.
     fn survivor(&self, record: &GroupRecord) -> Option<Hotkey> {
         let is_earlier = |id: &String| *id == record.cluster_id || record.previous.contains(id);
         let log = |hotkey: &Hotkey| {
@@ -276,17 +284,17 @@ impl Observation {
         newest.map(|(_, Reverse(hotkey))| hotkey).or_else(|| self.heaviest(|hotkey| self.is_healthy(hotkey)))
     }
 
-    /// The group that the validators already form: the one with a leader, else the one of most members, else the one on most
-    /// volumes.
+    /// Returns a record for a group that the validators already form. It prefers a group with a leader, then the group
+    /// with the most members, then the group found on the most volumes.
     fn existing_group(&self) -> Option<GroupRecord> {
         let joined = self.all_reports().filter(|report| report.role != GroupRole::None || report.problem.is_some());
         let joined: Vec<&str> = joined.map(|report| &*report.cluster_id).collect();
         let claimed: Vec<&str> = self.claimed.iter().map(String::as_str).collect();
         let led = self.led().into_iter().next();
         let id = led.or_else(|| most_common(&joined)).or_else(|| most_common(&claimed))?;
-        // No validator bootstraps this group again, so any member can be on record.
+        // This group is never bootstrapped again, so any member can be recorded as `bootstrap_member`.
         let record = GroupRecord::named(id.to_owned(), *self.members.keys().next()?, Vec::new());
-        // Until there is a leader, the volumes may contain keys.
+        // Until a leader reports otherwise, assume that the volumes contain store data.
         Some(GroupRecord { has_keys: true, ..record }.updated(true, self))
     }
 }
@@ -295,22 +303,23 @@ fn most_common<'a>(ids: &[&'a str]) -> Option<&'a str> {
     ids.iter().copied().max_by_key(|id| (ids.iter().filter(|other| *other == id).count(), *id))
 }
 
-/// What a member does with the data of the group on its disk before it takes part in the group of the network file.
+/// What a member does with the group data on its disk before it takes part in the group that `network.json` names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DiskPlan {
-    /// The data belongs to this group.
+    /// Keep the data, because it belongs to the configured group.
     Keep,
-    /// The member has never joined a group, so the disk takes the id of this one.
+    /// Relabel the disk with the configured group's ID, because the member has never joined a group.
     Rename,
-    /// The member bootstraps this group with the state of a group that was given up.
+    /// Bootstrap the configured group from the data on disk, which belongs to an abandoned group.
     Restore,
-    /// The member joins with an empty disk. The data of the group that was given up stays in another folder.
+    /// Move the abandoned group's data to another directory, and join with empty storage.
     SetAside,
-    /// The data belongs to a group that nobody has given up. The member cannot take part.
+    /// Do not take part, because the data belongs to a different group that has not been abandoned.
     Refuse,
 }
 
-/// Decides about a disk with the data of the group `on_disk`. `joined` says whether the member was part of that group.
+/// Decides what a member does with the data on its disk. `on_disk` is the ID of the group that the data belongs to, and
+/// `joined` says whether the member ever joined that group.
 pub fn disk_plan(group: &GroupConfig, member: MemberId, on_disk: &str, joined: bool) -> DiskPlan {
     if on_disk == group.cluster_id {
         DiskPlan::Keep

@@ -7,11 +7,11 @@ use crate::{Metagraph, Neuron, Score};
 /// The values of all neurons in one mechanism, by UID. A missing value is 0.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MechanismColumns {
-    /// Blocks of the last weights.
+    /// For each UID, the block in which the neuron last set weights.
     pub last_update: Vec<u64>,
-    /// Shares of the miners' emission.
+    /// For each UID, the neuron's share of the miners' emission.
     pub incentive: Vec<Score>,
-    /// Share of the mechanism in the emission of the subnet. Mechanism 0 has the rest.
+    /// This mechanism's share of the subnet's emission. Mechanism 0 receives whatever the other mechanisms leave.
     pub share: Score,
 }
 
@@ -20,11 +20,11 @@ pub struct MechanismColumns {
 pub struct NeuronMechanism {
     /// Number of the mechanism.
     pub mechanism: u8,
-    /// Block of the last weights or commit. A registration sets it too.
+    /// Block in which the neuron last set or committed weights, or was registered.
     pub last_update: u64,
     /// Whether the neuron has set or committed weights since its registration.
     pub has_set_weights: bool,
-    /// Whether `last_update` was recent enough in the last epoch.
+    /// Whether the neuron's weights were recent enough to count in the last epoch.
     pub active: bool,
     /// Share of the miners' emission.
     pub incentive: Score,
@@ -52,7 +52,7 @@ impl Metagraph {
         let others = self.other_mechanisms.iter().map(|columns| columns.of(neuron));
         let all = [(neuron.last_update, neuron.incentive)].into_iter().chain(others);
         (0..=u8::MAX).zip(all).map(|(mechanism, (last_update, incentive))| {
-            // The chain has one flag for all mechanisms, which recent weights in any of them set.
+            // The chain has a single `active` flag per neuron, which recent weights in any mechanism set.
             let is_recent = last_update.saturating_add(self.limits.activity_cutoff) >= self.last_step;
             let active = neuron.active && (is_recent || self.other_mechanisms.is_empty());
             let has_set_weights = last_update > neuron.registered_at;
@@ -61,28 +61,32 @@ impl Metagraph {
         })
     }
 
-    /// Of the mechanisms in which a neuron has set weights, the one with the oldest weights.
+    /// Returns the neuron's values in the mechanism where its weights are oldest, or `None` if it has never set
+    /// weights.
     ///
-    /// The chain remembers weights in a mechanism that no longer pays, and that the subnet's code has abandoned. So such a
-    /// mechanism only counts if the neuron has set weights nowhere else.
+    /// The chain keeps old weights in a mechanism that no longer receives emission and that the subnet's code has
+    /// abandoned. Such a mechanism therefore only counts if the neuron has no weights in a paid mechanism.
     pub fn oldest_weights(&self, neuron: &Neuron) -> Option<NeuronMechanism> {
         let used = || self.mechanisms_of(neuron).filter(|values| values.has_set_weights);
         let paid = used().filter(|values| values.is_paid).min_by_key(|values| values.last_update);
         paid.or_else(|| used().min_by_key(|values| values.last_update))
     }
 
-    /// Blocks since [`Self::oldest_weights`], or since the registration if the neuron has set no weights.
+    /// Returns the age in blocks of [`Self::oldest_weights`], or of the neuron's registration if it has never set
+    /// weights.
     pub fn weights_age(&self, neuron: &Neuron) -> u64 {
         self.block.saturating_sub(self.oldest_weights(neuron).map_or(neuron.last_update, |oldest| oldest.last_update))
     }
 
-    /// The age above which weights are late, whatever the validator's habits: half of the activity cutoff, but at least two
-    /// epochs. Some subnets have a cutoff of one epoch, and a validator that sets weights once in each is healthy there.
+    /// Returns the age in blocks above which any validator's weights count as late: half of the activity cutoff, but at
+    /// least two epochs. The minimum is for subnets with a cutoff of one epoch, where setting weights once per epoch is
+    /// healthy.
     pub fn weights_age_limit(&self) -> u64 {
         (self.limits.activity_cutoff / 2).max(2 * u64::from(self.tempo))
     }
 
-    /// A copy whose neurons have `last_update` and `incentive` of this mechanism. `None` if the subnet has no such mechanism.
+    /// Returns a copy of the metagraph in which each neuron's `last_update` and `incentive` come from the given
+    /// mechanism, or `None` if the subnet has no such mechanism.
     pub fn of_mechanism(&self, mechanism: u8) -> Option<Self> {
         let of_mechanism = |neuron: &Neuron| {
             let NeuronMechanism { last_update, incentive, .. } = self.mechanisms_of(neuron).nth(mechanism.into())?;

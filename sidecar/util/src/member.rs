@@ -6,12 +6,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::Hotkey;
 
-/// A member of the group: one copy of the store. Rights, quotas and stake belong to the hotkey.
+/// Identifies a member of the Raft group, which holds one copy of the store. Permissions, quotas and stake belong to
+/// the hotkey, not to the replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MemberId {
     /// Hotkey of the validator.
     pub hotkey: Hotkey,
-    /// Number of the sidecar among those with this hotkey, from 0.
+    /// Replica number, starting at 0, which distinguishes sidecars that share a hotkey.
     pub replica: u8,
 }
 
@@ -21,14 +22,14 @@ impl MemberId {
 }
 
 impl From<Hotkey> for MemberId {
-    /// The first replica.
+    /// Returns the ID of the hotkey's replica 0.
     fn from(hotkey: Hotkey) -> Self {
         Self { hotkey, replica: 0 }
     }
 }
 
 impl fmt::Display for MemberId {
-    /// The hotkey, with `/2` for replica 2.
+    /// Writes the hotkey, followed by the replica number unless it is 0, as in `HOTKEY/2`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.replica {
             0 => self.hotkey.fmt(f),

@@ -149,12 +149,13 @@ impl Metagraph {
         self.neurons.iter().find(|neuron| neuron.hotkey == *hotkey)
     }
 
-    /// Number of the current neurons that registrations replace before this one. The chain replaces the neuron with the lowest
-    /// emission, then the oldest. It takes neurons outside their immunity period until only
-    /// [`SubnetLimits::min_non_immune_uids`] of them remain, and then immune ones.
+    /// Returns how many of the current neurons would be replaced by new registrations before `neuron` is. The chain
+    /// replaces the neuron with the lowest emission first, and the oldest in a tie. It picks neurons outside their
+    /// immunity period until only [`SubnetLimits::min_non_immune_uids`] of them remain, and then picks immune neurons.
     ///
-    /// `None` if no registration replaces the neuron now, because it is among those that remain, or the subnet has a free UID. The
-    /// chain also protects some hotkeys of the subnet's owner, which the metagraph does not show.
+    /// Returns `None` if the neuron is not at risk now, because the subnet has a free UID or the neuron is among the
+    /// non-immune neurons that remain. The chain also protects some of the subnet owner's hotkeys, which the metagraph
+    /// does not show.
     pub fn replaced_after(&self, neuron: &Neuron) -> Option<usize> {
         let SubnetLimits { immunity_period, max_uids, min_non_immune_uids, .. } = self.limits;
         let immune = |other: &Neuron| self.block.saturating_sub(other.registered_at) < immunity_period;

@@ -3,13 +3,15 @@
 
 use serde_json::{Map, Value};
 
-/// Puts the named parameters of a method in their order. As in a node, a missing one is null, and unknown names are ignored.
+/// Converts a method's named parameters to a positional list. As on a subtensor node, missing parameters become null
+/// and unknown names are ignored.
 pub fn positional(method: &str, mut named: Map<String, Value>) -> Vec<Value> {
     let take = |spellings: &&str| spellings.split('|').find_map(|name| named.remove(name)).unwrap_or_default();
     names(method).iter().map(take).collect()
 }
 
-/// A node accepts each name in snake case and in camel case.
+/// Returns a method's parameter names in order. Subtensor nodes accept both snake case and camel case, so `|` separates
+/// alternative spellings.
 fn names(method: &str) -> &'static [&'static str] {
     match method {
         "account_nextIndex" | "system_accountNextIndex" => &["account"],

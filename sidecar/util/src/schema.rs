@@ -8,7 +8,7 @@ use utoipa::{PartialSchema, ToSchema};
 
 use crate::{Alpha, AxonProtocol, BlockHash, Coldkey, Hotkey, NetUid, Score, Tao, Uid};
 
-/// Base58 characters, in the length of the address of a 32-byte key.
+/// Regular expression for the SS58 address of a 32-byte key: 47 or 48 Base58 characters.
 const SS58_PATTERN: &str = "^[1-9A-HJ-NP-Za-km-z]{47,48}$";
 const AMOUNT_PATTERN: &str = r"^[0-9]+(\.[0-9]{1,9})?$";
 const ALICE: &str = "5GrwvaEF5zXb26Fz9rcQpDWS57CtERHpNehXCPcNoHGKutQY";

@@ -32,25 +32,25 @@ impl CryptoType {
     }
 }
 
-/// An extrinsic without its signature. A signer on another machine derives `payload` from the other fields again, so that
-/// it knows what it signs.
+/// An extrinsic that is ready to be signed. A remote signer recomputes `payload` from the other fields, so that it
+/// knows what it is signing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnsignedExtrinsic {
     /// The bytes that the signature covers.
     pub payload: Vec<u8>,
     /// Call with its arguments, as the runtime encodes them.
     pub call: Vec<u8>,
-    /// Number of the account's earlier extrinsics.
+    /// The account's nonce: the number of extrinsics that it has sent before.
     pub nonce: u64,
     /// Block after which the extrinsic can be included.
     pub birth: u64,
-    /// Hash of that block.
+    /// Hash of the `birth` block.
     pub birth_hash: BlockHash,
     /// Number of blocks in which the extrinsic can be included.
     pub era_blocks: u64,
 }
 
-/// Reason why there is no signature.
+/// An error that prevented signing.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
 #[non_exhaustive]
@@ -64,7 +64,7 @@ pub enum SignError {
     Unavailable { address: String, cause: String },
     #[error("remote signer `{address}` refused to sign: {cause}")]
     Refused { address: String, cause: String },
-    /// A signer of the user, such as a wallet library.
+    /// A keypair that the user supplied, such as one from a wallet library, failed to sign.
     #[error("the keypair did not sign: {cause}")]
     Keypair { cause: String },
 }
@@ -92,7 +92,8 @@ pub trait Sign: Send + Sync {
         CryptoType::Sr25519
     }
 
-    /// Whether the private key is known to be there. A remote signer shows that with its first valid signature.
+    /// Returns whether this signer is known to have the private key. A remote signer proves this with its first valid
+    /// signature.
     fn has_key(&self) -> bool {
         true
     }
@@ -112,7 +113,7 @@ pub trait Sign: Send + Sync {
     }
 }
 
-/// A hotkey whose key this process cannot use.
+/// A signer for a hotkey whose private key is not available to this process. Signing always fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AbsentKey(pub Hotkey);
 

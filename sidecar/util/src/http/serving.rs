@@ -81,7 +81,7 @@ pub struct UnservedStake {
     pub result: String,
 }
 
-/// The keys of [`RequestsStatus::results`] that are no status.
+/// The keys of [`RequestsStatus::results`] that are not HTTP status codes.
 #[expect(missing_docs, reason = "the field describes them")]
 pub mod request_result {
     pub const ANSWERED: &str = "answered";

@@ -95,7 +95,8 @@ pub struct ChainStatus {
     pub hotkey_successor: Option<Hotkey>,
 }
 
-/// The advice for a node with [`ChainStatus::hotkey_successor`].
+/// The error for a validator or miner whose hotkey was swapped for another, as [`ChainStatus::hotkey_successor`]
+/// reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the hotkey was swapped for {successor} on this subnet: configure the new hotkey")]
 pub struct HotkeySwapped {
