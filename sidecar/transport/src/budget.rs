@@ -20,20 +20,24 @@ use tokio::time::Instant;
 /// A rate just below the documented limit of public endpoints, in calls per second.
 const PUBLIC_RATE: f64 = 1.0 / 1.05;
 
-/// How far the rate falls after an error, and how fast it recovers.
+/// Parameters for how far the call rate drops after a rate-limit error, and how fast it recovers.
 #[derive(Debug, Clone, Copy)]
 struct Tuning {
-    /// Lowest rate. Between pauses, even an endpoint that refuses every call is tried at this rate.
+    /// Minimum rate, in calls per second. Between pauses, even an endpoint that refuses every call is tried at this
+    /// rate.
     rate_min: f64,
-    /// Highest rate right after an error.
+    /// Maximum rate immediately after a rate-limit error, in calls per second.
     restart_max: f64,
-    /// How long the rate is held before it grows again: after the first error, after later errors, and at most.
+    /// How long the lowered rate stays constant after the first rate-limit error, before it grows again.
     first_hold: Duration,
+    /// Minimum time for which the lowered rate stays constant after each later error.
     hold: Duration,
+    /// Maximum time for which the lowered rate stays constant.
     hold_max: Duration,
-    /// Growth of the rate with each accepted call. Under full load, 0.02 is 2 % a second at any rate.
+    /// Calls per second that each accepted call adds to the rate. Under full load, 0.02 raises any rate by 2 % per
+    /// second.
     increase: f64,
-    /// Time after the end of a hold at which an estimate expires.
+    /// How long an estimated rate is kept after its hold time ends. The configured rate then applies again.
     forget_after: Duration,
     /// Whether a single refusal already lowers the rate for a short time.
     slows_at_once: bool,
@@ -66,42 +70,47 @@ const CLIENT: Tuning = Tuning {
     slows_at_once: true,
 };
 
-/// Share of the rate that is left after an error.
+/// Factor by which the call rate is multiplied after a rate-limit error.
 const DECREASE: f64 = 0.8;
 
-/// Time over which the rate before an error is measured.
+/// Period over which the rate of accepted calls is measured when a rate-limit error arrives.
 const RECENT: Duration = Duration::from_secs(10);
 
-/// Window length to assume if the endpoint does not specify one.
+/// Assumed length of the time window in which an endpoint counts calls, if the endpoint does not specify one.
 const USUAL_WINDOW: Duration = Duration::from_mins(1);
 
-/// Fractions of a window's calls that are available to all callers, and reserved for submissions. The remainder allows
-/// for calls that bypass the budget.
+/// Fraction of the calls in an endpoint's rate-limit window that is available to all callers. The remainder covers the
+/// reserve for submissions, and calls that bypass the budget.
 const WINDOW_SHARE: f64 = 0.9;
+/// Fraction of the calls in an endpoint's rate-limit window that is reserved for submissions.
 const RESERVE_SHARE: f64 = 0.05;
 
-/// Limits how far a full window lowers the estimate, as a fraction of the current rate. Processes that bypass the
-/// budget may have filled the window.
+/// Lower bound for the estimated limit after a rate-limit window fills up, as a fraction of the current rate. The bound
+/// never exceeds `PUBLIC_RATE`. It exists because processes that bypass the budget may have filled the window.
 const WINDOW_DECREASE_MAX: f64 = 0.6;
 
-/// Time in which the rate does not grow after a full window: at first, and at most.
+/// Initial time for which the call rate stays constant after a rate-limit window fills up.
 const WINDOW_HOLD: Duration = Duration::from_mins(20);
+/// Maximum time for which the call rate stays constant after a rate-limit window fills up.
 const WINDOW_HOLD_MAX: Duration = Duration::from_mins(160);
 
-/// Fraction of a window's rate that must be in use before the rate grows, because an unused rate is never tested.
+/// Fraction of the allowed rate that must be in use before a window-based estimate grows, because an unused rate is
+/// never tested.
 const USED_UP: f64 = 0.8;
 
-/// If the load is below this fraction of the current rate, a refusal is not attributed to that rate.
+/// Minimum fraction of the allowed rate that must be in use for a refusal to count as evidence that the rate is too
+/// high.
 const LOADED_SHARE: f64 = 0.5;
 
-/// Minimum load, in calls per second, that can have filled a window. This is half the documented limit of public
-/// endpoints.
+/// Minimum rate of our own calls, per second, that could have filled an endpoint's rate-limit window. This is half the
+/// documented limit of public endpoints.
 const WINDOW_LOAD_MIN: f64 = 0.5;
 
-/// Pause after a refusal. It doubles with each refusal in a row, unless the endpoint names a pause.
+/// Minimum pause after an endpoint refuses a call. The pause doubles with each consecutive refusal, unless the endpoint
+/// specifies one.
 pub const PAUSE_MIN: Duration = Duration::from_secs(1);
 
-/// After this many errors in a row, a window is probably full.
+/// Number of consecutive rate-limit errors after which the endpoint's rate-limit window is assumed to be full.
 const REFUSALS_OF_WINDOW: u32 = 3;
 
 /// After this many refusals in a row, the pause stops growing and the endpoint counts as blocked.
@@ -110,14 +119,14 @@ const REFUSALS_MAX: u32 = 5;
 /// Longest pause that an endpoint can ask for.
 pub const PAUSE_MAX: Duration = Duration::from_mins(10);
 
-/// Calls that wait this long for the budget are about a block late.
+/// Threshold from which a wait for the rate limit counts as long. It delays a call by about one block.
 pub const LONG_WAIT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy)]
 struct Pace {
     rate: f64,
     burst: f64,
-    /// Calls that submissions may borrow.
+    /// Number of extra calls that submissions may make when the token bucket is empty.
     reserve: f64,
 }
 
@@ -127,13 +136,13 @@ struct Estimate {
     /// The time window in which the endpoint counts calls. Only set after a long pause or a closed connection.
     window: Option<Duration>,
     made_at: Instant,
-    /// The rate grows again from this time on.
+    /// Time until which the rate is held constant. Afterwards, it grows again.
     hold_until: Instant,
-    /// Length of that hold. It doubles each time that a higher rate is refused.
+    /// How long the rate is held constant. This doubles each time that a higher rate is refused.
     hold: Duration,
 }
 
-/// The calls that one endpoint allows. The default is the budget of a client.
+/// Tracks when an endpoint's rate limit allows the next call. The default is tuned for a client rather than a gateway.
 #[derive(Debug)]
 pub struct Budget {
     tuning: Tuning,
@@ -141,14 +150,16 @@ pub struct Budget {
     configured: Pace,
     pace: Pace,
     estimate: Option<Estimate>,
-    /// Calls that are allowed at `counted_at`. Negative after calls that could not wait.
+    /// Tokens in the bucket at `counted_at`, one for each allowed call. Negative if calls were counted before their
+    /// tokens were available.
     tokens: f64,
     counted_at: Instant,
     /// End of the last pause.
     resumes_at: Instant,
     was_refused: bool,
     refusals_in_a_row: u32,
-    /// Number of accepted calls in each second of the longest window, oldest first.
+    /// Number of accepted calls in each recent second, oldest first. This covers the longest possible rate-limit
+    /// window.
     accepted: VecDeque<(Instant, u32)>,
 }
 
@@ -159,7 +170,8 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// The budget of a gateway, which never exceeds `rate` after the first `burst` calls.
+    /// Creates a budget for a gateway, which allows up to `burst` calls at once and otherwise at most `rate` calls per
+    /// second.
     pub fn of_gateway(rate: Option<f64>, burst: u32, now: Instant) -> Self {
         Self::new(GATEWAY, rate, burst, now)
     }
@@ -180,7 +192,7 @@ impl Budget {
         }
     }
 
-    /// Calls a second, or `None` without pacing.
+    /// Returns the allowed number of calls per second, or `None` if the rate is unlimited.
     pub fn rate(&self) -> Option<f64> {
         Some(self.pace.rate).filter(|rate| rate.is_finite())
     }
@@ -205,7 +217,8 @@ impl Budget {
         self.time_of_tokens(1.0, now)
     }
 
-    /// The earliest time for a submission, or for a call that prepares one. It may use the reserve.
+    /// Returns the earliest time for a submission, or for a call that prepares one. These may use the calls reserved
+    /// for submissions.
     pub fn reserve_ready_at(&mut self, now: Instant) -> Instant {
         self.time_of_tokens(1.0 - self.pace.reserve, now)
     }
@@ -231,7 +244,7 @@ impl Budget {
         at
     }
 
-    /// Records an answer that is no refusal.
+    /// Records that the endpoint answered a call without a rate-limit error.
     pub fn record_accepted(&mut self, now: Instant) {
         match self.accepted.back_mut() {
             Some((second, count)) if now < *second + Duration::from_secs(1) => *count += 1,
@@ -284,12 +297,13 @@ impl Budget {
         self.tokens = 1.0;
     }
 
-    /// Whether our own calls explain a refusal with a long pause.
+    /// Returns whether our own calls were frequent enough to have filled the endpoint's rate-limit window.
     fn has_filled(&self, window: Duration, now: Instant) -> bool {
-        // The pause may be only the rest of a window.
+        // The requested pause may cover only the remainder of the endpoint's window, so assume at least the usual
+        // length.
         let window = window.max(USUAL_WINDOW);
         let load = self.accepted_rate(window, now);
-        // Refusals without an accepted call between them are one event.
+        // Refusals with no accepted call between them count as a single event.
         let has_resumed = self.accepted.back().is_some_and(|(second, _)| *second >= self.resumes_at);
         match self.estimate {
             _ if !has_resumed => false,
@@ -299,7 +313,7 @@ impl Budget {
         }
     }
 
-    /// Whether our own calls explain an error.
+    /// Returns whether a rate-limit error was probably caused by our own call rate.
     fn is_too_fast(&self, now: Instant) -> bool {
         let is_repeated = self.was_refused && now <= self.resumes_at + RECENT;
         match self.estimate {
@@ -312,7 +326,7 @@ impl Budget {
     fn estimate_rate(&mut self, now: Instant) {
         let (tuning, rate) = (self.tuning, self.pace.rate);
         let hold = match self.estimate {
-            // No call was accepted since the last step, so this error says little about the rate.
+            // No call was accepted since the previous refusal, so this error says little about the rate.
             Some(_) if self.refusals_in_a_row > 0 => {
                 if self.refusals_in_a_row + 1 == REFUSALS_OF_WINDOW {
                     self.pace.rate = rate.min((WINDOW_SHARE * self.accepted_rate(USUAL_WINDOW, now)).max(PUBLIC_RATE));
@@ -348,7 +362,7 @@ impl Budget {
             if now < before.made_at + window {
                 return;
             }
-            // The pause may have been only the rest of a window.
+            // The requested pause may have covered only the remainder of the endpoint's window.
             window = window.max(USUAL_WINDOW);
             hold = before.next_hold(now).clamp(WINDOW_HOLD, WINDOW_HOLD_MAX);
         }
@@ -359,7 +373,7 @@ impl Budget {
         self.estimate = Some(Estimate { window: Some(window), made_at: now, hold_until: self.resumes_at + hold, hold });
     }
 
-    /// Accepted calls a second, over the time before `now`.
+    /// Returns the average number of accepted calls per second during the period `time` before `now`.
     fn accepted_rate(&self, time: Duration, now: Instant) -> f64 {
         let recent = self.accepted.iter().rev().take_while(|(second, _)| now <= *second + time);
         recent.map(|(_, count)| f64::from(*count)).sum::<f64>() / time.as_secs_f64()
@@ -367,7 +381,8 @@ impl Budget {
 }
 
 impl Estimate {
-    /// The hold after another refusal at this time.
+    /// Returns how long to hold the rate constant after another refusal at `now`. The time doubles if the previous hold
+    /// had already ended.
     fn next_hold(self, now: Instant) -> Duration {
         if now >= self.hold_until { 2 * self.hold } else { self.hold }
     }

@@ -23,23 +23,24 @@ use crate::request_limiter::{RequestLimiter, RequestLimiters};
 /// Weight of a new latency in the average. The last three calls make up half of the average.
 const LATENCY_WEIGHT: f64 = 0.2;
 
-/// First and longest pause after a failure. The pause doubles with each failure.
+/// Initial and maximum delay before a failed endpoint is retried. The delay doubles with each failure.
 pub const BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
 
 /// Pause before retrying an endpoint that serves another chain, denies access or is behind. These problems tend to
 /// persist.
 const LONG_PAUSE: Duration = Duration::from_secs(30);
 
-/// Maximum age of a block number for comparisons. The chain may have created more blocks since.
+/// How long an endpoint's last reported block number is used to compute lag. After that, the chain may have moved on.
 const HEAD_FRESH: Duration = Duration::from_mins(1);
 
-/// Maximum lag, in blocks, that is ignored. Nodes receive blocks at different times.
+/// Maximum number of blocks by which an endpoint may trail the others without counting as lagging. Subtensor nodes
+/// receive blocks at different times.
 const LAG_TOLERATED: u64 = 3;
 
 /// Number of successful probes in a row after which a preferred endpoint is used again.
 const PROBES_TO_RETURN: u32 = 3;
 
-/// Whether a node with the block `own` lags behind a node with the block `other`.
+/// Returns whether a subtensor node at block `own` trails a node at block `other` by more than the tolerated lag.
 pub fn is_behind(own: u64, other: u64) -> bool {
     other.saturating_sub(own) > LAG_TOLERATED
 }
@@ -57,7 +58,7 @@ pub enum EndpointState {
     Healthy,
     /// Available, but its rate limit was exceeded.
     RateLimited,
-    /// Available, but behind the other endpoints or the clock.
+    /// Available, but its newest block is behind the other endpoints or too old.
     Lagging,
     /// The last attempt failed.
     Failing,
@@ -139,7 +140,7 @@ struct Entry {
     endpoint: Endpoint,
     limiter: Arc<RequestLimiter>,
     latency: Option<f64>,
-    /// Whether a refresh has ever succeeded.
+    /// Whether a success has ever been recorded for this endpoint.
     worked: bool,
     failures: u32,
     last_failure: Option<FailureClass>,
@@ -169,7 +170,8 @@ impl Entry {
         }
     }
 
-    /// A score from 0 to 1. One failure or ten blocks of lag each halve it.
+    /// Returns the endpoint's health as a score from 0 to 1. Each consecutive failure halves the score, and so does a
+    /// lag of ten blocks.
     fn score(&self, lag: u64) -> f64 {
         if self.wrong_chain {
             return 0.0;
@@ -191,7 +193,7 @@ pub struct Endpoints {
 }
 
 impl Endpoints {
-    /// Endpoints in the order of preference, of which none was tried yet.
+    /// Creates the list from `endpoints`, which are in order of preference. All start as untried.
     pub fn new(endpoints: &[Endpoint], limiters: RequestLimiters) -> Self {
         let entries = endpoints.iter().map(|endpoint| Entry::new(endpoint, &limiters)).collect();
         Self { entries, limiters, in_use: None, failures_since_success: 0 }
@@ -233,7 +235,8 @@ impl Endpoints {
         self.entries[index].limiter.clone()
     }
 
-    /// The endpoint to connect to, or the time when one becomes available. `None` if the list is empty.
+    /// Returns `Ok` with the index of the best endpoint that may be tried now, or `Err` with the earliest time at which
+    /// one may be tried. Returns `None` if the list is empty.
     pub fn choose(&self, now: Instant) -> Option<Result<usize, Instant>> {
         match self.best((0..self.len()).filter(|index| self.ready_at(*index, now) <= now), now) {
             Some(index) => Some(Ok(index)),
@@ -252,25 +255,25 @@ impl Endpoints {
         candidates.reduce(|best, next| if self.score(next, now) > self.score(best, now) * 1.2 { next } else { best })
     }
 
-    /// The time from which an endpoint may be tried. A short wait for its rate limit does not count.
+    /// Returns the earliest time at which an endpoint may be tried. A rate-limit wait of up to one second is ignored.
     pub fn ready_at(&self, index: usize, now: Instant) -> Instant {
         let entry = &self.entries[index];
         let limited = entry.limiter.limited_until().filter(|until| *until > now + Duration::from_secs(1));
         entry.retry_at.max(limited).unwrap_or(now)
     }
 
-    /// Marks that no endpoint is in use, without a failure.
+    /// Records that no endpoint is in use any more, without counting a failure.
     pub fn release(&mut self) {
         self.in_use = None;
     }
 
-    /// Marks the endpoint that gets the calls.
+    /// Records that calls now go to this endpoint.
     pub fn set_in_use(&mut self, index: usize) {
         self.in_use = Some(index);
         self.entries[index].probes = 0;
     }
 
-    /// Adds the time of a call, or of a handshake with its first calls, to the average.
+    /// Updates an endpoint's average latency with the duration of a call, or of a handshake and its first calls.
     pub fn record_latency(&mut self, index: usize, took: Duration) {
         let entry = &mut self.entries[index];
         let seconds = took.as_secs_f64();
@@ -280,7 +283,7 @@ impl Endpoints {
         });
     }
 
-    /// Records that an endpoint has done its work, which clears its failures.
+    /// Records that an endpoint was used successfully, and resets its failure count.
     pub fn record_success(&mut self, index: usize) {
         let entry = &mut self.entries[index];
         (entry.worked, entry.failures, entry.retry_at, entry.wrong_chain) = (true, 0, None, false);
@@ -297,7 +300,8 @@ impl Endpoints {
         self.entries[index].final_head = Some((block, now));
     }
 
-    /// Records a failure after a success. One reconnect may be enough, so this is not reported as a problem yet.
+    /// Records the failure of an endpoint that was working. Reconnecting may be enough, so this does not count towards
+    /// all endpoints having failed.
     pub fn record_disconnect(&mut self, index: usize, class: FailureClass, now: Instant) {
         self.record_failure(index, class, now);
         self.failures_since_success = 0;
@@ -324,7 +328,7 @@ impl Endpoints {
         self.failures_since_success >= self.entries.len()
     }
 
-    /// The next preferred endpoint to probe, if any is due.
+    /// Returns the first endpoint that is preferred over the endpoint in use and may be probed now.
     pub fn to_probe(&self, now: Instant) -> Option<usize> {
         let in_use = self.in_use?;
         (0..in_use).find(|index| self.ready_at(*index, now) <= now)
@@ -337,7 +341,7 @@ impl Endpoints {
         self.count_probe(index, now)
     }
 
-    /// Like [`Self::record_probe`], for a caller that has recorded the heads.
+    /// Like [`Self::record_probe`], for a caller that has already recorded the endpoint's latest blocks.
     pub fn count_probe(&mut self, index: usize, now: Instant) -> bool {
         let lag = self.lag(index, now);
         let entry = &mut self.entries[index];
@@ -357,7 +361,8 @@ impl Endpoints {
         self.failures_since_success = failed;
     }
 
-    /// Whether another endpoint is ahead, with its best or its final block.
+    /// Returns whether this endpoint's best or finalised block trails another endpoint's by more than the tolerated
+    /// lag.
     pub fn lags(&self, index: usize, now: Instant) -> bool {
         self.lag(index, now) > LAG_TOLERATED
     }

@@ -24,13 +24,13 @@ impl KeyId {
         Self(Sha256::digest(subject_public_key_info).into())
     }
 
-    /// The id of a peer's certificate, if the certificate can be parsed.
+    /// Returns the ID of the public key in a certificate, or `None` if the certificate cannot be parsed.
     pub fn of_certificate(certificate: &CertificateDer<'_>) -> Option<Self> {
         let parsed = ParsedCertificate::try_from(certificate).ok()?;
         Some(Self::of_key(&parsed.subject_public_key_info()))
     }
 
-    /// Accepts only a certificate with this key.
+    /// Returns a certificate check that accepts only certificates for the key with this ID.
     pub fn check(self) -> CheckCertificate {
         Box::new(move |certificate, _| match Self::of_certificate(certificate) {
             Some(found) if found == self => Ok(()),
@@ -82,7 +82,7 @@ impl PartialEq for Identity {
 }
 
 impl Identity {
-    /// A new private key in PEM format.
+    /// Generates a private key in PEM format.
     pub fn generate() -> Result<String, rcgen::Error> {
         Ok(KeyPair::generate()?.serialize_pem())
     }

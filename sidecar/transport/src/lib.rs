@@ -24,8 +24,9 @@ pub mod websocket;
 
 pub use stream::{NotTheGateway, try_handshake};
 
-/// Directive that every log filter needs. At the level `debug`, jsonrpsee logs the URL of an endpoint with its API key.
+/// Directive that every log filter must include. Without it, jsonrpsee logs endpoint URLs with their API keys at
+/// `debug` level.
 pub const LOG_DIRECTIVE: &str = "jsonrpsee-client=error";
 
-/// The reason why there is no connection. Its text can contain the API key.
+/// The cause of a failed connection. Its message can contain the endpoint's API key.
 pub type Cause = Box<dyn std::error::Error + Send + Sync>;

@@ -20,25 +20,26 @@ pub const CALLS_MAX: u32 = 150;
 const DURATION_MAX: Duration = Duration::from_mins(1);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The result. It contains no API key.
+/// The result of measuring an endpoint's rate limit. It never contains the API key.
 #[derive(Debug, Serialize)]
 pub struct Measurement {
     /// The endpoint that was measured.
     pub endpoint: Endpoint,
-    /// Calls before the first refusal.
+    /// Number of calls that the endpoint accepted before the first refusal.
     pub accepted: u32,
-    /// The time that they took.
+    /// Duration of the measurement, in seconds.
     pub seconds: f64,
     /// The text of the refusal, if there was one.
     pub refusal: Option<String>,
-    /// The pause that it asked for.
+    /// The pause that the refusal requested, in seconds.
     pub pause_seconds: Option<f64>,
 }
 
-/// Sends cheap calls one after the other, and stops at the first refusal.
+/// Measures an endpoint's rate limit by sending cheap calls one after another, until one is refused or the measurement
+/// reaches its call or time limit.
 ///
 /// # Errors
-/// The reason why the connection or a call has failed, unless a rate limit has refused that call.
+/// The connection failed, or a call failed for a reason other than a rate limit.
 pub async fn limit(endpoint: &Endpoint) -> Result<Measurement, String> {
     let opening = websocket::open(endpoint, WsClientBuilder::new().request_timeout(ANSWER_TIMEOUT));
     let client = timeout(ANSWER_TIMEOUT, opening).await.map_err(|_| "the connection timed out")?;

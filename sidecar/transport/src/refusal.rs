@@ -7,7 +7,7 @@ use jsonrpsee::types::error::INVALID_PARAMS_CODE;
 /// Error code that a gateway returns when no endpoint is available. The message can quote an endpoint's refusal.
 pub const GATEWAY_UNAVAILABLE: i32 = -32090;
 
-/// Error code of a gateway whose endpoint has not answered a submission.
+/// Error code that a gateway returns when it forwarded a submission but received no answer, so the outcome is unknown.
 pub const GATEWAY_OUTCOME_UNKNOWN: i32 = -32091;
 
 /// Error codes with which a subtensor node's transaction pool rejects an extrinsic.
@@ -16,29 +16,31 @@ pub const POOL_CODES: std::ops::Range<i32> = 1000..1100;
 /// Rate-limit error codes used by, in order: public endpoints, some providers, some proxies, and subtensor nodes.
 const CODES: [i32; 4] = [-32005, -32029, 429, -32999];
 
-/// Words that mark a refusal with any other code.
+/// Phrases that identify an error as a rate-limit refusal, even if its code is not in `CODES`.
 const WORDS: [&str; 6] = ["too many requests", "rate limit", "ratelimit", "request limit", "quota", "throttl"];
 
-/// Error code and names of the budgets that public endpoints have for expensive calls.
+/// Error code with which public endpoints refuse a call that exceeds their separate limit on expensive calls.
 const WORK_CODE: i32 = -32004;
+/// Phrases that identify an error as the refusal of an expensive call.
 const WORK_WORDS: [&str; 2] = ["storage work", "historical work"];
 
 /// Error codes of Substrate's methods.
 const NODE_CODES: std::ops::Range<i32> = 1000..10_000;
 
-/// Prefixes of a subtensor node's other errors. After the last two, an EVM contract controls the rest of the text.
+/// Message prefixes of errors that come from the subtensor node itself rather than a rate limit. After the last two
+/// prefixes, an EVM contract controls the rest of the text.
 const NODE_PREFIXES: [&str; 3] = ["Client error", "VM Exception", "execution reverted"];
 
 /// The calls that a refusal applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
-    /// The endpoint gets too many calls.
+    /// All calls must wait, because the endpoint is receiving too many.
     Endpoint,
     /// This call is too expensive, either temporarily or permanently. The endpoint still accepts other calls.
     Call,
 }
 
-/// The answer of a rate limit. The node has not executed the call.
+/// A rate-limit error from an endpoint. The subtensor node has not executed the call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Refusal {
     /// The calls that must wait.
@@ -48,7 +50,7 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    /// Reads a JSON-RPC error. `None` if it does not come from a rate limit.
+    /// Parses a JSON-RPC error as a refusal. Returns `None` if the error does not come from a rate limit.
     pub fn parse(code: i32, message: &str, data: Option<&str>) -> Option<Self> {
         // Exclude the subtensor node's own errors. They can mention on-chain rate limits or quote a client's
         // parameters, and would then match the words below.
@@ -71,7 +73,8 @@ impl Refusal {
     }
 }
 
-/// The pause in the `data` of a refusal: a field `retry_after` in any spelling, with an optional unit.
+/// Extracts the requested pause from an error's `data`. The field is `retry_after` in any spelling, with an optional
+/// unit suffix.
 fn requested_pause(data: &str) -> Option<Duration> {
     let data: serde_json::Value = serde_json::from_str(data).ok()?;
     data.as_object()?.iter().find_map(|(field, value)| {
@@ -85,8 +88,8 @@ fn requested_pause(data: &str) -> Option<Duration> {
     })
 }
 
-/// Seconds of the `Retry-After` header in an HTTP response. The header can also contain a date. Proxies in front of
-/// nodes do not use this form, and it needs synchronized clocks.
+/// Parses the `Retry-After` header of an HTTP response as a number of seconds. The date form is not supported, because
+/// proxies in front of subtensor nodes do not use it and it needs synchronised clocks.
 pub(crate) fn retry_after(response: &[u8]) -> Option<Duration> {
     let text = String::from_utf8_lossy(response).to_ascii_lowercase();
     let mut headers = text.lines().take_while(|line| !line.is_empty());

@@ -18,17 +18,17 @@ use tokio::time::timeout;
 use crate::Cause;
 use crate::stream::{self, Stream};
 
-/// Maximum size of the head of a request.
+/// Maximum size of a client's HTTP request line and headers, in bytes.
 const HEAD_BYTES_MAX: u64 = 16 << 10;
 
-/// Timeout for reading the client's request, and for each endpoint. Bittensor SDK 11 gives up after 10 seconds, so
-/// there is time to try two endpoints.
+/// Timeout for reading the client's request, and for each attempt to connect to an endpoint. Bittensor SDK 11 gives up
+/// after 10 seconds, so there is time to try two endpoints.
 const STEP_DEADLINE: Duration = Duration::from_secs(4);
 
 /// Status lines with which a gateway or proxy reports that no subtensor node is available.
 const NO_NODE: [&[u8]; 3] = [b"HTTP/1.1 502", b"HTTP/1.1 503", b"HTTP/1.1 504"];
 
-/// A client that is connected to an endpoint.
+/// A client's connection, paired with the endpoint connection to which it is forwarded.
 pub struct Relay {
     client: BufReader<TcpStream>,
     upstream: Stream,
@@ -73,8 +73,9 @@ impl Relay {
     }
 }
 
-/// Unlike `copy_bidirectional`, this delivers everything that the endpoint sent before its connection failed. Such a
-/// failure often follows a complete response, because many servers close a TLS connection without `close_notify`.
+/// Copies bytes in both directions. Unlike `copy_bidirectional`, this delivers everything that the endpoint sent before
+/// its connection failed. Such a failure often follows a complete response, because many servers close a TLS connection
+/// without `close_notify`.
 async fn copy_both_ways(client: impl AsyncRead + AsyncWrite, upstream: impl AsyncRead + AsyncWrite) -> io::Result<()> {
     let (mut from_client, mut to_client) = tokio::io::split(client);
     let (from_upstream, mut to_upstream) = tokio::io::split(upstream);

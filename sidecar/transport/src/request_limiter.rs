@@ -15,15 +15,16 @@ use tokio::time::Instant;
 use crate::budget::{Budget, PAUSE_MAX, PAUSE_MIN};
 use crate::refusal::{Refusal, Scope};
 
-/// Number of consecutive refusals after which the method itself may be the cause. An ordinary rate limit would have
-/// accepted the method again after a pause.
+/// Number of consecutive refusals of one RPC method after which the endpoint may be blocking that method. An ordinary
+/// rate limit would have accepted it again after a pause.
 const METHOD_REFUSALS_MAX: u32 = 3;
 
 tokio::task_local! {
     static PURPOSE: &'static str;
 }
 
-/// Counts the calls of `work` under this purpose. All other calls count as `metagraph`.
+/// Runs `work`, and attributes its chain calls to `purpose` in the usage statistics. All other calls are attributed to
+/// `metagraph`.
 pub fn with_purpose<T>(purpose: &'static str, work: impl Future<Output = T>) -> impl Future<Output = T> {
     PURPOSE.scope(purpose, work)
 }
@@ -51,8 +52,8 @@ struct MethodRefusals {
 #[derive(Debug, Default)]
 pub struct RequestLimiter {
     budget: Mutex<Budget>,
-    /// When each pause after an expensive call ends. Keyed by purpose and method, so that a refused read does not delay
-    /// submissions.
+    /// When each method may be called again after it was refused as too expensive. The key includes the call's purpose,
+    /// so that a refused read does not delay submissions.
     paused: Mutex<BTreeMap<(&'static str, String), Instant>>,
     refused: Mutex<BTreeMap<String, MethodRefusals>>,
     /// Calls by purpose.
@@ -60,7 +61,7 @@ pub struct RequestLimiter {
 }
 
 impl RequestLimiter {
-    /// The budget, for a caller that has its own queue.
+    /// Locks and returns the endpoint's rate-limit budget, for callers that queue their calls themselves.
     pub fn budget(&self) -> MutexGuard<'_, Budget> {
         self.budget.lock()
     }
@@ -93,7 +94,8 @@ impl RequestLimiter {
         usage.wait += wait;
     }
 
-    /// Records the endpoint's answer to a call, and returns the refusal as it was counted.
+    /// Records whether the endpoint accepted or refused a call. Returns the refusal, whose scope may have been narrowed
+    /// from the whole endpoint to this method.
     pub fn record(&self, method: &str, refusal: Option<Refusal>) -> Option<Refusal> {
         let now = Instant::now();
         let refusal = self.narrow(method, refusal);

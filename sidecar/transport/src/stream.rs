@@ -83,13 +83,13 @@ pub(crate) async fn open(endpoint: &Endpoint) -> Result<Stream, Cause> {
     Ok(Either::Right(tls.connect(host.to_owned().try_into()?, socket).await.map_err(untrusted)?))
 }
 
-/// A socket through the proxy; `None` if the environment names no proxy for this host.
+/// Opens a socket through the proxy in `HTTPS_PROXY`. Returns `None` if no proxy is configured for this host.
 async fn tunnel(host: &str, port: u16) -> Result<Option<TcpStream>, Cause> {
     let variable = |name: &str| std::env::var(name).or_else(|_| std::env::var(name.to_lowercase())).unwrap_or_default();
     let matcher = Matcher::builder().https(variable("HTTPS_PROXY")).no(variable("NO_PROXY")).build();
     let target = format!("https://{host}:{port}").parse()?;
     let Some(proxy) = matcher.intercept(&target) else { return Ok(None) };
-    // The library has removed user and password from this address.
+    // This address is safe to show in errors, because `hyper_util` has removed the user name and password.
     let address = proxy.uri();
     if address.scheme_str() != Some("http") {
         return Err(
@@ -109,7 +109,8 @@ async fn tunnel(host: &str, port: u16) -> Result<Option<TcpStream>, Cause> {
     }
 }
 
-/// Separates rejected certificates, which need a change of the configuration, from broken handshakes.
+/// Converts a TLS handshake error. A rejected certificate becomes `UntrustedCertificate`, because the user must change
+/// the configuration to fix it.
 fn untrusted(error: io::Error) -> Cause {
     match error.downcast::<rustls::Error>() {
         // The verifier returns a general error if the system has no CA certificates at all.

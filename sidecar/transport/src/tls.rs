@@ -19,10 +19,11 @@ use rustls::{ClientConfig, DigitallySignedStruct, DistinguishedName, ServerConfi
 /// ALPN protocol name for HTTP/1.1.
 pub const HTTP: &[u8] = b"http/1.1";
 
-/// Accepts or rejects the only certificate of a peer.
+/// A callback that accepts or rejects a peer's certificate. Peers must send exactly one certificate.
 pub type CheckCertificate = Box<dyn Fn(&CertificateDer<'_>, UnixTime) -> Result<(), rustls::Error> + Send + Sync>;
 
-/// Configuration for connections to a peer. `alpn` is the protocol inside the connection.
+/// Builds the TLS configuration for outgoing connections. `check` verifies the server's certificate, `own` supplies
+/// ours, and `alpn` names the application protocol.
 ///
 /// # Errors
 /// The cryptography does not support TLS 1.3.
@@ -43,7 +44,7 @@ pub fn client(
     Ok(config)
 }
 
-/// Configuration for connections from peers. Without `check`, they need no certificate.
+/// Builds the TLS configuration for incoming connections. If `check` is `None`, clients do not need a certificate.
 ///
 /// # Errors
 /// The cryptography does not support TLS 1.3.

@@ -19,13 +19,14 @@ use crate::{Cause, refusal, stream};
 /// Interval between pings. After two intervals without a response the connection counts as lost.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Number of bytes at the start of a connection that are searched for the headers of a refusal.
+/// Maximum number of bytes at the start of the endpoint's response that are searched for a `Retry-After` header.
 const HEAD_BYTES: usize = 8 << 10;
 
 /// The close code with which endpoints refuse a client that exceeds their limit.
 const POLICY_VIOLATION: u16 = 1008;
 
-/// A client without the library's logger, which encodes each response as JSON again, even if nothing is logged.
+/// A WebSocket JSON-RPC client without jsonrpsee's logging middleware, which would re-encode every response as JSON
+/// even if nothing is logged.
 pub type WsClient = Client<RpcService>;
 
 /// A failed attempt to connect.
@@ -33,13 +34,13 @@ pub type WsClient = Client<RpcService>;
 pub struct Failure {
     /// The HTTP status, if the endpoint has rejected the handshake.
     pub status: Option<u16>,
-    /// The pause that the rejection requests.
+    /// The delay that the endpoint requested in its `Retry-After` header.
     pub retry_after: Option<Duration>,
-    /// The reason.
+    /// The underlying error.
     pub cause: Cause,
 }
 
-/// Connects to an endpoint. `limits` has the caller's limits of time and size.
+/// Connects to an endpoint. `limits` is a client builder with the caller's timeouts and size limits.
 pub async fn open(endpoint: &Endpoint, limits: WsClientBuilder) -> Result<WsClient, Failure> {
     let head = Arc::new(Mutex::new(Vec::new()));
     connect(endpoint, limits, head.clone()).await.map_err(|cause| Failure {
@@ -60,7 +61,7 @@ async fn connect(endpoint: &Endpoint, limits: WsClientBuilder, head: Arc<Mutex<V
     Ok(builder.build_with_stream(endpoint.url(), stream).await?)
 }
 
-/// The endpoint's reason, if this error says that it has closed the connection because of its rate limit.
+/// Returns the endpoint's close reason if `error` means that its rate limit closed the WebSocket (close code 1008).
 pub fn policy_violation(error: &Error) -> Option<&str> {
     let Error::RestartNeeded(cause) = error else { return None };
     let Error::Transport(transport) = &**cause else { return None };
