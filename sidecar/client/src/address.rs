@@ -17,13 +17,13 @@ pub enum Address {
     Url {
         /// Host and port.
         host: String,
-        /// Start of every path, without the last slash. Empty without a proxy.
+        /// Path prefix for every request, without a trailing slash. Empty unless a proxy is used.
         prefix: String,
     },
 }
 
 impl Address {
-    /// The start of every path.
+    /// Returns the path prefix for every request.
     pub(crate) fn prefix(&self) -> &str {
         match self {
             Self::Socket(_) => "",

@@ -16,11 +16,12 @@ use crate::{Address, ClientError};
 
 type Connection = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// A connection. It makes progress only inside [`Self::run`].
+/// A connection for one request and its response. It has no background task, so it makes progress only while a method
+/// such as [`Self::run`] is awaited.
 pub(crate) struct Exchange {
     address: Address,
     sender: SendRequest<Full<Bytes>>,
-    /// `None` after its end.
+    /// The future that drives the connection. `None` once the connection has ended.
     connection: Option<Connection>,
 }
 
@@ -41,7 +42,7 @@ impl Exchange {
         drive(&mut self.connection, response).await.map_err(|cause| broken(&self.address, &cause))
     }
 
-    /// Drives the connection until `work` on its response is done.
+    /// Drives the connection until `work` completes. Use it to read the response body.
     ///
     /// # Cancel safety
     /// As cancel safe as `work`.
@@ -63,7 +64,7 @@ where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    // An error of the connection also reaches the response.
+    // Connection errors can be ignored here, because the response reports them too.
     Ok((sender, Box::pin(async move { drop(connection.await) })))
 }
 
@@ -80,7 +81,7 @@ async fn drive<T>(connection: &mut Option<Connection>, work: impl Future<Output 
     work.await
 }
 
-/// The innermost cause, because the errors around it contain no details.
+/// Builds a `ClientError::Broken` from the innermost cause of `error`, because the outer errors contain no details.
 fn broken(address: &Address, error: &(dyn Error + 'static)) -> ClientError {
     let mut cause = error;
     while let Some(source) = cause.source() {

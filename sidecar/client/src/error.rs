@@ -39,7 +39,7 @@ pub enum ClientError {
     /// The sidecar returned an error.
     #[error("{}", .0.detail)]
     Problem(Box<ProblemBody>),
-    /// The response is an error, but not one of a sidecar.
+    /// The response has an error status but not a sidecar's error body, so it may come from another server.
     #[error("`{address}` returned HTTP status {status} without an error text: is it a sidecar?")]
     NoProblem {
         /// Address of the sidecar.
@@ -65,7 +65,7 @@ pub enum ClientError {
     },
 }
 
-/// Where users set an address.
+/// Describes the setting that the address comes from, for use in error messages.
 fn source_of(address: &Address) -> &'static str {
     match address {
         Address::Socket(_) => "the path of its socket (MYCELIUM_SOCKET)",

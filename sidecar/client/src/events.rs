@@ -8,7 +8,7 @@ use hyper::body::Incoming;
 use crate::ClientError;
 use crate::connection::Exchange;
 
-/// Maximum pause in a stream. The sidecar sends a heartbeat every 15 seconds.
+/// How long an event stream may be silent before it times out. The sidecar sends a heartbeat every 15 seconds.
 const SILENCE_MAX: Duration = Duration::from_mins(1);
 
 /// Maximum size of an event. A snapshot of a full subnet has about 300 kB.

@@ -29,7 +29,7 @@ pub use events::{Event, Events};
 /// Maximum size of a response. A metagraph with 4096 neurons has 2.4 MB.
 const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
-/// Number of responses that the client keeps to compare their `ETag`. Only lists and the metagraph have one.
+/// Maximum number of responses that are cached for revalidation by `ETag`. Only lists and the metagraph have an `ETag`.
 const KEPT_MAX: usize = 4;
 
 /// Client of one sidecar. Threads can share it.
@@ -53,7 +53,7 @@ struct Kept {
 pub struct Body {
     /// JSON text.
     pub bytes: Bytes,
-    /// Version of the content: equal versions have equal bytes. `None` if the sidecar gave none.
+    /// The response's `ETag`, if the sidecar sent one. Responses with the same `ETag` have the same body.
     pub etag: Option<HeaderValue>,
 }
 
@@ -103,7 +103,7 @@ impl Client {
         }
     }
 
-    /// Sends a `POST` request with a JSON text. `timeout` replaces that of the client, because a submission can take
+    /// Sends a `POST` request with a JSON body. `timeout` overrides the client's timeout, because a submission can take
     /// minutes.
     ///
     /// # Errors
@@ -185,7 +185,8 @@ impl Client {
         tokio::time::timeout(timeout, work).await.map_err(|_| late())?
     }
 
-    /// The body of the response, or `None` if the copy of the client is current.
+    /// Sends a request and returns the response body, or `None` if the client's cached copy is still current (HTTP
+    /// 304).
     async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Option<Body>, ClientError> {
         let mut exchange = Exchange::open(&self.address).await?;
         let (head, body) = exchange.send(request).await?.into_parts();
