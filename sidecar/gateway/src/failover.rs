@@ -31,18 +31,18 @@ use session::{Opened, Session};
 /// A failure is not logged if the previous failure had the same reason and happened within this time.
 const REPEAT_TIME: Duration = Duration::from_mins(3);
 
-/// After this long without any endpoint, the gateway accepts an endpoint that is behind the last finalised block. A
-/// test chain that has been reset would never reach that block.
+/// How long the gateway must be without an endpoint before it accepts one that is behind the last known finalised
+/// block. A test chain that has been reset would never reach that block.
 const FINALITY_KEPT: Duration = Duration::from_mins(5);
 
 /// When clients are waiting and one endpoint has answered, how much longer to wait for a better endpoint.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Fallback endpoints are probed once in this many rounds even if the current endpoint works, because an endpoint can
-/// announce blocks and still lag behind.
+/// Number of probe rounds between checks of the fallback endpoints while the current endpoint works. These checks are
+/// needed because an endpoint can announce blocks and still lag behind.
 const FALLBACK_ROUNDS: u64 = 20;
 
-/// An endpoint with its last failure.
+/// An endpoint that the gateway may use, with its most recent failure.
 struct Candidate {
     provider: Arc<Provider>,
     failure: Option<Failure>,
@@ -68,14 +68,14 @@ pub(crate) struct Failover {
     probe_interval: Duration,
     /// The last time at which an endpoint was in use.
     served_at: Instant,
-    /// When the connection attempts of the current round started.
+    /// When the most recent round of connection attempts started.
     attempted_at: Instant,
     upstream: Arc<Upstream>,
     blocks: watch::Sender<Blocks>,
     metrics: Arc<Metrics>,
 }
 
-/// A session with the index of its candidate.
+/// An open session, with the index of its endpoint in `candidates`.
 type Open = (usize, Session);
 
 impl Failover {
@@ -176,7 +176,7 @@ impl Failover {
         opened
     }
 
-    /// Records a round's failures, and returns the best remaining session.
+    /// Records the results of a round of connection attempts, and returns the best usable session.
     fn choose(&mut self, current: Option<Open>, opened: Vec<(usize, Opened)>) -> Option<Open> {
         let in_use = current.as_ref().map(|(index, _)| *index);
         let mut usable = BTreeMap::from_iter(current);

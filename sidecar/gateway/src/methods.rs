@@ -114,8 +114,8 @@ impl Backend {
         Self { upstream, metrics, spares, blocks, reads, turns: turns::Turns::default() }
     }
 
-    /// Returns why the gateway is not ready for new clients, if it is not. A rate limit counts only until the gateway
-    /// has reached the chain for the first time.
+    /// Returns the reason why the gateway is not ready for new clients, or `None` if it is ready. A rate limit makes it
+    /// unready only until it has reached the chain for the first time.
     pub(crate) fn problem(&self) -> Option<String> {
         match self.upstream.link.borrow().clone() {
             Link::Connected(_) => None,

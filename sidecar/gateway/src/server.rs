@@ -37,9 +37,10 @@ use limits::Limits;
 use socket::{BUFFER_BYTES, Client, Socket};
 pub use tls::Key;
 
-/// Maximum number of sockets, in total and per client address. A pod needs only a few, but all processes on a host
-/// share its loopback address.
+/// Maximum number of client sockets in total.
 const SOCKETS_MAX: u32 = 4096;
+/// Maximum number of sockets per client address. A pod needs only a few, but all processes on a host share its loopback
+/// address.
 const SOCKETS_PER_ADDRESS_MAX: usize = 256;
 
 /// Maximum size of a request, enough for a read of 10,000 storage keys.
@@ -51,8 +52,9 @@ const RESPONSE_BYTES_MAX: u32 = 16 << 20;
 /// Maximum number of calls in a JSON-RPC batch: one for each neuron in a typical subnet.
 const BATCH_CALLS_MAX: u32 = 256;
 
-/// Maximum number of subscriptions and of buffered messages per socket.
+/// Maximum number of subscriptions per socket.
 const SUBSCRIPTIONS_MAX: u32 = 128;
+/// Maximum number of buffered outgoing messages per socket.
 const MESSAGES_MAX: u32 = 16;
 
 /// Delay after `accept` fails, which usually means that the process has run out of file descriptors.
@@ -62,9 +64,10 @@ const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 /// disconnect clients that do not read while idle.
 const KEEPALIVE: Duration = Duration::from_mins(1);
 
-/// How many sockets over the limit may wait for their HTTP 429 response, and how long they have for the handshake. Any
-/// further sockets are closed without a response.
+/// Maximum number of sockets over the connection limit that may wait for an HTTP 429 response. Any further sockets are
+/// closed without a response.
 const REFUSALS_MAX: usize = 64;
+/// Timeout for the TLS handshake and HTTP 429 response on a socket that is over the connection limit.
 const REFUSAL_DEADLINE: Duration = Duration::from_secs(2);
 
 const TOO_MANY_SOCKETS: &[u8] =

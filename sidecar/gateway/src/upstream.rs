@@ -28,7 +28,8 @@ use crate::metrics::Metrics;
 use crate::origin::Origin;
 use queue::Queue;
 
-/// Maximum wait for the budget, for callers that receive errors. The SDKs give up after 60 s.
+/// Maximum time that a call waits in the queue for the endpoint's rate limit, if its caller receives errors (HTTP
+/// requests and submissions). The SDKs give up after 60 s.
 pub(crate) const QUEUE_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// How long the `budget_short` metric stays set after a long wait. This spans several scrapes.
@@ -97,7 +98,7 @@ impl queue::Call for Ticket {
 /// Permission to send one call. The next grant is issued only after this grant is spent or dropped, so that its call
 /// can take on other queued reads before they receive grants of their own.
 pub(crate) struct Grant {
-    /// Whether the budget is short: calls had to wait for it, or the endpoint recently imposed a pause.
+    /// Whether the endpoint's rate limit is tight: calls had to wait for it, or the endpoint recently imposed a pause.
     pub(crate) is_short: bool,
     connection: Arc<Connection>,
     in_flight: OwnedSemaphorePermit,
@@ -105,7 +106,8 @@ pub(crate) struct Grant {
 }
 
 impl Grant {
-    /// Charges the call to the budget. The caller must hold the returned permit until the answer arrives.
+    /// Counts the call against the endpoint's rate limit, and returns the connection to send it on. The caller must
+    /// hold the returned permit until the answer arrives.
     pub(crate) fn spend(self) -> (Arc<Connection>, OwnedSemaphorePermit) {
         self.connection.provider.limiter.budget().spend(Instant::now());
         (self.connection, self.in_flight)
@@ -188,7 +190,8 @@ impl Upstream {
     /// Waits for `ready`, which depends on the endpoint. Fails at the deadline or on an outage.
     async fn unless_failed<T>(&self, ready: impl Future<Output = T>, deadline: Option<Instant>) -> RpcResult<T> {
         let outage = async {
-            // An error is final, so wait the full connection timeout even if the outage began earlier.
+            // A caller with a deadline receives a final error, so wait the full connection timeout even if the outage
+            // began earlier.
             if deadline.is_some() {
                 sleep(CONNECTION_TIMEOUT).await;
             }
@@ -264,7 +267,7 @@ impl Upstream {
         }
     }
 
-    /// Issues grants to the queued calls as the budget allows.
+    /// Gives queued calls permission to be sent, one at a time, as fast as the endpoint's rate limit allows.
     pub(crate) async fn dispatch(&self) -> Infallible {
         let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
         loop {
@@ -281,7 +284,8 @@ impl Upstream {
         }
     }
 
-    /// Waits until the next queued call may be sent. Returns the connection, and whether the budget is short.
+    /// Waits until the next queued call may be sent. Returns the connection, and whether the rate limit delayed the
+    /// call or recently imposed a pause.
     async fn wait_for_budget(&self) -> (Arc<Connection>, bool) {
         let mut link = self.link.subscribe();
         let mut is_short = false;

@@ -17,19 +17,22 @@ use crate::blocks::{Blocks, Heads};
 use crate::header::Header;
 use crate::upstream::{CallError, Connection, Provider, Subscription};
 
-/// Timeout for the handshake and the first three calls, excluding their wait for the budget.
+/// Timeout for a session's handshake and first three calls, excluding any wait for the endpoint's rate limit.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 const OPEN_CALLS: f64 = 4.0;
 
-/// Limits for fetching headers that a subscription has skipped. An unfilled gap costs only one extra metadata read, so
-/// filling it is not worth many calls or a delayed head.
+/// Maximum number of skipped headers to fetch when a subscription leaves a gap. An unfilled gap costs only one extra
+/// metadata read, so filling it is not worth many calls.
 const GAP_BLOCKS_MAX: u32 = 8;
+/// Timeout for fetching the headers that a subscription has skipped. It is short because the new head is not published
+/// until the fetch ends.
 const GAP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a subscription may be silent before the gateway polls for the head. This is longer than two blocks.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
-/// Delay before polling again if the end of a round cancelled the previous poll.
+/// Delay before polling for the head again if the previous poll was postponed, or was cancelled because a round of
+/// endpoint probes ended.
 const ASK_PAUSE: Duration = Duration::from_secs(3);
 
 const BEST_HEADS: [&str; 3] = ["chain_subscribeNewHeads", "chain_unsubscribeNewHeads", "chain_getHead"];
@@ -48,7 +51,8 @@ pub(super) struct Session {
 /// A subscription to heads, and the last header that it delivered.
 pub(super) struct Feed {
     subscription: Subscription,
-    /// The RPC method that polls for the hash of the same head.
+    /// The RPC method that returns the hash of the head that this feed follows. It is polled if the subscription goes
+    /// silent.
     ask: &'static str,
     ask_at: Instant,
     pub(super) last: Header,

@@ -61,7 +61,7 @@ impl Reads {
     }
 }
 
-/// A guard that keeps a ticket alive for a while if the client disconnects before its read ends.
+/// A guard that keeps a read's place in the queue for `PLACE_KEPT` if the client disconnects before the read ends.
 struct Place {
     ticket: Arc<Ticket>,
     has_ended: bool,
@@ -164,8 +164,8 @@ impl Backend {
         self.answer(origin, Read::new("chain_getBlockHash", vec![number.clone()], scope)).await
     }
 
-    /// Marks a read as urgent if it is cached for the current runtime. Clients cannot sign without the runtime's
-    /// constants, and a sidecar that does not receive them in time leaves the gateway.
+    /// Marks a read as urgent if its result depends only on the current runtime. Clients cannot sign without the
+    /// runtime's constants, and a sidecar that does not receive them in time stops using the gateway.
     fn prioritize(&self, mut read: Read) -> Read {
         if let Some(heads) = &self.blocks.borrow().heads
             && [&heads.best, &heads.finalized].iter().any(|block| read.scope == Scope::Runtime(block.runtime))
@@ -238,8 +238,8 @@ impl Backend {
         }
     }
 
-    /// Ensures that some call serves the read. Returns only if the result is cached or the read cannot get a turn. All
-    /// other outcomes arrive on the read's channel.
+    /// Makes one attempt at a read, by joining a call to the endpoint or queuing a new call. Returns only if the result
+    /// is cached or the wait in the queue fails. All other outcomes arrive on the read's channel.
     async fn attempt(&self, pending_read: &PendingRead, ticket: &Arc<Ticket>, attempts: &Attempts) -> RpcResult<Json> {
         let best = self.best_hash();
         let enqueued = self.reads.batcher.lock().enqueue(pending_read, best);

@@ -35,13 +35,14 @@ use crate::upstream::{CallError, Connection, Provider, Subscription};
 
 const SUBMIT: &str = "author_submitExtrinsic";
 
-/// The statuses that end a watch.
+/// The extrinsic statuses after which an `author_submitAndWatchExtrinsic` subscription ends.
 const LAST_STATUSES: [&str; 5] = ["finalized", "finalityTimeout", "usurped", "dropped", "invalid"];
 
-/// Number of blocks to search for an extrinsic. This covers the SDKs' era of 128 blocks.
+/// Maximum number of finalised blocks to search for an extrinsic whose status subscription was lost. The SDKs'
+/// extrinsics expire after 128 blocks.
 const SEARCH_BLOCKS: u32 = 140;
 
-/// Maximum time for which a status is held back until the gateway has seen the block that it names.
+/// Maximum time for which an extrinsic's status update is delayed until the gateway has seen the block that it names.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An extrinsic that the subtensor node has accepted.

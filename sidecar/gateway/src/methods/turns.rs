@@ -26,7 +26,8 @@ use crate::origin::Origin;
 use crate::upstream::QUEUE_TIMEOUT;
 use crate::weak_map::WeakMap;
 
-/// How long a caller has to sign and submit. Turns must expire because some callers only read the index.
+/// How long a caller has exclusive use of an account's next nonce, to sign and submit an extrinsic. The time is limited
+/// because some callers only read the nonce.
 const TURN: Duration = Duration::from_secs(3);
 
 /// The version byte of a signed extrinsic, followed by the tag for an address that is an account ID.
@@ -54,7 +55,7 @@ impl Caller {
     }
 }
 
-/// One caller's turn. Dropping it lets the next caller read the index.
+/// One caller's exclusive right to an account's next nonce. Dropping it lets the next caller read the nonce.
 pub(super) struct Turn {
     caller: Caller,
     _locks: [OwnedMutexGuard<()>; 2],
@@ -65,13 +66,14 @@ pub(super) struct Turns {
     /// One lock per account, and one per account and client address. An address therefore holds only one place in the
     /// account's queue, however many calls it makes.
     locks: WeakMap<([u8; 32], Option<IpAddr>), AsyncMutex<()>>,
-    /// The turns that are waiting for a submission. Each entry is kept alive by its expiry timer.
+    /// For each account, the turn of the caller that has read the nonce but not submitted yet. Each entry is kept alive
+    /// by its expiry timer.
     open: WeakMap<[u8; 32], Mutex<Option<Arc<Turn>>>>,
 }
 
 impl Turns {
-    /// Takes over the open turn of the account that signed `extrinsic`. The turn no longer expires, and lasts until it
-    /// is dropped.
+    /// Takes the pending turn (the exclusive right to the next nonce) of the account that signed `extrinsic`. The turn
+    /// no longer expires, so other callers wait until it is dropped.
     pub(super) fn claim(&self, extrinsic: &[u8]) -> Option<Arc<Turn>> {
         // The two low bits give the size of the length prefix.
         let body = extrinsic.get(1 << (extrinsic.first()? & 3)..)?;

@@ -9,7 +9,8 @@ use tokio::time::Instant;
 /// Time constant of the moving average, long enough to span the pauses of a client that reads in bursts.
 const WINDOW_S: f64 = 300.0;
 
-/// Clients below this many calls per second are forgotten. A single call decays to this rate in six minutes.
+/// Minimum rate, in calls per second, at which a client is still tracked. A single call decays to this rate in six
+/// minutes.
 const RATE_MIN: f64 = 0.001;
 
 /// Maximum number of tracked clients, because each client adds a time series to the metrics.

@@ -11,8 +11,8 @@ use super::socket::Socket;
 use crate::error;
 use crate::metrics::Metrics;
 
-/// A call counts as one extra call for every this many bytes of parameters, so that the limit on open calls also bounds
-/// their memory.
+/// Number of bytes of parameters that count as one extra open call, so that the limit on open calls also bounds their
+/// memory.
 const BYTES_PER_CALL: usize = 16 << 10;
 
 #[derive(Clone)]

@@ -31,7 +31,7 @@ const UNREAD_BYTES_MAX: usize = 64 << 20;
 /// Time in which a client must read the next part of a response.
 const WRITE_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Abandoned sockets are closed only if their address has more sockets than this. A pod normally needs fewer.
+/// Number of sockets from one client address above which its abandoned sockets are closed. A pod normally needs fewer.
 const SOCKETS_USUAL: usize = 16;
 
 /// How long to wait for the client to disconnect after a close frame. Disconnecting first could discard the frame.
@@ -62,10 +62,11 @@ pub(super) struct Socket {
     /// Whether this socket is a WebSocket that the gateway closes instead of sending its own errors.
     pub(super) hangs_up: AtomicBool,
     follows_finality: Arc<AtomicBool>,
-    /// Number of requests, and number of responses that did not start a subscription.
+    /// Number of requests received on this socket.
     pub(super) requests: AtomicUsize,
+    /// Number of responses on this socket that did not start a subscription.
     pub(super) responses: AtomicUsize,
-    /// This socket's share of the client's unread bytes.
+    /// Bytes of responses on this socket that the client has not read yet. They also count towards the address's total.
     unread: AtomicUsize,
     pub(super) overflow: CancellationToken,
 }

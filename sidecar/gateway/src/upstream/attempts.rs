@@ -13,10 +13,11 @@ use crate::origin::Origin;
 /// Maximum number of attempts that a rate limit may refuse, for a call with a deadline.
 const REFUSED_SENDS_MAX: u32 = 5;
 
-/// Maximum number of attempts for a call that is refused as too expensive, with and without a deadline. The endpoint's
-/// allowance may refill, but some calls are never accepted. Twenty attempts take 15 minutes, three times as long as the
-/// SDKs wait.
+/// Maximum number of attempts for a call that is refused as too expensive and has a deadline. The endpoint's allowance
+/// may refill, but some calls are never accepted.
 const EXPENSIVE_SENDS_MAX: u32 = 4;
+/// Maximum number of attempts for a call that is refused as too expensive and has no deadline. Twenty attempts take 15
+/// minutes, three times as long as the SDKs wait.
 const EXPENSIVE_SENDS_MAX_WITHOUT_LIMIT: u32 = 20;
 
 /// Maximum backoff after a call is refused as too expensive, unless the endpoint asks for a longer pause.
@@ -30,9 +31,9 @@ const LOSSES_MAX: u32 = 3;
 /// rate-limit window causes several such closes in a row.
 const CLOSES_MAX: u32 = 10;
 
-/// The period of its wait during which a sidecar's read overtakes other reads. A sidecar abandons a read after 45 s,
-/// and leaves the gateway after 15 minutes without a metagraph. The initial wait still signals to the sidecar that the
-/// budget is short, so that it reads less often.
+/// Range of waiting times during which a sidecar's read may overtake other reads in the queue. A sidecar abandons a
+/// read after 45 s, and stops using the gateway after 15 minutes without a metagraph. The initial wait tells the
+/// sidecar that the rate limit is tight, so that it reads less often.
 const OVERDUE: Range<Duration> = Duration::from_secs(25)..Duration::from_secs(45);
 
 /// The retry state of one call.

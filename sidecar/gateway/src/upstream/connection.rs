@@ -28,7 +28,8 @@ use crate::{Config, Json, error};
 /// default limit of subtensor nodes, 15 MiB.
 const MESSAGE_BYTES_MAX: u32 = 64 << 20;
 
-/// Number of consecutive timeouts after which the endpoint is blamed. A single slow call may be the client's fault.
+/// Number of consecutive timeouts after which the connection counts as unusable. A single slow call may be the client's
+/// fault.
 const TIMEOUTS_MAX: u32 = 3;
 
 /// A late answer is still used if it arrives within this multiple of the call timeout.
@@ -86,7 +87,7 @@ pub(crate) struct Provider {
     pub(crate) call_timeout: Duration,
     pub(crate) limiter: Arc<RequestLimiter>,
     pub(crate) metrics: Arc<Metrics>,
-    /// Whether the last log line about throttling said that it had started.
+    /// Whether throttling was last logged as started rather than ended, so that each change is logged once.
     is_throttled: AtomicBool,
 }
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 /// calls.
 const URGENT_IN_A_ROW_MAX: u32 = 8;
 
-/// Maximum number of calls per address in each lane.
+/// Maximum number of queued calls per client address, counted separately for urgent calls and ordinary reads.
 const WAITING_MAX: usize = 1024;
 
 #[derive(Debug, Clone, Copy)]
@@ -19,7 +19,8 @@ pub(crate) enum Lane {
 }
 
 pub(super) trait Call {
-    /// Returns whether the call is waiting for its turn. It is not while it is in flight, paused or without a client.
+    /// Returns whether the call is waiting to be sent. Returns `false` while the call is in flight, is paused, or has
+    /// no client.
     fn is_waiting(&self) -> bool;
 
     /// Returns whether the call is waiting and its client is about to give up. Such calls may skip the queue, but only
@@ -80,7 +81,7 @@ impl<T: Call> Queue<T> {
         has_room
     }
 
-    /// Returns the lane of the next call.
+    /// Returns whether the next call is urgent or an ordinary read, or `None` if no call is waiting.
     pub(super) fn next_lane(&self) -> Option<Lane> {
         self.find().map(|(lane, ..)| lane)
     }

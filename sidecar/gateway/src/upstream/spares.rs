@@ -13,7 +13,8 @@ use tokio::time::{Instant, timeout};
 
 use super::{Connection, Provider};
 
-/// Timeout for the handshake and the wait for the budget. A sidecar waits 45 s for the answer to a submission.
+/// Timeout for connecting to a spare endpoint and waiting for its rate limit. A sidecar waits 45 s for the answer to a
+/// submission.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// All endpoints, in order of preference.

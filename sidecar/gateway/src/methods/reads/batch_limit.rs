@@ -12,13 +12,14 @@ use tokio::time::Instant;
 use super::read::KEYS_MAX;
 use crate::upstream::CallError;
 
-/// Time without a failure after which the next larger batch is tried. A failed try costs one call.
+/// Time without a failed batch after which the batch size limit is raised by one step. If the larger batch fails, it
+/// costs only one call.
 const RECOVERY: Duration = Duration::from_mins(1);
 
 pub(super) struct BatchLimit {
     /// Maximum number of keys in a batch.
     pub(super) keys: usize,
-    /// Whether batches include forecast keys, which no client has requested yet.
+    /// Whether batches also prefetch storage keys that clients are predicted to read next.
     pub(super) has_forecast: bool,
     last_has_failed: bool,
     changed_at: Instant,

@@ -118,7 +118,8 @@ impl ReadBatcher {
         Enqueued::Waiting { number: self.next_number, sent }
     }
 
-    /// Builds the call for a read that has got its turn. Returns `None` if another call has just taken on the read.
+    /// Builds the endpoint call for a read that has reached the front of the queue. If `is_short` is set, the rate
+    /// limit is tight and the call may be a batch. Returns `None` if another call already serves the read.
     pub(super) fn start_call(&mut self, number: u64, best: Option<BlockHash>, is_short: bool) -> Option<Arc<Call>> {
         let (own, _) = self.waiting.remove(&number)?;
         self.waiting.retain(|_, (_, taken)| !taken.is_closed());
@@ -138,8 +139,8 @@ impl ReadBatcher {
         Some(call)
     }
 
-    /// Builds a batch from this read's keys, the keys of other waiting reads at the same block, and the keys forecast
-    /// for their clients. Returns `None` if there is nothing to add.
+    /// Builds a batch from the storage keys of `own`, those of other waiting reads at the same block, and those that
+    /// their clients are predicted to read next. Returns `None` if there is nothing to add.
     fn batch(&mut self, own: &PendingRead, best: Option<BlockHash>) -> Option<(Read, BatchSize)> {
         let scope = own.read.scope_at(best);
         let Scope::Block(block) = scope else { return None };
@@ -195,7 +196,7 @@ impl ReadBatcher {
             (Some(batch_size), _) => self.limit.record_failure(batch_size, results.as_ref().err(), Instant::now()),
         }
         if call.batch_size.is_some() && matches!(results, Err(CallError::Node(_))) {
-            // The bad key may have come from the forecast.
+            // The storage key that caused the error may have been a predicted one, so forget these clients' history.
             for pending_read in &pending_reads {
                 self.forecast.forget(pending_read.address);
             }

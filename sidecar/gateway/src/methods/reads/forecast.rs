@@ -11,13 +11,15 @@ use std::sync::LazyLock;
 use sp_crypto_hashing::{twox_64, twox_128};
 use tokio::time::Instant;
 
-/// Number of keys that are remembered per address. A validator's main loop reads fewer.
+/// Maximum number of recently read storage keys that are remembered per client address. A validator's main loop reads
+/// fewer.
 const KEYS_MAX: usize = 32;
 
-/// Number of addresses that are remembered.
+/// Maximum number of client addresses whose reads are remembered.
 const ADDRESSES_MAX: usize = 256;
 
-/// Largest value that is prefetched, measured as text. It is enough for one number for each of 1,024 neurons.
+/// Maximum size of a storage value that is prefetched, in bytes of JSON text. This fits one number for each of 1,024
+/// neurons.
 const VALUE_BYTES_MAX: usize = 20 << 10;
 
 #[derive(Clone, Copy)]
@@ -51,7 +53,8 @@ static PREFIXES: LazyLock<Vec<(Vec<u8>, Hasher)>> =
 pub(super) struct Forecast(BTreeMap<IpAddr, (Instant, VecDeque<String>)>);
 
 impl Forecast {
-    /// Records a read that has been answered.
+    /// Records that a client has read a storage key, so that it can be prefetched next time unless its value is too
+    /// large.
     pub(super) fn record(&mut self, address: IpAddr, key: &str, value_bytes: usize, now: Instant) {
         let (_, mut keys) = self.0.remove(&address).unwrap_or((now, VecDeque::new()));
         keys.retain(|known| known != key);

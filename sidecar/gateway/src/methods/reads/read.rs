@@ -17,13 +17,13 @@ const QUERY_STORAGE: &str = "state_queryStorageAt";
 /// Maximum number of keys in a call that the gateway batches or splits.
 pub(super) const KEYS_MAX: usize = 256;
 
-/// Maximum length of a batched key, as text. The chain's keys have up to about 300 characters.
+/// Maximum length of a storage key that can be batched, in hex characters. The chain's keys have up to about 300.
 const KEY_CHARS_MAX: usize = 512;
 
 /// Hash of a method and its parameters, excluding the block.
 pub(super) type Id = [u8; 32];
 
-/// Results of calls at one block.
+/// Results at one block, by the ID of the read that each one answers.
 pub(super) type Results = HashMap<Id, Json>;
 
 /// What a result depends on, apart from the parameters.
@@ -141,7 +141,7 @@ impl Read {
     }
 }
 
-/// Returns the ID of a read of this key alone.
+/// Returns the ID of a `state_getStorage` read of this storage key.
 pub(super) fn id_of_key(key: &str) -> Id {
     id(GET_STORAGE, &[json!(key)])
 }
