@@ -60,7 +60,7 @@ const BODIES_AT_ONCE: usize = 8;
 pub struct AxonConfig {
     /// Address of the axon gate.
     pub listen: SocketAddr,
-    /// URL that receives verified requests. Without it, the gate serves its own paths only.
+    /// The URL to which verified requests are forwarded. If unset, the gate serves only its built-in paths.
     pub upstream: Option<String>,
     /// Accepted schemes of signed requests.
     pub schemes: Vec<Scheme>,

@@ -48,38 +48,40 @@ use rpc::{PeerClient, PeerHandler};
 use store_socket::{BoundSocket, StoreSocket};
 use tls::{Accepts, IdentityError, PeerTls};
 
-/// Time between two probes of a member.
+/// Interval between liveness probes of each group member.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Time for the response to a probe.
+/// Timeout for a member's response to a liveness probe.
 const PROBE_DEADLINE: Duration = Duration::from_secs(3);
 
-/// A member without a message for this time is inactive, unless its axon answers. Three probes have failed by then.
+/// How long a member may be silent before it counts as inactive, unless its axon answers. Three probes have failed by
+/// then.
 const SILENCE: Duration = Duration::from_secs(15);
 
-/// Time to finish open calls during shutdown.
+/// Maximum time allowed for open calls from other members to finish during shutdown.
 const GRACE: Duration = Duration::from_secs(3);
 
-/// Pause before the remote signer is requested again to sign the certificate of this member.
+/// Delay before asking the remote signer again to sign this member's TLS certificate.
 const IDENTITY_RETRY: Duration = Duration::from_secs(5);
 
 /// Pause after a fault of the group, before this member starts again.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// Size of the store, until the group has replicated another one.
+/// Default size limit of the store, which applies until the group has replicated a different limit.
 const STORE_BYTES: u64 = (sidecar_util::access::SIZE_MIB_DEFAULT as u64) << 20;
 
 /// Free space on the volume below which the store refuses new values. It leaves room for a log, two snapshots and the
 /// signer's journal.
 pub(crate) const RESERVE_BYTES: u64 = 3 * STORE_BYTES;
 
-/// This sidecar in the group of validators.
+/// The state of this sidecar's membership in the validators' Raft group.
 #[derive(Clone, Default)]
 pub(crate) enum GroupMember {
     /// The Network has no group yet, or this is the sidecar of a miner.
     #[default]
     Absent,
-    /// All writes of a member need the same writer, because the group knows one key for each member.
+    /// The member is running. All of its writes must use this one writer, because the group knows only one signing key
+    /// for each member.
     Running(ConsensusManager, Writer),
     /// The member cannot run. The status contains the reason.
     Failed(Arc<GroupStatus>),
@@ -113,19 +115,20 @@ impl GroupMember {
 
 /// Arguments of [`run`].
 pub(crate) struct GroupParts {
-    /// Signs the TLS certificates and the charter.
+    /// The hotkey, which signs the TLS certificates and the charter (the members and rules of a group with several
+    /// owners).
     pub(crate) key: Arc<dyn Sign>,
     pub(crate) replica: u8,
     pub(crate) settings: watch::Receiver<Arc<NodeSettings>>,
-    /// Directory of the sidecar. The group has its own folder there.
+    /// The sidecar's data directory. The group uses its own subdirectory.
     pub(crate) data_dir: PathBuf,
     /// Accepts connections of the other members.
     pub(crate) listener: TcpListener,
     /// Unix socket of the store. It exists while this member runs, unless the containers use a remote store.
     pub(crate) store_socket: StoreSocket,
-    /// Directory with the certificate for clients of the store that have a token.
+    /// The directory with the TLS certificate that is presented to store clients that authenticate with a token.
     pub(crate) store_tls_dir: Option<PathBuf>,
-    /// Receives the state of this member.
+    /// The channel on which this member's state is published.
     pub(crate) member: watch::Sender<GroupMember>,
 }
 
@@ -135,7 +138,8 @@ pub(crate) struct GroupParts {
 /// API do not need the group.
 pub(crate) async fn run(subnet: Arc<Subnet>, parts: GroupParts, stop: CancellationToken) -> anyhow::Result<()> {
     let shared = Handle::current();
-    // The shared runtime waits for the thread before it ends, also after a panic.
+    // Stop the group's thread when this function exits, even by a panic, because the shared runtime waits for that
+    // thread before it shuts down.
     let _stop_thread = stop.clone().drop_guard();
     let thread = tokio::task::spawn_blocking(move || {
         let mut networks = subnet.network.clone();
@@ -182,7 +186,7 @@ async fn run_with_retries(
     Ok(())
 }
 
-/// One run of the member.
+/// The resources that the group member uses from one start until it stops or fails.
 struct Run<'a> {
     key: &'a Arc<dyn Sign>,
     replica: u8,
@@ -251,7 +255,7 @@ impl Run<'_> {
             () = follow(networks, &group, &peers) => Ok(()),
             never = tls.keep_valid() => match never {},
         };
-        // Clients outside the group then continue at another member.
+        // Stop serving clients outside the group, so that they move to another member.
         outside.stop();
         if let Some(store) = store {
             store.close().await;
@@ -267,7 +271,8 @@ impl Run<'_> {
         outcome.and(probed)
     }
 
-    /// Offers the store of the group to the containers, except while the Network gives them a remote one. Returns after a fault.
+    /// Serves the group's store on the pod's Unix socket, except while the Network configures a remote store instead.
+    /// Only returns if an error occurs.
     async fn offer_store(
         &self,
         store: &mut Option<Store>,
@@ -297,7 +302,7 @@ impl Run<'_> {
     }
 }
 
-/// Passes on whether the settings announce a restart. Never returns.
+/// Keeps `restart` in sync with whether the settings announce that the sidecar is about to be restarted. Never returns.
 async fn follow_restart(mut settings: watch::Receiver<Arc<NodeSettings>>, restart: &watch::Sender<bool>) {
     loop {
         restart.send_replace(settings.borrow_and_update().restart == Some(true));
@@ -320,7 +325,7 @@ fn settings(key: &Arc<dyn Sign>, client_urls: Vec<String>, clients: Clients) -> 
     StoreSettings { name: key.hotkey().to_string(), client_urls, quota_bytes: STORE_BYTES, clients }
 }
 
-/// The store on its unix socket.
+/// The server that provides the group's store on the pod's Unix socket.
 struct Store {
     _socket: BoundSocket,
     member: Arc<StoreMember>,
@@ -346,14 +351,14 @@ impl Store {
     async fn close(mut self) {
         self.member.stop();
         if !self.serving.is_finished() {
-            // The group ends in any case.
+            // Ignore the task's result, because the store is closing anyway.
             let _ = (&mut self.serving).await;
         }
     }
 }
 
-/// Creates the certificate of this sidecar. Waits while the remote signer is not available. If the sidecar has no hotkey, this
-/// function never returns.
+/// Creates this sidecar's TLS identity for the group, retrying while the remote signer is unavailable. Never returns if
+/// the sidecar has no access to the hotkey.
 pub(crate) async fn identity(
     key: &Arc<dyn Sign>,
     cluster_id: &str,
@@ -383,7 +388,8 @@ async fn named_group(networks: &mut watch::Receiver<Arc<NetworkConfig>>) -> anyh
     }
 }
 
-/// Applies changes of the group's configuration. Ends when this member has to start again, because the id or the timing changed.
+/// Applies changes to the group's configuration. Returns when the cluster ID or the timing changes, which requires this
+/// member to restart.
 async fn follow(networks: &mut watch::Receiver<Arc<NetworkConfig>>, group: &watch::Sender<GroupConfig>, peers: &Peers) {
     while networks.changed().await.is_ok() {
         let network = networks.borrow_and_update().clone();

@@ -74,18 +74,18 @@ use crate::watched_file::FileContent;
 /// Delay before retrying a journal directory that could not be used, for example until somebody frees disk space.
 const FOLDER_RETRY: Duration = Duration::from_secs(5);
 
-/// Where the lease is.
+/// Where the signing lease is stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum LeaseLocation {
     /// A Lease in the API server of the cluster.
     Kubernetes {
-        /// Its namespace.
+        /// The namespace of the Lease.
         namespace: String,
-        /// Its name.
+        /// The name of the Lease.
         name: String,
         /// The Kubernetes node of this pod.
         machine: Option<String>,
-        /// Whether weights stop while the API server does not answer.
+        /// Whether the signer also stops setting weights while the API server is unreachable.
         is_strict: bool,
     },
     /// A lock on a file.
@@ -93,14 +93,14 @@ pub(crate) enum LeaseLocation {
 }
 
 impl LeaseLocation {
-    /// The file for all sidecars of this machine with the same hotkey. The folder exists on every machine, every user can
-    /// write to it, and its files survive a restart of the machine.
+    /// Returns the lease file that all sidecars with this hotkey share on this machine. `/var/tmp` exists on every
+    /// machine, is writable by every user, and survives a reboot.
     pub(crate) fn of_machine(hotkey: &Hotkey) -> Self {
         Self::File(PathBuf::from(format!("/var/tmp/mycelium-{hotkey}.lease")))
     }
 }
 
-/// What a signer is made of.
+/// The keys, configuration and handles from which a signer is created.
 pub(crate) struct SignerParts {
     /// The keys.
     pub(crate) keys: Keys,
@@ -108,17 +108,18 @@ pub(crate) struct SignerParts {
     pub(crate) policy: FileContent<Policy>,
     /// The administrator's settings for this validator or miner.
     pub(crate) settings: watch::Receiver<Arc<NodeSettings>>,
-    /// Deprecated flag with the meaning of `accept_foreign_before` in the settings. The later block counts.
+    /// The value of the deprecated flag that corresponds to `accept_foreign_before` in the settings. If both are set,
+    /// the later block applies.
     pub(crate) accept_foreign_before: Option<u64>,
-    /// Folder that remembers what was signed; it belongs to this sidecar alone.
+    /// The directory that stores the signer's state and its journal of signed extrinsics. Only this sidecar may use it.
     pub(crate) folder: PathBuf,
-    /// The chain.
+    /// The handle through which the signer reads the chain.
     pub(crate) chain: QuerierHandle,
-    /// The Network's description.
+    /// The current configuration of the Network.
     pub(crate) network: watch::Receiver<Arc<NetworkConfig>>,
     /// Counters.
     pub(crate) metrics: SignerMetrics,
-    /// Mode of the program's wallet, if it has one.
+    /// The mode of the wallet that is provided to the subnet's code, if any.
     pub(crate) wallet: Option<WalletMode>,
 }
 
@@ -128,9 +129,9 @@ pub(crate) struct Signed {
     pub(crate) hotkey: Hotkey,
     pub(crate) crypto: CryptoType,
     pub(crate) signature: [u8; 64],
-    /// What was signed.
+    /// The exact bytes that were signed, including any prefix or wrapper.
     pub(crate) bytes: Vec<u8>,
-    /// Epoch of the lease under which it was made.
+    /// The lease epoch (a counter of lease holders) at the time of signing.
     pub(crate) epoch: u64,
 }
 
@@ -154,10 +155,11 @@ pub(crate) enum Refusal {
     /// The chain has not been read yet.
     #[error("{0}")]
     ChainNotChecked(String),
-    /// An extrinsic would be made from the wrong state of the chain.
+    /// The chain state is outdated or does not contain the expected subnet, so an extrinsic built from it would be
+    /// wrong.
     #[error("no extrinsic is signed: {0}")]
     Chain(ChainProblem),
-    /// The neuron has another hotkey now.
+    /// The neuron's hotkey has been swapped for a different one.
     #[error(transparent)]
     Swapped(HotkeySwapped),
     /// This process does not hold the lease.
@@ -166,21 +168,21 @@ pub(crate) enum Refusal {
     /// The key is not available.
     #[error(transparent)]
     Key(SignError),
-    /// The hotkey has not allowed this sidecar's key to act for it.
+    /// The hotkey has not authorised this sidecar's delegate key to submit extrinsics on its behalf.
     #[error("{0}")]
     NoGrant(String),
     /// A foreign signature or its acknowledgement could not be stored.
     #[error("cannot write the signer state `{}` ({cause}): make the directory writable", path.display())]
     Memory {
-        /// The file.
+        /// The path of the state file.
         path: PathBuf,
-        /// Why.
+        /// The error from writing the file.
         cause: String,
     },
-    /// Extrinsics cannot be made at all.
+    /// The submitter is not running, so no extrinsics can be sent.
     #[error("extrinsics cannot be submitted: {cause}; messages are still signed")]
     NoSubmitter {
-        /// Why.
+        /// Why the submitter is not running.
         cause: String,
     },
     /// The submission failed.
@@ -189,7 +191,7 @@ pub(crate) enum Refusal {
 }
 
 impl Refusal {
-    /// One word from a closed set: label of the metric.
+    /// Returns the value of the `result` label under which the metrics count this refusal.
     pub(crate) fn result(&self) -> &'static str {
         match self {
             Self::Policy(_) => "policy_denied",
@@ -205,7 +207,7 @@ impl Refusal {
         }
     }
 
-    /// One word in `CamelCase` from a closed set: reason of a condition.
+    /// Returns the `CamelCase` reason for this refusal, from a fixed set, for use in a status condition.
     pub(crate) fn reason(&self) -> &'static str {
         match self {
             Self::Policy(_) => "PolicyDenied",
@@ -238,9 +240,9 @@ pub(crate) struct Signer {
     submitter: Mutex<Result<Running, String>>,
     /// Why the signing key may not act for the hotkey, as of the last check.
     missing_grant: Mutex<Option<String>>,
-    /// Whether any check has found the grant of a delegate.
+    /// Whether any chain check has confirmed that the hotkey authorised this sidecar's delegate key.
     has_had_grant: AtomicBool,
-    /// Why the journal cannot be written, as of the last check.
+    /// Why the journal of signed extrinsics cannot be written, as of the last check.
     journal_problem: Mutex<Option<String>>,
     /// A reference to this signer, for components that outlive a call.
     own: Weak<Self>,
@@ -303,13 +305,15 @@ impl Signer {
         }
     }
 
-    /// Replaces [`Self::run`] for a standby, which does not request the lease or open the journal.
+    /// Puts the signer into standby, in which it neither requests the lease nor opens the journal of extrinsics. A
+    /// standby replica calls this instead of [`Self::run`].
     pub(crate) fn stand_by(&self) {
         self.lease.stand_by();
         *self.submitter.lock() = Err("this sidecar is a standby".to_owned());
     }
 
-    /// Keeps the lease and watches the chain until `stop`; then gives the lease back.
+    /// Acquires and renews the lease, runs the submitter and watches the chain. Releases the lease when `stop` is
+    /// cancelled.
     pub(crate) async fn run(&self, place: LeaseLocation, stop: CancellationToken) {
         let network = self.network.clone();
         let subnet = move || {
@@ -406,7 +410,7 @@ impl Signer {
         self.wallet == Some(WalletMode::Mounted)
     }
 
-    /// Whether the hook signs through this sidecar.
+    /// Returns whether the subnet's code has a wallet with only public keys, and signs through this sidecar.
     fn has_public_wallet(&self) -> bool {
         self.wallet == Some(WalletMode::Sidecar)
     }
@@ -415,7 +419,7 @@ impl Signer {
         self.chain.view().genesis_hash.or(self.network.borrow().genesis_hash)
     }
 
-    /// The public part of the key.
+    /// Returns the public key of the hotkey.
     pub(crate) fn hotkey(&self) -> Hotkey {
         self.keys.hotkey()
     }
@@ -437,22 +441,22 @@ impl Signer {
         }
     }
 
-    /// The account that pays the fees of extrinsics. `coldkey` is the owner of the hotkey, if it has one.
+    /// Returns the account that pays the fees of extrinsics. `coldkey` is the owner of the hotkey, if it has one.
     pub(crate) fn payer(&self, coldkey: Option<Coldkey>) -> Coldkey {
         self.keys.signatory.payer(coldkey)
     }
 
-    /// Whether a program can get a signature that moves the funds of the hotkey's account.
+    /// Returns whether the subnet's code could obtain a signature that moves funds out of the hotkey's account.
     pub(crate) fn exposes_funds(&self) -> bool {
         self.is_mounted() || (self.keys.hotkey.has_key() && self.policy().signs_hashes(self.wallet.is_some()))
     }
 
-    /// The policy in force.
+    /// Returns the current signing policy.
     pub(crate) fn policy(&self) -> Arc<Policy> {
         self.policy.content.borrow().clone()
     }
 
-    /// The rates of the policy. New rates start with full buckets.
+    /// Returns the rate limiters for the current policy. They are reset whenever the policy's rates change.
     fn limits(&self) -> Arc<Limits> {
         let rates = self.policy().rates;
         let mut limits = self.limits.lock();
@@ -504,7 +508,8 @@ impl Signer {
         Ok(Signed { hotkey: key.hotkey(), crypto: key.crypto(), signature, bytes, epoch: permit.epoch })
     }
 
-    /// Makes the signature of a message, if that is allowed now.
+    /// Awaits the signing future `make` if the lease, the foreign signer check and the caller's rate limit all allow
+    /// it.
     async fn if_permitted<T>(
         &self,
         caller: Caller,
@@ -573,7 +578,8 @@ impl Signer {
         }
     }
 
-    /// Acknowledges the foreign signatures that were detected before a block, or all of them.
+    /// Acknowledges the signatures by other processes that were detected before block `before`, or all of them if it is
+    /// `None`, so that signing can resume.
     ///
     /// # Errors
     /// A later foreign signature was detected, or `signer.json` cannot be written.
@@ -597,7 +603,7 @@ impl Signer {
         }
     }
 
-    /// The signer for status and conditions.
+    /// Returns the signer's status, from which conditions are derived.
     pub(crate) fn status(&self) -> SignerStatus {
         let tenure = self.lease.tenure();
         let refusal = self.lease.held().map_err(Refusal::NotHeld).and_then(|_| self.clear());
@@ -647,7 +653,7 @@ impl Signer {
         ("Held", self.policy.error.borrow().clone())
     }
 
-    /// Whether extrinsics can be submitted.
+    /// Checks that extrinsics can be submitted.
     fn can_submit(&self) -> Result<(), Refusal> {
         if self.is_mounted() {
             return Ok(());
@@ -676,7 +682,7 @@ impl Signer {
     }
 }
 
-/// The account that signs extrinsics, and its chain.
+/// Returns the string that ties a state file to one signing account and one chain: the account and the genesis hash.
 fn subject(account: Hotkey, network: &NetworkConfig) -> String {
     let genesis = network.genesis_hash.map(|hash| hash.to_string()).unwrap_or_default();
     format!("{account} {genesis}")

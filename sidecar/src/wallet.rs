@@ -27,13 +27,17 @@ use tracing::warn;
 use axon::ProgramAxon;
 pub(crate) use metrics::WalletMetrics;
 
-/// Limits of a report. The status shows it, and the program is not trusted.
+/// Maximum number of libraries in the hook's reports. Reports are limited because they come from untrusted code and
+/// appear in the status.
 const LIBRARIES_MAX: usize = 32;
+/// Maximum length of a library name or a version in the hook's report.
 const NAME_CHARS_MAX: usize = 64;
+/// Maximum length of a wallet name in the hook's report.
 const WALLET_CHARS_MAX: usize = 256;
+/// Maximum length of a refusal's message.
 const DETAIL_CHARS_MAX: usize = 1024;
 
-/// Minimum time between two refusals in the log. A busy axon can cause thousands in a second.
+/// Minimum interval between logged refusals. A busy axon can cause thousands of refusals per second.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Version of the cache file.
@@ -42,15 +46,15 @@ const CACHE_VERSION: u32 = 1;
 /// Checked values of `--wallet-mode` and the flags that depend on it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WalletConfig {
-    /// What the wallet contains.
+    /// Whether the wallet contains the private hotkey or only public keys.
     pub mode: WalletMode,
     /// Directory of the wallet, if the sidecar writes it.
     pub directory: Option<PathBuf>,
-    /// Name of the hotkey in that directory.
+    /// The name of the hotkey file in the wallet directory.
     pub hotkey_name: String,
     /// Directory of the hook, if the sidecar writes it.
     pub hook_directory: Option<PathBuf>,
-    /// Whether the hook leaves missing wallets and `finney` as they are.
+    /// Whether to stop the hook from substituting for missing wallets and from redirecting the `finney` network.
     pub strict: bool,
 }
 
@@ -59,17 +63,18 @@ pub struct WalletConfig {
 pub(crate) enum Refused {
     Message,
     Extrinsic,
-    /// The hook could not pass a message or call on.
+    /// A message or call that the hook could not forward to the sidecar.
     Hook,
 }
 
-/// The reports of all processes of the program.
+/// The combined hook reports from all processes of the subnet's code.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Found {
     python: Option<String>,
     /// Versions by the name of the library.
     libraries: BTreeMap<String, String>,
-    /// The missing wallet that gets the hotkey.
+    /// The name of a wallet that the subnet's code requested but that does not exist, for which the hook substitutes
+    /// the sidecar's hotkey.
     #[serde(skip_serializing_if = "Option::is_none")]
     fallback: Option<String>,
 }
@@ -87,8 +92,8 @@ pub(crate) struct Wallet {
     strict: bool,
     relay: Option<SocketAddr>,
     found: Mutex<Found>,
-    /// Cache of `found`. The hook reports when a process starts, and the sidecar can restart without the program.
-    /// `None` if a newer release wrote the file.
+    /// The file that caches `found`. The hook only reports when a process starts, and the sidecar can restart on its
+    /// own. `None` if a newer release wrote the file.
     cache: Option<PathBuf>,
     refusals: Mutex<Refusals>,
     pub(crate) axon: ProgramAxon,
@@ -134,7 +139,7 @@ impl Wallet {
         }
     }
 
-    /// Adds the report of one process.
+    /// Merges in the hook's report from one process of the subnet's code.
     ///
     /// # Errors
     /// The report has too many libraries, or a text that is too long.
@@ -169,7 +174,8 @@ impl Wallet {
                 found.libraries.insert(name, printable(version));
             }
         }
-        // The first name stays. A program that has read only the coldkey of that wallet can add the hotkey's name.
+        // Keep the first wallet name that was reported. A later report may only extend it from `WALLET` to
+        // `WALLET/HOTKEY`, which happens if the subnet's code read the coldkey first.
         if let Some(name) = missing_wallet
             && !self.strict
             && found
@@ -211,7 +217,8 @@ impl Wallet {
     }
 }
 
-/// Text of the program that is safe for a terminal, and short enough for an Event.
+/// Replaces control characters in text from the subnet's code and truncates it, so that it is safe for a terminal and
+/// fits in an Event.
 pub(crate) fn printable(text: &str) -> String {
     text.chars().take(DETAIL_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }

@@ -22,10 +22,10 @@ use super::gate::{Body, BrokenOff};
 use super::requests::Verified;
 use super::serving::{Outcome, Serving};
 
-/// Time to connect to the container, which is in the same pod.
+/// Timeout for connecting to the user's container, which is in the same pod.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(3);
 
-/// Time until the response begins. Models can need minutes.
+/// Timeout for the container to start its response. Models can take minutes.
 const ANSWER_DEADLINE: Duration = Duration::from_mins(5);
 
 /// Prefix of the headers that only the axon gate sets.
@@ -62,14 +62,15 @@ const HOP_BY_HOP: [HeaderName; 8] = [
 /// Connection to the user's container.
 pub(crate) struct Upstream {
     client: Client,
-    /// Opens a connection for each request, because a request on an open connection would overtake one on a new one.
+    /// The client for requests that must arrive in order. It opens a connection for each request, because a request on
+    /// a reused connection could overtake an earlier one that is still connecting.
     ordered_client: Client,
     base: Url,
     /// Records the outcome of each request. `None` unless this is a miner.
     serving: Option<Arc<Serving>>,
 }
 
-/// A body that keeps the ticket of its request until the HTTP client has written it.
+/// A request body that holds back newer requests from the same Dendrite until the HTTP client has written it.
 struct OrderedBody {
     body: Bytes,
     _ticket: Ticket,
@@ -197,7 +198,8 @@ fn outgoing(incoming: &HeaderMap, (verified, ip): (&Verified, IpAddr), decrypted
     strip_hop_by_hop(&mut headers);
     strip_own(&mut headers);
     strip(&mut headers, |name| {
-        // An Axon finds its prefix anywhere in a name, so `x-bt_header_dendrite_hotkey` would replace the sender.
+        // An Axon matches its header prefix anywhere in a name, so `x-bt_header_dendrite_hotkey` would override the
+        // sender.
         let is_disguised = name.rfind(dendrite::PREFIX).is_some_and(|at| at > 0);
         is_disguised || has_prefix(name, &IDENTITY_PREFIXES) && !verified.proof.scheme.uses_header(name)
     });

@@ -45,7 +45,7 @@ pub(crate) struct BrokenOff(#[from] reqwest::Error);
 /// Verifies requests and forwards them to the user's container.
 pub(crate) struct Gate {
     subnet: Arc<Subnet>,
-    /// Memory for the bodies of all listeners.
+    /// The memory budget for request bodies. It is shared with the other listeners, unless the gate needs a larger one.
     bodies: Arc<Budget>,
     requests: Arc<Requests>,
     exchange: Arc<KeyExchange>,
@@ -55,7 +55,7 @@ pub(crate) struct Gate {
     order: Order,
 }
 
-/// Reason why the container does not answer a request.
+/// Why the gate responds with an error instead of the container's response.
 enum Denied {
     /// The request was rejected.
     Refused(Scheme, AuthError),
@@ -116,7 +116,7 @@ impl Gate {
             }
         };
         if response.status().is_client_error() && self.count_garbage(ip) {
-            // The client needs a new connection for its next request, and `may_connect` decides about that one.
+            // Force the client to reconnect for its next request, so that `may_connect` can refuse it.
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         response
@@ -131,7 +131,8 @@ impl Gate {
         may_connect
     }
 
-    /// Counts garbage from an address, unless verified senders use the address.
+    /// Counts an invalid request against an IP address. Returns `false` without counting if the address is exempt, for
+    /// example because verified senders use it.
     pub(crate) fn count_garbage(&self, ip: IpAddr) -> bool {
         self.requests.limits.count_garbage(ip, UnixTime::now())
     }
@@ -305,7 +306,7 @@ impl Gate {
     }
 }
 
-/// The hotkey is not available, for example because the remote signer does not respond.
+/// Returns the 503 error for a response that cannot be signed, for example because the remote signer is down.
 fn no_signature(scheme: Scheme, error: &SignError) -> Denied {
     debug!(%error, "cannot sign a response");
     Denied::Failed(scheme, StatusCode::SERVICE_UNAVAILABLE, "the key of this axon is not available")

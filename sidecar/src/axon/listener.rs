@@ -18,7 +18,8 @@ use super::gate::Gate;
 use crate::net::client::Client;
 use crate::net::connections::{HTTP1, Limits, RequestBody, accept, serve_http};
 
-/// Each of up to 256 validators has one or two connections to a miner. Several validators may share one address.
+/// Connection limits of the axon gate. Each of up to 256 validators has one or two connections to a miner, and several
+/// validators may share one address.
 const LIMITS: Limits = Limits { connections_max: 2048, of_address_max: 128, patience: Duration::from_secs(15) };
 
 /// Serves until `stop`, and finishes open requests.

@@ -31,11 +31,11 @@ use crate::subnet::Subnet;
 /// Minimum time between two probes of an axon, unless the Network allows private addresses.
 pub(crate) const INTERVAL_MIN: Duration = Duration::from_mins(1);
 
-/// Time for a probe.
+/// Timeout for a whole probe.
 const DEADLINE: Duration = Duration::from_secs(3);
 
-/// Time to connect. It is shorter than [`DEADLINE`], so that a firewall that drops packets is not confused with a
-/// program that accepts the connection and sends nothing.
+/// Timeout for a probe to connect. It is shorter than [`DEADLINE`], so that a firewall that drops packets is not
+/// confused with a program that accepts the connection and sends nothing.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 
 /// Maximum number of concurrent probes. A full subnet takes one minute if every probe times out.
@@ -44,10 +44,10 @@ const CONCURRENT: usize = 64;
 /// Number of failed probes after which a neuron is inactive.
 const MISSES: u32 = 3;
 
-/// Minimum time between two rounds. Probes that are due at nearly the same time start together.
+/// Minimum pause between rounds of probes, so that probes that are due at nearly the same time start together.
 const TICK: Duration = Duration::from_millis(500);
 
-/// Maximum time between two rounds, so that new neurons are probed soon.
+/// Maximum pause between rounds of probes, so that new neurons are probed soon.
 const NEWCOMERS: Duration = Duration::from_secs(5);
 
 /// Result of a probe.
@@ -55,7 +55,7 @@ const NEWCOMERS: Duration = Duration::from_secs(5);
 enum Found {
     /// The neuron sent a valid peer record.
     Alive,
-    /// The address sent another response.
+    /// The address accepted the connection, but did not return a valid peer record.
     Answer,
     /// The connection failed.
     Nothing,
@@ -112,13 +112,14 @@ pub(crate) async fn run(subnet: Arc<Subnet>, requests: Arc<Requests>, interval: 
     }
 }
 
-/// Time between two probes of the same axon, for a value of `--probe-interval-s`.
+/// Returns the interval between probes of the same axon: the `configured` value of `--probe-interval-s`, raised to the
+/// minimum unless the Network allows private addresses.
 pub(crate) fn interval(subnet: &Subnet, configured: Duration) -> Duration {
     let local = subnet.network.borrow().allow_private_addresses;
     if local { configured } else { configured.max(INTERVAL_MIN) }
 }
 
-/// Time for which a response to a probe shows that a neuron is alive.
+/// Returns how long a neuron counts as alive after it has answered a probe.
 pub(crate) fn alive_for(interval: Duration) -> Duration {
     // The start of a probe can be delayed by the jitter, and the probe itself takes up to `DEADLINE`.
     interval * MISSES + interval / 4 + DEADLINE
@@ -142,7 +143,8 @@ fn plan(due: &mut HashMap<Hotkey, Instant>, targets: Vec<Entry>, interval: Durat
     chosen
 }
 
-/// Random delay of at most `most`, so that sidecars with the same start time do not probe a neuron at the same moment.
+/// Returns a random delay of at most `most`, so that sidecars that started together do not probe a neuron at the same
+/// moment.
 fn jitter(most: Duration) -> Duration {
     most.mul_f64(rand::random_range(0.0..1.0))
 }

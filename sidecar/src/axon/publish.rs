@@ -28,7 +28,7 @@ use crate::wallet::axon::{AxonSoftware, LastCall, ProgramAxon};
 /// would cause an extrinsic in every block. It matches the chain's limit of one axon update every 50 blocks.
 const REPEAT: Duration = Duration::from_mins(10);
 
-/// Time until a failed attempt is repeated. A sidecar needs a few blocks after its start until it can sign.
+/// Delay before retrying a failed attempt to publish the axon. A new sidecar needs a few blocks before it can sign.
 const RETRY: Duration = Duration::from_secs(30);
 
 /// Default version and protocol, used until the program or the chain provides them.
@@ -44,7 +44,7 @@ pub(crate) async fn run(
     settings: watch::Receiver<Arc<NodeSettings>>,
     stop: CancellationToken,
 ) {
-    // The submitter finishes what it has started, also if nobody waits for it.
+    // Cancelling is safe, because the submitter finishes a submission even if nobody is waiting for it.
     stop.run_until_cancelled(follow(&subnet, &signer, wallet.as_deref(), settings)).await;
 }
 

@@ -16,10 +16,10 @@ use sidecar_util::{Hotkey, Uid, random};
 use crate::axon::probe;
 use crate::subnet::Subnet;
 
-/// Number of signatures that are verified in parallel.
+/// Maximum number of signatures that are verified in parallel.
 const LANES: usize = 2;
 
-/// End of the error for the former scheme.
+/// The end of the error message for requests that use the obsolete `mycelium-v1` scheme.
 pub(crate) const FORMER_SCHEME: &str = "names the scheme `mycelium-v1`, which was replaced: use `btauth/1`";
 
 /// Reads the headers of a signed request in any scheme.
@@ -53,7 +53,7 @@ pub(crate) struct Requests {
 /// A verified sender.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Verified {
-    /// Hotkey and scheme.
+    /// The sender's verified hotkey, and the scheme with which the request was signed.
     pub(crate) proof: Proof,
     pub(crate) uid: Uid,
 }
@@ -102,7 +102,8 @@ impl Requests {
         }
     }
 
-    /// Checks receiver, time and sender of a claim before any expensive work, and returns the sender's UID.
+    /// Checks the receiver, timestamp and sender that a request's headers claim, before any expensive work. Returns the
+    /// sender's UID.
     pub(crate) async fn admit(&self, subnet: &Subnet, claim: &Claim, from: Senders) -> Result<Uid, AuthError> {
         let sender = claim.sender;
         self.receiver.check(claim, UnixTime::now())?;
@@ -126,7 +127,7 @@ impl Requests {
         }
     }
 
-    /// Verifies the signature of an admitted claim.
+    /// Verifies the signature of a request that `admit` has accepted, and applies the sender's rate limit.
     pub(crate) async fn prove(
         &self,
         subnet: &Subnet,

@@ -23,17 +23,17 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use self::record::Outcome;
 use self::record::Record;
 
-/// Time between two connections to an open port. Some servers log each of them.
+/// Interval between checks of the miner's port while it is open. Some servers log every connection.
 const OPEN_INTERVAL: Duration = Duration::from_secs(15);
-/// Time between two checks of a closed port, which the program does not notice. During a rollout, the next miner waits
-/// for this check.
+/// Interval between checks of the miner's port while it is closed. It is short, because the miner does not notice these
+/// checks, and a rollout waits for the result before it updates the next miner.
 const CLOSED_INTERVAL: Duration = Duration::from_secs(2);
 /// Time between two checks for open connections while the pod is stopping.
 const IDLE_INTERVAL: Duration = Duration::from_millis(200);
-/// The program is in the same pod.
+/// Timeout for connecting to the miner's port, which is in the same pod.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(3);
-/// A validator that disconnects sooner than this is not considered to have timed out waiting for the response or its
-/// next part. The SDK's default timeout is 12 seconds.
+/// Minimum time that a validator must have waited for a response, or for its next part, for a disconnect to count as a
+/// timeout. The SDK's default timeout is 12 seconds.
 const ABANDONED_AFTER: Duration = Duration::from_secs(5);
 
 /// Host and port at which the program listens.
@@ -46,7 +46,7 @@ pub struct ProgramAddress {
 impl FromStr for ProgramAddress {
     type Err = ValueError;
 
-    /// An IPv6 address needs no brackets, because Kubernetes provides that of a pod without them.
+    /// Parses `HOST:PORT`. An IPv6 address needs no brackets, because Kubernetes provides a pod's address without them.
     fn from_str(text: &str) -> Result<Self, ValueError> {
         let (host, port) = text.rsplit_once(':').unwrap_or_default();
         let host = host.trim_matches(['[', ']']).to_owned();
@@ -57,12 +57,12 @@ impl FromStr for ProgramAddress {
     }
 }
 
-/// What the sidecar knows about the program's axon.
+/// Tracks whether the miner is listening on its port and answering validators.
 pub(crate) struct Serving {
     address: ProgramAddress,
     has_gate: bool,
     record: Mutex<Record>,
-    /// Number of requests of the gate that have not ended.
+    /// The number of requests that the axon gate has forwarded to the miner and that have not finished.
     open: watch::Sender<usize>,
 }
 
@@ -84,7 +84,7 @@ impl Serving {
         ServingStatus { state, detail, since_s, port: self.address.port, requests }
     }
 
-    /// Starts a verified request.
+    /// Starts tracking a verified request from `validator`.
     pub(crate) fn begin(self: &Arc<Self>, validator: Uid) -> OpenRequest {
         self.open.send_modify(|open| *open += 1);
         OpenRequest { serving: self.clone(), validator, last_progress: Instant::now(), is_counted: false }
@@ -102,12 +102,13 @@ impl Serving {
         }
     }
 
-    /// Counts a request that the gate has refused. That has no influence on the verdict.
+    /// Counts a request that the axon gate has refused. Refusals do not affect whether the miner counts as serving.
     pub(crate) fn note_refusal(&self, reason: &str) {
         self.record.lock().note_refusal(reason);
     }
 
-    /// Waits until the program has no open request. Without the gate, each connection to its port can be one.
+    /// Waits until the miner has no open requests. Without the axon gate, every connection to the miner's port counts
+    /// as an open request.
     pub(crate) async fn until_idle(&self) {
         if self.has_gate {
             let _ = self.open.subscribe().wait_for(|open| *open == 0).await;
@@ -141,17 +142,17 @@ pub(crate) struct OpenRequest {
 }
 
 impl OpenRequest {
-    /// The program has sent a part of its response.
+    /// Records that the miner has sent part of its response.
     pub(crate) fn note_progress(&mut self) {
         self.last_progress = Instant::now();
     }
 
-    /// The program has sent the status of its response, so it listens.
+    /// Records that the miner has sent a response status, which proves that its port is open.
     pub(crate) fn note_status(&mut self) {
         self.serving.record.lock().note_port(true, now_s());
     }
 
-    /// Counts the request. Only the first call has an effect.
+    /// Records the outcome of the request. Only the first call has an effect.
     pub(crate) fn finish(&mut self, outcome: Outcome) {
         if !self.is_counted {
             self.is_counted = true;

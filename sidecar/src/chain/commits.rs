@@ -15,19 +15,19 @@ use self::tracker::{Latest, Read, Tracker};
 use super::node_status::{NodeStatus, is_recent, next_weights_block};
 use crate::subnet::Subnet;
 
-/// Label of these calls in the metrics.
+/// The `purpose` under which the metrics count the RPC calls that track weight commits.
 const PURPOSE: &str = "commits";
 
-/// Maximum number of reads for one mechanism and metagraph. The rest follows with the next metagraph, which comes later if the
-/// endpoint is busy.
+/// Maximum number of chain reads per mechanism for each new metagraph. Remaining reads wait for the next metagraph,
+/// which arrives later if the endpoint is busy.
 const READS_MAX: usize = 6;
 
-/// The commits of the hotkey, by mechanism.
+/// The hotkey's timelocked weight commits, tracked separately for each mechanism.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Commits {
-    /// Chain, subnet and registration block of the neuron that has made them.
+    /// Identifies the neuron that made the commits: genesis hash, netuid and registration block.
     neuron: Option<(Option<BlockHash>, NetUid, u64)>,
-    /// Each tracker with the last update that it has received.
+    /// One entry per mechanism: the block of the neuron's last weights update, and the tracker of its commits.
     trackers: Vec<(u64, Tracker)>,
 }
 
@@ -49,19 +49,19 @@ impl Commits {
         all.collect()
     }
 
-    /// The next reveal after this block.
+    /// Returns the earliest block after `block` in which a pending commit is due to be revealed.
     pub(super) fn next_reveal_block(&self, block: u64) -> Option<u64> {
         let commits = self.trackers.iter().flat_map(|(_, tracker)| tracker.commits());
         let open = commits.filter(|commit| commit.state == RevealState::Committed);
         open.map(|commit| commit.reveal_block).filter(|reveal| *reveal > block).min()
     }
 
-    /// The reveal block of the newest commit that is lost or late.
+    /// Returns the latest reveal block among the mechanisms' lost or overdue commits.
     pub(super) fn overdue_reveal_block(&self) -> Option<u64> {
         self.trackers.iter().filter_map(|(_, tracker)| Some(tracker.overdue()?.reveal_block)).max()
     }
 
-    /// Adds the result to a submission, if it is a timelocked commit in a block.
+    /// Fills in the reveal state of a submission, if it is a timelocked commit that has been included in a block.
     pub(crate) fn describe(&self, body: &mut SubmissionBody, mechanism: u8, tempo: Option<u16>) {
         let is_included = matches!(body.state, SubmissionState::Included | SubmissionState::Finalized);
         let Some(block) = body.block.filter(|_| is_included && body.method == "timelocked") else { return };
@@ -77,7 +77,8 @@ impl Commits {
         }
         let is_new = block >= *last_update && !tracker.has_scanned(block);
         body.reveal_state = Some(if is_new { RevealState::Committed } else { RevealState::Unknown });
-        // The journal has the reveal block that was expected at the signature. A commit that misses its epoch belongs to a later one.
+        // The submission has the reveal block that was expected at signing. If the commit was included too late for
+        // that epoch, it is revealed in a later one.
         if let Some((expected, tempo)) = body.reveal_block.zip(tempo.filter(|tempo| *tempo > 0)) {
             let missed = block.checked_sub(expected).map_or(0, |delay| delay / u64::from(tempo) + 1);
             body.reveal_block = Some(expected + missed * u64::from(tempo));
@@ -105,7 +106,7 @@ impl Commits {
     }
 }
 
-/// Keeps the commits in `node` current, until the querier ends.
+/// Keeps the weight commits in the status `node` up to date, until the chain querier stops.
 pub(super) async fn follow(subnet: &Subnet, node: &watch::Sender<NodeStatus>) {
     let mut chain = subnet.chain.watch();
     let (mut commits, mut failed_at) = (Commits::default(), None);
@@ -138,7 +139,7 @@ pub(super) async fn follow(subnet: &Subnet, node: &watch::Sender<NodeStatus>) {
     }
 }
 
-/// Makes the reads that are due.
+/// Performs the chain reads that `tracker` requests, and passes it the results.
 async fn advance(
     tracker: &mut Tracker,
     reads: &Reads,
@@ -181,7 +182,7 @@ async fn advance(
                 };
                 let before = tracker.lost().map(|lost| lost.block);
                 tracker.settle(block, reveals);
-                // A rejected commit is logged with its cause.
+                // A rejected commit is logged later, once its cause has been read.
                 if let Some(lost) = tracker.lost().filter(|lost| Some(lost.block) != before && !lost.rejected) {
                     warn!(mechanism = committer.mechanism, problem = lost.problem, "committed weights are lost");
                 }

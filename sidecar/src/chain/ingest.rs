@@ -65,12 +65,13 @@ fn take_in(subnet: &Subnet, metagraph: &Arc<Metagraph>, network: &NetworkConfig,
         subnet.announce(&change);
     }
     if let Some(group) = group {
-        // This member is alive, without a message from a peer.
+        // Mark this sidecar as alive, because it receives no peer messages from itself.
         if let Some(change) = subnet.registry.heard_from(&subnet.hotkey, None) {
             subnet.announce(&change);
         }
         let inactive = metagraph.neurons.iter().filter(|neuron| !neuron.active || !neuron.validator_permit);
-        // The charter can have members that the file does not name.
+        // Report the stakes of all neurons, because the group's charter can list members that the network file does
+        // not.
         group.observe_stakes(StakeObservation {
             block: metagraph.block,
             tempo: metagraph.tempo,
@@ -112,7 +113,7 @@ fn with_room_for_checkpoints(network: &NetworkConfig) -> StoreAccess {
         let replicas = network.group.iter().flat_map(|group| &group.members).filter(|member| member.replica > 0);
         let hotkeys = replicas.map(|member| member.hotkey).filter(|hotkey| !access.owners.contains(hotkey));
         for hotkey in hotkeys.collect::<BTreeSet<_>>() {
-            // The first rule for a caller counts.
+            // The first matching rule applies, so a quota that the user has set for this hotkey takes precedence.
             let to = Grantee::Caller(hotkey.to_string());
             access.limits.push(LimitRule { to, keys: None, kibibytes, requests_per_second: None });
         }

@@ -21,17 +21,17 @@ use super::reads::ChainReads;
 use crate::signer::{Signer, funds_warning};
 use crate::subnet::Subnet;
 
-/// Blocks between two reads of a value that seldom changes, or after a failed read: five minutes on the public chain. Public
-/// endpoints allow one call per second.
+/// Number of blocks (five minutes on the public chain) before a rarely changing value is read again, or a failed read
+/// is retried. Public endpoints allow only one call per second.
 const READ_BLOCKS: u64 = 25;
 
-/// The balance of the hotkey's own account only serves a warning, so it is read once an hour.
+/// Number of blocks (one hour) between reads of the hotkey's own balance, which is only needed for a warning.
 const FUNDS_BLOCKS: u64 = 300;
 
-/// Submissions also change in the blocks whose metagraph is not read.
+/// Maximum interval between polls of the submissions, which can also change in blocks for which no metagraph is read.
 const SUBMISSIONS_INTERVAL: Duration = Duration::from_secs(12);
 
-/// Reason of a submission whose fee the account cannot pay.
+/// The failure reason of a submission whose fee the account cannot pay.
 const FEE_UNPAID: &str = "Payment";
 
 /// The polled status of this validator or miner.
@@ -40,14 +40,14 @@ pub(crate) struct NodeStatus {
     fee_balance: Option<Tao>,
     hotkey_balance: Option<Tao>,
     funds_warning: Option<String>,
-    /// `None` until the submitter has started.
+    /// A summary of the submissions, or `None` until the submitter has started.
     submissions: Option<SubmissionsStatus>,
-    /// Why the runtime allows no weights.
+    /// Why the sidecar cannot set weights on the chain's current runtime, if it cannot.
     unsupported: Option<String>,
     pub(crate) commits: Commits,
-    /// Kept current by [`crate::store::snapshots::run`].
+    /// The status of the store's snapshots, kept up to date by [`crate::store::snapshots::run`].
     pub(crate) snapshots: Option<SnapshotsStatus>,
-    /// The last report of `state save`.
+    /// The last checkpoint status that the `state save` command reported.
     pub(crate) checkpoint: Option<CheckpointStatus>,
     /// For a standby, whether it has caught up with the group. Kept current by [`crate::standby::run`].
     pub(crate) standby: Option<bool>,
@@ -77,9 +77,9 @@ impl NodeStatus {
     }
 }
 
-/// First block in which the chain accepts new weights after this update.
+/// Returns the first block in which the chain accepts new weights, given the block of the last update.
 pub(super) fn next_weights_block(metagraph: &Metagraph, last_update: u64) -> u64 {
-    // Block 0 stands for never, and then there is no limit.
+    // Zero means that weights have never been set, so no rate limit applies.
     if last_update == 0 { 0 } else { last_update.saturating_add(metagraph.limits.weights_rate_limit) }
 }
 
@@ -105,7 +105,7 @@ pub(crate) async fn run(
 
 async fn follow(subnet: &Subnet, signer: &Signer, reads: &dyn ChainReads, node: &watch::Sender<NodeStatus>) {
     let mut chain = subnet.chain.watch();
-    // Block and last update of the neuron at the last read of the balance.
+    // The block at which the balance was last read, and the neuron's last weights update at that time.
     let mut read_at: Option<(u64, Option<u64>)> = None;
     let mut known = None;
     loop {
@@ -158,7 +158,8 @@ async fn follow_funds(subnet: &Subnet, signer: &Signer, reads: &dyn ChainReads, 
     }
 }
 
-/// Checks each runtime for the names that weights need. The check repeats, because a subnet can switch to commit-reveal.
+/// Checks that the chain's runtime has the storage entries and APIs needed to set weights. The check is repeated even
+/// without a runtime upgrade, because a subnet can switch to commit-reveal.
 async fn follow_runtime(subnet: &Subnet, node: &watch::Sender<NodeStatus>) {
     let mut chain = subnet.chain.watch();
     // Block and runtime of the last check.
@@ -187,7 +188,8 @@ async fn follow_runtime(subnet: &Subnet, node: &watch::Sender<NodeStatus>) {
     }
 }
 
-/// Whether a value of block `read` is recent enough. A development chain can restart at block 0.
+/// Returns whether a value that was read at block `read` is still fresh at block `now`. A value from a later block is
+/// stale, because a development chain can restart at block 0.
 pub(super) fn is_recent(read: u64, now: u64) -> bool {
     (read..read + READ_BLOCKS).contains(&now)
 }
@@ -196,7 +198,8 @@ fn is_open(state: SubmissionState) -> bool {
     matches!(state, SubmissionState::Queued | SubmissionState::Sent | SubmissionState::Included)
 }
 
-/// Counts submissions that have got their result since the last call. Results of an earlier process do not count.
+/// Updates the metrics for submissions that have finished since the last call. The first call counts nothing, so
+/// results from an earlier process are ignored.
 fn count_results(subnet: &Subnet, known: &mut Option<BTreeMap<String, SubmissionState>>, submissions: &[Submission]) {
     let states: BTreeMap<_, _> = submissions.iter().map(|one| (one.key.clone(), one.state)).collect();
     if let Some(known) = known {

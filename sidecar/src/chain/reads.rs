@@ -15,7 +15,7 @@ pub(crate) use sidecar_util::http::{
 use sidecar_util::{Coldkey, NetUid, Uid};
 use tokio::sync::watch;
 
-/// Label of these calls in the metrics.
+/// The `purpose` under which the metrics count RPC calls made for the HTTP API.
 pub(crate) const PURPOSE: &str = "read";
 
 /// Reads the chain at a block. Without a block, the last final block is used.
@@ -25,7 +25,7 @@ pub(crate) trait ChainReads: Send + Sync {
 
     async fn hyperparameters(&self, block: Option<u64>) -> Result<HyperparametersBody, ReadFailure>;
 
-    /// Identities of the subnet and of these coldkeys.
+    /// Reads the on-chain identities of the subnet and of `coldkeys`.
     async fn identities(&self, coldkeys: BTreeSet<Coldkey>, block: Option<u64>) -> Result<IdentitiesBody, ReadFailure>;
 
     async fn balance(&self, coldkey: Coldkey, block: Option<u64>) -> Result<BalanceBody, ReadFailure>;
@@ -46,7 +46,7 @@ pub(crate) enum Matrix {
     Bonds,
 }
 
-/// Request for a matrix or one of its rows.
+/// A query for the weights or bonds matrix, or for one neuron's row of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct MatrixQuery {
     pub(crate) matrix: Matrix,
@@ -55,7 +55,7 @@ pub(crate) struct MatrixQuery {
     pub(crate) block: Option<u64>,
 }
 
-/// Reads through the connection of the querier.
+/// Performs chain reads over the querier's existing connection.
 pub(crate) struct QuerierReads {
     pub(crate) chain: QuerierHandle,
     pub(crate) network: watch::Receiver<Arc<NetworkConfig>>,
@@ -99,7 +99,7 @@ fn matrix_row(row: WeightRow) -> MatrixRow {
     MatrixRow { uid: row.uid, values }
 }
 
-/// The non-empty texts of an identity, by field name.
+/// Returns the non-empty text fields of an on-chain identity, by field name.
 fn texts<T: Serialize>(identity: &T) -> BTreeMap<String, String> {
     let fields = serde_json::to_value(identity).ok();
     let fields = fields.as_ref().and_then(serde_json::Value::as_object).into_iter().flatten();
@@ -168,7 +168,7 @@ impl QuerierReads {
         let subnet = reads.subnet_identity(netuid, at(block)).await?;
         let mut found = BTreeMap::new();
         for coldkey in coldkeys {
-            // All identities must be of the same block.
+            // Read all identities at the same block.
             if let Some(identity) = reads.identity(coldkey, At::Hash(subnet.block_hash)).await?.value {
                 found.insert(coldkey, texts(&identity));
             }

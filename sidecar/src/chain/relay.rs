@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-/// As many connections as a gateway accepts from one address. Further ones wait.
+/// Maximum number of relayed connections, which matches what a gateway accepts from one address. Further clients wait.
 const CONNECTIONS_MAX: usize = 256;
 
 /// Pause after a failure to accept a connection, which usually means that no file descriptor is left.

@@ -18,13 +18,14 @@ use tokio::net::TcpStream;
 pub(crate) use client::{PeerClient, channel};
 pub(crate) use server::{PeerHandler, serve};
 
-/// Time for a TLS handshake.
+/// Timeout for a TLS handshake.
 const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(5);
 
-/// Time without data after which a connection is probed, and time for the response to this probe.
+/// Idle time after which a keep-alive probe is sent on a connection, and also the timeout for the response.
 const KEEP_ALIVE: Duration = Duration::from_secs(3);
 
-/// Sends small messages at once, and lets the kernel find broken connections.
+/// Configures a TCP stream to send small messages without delay, and to detect a broken connection with keep-alive
+/// probes.
 fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);

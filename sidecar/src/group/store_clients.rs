@@ -25,15 +25,16 @@ use tower::Service;
 use crate::net::client::{Client, Origin};
 use crate::net::connections::{ClientStream, Limits, STORE, accept, finish};
 
-/// A client has one connection, and perhaps a new one before the old one has ended. Hotkeys that are not registered share the places
-/// of one client. Certificates are valid for a day.
+/// Connection limits for authenticated store clients. Each client has one connection, but may reconnect before the old
+/// one has closed. Hotkeys that are neither registered nor named by the Network share one client's limit. The timeout
+/// matches the one-day lifetime of a certificate.
 pub(crate) const LIMITS: Limits =
     Limits { connections_max: 1024, of_address_max: 4, patience: Duration::from_hours(24) };
 
 /// Limits of the connections that have not sent a valid token yet.
 const LOGIN_LIMITS: Limits = Limits { connections_max: 64, of_address_max: 16, patience: Duration::from_secs(10) };
 
-/// A connection after its handshake.
+/// A store client's connection after its TLS handshake.
 pub(crate) type Stream = tokio_rustls::server::TlsStream<TcpStream>;
 
 impl ClientStream for Stream {
@@ -59,23 +60,24 @@ impl ClientStream for Known {
     }
 }
 
-/// Takes the connections of clients.
+/// A handle through which the peer port hands over connections from store clients.
 #[derive(Clone)]
 pub(crate) struct StoreClients {
     store: Arc<Member>,
     known: mpsc::Sender<Known>,
     unknown: mpsc::Sender<Stream>,
     stop: CancellationToken,
-    /// Closes all connections.
+    /// Cancelling this token closes all client connections.
     close: CancellationToken,
 }
 
 impl StoreClients {
-    /// Also returns the task that serves the store of a group until `stop`.
+    /// Creates the handle, and returns it with a future that serves the store's clients until `stop`.
     pub(crate) fn new(store: Arc<Member>, group: String, stop: CancellationToken) -> (Self, impl Future<Output = ()>) {
         let ((known, with_hotkey), (unknown, without_hotkey)) = (mpsc::channel(1), mpsc::channel(1));
         let clients = Self { store, known, unknown, stop: stop.clone(), close: CancellationToken::new() };
-        // After a panic of the group, the task is dropped. A connection that remained would keep the disk of the member locked.
+        // If the group panics, this future is dropped, and must close all connections. Any that remained would keep the
+        // member's files locked.
         let closing = clients.close.clone().drop_guard();
         (clients.clone(), async move {
             let _closing = closing;
@@ -94,13 +96,14 @@ impl StoreClients {
         self.add(stream.client(), hotkey, self.serve(stream, services, close)).await;
     }
 
-    /// Adds a connection that has to send a token.
+    /// Adds a connection whose client has yet to authenticate with a token.
     pub(crate) async fn add_with_token(&self, stream: Stream) {
-        // Without the task, this member is stopping.
+        // Sending only fails if the serving task has ended, which means that this member is stopping.
         let _ = self.unknown.send(stream).await;
     }
 
-    /// Serves a connection until it has a valid token, and then counts it for the hotkey.
+    /// Serves a connection until its client has sent a valid token, and then moves it to the connection limits of the
+    /// token's hotkey.
     async fn log_in(self, stream: Stream, group: String) {
         let (client, close) = (stream.client(), self.close.child_token());
         let login = Login::new(self.store.clone(), &group, close.clone());
@@ -120,7 +123,7 @@ impl StoreClients {
 
     async fn add(&self, client: Option<Client>, hotkey: Hotkey, serving: BoxFuture<'static, ()>) {
         let origin = if self.store.is_named(&hotkey) { Origin::Hotkey(hotkey) } else { Origin::Anonymous };
-        // Without the task, this member is stopping.
+        // Sending only fails if the serving task has ended, which means that this member is stopping.
         let _ = self.known.send(Known { client, origin, serving }).await;
     }
 

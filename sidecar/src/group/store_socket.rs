@@ -14,7 +14,7 @@ use crate::net::socket::bind_socket;
 #[derive(Clone)]
 pub(crate) struct StoreSocket(Arc<Mutex<PathBuf>>);
 
-/// Removes the socket when it is dropped.
+/// Exclusive use of the store's socket. Dropping this value removes the socket file.
 pub(crate) struct BoundSocket(OwnedMutexGuard<PathBuf>);
 
 impl StoreSocket {

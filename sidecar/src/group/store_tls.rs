@@ -17,21 +17,22 @@ use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use sidecar_transport::tls::provider;
 
-/// Protocol of all gRPC clients.
+/// The ALPN protocol name that all ordinary gRPC clients offer.
 const ALPN: &[u8] = b"h2";
 
-/// Time after which a handshake reads the files again. A renewed certificate needs no restart.
+/// Minimum interval between reloads of the certificate files. Handshakes trigger the reload, so a renewed certificate
+/// needs no restart.
 const REFRESH: Duration = Duration::from_secs(5);
 
-/// Whether the other side is an ordinary gRPC client.
+/// Returns whether the TLS client offers HTTP/2, which identifies an ordinary gRPC client.
 pub(crate) fn is_wanted(hello: &ClientHello<'_>) -> bool {
     hello.alpn().is_some_and(|mut offered| offered.any(|protocol| protocol == ALPN))
 }
 
-/// Configuration with the files `tls.crt` and `tls.key` of a directory.
+/// Returns a TLS server configuration that uses `tls.crt` and `tls.key` in `folder`.
 ///
 /// # Errors
-/// The cryptography does not support TLS 1.3.
+/// The crypto provider does not support TLS 1.3.
 pub(crate) fn server(folder: &Path) -> Result<ServerConfig, rustls::Error> {
     let files = Files { folder: folder.to_owned(), last: Mutex::new((Instant::now(), load(folder))) };
     let builder = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;

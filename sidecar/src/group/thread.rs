@@ -13,7 +13,8 @@ use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 
 thread_local! {
-    /// Receives the first panic of this thread. Tokio would only pass it to the owner of the task, and most tasks have none.
+    /// The channel on which the panic hook reports this thread's first panic. Tokio would only report a panic to the
+    /// task's owner, and most tasks have none.
     static FIRST_PANIC: Cell<Option<oneshot::Sender<String>>> = const { Cell::new(None) };
 }
 

@@ -37,16 +37,17 @@ const RENEWAL_RETRY: Duration = Duration::from_secs(30);
 /// Maximum difference between the clocks of two members.
 const CLOCK_SKEW: Duration = Duration::from_mins(10);
 
-/// Object identifier of the extension. Numbers below `2.25` need no registration.
+/// The object identifier of the certificate extension that contains the hotkey. Identifiers under the `2.25` arc need
+/// no registration.
 const EXTENSION: [u64; 3] = [2, 25, 3_158_263_117_045_920_781];
 
 /// Prefix of the signed statement, so that the signature is valid for this purpose only.
 const CONTEXT: &[u8] = b"mycelium-peer-tls-v1:";
 
-/// Protocol of the members: the frames of `rpc`.
+/// The ALPN protocol name for connections between members, which carry the frames of the `rpc` module.
 const ALPN: &[u8] = b"mycelium-peer/1";
 
-/// Protocol of the store's clients: HTTP/2 with the API of etcd.
+/// The ALPN protocol name for store clients, which use the etcd API over HTTP/2.
 const STORE_ALPN: &[u8] = b"mycelium-store/1";
 
 /// Reason why a peer's certificate is rejected.
@@ -67,7 +68,7 @@ pub(crate) enum PeerCertError {
     /// Another member answered at the address.
     #[error("{found} answered instead of {expected}: the address belongs to another pod now")]
     Unexpected { expected: Hotkey, found: Hotkey },
-    /// The hotkey is neither in the list of members nor in the group.
+    /// The hotkey is neither in the configured list of members nor a current member of the group.
     #[error("{0} is not a member of the group")]
     NotAMember(Hotkey),
 }
@@ -113,16 +114,17 @@ impl PeerTls {
         &self.identity.cluster_id
     }
 
-    /// Whether this sidecar connects to a hotkey.
+    /// Returns whether `hotkey` belongs to a member of the group.
     pub(crate) fn accepts(&self, hotkey: &Hotkey) -> bool {
         (self.accepts)(hotkey)
     }
 
-    /// Renews the certificate in time.
+    /// Renews the certificate before it expires. Never returns.
     pub(crate) async fn keep_valid(&self) -> std::convert::Infallible {
         let identity = &self.identity;
         loop {
-            // A handshake notices that the clock was set back.
+            // A handshake ends this wait early if it finds the certificate outdated, for example after the clock was
+            // set back.
             let _ = tokio::time::timeout(RENEWAL, identity.outdated.notified()).await;
             while !identity.is_current() {
                 match Issued::new(&*identity.key, &identity.cluster_id).await {
@@ -140,7 +142,8 @@ impl PeerTls {
         }
     }
 
-    /// Configuration for connections to one member. Other members are rejected.
+    /// Returns the TLS configuration for connecting to the member with the hotkey `expected`. Any other peer is
+    /// rejected.
     pub(crate) fn client(&self, expected: Hotkey) -> Result<ClientConfig, rustls::Error> {
         let is_member = self.is_member();
         let check = self.check(move |found| {
@@ -164,7 +167,7 @@ impl PeerTls {
         tls::server(self.check(|_| Ok(())), self.identity.clone(), STORE_ALPN)
     }
 
-    /// Whether the other side wants to use the store.
+    /// Returns whether the TLS client offers the protocol for store clients.
     pub(crate) fn wants_store(hello: &ClientHello<'_>) -> bool {
         hello.alpn().is_some_and(|mut offered| offered.any(|protocol| protocol == STORE_ALPN))
     }
@@ -182,7 +185,7 @@ impl PeerTls {
         move |found| if accepts(&found) { Ok(()) } else { Err(PeerCertError::NotAMember(found)) }
     }
 
-    /// Verifies the certificate, and passes its hotkey to `accept`.
+    /// Returns a callback that verifies a certificate and passes its hotkey to `accept`.
     fn check(
         &self,
         accept: impl Fn(Hotkey) -> Result<(), PeerCertError> + Send + Sync + 'static,
@@ -203,7 +206,7 @@ struct Identity {
     key: Arc<dyn Sign>,
     cluster_id: String,
     issued: Mutex<Issued>,
-    /// A handshake needed a newer certificate.
+    /// Notified when a handshake finds that the certificate needs renewing.
     outdated: Notify,
 }
 
@@ -222,7 +225,7 @@ impl Issued {
 }
 
 impl Identity {
-    /// If the clock was set back, the certificate is not valid yet.
+    /// Returns `false` if the certificate is due for renewal, or is not valid yet because the clock was set back.
     fn is_current(&self) -> bool {
         self.issued.lock().at.elapsed().is_ok_and(|age| age < RENEWAL)
     }

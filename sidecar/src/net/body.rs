@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::budget::{Budget, Reserved};
 use super::client::Origin;
 
-/// Memory for all bodies of the process, apart from the first bytes of each.
+/// Maximum memory for all HTTP bodies in the process, excluding the first bytes of each body, which are exempt.
 pub(crate) const MEMORY_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Size limits of a body.
@@ -28,17 +28,17 @@ pub(crate) struct BodyLimits {
     pub(crate) free_bytes: usize,
 }
 
-/// Time until the minimum rate applies.
+/// Grace period before a client must start sending its body at the minimum rate.
 const START: Duration = Duration::from_secs(5);
 
-/// Minimum rate. A body of 8 MiB takes at most 37 seconds.
+/// Minimum rate at which a client must send a request body. An 8 MiB body may take at most 37 seconds.
 const BYTES_PER_S_MIN: u32 = 256 * 1024;
 
 /// Reason why a body was not read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BodyProblem {
     TooLarge,
-    /// The memory is in use.
+    /// The memory budget for bodies is exhausted.
     NoMemory,
     /// The client sent too slowly.
     Timeout,
@@ -46,7 +46,7 @@ pub(crate) enum BodyProblem {
     Closed,
 }
 
-/// Reads a body. The memory counts for `origins` until the last copy of the returned bytes is dropped.
+/// Reads a body into memory. The memory is charged to `origins` until the last copy of the returned bytes is dropped.
 pub(crate) async fn read<D: Buf, E>(
     memory: &Arc<Budget>,
     (headers, body): (&HeaderMap, impl Stream<Item = Result<D, E>>),
@@ -85,7 +85,7 @@ pub(crate) fn counted(memory: &Arc<Budget>, bytes: Bytes, origins: Vec<Origin>) 
     Some(Bytes::from_owner(Counted(bytes, reserved)))
 }
 
-/// Frees the memory when it is dropped.
+/// Bytes together with their reservation in the memory budget, which is released when they are dropped.
 struct Counted(Bytes, #[expect(dead_code, reason = "only its `Drop` matters")] Reserved);
 
 impl AsRef<[u8]> for Counted {

@@ -8,14 +8,14 @@ use parking_lot::Mutex;
 
 use super::client::Origin;
 
-/// A limited amount.
+/// A limited amount of a resource, such as memory, that is shared between clients.
 #[derive(Debug)]
 pub(crate) struct Budget {
     total: usize,
     used: Mutex<HashMap<Origin, usize>>,
 }
 
-/// A part of a budget, until this value is dropped.
+/// A reservation of part of a budget, which is released when this value is dropped.
 #[derive(Debug)]
 pub(crate) struct Reserved {
     budget: Arc<Budget>,
@@ -28,7 +28,7 @@ impl Budget {
         Arc::new(Self { total, used: Mutex::default() })
     }
 
-    /// Maximum for all clients that are counted together.
+    /// Returns the maximum amount that the clients in `origin` may reserve together.
     pub(crate) fn limit(&self, origin: Origin) -> usize {
         match origin {
             Origin::All => self.total,
@@ -38,7 +38,7 @@ impl Budget {
         }
     }
 
-    /// Reserves nothing yet.
+    /// Creates an empty reservation for `origins`, which can be grown later.
     pub(crate) fn open(self: &Arc<Self>, origins: Vec<Origin>) -> Reserved {
         Reserved { budget: self.clone(), origins, amount: 0 }
     }
@@ -51,7 +51,7 @@ impl Budget {
 }
 
 impl Reserved {
-    /// Reserves `amount` in total. Returns `false` and changes nothing if a limit is reached.
+    /// Grows the reservation to a total of `amount`. Returns `false` and changes nothing if a limit would be exceeded.
     pub(crate) fn grow(&mut self, amount: usize) -> bool {
         let more = amount.saturating_sub(self.amount);
         if more == 0 {

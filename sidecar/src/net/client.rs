@@ -18,7 +18,7 @@ pub(crate) enum Client {
 pub(crate) enum Origin {
     /// All clients.
     All,
-    /// All clients without a proof.
+    /// All clients that have not proved their identity.
     Anonymous,
     /// An IP address, or a /64 network in IPv6.
     Address(IpAddr),
@@ -33,13 +33,14 @@ pub(crate) struct Caller {
     pub(crate) uid: u32,
     /// `None` if the kernel does not know the process.
     pub(crate) pid: Option<i32>,
-    /// Stands for the user and the socket. The value stays the same when the container or the sidecar restarts.
+    /// Identifies the calling container, as a hash of the user ID and the socket's file name. The value stays the same
+    /// when the container or the sidecar restarts.
     pub(crate) container: u64,
 }
 
 impl Caller {
-    /// A process that is connected to the socket with this path. The sidecar cannot see the processes of other containers,
-    /// so only the socket tells containers with the same user id apart.
+    /// Creates the caller for a process that is connected to `socket`. The sidecar cannot see other containers'
+    /// processes, so only the socket distinguishes containers with the same user ID.
     pub(crate) fn new(uid: u32, pid: Option<i32>, socket: &Path) -> Self {
         let name = socket.file_name().unwrap_or_default().as_encoded_bytes();
         let hash = Sha256::new().chain_update(uid.to_be_bytes()).chain_update(name).finalize();
@@ -50,7 +51,7 @@ impl Caller {
 }
 
 impl Default for Caller {
-    /// A client without a process on this machine.
+    /// Returns a placeholder for requests that do not come from a process on the Unix socket.
     fn default() -> Self {
         Self { uid: u32::MAX, pid: None, container: 0 }
     }

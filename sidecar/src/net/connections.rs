@@ -38,26 +38,30 @@ use tracing::{debug, warn};
 
 use super::client::{Caller, Client, Origin};
 
-/// Minimum rate at which clients take responses. The largest response of an ordinary subnet takes 20 seconds.
+/// Minimum rate at which a client must read a response. At this rate, the largest response for a typical subnet takes
+/// 20 seconds.
 const BYTES_PER_S_MIN: u64 = 32 * 1024;
 
-/// Number of requests on one connection. The client then connects again, perhaps to another pod.
+/// Maximum number of requests on one HTTP/1 connection. The client then reconnects, possibly to another pod.
 const REQUESTS_MAX: u32 = 10_000;
 
-/// Maximum size of the head of a request, and size of the read buffer.
+/// Maximum size of a request's line and headers, which is also the size limit of the HTTP/1 read buffer.
 const HEAD_BYTES_MAX: u32 = 16 * 1024;
 
-/// Headers that are read. The HTTP API accepts fewer, so that most clients with too many get a response.
+/// Maximum number of headers that the HTTP/1 parser reads. The HTTP API's own limit is lower, so that most clients with
+/// too many headers still get a response.
 const HEADERS_MAX: usize = 100;
 
-/// Data of an HTTP/2 connection that is received before a handler reads it, and that is buffered for sending.
+/// Maximum number of bytes that an HTTP/2 connection receives before a handler reads them. The same limit applies to
+/// each stream's send buffer.
 const WINDOW_BYTES: u32 = 64 * 1024;
 
-/// Time between two pings on a quiet connection of a client of the store, and time for the response.
+/// Interval between keep-alive pings on an idle connection from a store client.
 const PING_INTERVAL: Duration = Duration::from_mins(1);
+/// Timeout for a store client's response to a keep-alive ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Time to finish open requests during shutdown.
+/// Maximum time allowed for open requests to finish during shutdown.
 const GRACE: Duration = Duration::from_secs(5);
 
 /// Pause after an error of `accept`, which happens if no file descriptor is left.
@@ -70,7 +74,7 @@ pub(crate) struct Limits {
     /// Maximum number of connections from one address. In IPv6, all addresses of a /64 network count as one. Clients of the store
     /// count by their hotkey instead.
     pub(crate) of_address_max: usize,
-    /// Time in which a client has to do its next step.
+    /// How long a client may take to send a request, send more of its body, or read part of a response.
     pub(crate) patience: Duration,
 }
 
@@ -82,12 +86,12 @@ pub(crate) enum Refusal {
     AddressFull,
 }
 
-/// A stream with a known client.
+/// A connection whose client can be identified.
 pub(crate) trait ClientStream: Send + 'static {
-    /// `None` if the client has disconnected.
+    /// Returns the client at the other end, or `None` if it has disconnected.
     fn client(&self) -> Option<Client>;
 
-    /// Clients that are counted together.
+    /// Returns the group of clients whose connection limit this stream counts towards, if any.
     fn origin(&self) -> Option<Origin> {
         match self.client()? {
             Client::Network(address) => Some(Origin::Address(network(address))),
@@ -155,31 +159,32 @@ pub(crate) async fn accept<S, F>(
     }
 }
 
-/// HTTP versions and limits of a listener.
+/// A lazily created HTTP server configuration, which sets a listener's HTTP versions and limits.
 pub(crate) type Server = LazyLock<Builder<TokioExecutor>>;
 
-/// HTTP/1 and HTTP/2 for the pod.
+/// The server configuration for the pod's Unix socket: HTTP/1 and HTTP/2.
 pub(crate) static SOCKET: Server = LazyLock::new(|| server(256));
 
-/// HTTP/1 and HTTP/2 for all other clients. A connection allows few concurrent requests, because each one can use some
-/// memory outside the budget.
+/// The server configuration for network clients: HTTP/1 and HTTP/2. Each connection allows only a few concurrent
+/// requests, because every request can use some memory outside the budget for bodies.
 pub(crate) static NETWORK: Server = LazyLock::new(|| server(8));
 
-/// HTTP/2 for clients of the store, each of which has one connection. A watch needs a request of its own. Pings find out whether the
-/// client still exists.
+/// The server configuration for store clients: HTTP/2 only. Each client has one connection, on which every watch
+/// occupies a request. Pings detect clients that have disappeared.
 pub(crate) static STORE: Server = LazyLock::new(|| {
     let mut builder = server(128).http2_only();
     builder.http2().timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL).keep_alive_timeout(PING_TIMEOUT);
     builder
 });
 
-/// HTTP/1 only, for the axon gate: a connection has one request at a time.
+/// The server configuration for the axon gate and the remote signer: HTTP/1 only, so each connection has one request at
+/// a time.
 pub(crate) static HTTP1: Server = LazyLock::new(|| server(1).http1_only());
 
 fn server(streams_max: u32) -> Builder<TokioExecutor> {
     let mut builder = Builder::new(TokioExecutor::new());
-    // Without `pipeline_flush`: it collects the responses to all requests that came at once, however large, and a client
-    // that sends many and reads nothing would fill the memory. Without timeouts, because `Place` limits all waits.
+    // Leave `pipeline_flush` off: it buffers the responses to all pipelined requests, however large, so a client that
+    // sends many and reads nothing could fill the memory. No timeouts are needed, because `Place` limits all waits.
     builder.http1().max_buf_size(HEAD_BYTES_MAX as usize).max_headers(HEADERS_MAX);
     builder
         .http2()
@@ -264,11 +269,11 @@ struct Slot {
 
 #[derive(Debug, Clone, Copy)]
 struct Turns {
-    /// Number of requests that the sidecar works on.
+    /// The number of this connection's requests that the sidecar is working on.
     working: u32,
-    /// Time since which the connection waits for its client.
+    /// When the connection started waiting for its client.
     waiting_since: Instant,
-    /// Time at which the client is too slow.
+    /// The deadline for the client's next action, after which an idle connection is closed.
     patient_until: Instant,
 }
 
@@ -277,7 +282,8 @@ impl Connections {
         Arc::new(Self { limits, open: Mutex::default() })
     }
 
-    /// Makes room for a connection of these clients, if possible.
+    /// Admits a new connection from `origin`. If a limit has been reached, closes a connection that is waiting for its
+    /// client to make room, or else refuses the new one.
     fn admit(self: &Arc<Self>, origin: Option<Origin>) -> Result<Place, Refusal> {
         let mut open = self.open.lock();
         let of_origin = origin.and_then(|origin| open.of_origin.get(&origin)).copied().unwrap_or_default();
@@ -344,7 +350,7 @@ pub(crate) struct Place {
 }
 
 impl Place {
-    /// Returns the reason when the connection must be closed.
+    /// Waits until the connection must be closed, and returns the reason.
     async fn ended(&self) -> &'static str {
         tokio::select! {
             () = self.slot.must_close.cancelled() => "too many connections",
@@ -374,7 +380,8 @@ impl Drop for Place {
     }
 }
 
-/// Whose turn it is in one request: the sidecar's or the client's.
+/// Tracks whether a request is waiting for the sidecar or for the client. A connection is only timed out or evicted
+/// while none of its requests is waiting for the sidecar.
 #[derive(Debug)]
 pub(crate) struct Turn {
     place: Arc<Place>,
@@ -382,21 +389,21 @@ pub(crate) struct Turn {
 }
 
 impl Turn {
-    /// Begins with the sidecar's turn.
+    /// Starts tracking a request, which initially waits for the sidecar.
     pub(crate) fn new(place: Arc<Place>) -> Self {
         let turn = Self { place, is_ours: AtomicBool::new(false) };
         turn.sidecar();
         turn
     }
 
-    /// The sidecar has something to do.
+    /// Marks the request as waiting for the sidecar.
     fn sidecar(&self) {
         if !self.is_ours.swap(true, Ordering::Relaxed) {
             self.place.slot.turns.lock().working += 1;
         }
     }
 
-    /// Starts the client's turn, in which it must receive `bytes` or send more data.
+    /// Marks the request as waiting for the client, and extends the client's deadline by enough time to read `bytes`.
     fn client(&self, bytes: usize) {
         let (slot, patience) = (&self.place.slot, self.place.connections.limits.patience);
         let was_ours = self.is_ours.swap(false, Ordering::Relaxed);
@@ -420,7 +427,7 @@ impl Drop for Turn {
     }
 }
 
-/// Body of a request. While data is missing, it is the client's turn.
+/// A request body that marks the request as waiting for the client whenever no data is available.
 #[derive(Debug)]
 pub(crate) struct RequestBody {
     body: Incoming,
@@ -449,7 +456,7 @@ impl Body for RequestBody {
     }
 }
 
-/// Body of a response. After each part, it is the client's turn.
+/// A response body that marks the request as waiting for the client after each frame, which the client must then read.
 struct ResponseBody<B> {
     body: B,
     turn: Arc<Turn>,

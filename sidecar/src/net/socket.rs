@@ -12,8 +12,9 @@ use tokio::net::{TcpListener, UnixListener};
 /// Permissions of the unix socket: this user, and the group that the containers of the pod share.
 const SOCKET_MODE: u32 = 0o660;
 
-/// How many connections the kernel queues until they are accepted. A burst overflows Tokio's default of 128, and Linux then delays
-/// or resets the connections of well-behaved clients too. This is the default limit of Linux.
+/// Maximum number of connections that the kernel queues until they are accepted. A burst overflows Tokio's default of
+/// 128, and Linux then delays or resets the connections of well-behaved clients too. This value is Linux's default
+/// upper limit.
 const BACKLOG: i32 = 4096;
 
 /// Listens on an address. `[::]` stands for all IPv4 and IPv6 addresses, also on machines without IPv6.
@@ -25,14 +26,16 @@ pub(crate) async fn listen(address: SocketAddr) -> std::io::Result<TcpListener> 
         bound => bound,
     }?;
     socket2::SockRef::from(&listener).listen(BACKLOG)?;
-    // The kernel would buffer megabytes for each client that does not read, and the container pays for them. Connections inherit
-    // this limit. It does not count data that is on its way, so fast clients do not slow down.
+    // Limit unsent data, or the kernel would buffer megabytes for each client that does not read, and charge that
+    // memory to the container. Connections inherit the limit. It excludes data in flight, so fast clients do not slow
+    // down.
     #[cfg(target_os = "linux")]
     socket2::SockRef::from(&listener).set_tcp_notsent_lowat(16 * 1024)?;
     Ok(listener)
 }
 
-/// Creates the socket, and replaces the socket of a process that was killed.
+/// Binds a Unix socket at `path`, replacing any stale socket left by a killed process. Errors name the command-line
+/// `flag`.
 pub(crate) fn bind_socket(flag: &str, path: &Path) -> anyhow::Result<UnixListener> {
     let context = || format!("{flag}: cannot listen on {}", path.display());
     if let Some(directory) = path.parent() {

@@ -13,21 +13,23 @@ use tracing::{debug, error, info, warn};
 use super::guard::Permit;
 use super::{ForeignSignature, Running, Signer};
 
-/// Blocks between two checks while the metagraph shows no change of the neuron. Each check needs two calls.
+/// Number of blocks between checks for a second signer while the neuron's weights and axon are unchanged. Each check
+/// costs two RPC calls.
 const CALM_BLOCKS: u64 = 8;
 
-/// Blocks after the start of a lease epoch in which an era may still belong to an earlier signer, because the metagraph
-/// is a few blocks behind the best block.
+/// Number of blocks after acquiring the lease during which an extrinsic's era (validity period) may begin and still be
+/// attributed to the previous holder. This allows for the metagraph being a few blocks behind the best block.
 const GRACE_BLOCKS: u64 = 8;
 
-/// Time limit of a check, which waits for submissions and for the endpoint's rate limit.
+/// Timeout for one check for a second signer. A check has to wait for submissions and for the endpoint's rate limit.
 const CHECK_DEADLINE: Duration = Duration::from_mins(2);
 
-/// Progress in one epoch of the lease.
+/// The progress of the search for a second signer since this process acquired the lease.
 struct Progress {
     epoch: u64,
     watched: Watched,
-    /// Block of the neuron's last weights and of its axon at the last check. `None` before the first one.
+    /// The blocks in which the neuron's weights and axon were last updated, as of the last check. `None` makes the next
+    /// check due immediately.
     changes: Option<(u64, u64)>,
 }
 
@@ -60,26 +62,28 @@ impl Signer {
         }
     }
 
-    /// The value for [`Progress::changes`].
+    /// Returns the blocks in which this neuron's weights and axon were last updated, for [`Progress::changes`].
     fn changes_in(&self, metagraph: &Metagraph) -> Option<(u64, u64)> {
         let own = metagraph.by_hotkey(&self.hotkey())?;
         let weights = metagraph.mechanisms_of(own).map(|values| values.last_update).max().unwrap_or(0);
         Some((weights, own.axon.as_ref().map_or(0, |axon| axon.block)))
     }
 
-    /// `read` is the block of the last refresh.
+    /// Checks the chain for a second signer if the neuron has changed or enough blocks have passed. `read` is the block
+    /// at which the subnet was last read.
     async fn check_if_due(&self, progress: &mut Progress, read: u64, metagraph: Option<&Metagraph>) {
         let changes = metagraph.and_then(|metagraph| self.changes_in(metagraph)).unwrap_or_default();
         if progress.changes == Some(changes) && read < progress.watched.checked + CALM_BLOCKS {
             return;
         }
         let Ok(handle) = self.with_submitter(Running::handle) else { return };
-        // The next block brings another try, and the status of the chain shows a lasting problem.
+        // The check is retried at the next block. A lasting problem shows up in the chain's status.
         let mut check = match timeout(CHECK_DEADLINE, handle.check(progress.watched)).await {
             Ok(Ok(check)) => check,
             failed => return debug!(?failed, "cannot check the subnet for a second signer"),
         };
-        // After the end of the lease, a successor may have signed, and its records are unknown. A renewal repeats the check.
+        // If the lease has expired, a new holder may have signed extrinsics that this process does not know about. The
+        // check is repeated once the lease has been renewed.
         if self.lease.held() != Ok(Permit { epoch: progress.epoch }) {
             return;
         }

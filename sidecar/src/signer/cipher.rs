@@ -24,7 +24,7 @@ impl Cipher {
         Self { key: Arc::new(LessSafeKey::new(key)), names: Arc::new(names) }
     }
 
-    /// Encrypts bytes. They decrypt only with the same `context`, so nobody can move them to another place.
+    /// Encrypts `bytes`. Decryption requires the same `context`, so the ciphertext cannot be reused in another place.
     pub(crate) fn encrypt(&self, context: &str, mut bytes: Vec<u8>) -> Vec<u8> {
         let nonce: [u8; NONCE_LEN] = random::value();
         bytes.reserve_exact(CHACHA20_POLY1305.tag_len() + NONCE_LEN);
@@ -35,7 +35,7 @@ impl Cipher {
         bytes
     }
 
-    /// Returns `None` if the bytes were changed, or have another key or context.
+    /// Decrypts `bytes`. Returns `None` if they were modified, or were encrypted with a different key or context.
     pub(crate) fn decrypt(&self, context: &str, mut bytes: Vec<u8>) -> Option<Vec<u8>> {
         let (sealed, nonce) = bytes.split_last_chunk_mut()?;
         let length =
@@ -44,7 +44,8 @@ impl Cipher {
         Some(bytes)
     }
 
-    /// A name for a text, from which nobody can confirm a guess of the text.
+    /// Returns an opaque name for `text`. The name is a keyed hash, so it cannot be used to confirm a guess of the
+    /// text.
     pub(crate) fn name(&self, text: &str) -> String {
         hex::encode(&hmac::sign(&self.names, text.as_bytes()).as_ref()[..16])
     }

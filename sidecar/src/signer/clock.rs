@@ -17,12 +17,12 @@ const SINCE_BOOT: ClockId = ClockId::Boottime;
 #[cfg(not(target_os = "linux"))]
 const SINCE_BOOT: ClockId = ClockId::Monotonic;
 
-/// A point in time of this machine.
+/// A point in time, as measured by both of this machine's clocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Moment {
-    /// Since the machine booted, with the time it slept.
+    /// The time since the machine booted, including time spent asleep.
     pub(crate) boot: Duration,
-    /// Since 1970, as the wall clock says.
+    /// The wall clock time since the Unix epoch.
     pub(crate) wall: Duration,
 }
 
@@ -40,9 +40,9 @@ impl Moment {
     }
 }
 
-/// Tells the time.
+/// A source of the current time.
 pub(crate) trait Clock: Send + Sync {
-    /// Now.
+    /// Returns the current time.
     fn now(&self) -> Moment;
 }
 

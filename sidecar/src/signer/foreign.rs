@@ -17,7 +17,7 @@ use serde::Deserialize;
 use serde_json::json;
 use sidecar_util::{check_version, write_durably};
 
-/// Newest version that this release reads.
+/// The newest version of `signer.json` that this release can read.
 const VERSION: u32 = 1;
 
 /// An extrinsic that this process did not submit.
@@ -32,12 +32,12 @@ pub(crate) struct ForeignSignature {
 
 #[derive(Deserialize)]
 struct Stored {
-    /// Account and genesis hash. Release 77bb755 had the netuid between them.
+    /// The signing account and the chain's genesis hash. Files from release 77bb755 have the netuid between them.
     subject: String,
     finding: Option<ForeignSignature>,
 }
 
-/// The newest foreign signature that nobody has acknowledged.
+/// Stores the newest unacknowledged signature that another process made with this account.
 pub(crate) struct ForeignState {
     path: PathBuf,
     subject: String,
@@ -45,7 +45,8 @@ pub(crate) struct ForeignState {
 }
 
 impl ForeignState {
-    /// Reads the file, if it exists. A finding for another subject does not count.
+    /// Loads the state from `path`, if the file exists. Ignores a file that was written for a different `subject`
+    /// (account and chain).
     ///
     /// # Errors
     /// The file is unreadable, damaged, or of a newer version.
@@ -66,10 +67,10 @@ impl ForeignState {
         self.finding
     }
 
-    /// Replaces the finding. The change takes effect even if the file cannot be written.
+    /// Stores or clears the detected foreign signature. The change takes effect even if the file cannot be written.
     pub(crate) fn set(&mut self, finding: Option<ForeignSignature>) -> std::io::Result<()> {
         self.finding = finding;
-        // Earlier releases count the account's extrinsics, and require their fields.
+        // Earlier releases require the fields with which they count the account's extrinsics, so write placeholders.
         let finding = finding.map(|finding| json!({ "block": finding.block, "found": 1, "known": 0 }));
         let stored = json!({ "subject": self.subject, "nonce": null, "finding": finding, "epoch": null });
         if let Some(directory) = self.path.parent() {

@@ -2,10 +2,12 @@
 
 use sidecar_util::{Neuron, RAO_PER_TAO, Tao};
 
-/// The hotkey's own weights are free, and a proxy needs a deposit of a tenth of this.
+/// Maximum balance of the hotkey's account that does not cause a warning. The account needs little: setting its own
+/// weights is free, and a proxy needs a deposit of a tenth of this amount.
 pub(crate) const BALANCE_MAX: Tao = Tao::from_rao(RAO_PER_TAO);
 
-/// The risk and its fix. It has no amount, so it stays the same while fees are paid.
+/// Returns a warning with its fix if the hotkey's account has funds at risk. The text omits the balance, so that it
+/// does not change whenever a fee is paid.
 pub(crate) fn funds_warning(neuron: &Neuron, balance: Tao) -> Option<String> {
     let (state, fix) = if neuron.coldkey.as_bytes() == neuron.hotkey.as_bytes() {
         ("the hotkey is its own coldkey".to_owned(), "give it another coldkey")

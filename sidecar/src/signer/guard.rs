@@ -27,13 +27,13 @@ use super::predecessor::Predecessor;
 /// The timing and strictness of a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Rules {
-    /// How long a lease lasts for everybody but its holder.
+    /// How long other processes must treat the lease as valid after a renewal. The holder stops slightly earlier.
     pub(crate) duration: Duration,
-    /// Age at which the holder renews it.
+    /// How long after the last renewal the holder renews the lease again.
     pub(crate) renew_after: Duration,
-    /// Pause between two reads of another holder's lease, or after a failure.
+    /// Interval between reads of a lease that another process holds, and delay before retrying a failed request.
     pub(crate) retry_after: Duration,
-    /// Time for one request to the store.
+    /// Timeout for one request to the lease store.
     pub(crate) deadline: Duration,
     /// Whether weights also stop while the lease store is unreachable.
     pub(crate) is_strict: bool,
@@ -46,8 +46,8 @@ const MARGIN: Duration = Duration::from_secs(3);
 /// the era has ended, but long enough to wait in a full transaction pool.
 pub(crate) const ERA_BLOCKS: u64 = 16;
 
-/// Maximum number of extrinsics in a lease. Those of open requests are kept first, then the newest. Each takes about
-/// 250 bytes, and every renewal writes all of them.
+/// Maximum number of extrinsics recorded in a lease. Extrinsics of open requests have priority, followed by the newest.
+/// Each record takes about 250 bytes, and every renewal writes all of them.
 pub(crate) const ATTEMPTS_MAX: usize = 16;
 
 impl Rules {
@@ -74,18 +74,20 @@ impl Rules {
 /// lease can be taken over immediately.
 pub(crate) const RELEASED: Duration = Duration::from_secs(1);
 
-/// A lease as its store holds it.
+/// The content of a lease, as it is saved in the lease store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LeaseRecord {
-    /// Which process holds it; `None` once it was given back.
+    /// The identity of the process that holds the lease, or `None` if the lease was released.
     pub(crate) holder: Option<String>,
-    /// How long it lasts after its last change.
+    /// How long the lease remains valid after its last change.
     pub(crate) duration: Duration,
-    /// Increases with each new holder.
+    /// The lease epoch, a counter that increases with each new holder.
     pub(crate) epoch: u64,
-    /// The last extrinsics of all holders. The first one is the next to be removed.
+    /// The most recent extrinsics signed by this and earlier holders. When the list is full, the first entry is
+    /// removed.
     pub(crate) attempts: Vec<AttemptRecord>,
-    /// The open requests of the holder that has released it. See [`super::handover`].
+    /// The unfinished requests that a holder left for its successor when it released the lease. See
+    /// [`super::handover`].
     pub(crate) handover: Option<String>,
     /// An earlier holder that may still set weights. See [`super::predecessor`].
     pub(crate) predecessor: Option<String>,
@@ -96,7 +98,7 @@ pub(crate) struct LeaseRecord {
     pub(crate) alive: bool,
 }
 
-/// What to ask of the store.
+/// A request to the lease store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Request {
     /// Read the record.
@@ -105,22 +107,22 @@ pub(crate) enum Request {
     Write { record: LeaseRecord, over: Option<String> },
 }
 
-/// What the store answered.
+/// The result of a request to the lease store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Answer {
-    /// The record as it is; `None` where there is none.
+    /// The read returned this record, or `None` if the lease does not exist.
     Found(Option<LeaseRecord>),
-    /// It was written, and is now this.
+    /// The write succeeded, and this is the stored record.
     Written(LeaseRecord),
-    /// Somebody else wrote in between.
+    /// The write was rejected because another process had changed the record.
     Conflict,
-    /// The store is down or unreachable. A write may have had its effect.
+    /// The lease store is down or unreachable. A write may still have taken effect.
     Unavailable(String),
     /// The store has refused the request, or its record is unusable.
     Failed(String),
 }
 
-/// A request under way.
+/// A request to the lease store that is in flight.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Ticket {
     /// When the request was created, which is before it was sent.
@@ -131,48 +133,48 @@ pub(crate) struct Ticket {
 /// Permission to sign.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Permit {
-    /// The lease's epoch, which goes into the record of the signature.
+    /// The lease epoch (a counter of lease holders), which is logged with the signature.
     pub(crate) epoch: u64,
 }
 
-/// Why nothing is signed.
+/// Why the lease does not allow this process to sign.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NotHeld {
     /// The lease was not read yet.
     #[error("the lease has not been read yet: retry in a few seconds")]
     Starting,
-    /// Another process has it.
+    /// Another process holds the lease.
     #[error(
         "`{holder}` holds the lease (epoch {epoch}), and only one process can sign: stop that process or wait until its lease ends"
     )]
     Foreign {
         /// The holder's identity.
         holder: String,
-        /// Its epoch.
+        /// The holder's lease epoch.
         epoch: u64,
     },
     /// The last request to the lease store failed.
     #[error("cannot renew the lease: {error}; extrinsics continue after the next successful renewal")]
     Unreachable {
-        /// What it said last.
+        /// The most recent error from the lease store.
         error: String,
     },
-    /// It has to be renewed before the next signature.
+    /// The lease must be renewed before the next signature.
     #[error("the lease must be renewed before the next signature: retry in a few seconds")]
     Expired,
     /// This process is about to end.
     #[error("the lease is released, because the sidecar is stopping")]
     Released,
-    /// This process never requests it.
+    /// This process is a standby, and never requests the lease.
     #[error("this sidecar is a standby: send the request to the active replica")]
     Standby,
-    /// The extrinsic is not in the lease yet.
+    /// The extrinsic has not been recorded in the lease yet, so it must not be sent.
     #[error("the lease does not contain this extrinsic yet: retry in a few seconds")]
     NotRecorded,
 }
 
 impl NotHeld {
-    /// One word in `CamelCase`, from a closed set.
+    /// Returns the `CamelCase` reason for the status, from a fixed set.
     pub(crate) fn reason(&self) -> &'static str {
         match self {
             Self::Starting => "Starting",
@@ -186,18 +188,18 @@ impl NotHeld {
     }
 }
 
-/// What is known of the record.
+/// What this process knows about the stored lease.
 #[derive(Debug, Clone)]
 enum LeaseState {
-    /// It has to be read.
+    /// The lease has not been read yet.
     Unknown,
-    /// There is none.
+    /// The lease does not exist.
     Absent,
     /// Another process holds the lease, or nobody does. Contains the time at which this version was first seen.
     Theirs { record: LeaseRecord, since: Moment },
-    /// Ours.
+    /// This process is the recorded holder.
     Ours(Tenure),
-    /// It is never read.
+    /// This process is a standby, and never reads the lease.
     Standby,
 }
 
@@ -207,7 +209,8 @@ enum LeaseState {
 enum Contact {
     Working,
     Lost,
-    /// A later outage does not restore a permission that was withdrawn.
+    /// The lease store has refused a request. A later outage does not change this state, so it cannot restore the
+    /// permission to set weights.
     Refused,
 }
 
@@ -236,11 +239,14 @@ pub(crate) struct Guard {
     epoch_max: u64,
     /// The error of the last request to the lease store, if it failed.
     error: Option<String>,
-    /// The last error in taking a lease that is free or missing. Unlike `error`, it outlasts the read before each attempt.
+    /// The last error while trying to acquire a free or missing lease. Unlike `error`, it is not cleared by the
+    /// successful read that precedes each attempt.
     acquire_error: Option<String>,
-    /// The extrinsics of the last known record, with the changes of this process. They also outlast a lease that was deleted.
+    /// The extrinsics from the last known lease record, plus this process's changes. They survive deletion of the
+    /// lease.
     attempts: Vec<AttemptRecord>,
-    /// Open requests: those of the previous holder until they are taken, then those for the next one.
+    /// Unfinished requests that pass between lease holders: first those inherited from the previous holder, and at
+    /// shutdown those left for the next holder.
     handover: Option<String>,
     contact: Contact,
     predecessor: Option<Predecessor>,
@@ -250,7 +256,8 @@ pub(crate) struct Guard {
 }
 
 impl Guard {
-    /// A guard that holds nothing yet. No two processes may have the same identity, not even one after the other.
+    /// Creates a guard that does not hold the lease yet. `identity` must be unique to this process, even across
+    /// restarts.
     pub(crate) fn new(rules: Rules, identity: String) -> Self {
         Self {
             rules,
@@ -271,7 +278,7 @@ impl Guard {
         }
     }
 
-    /// The durations.
+    /// Returns the timing and strictness of the lease.
     pub(crate) fn rules(&self) -> Rules {
         self.rules
     }
@@ -329,7 +336,8 @@ impl Guard {
         }
     }
 
-    /// Permission to sign a call, or, with its record, to send it.
+    /// Returns a permit to sign `call` or, if `attempt` is given, to send that signed extrinsic. Weights may also be
+    /// permitted while the lease store is unreachable.
     ///
     /// # Errors
     /// As for [`Self::permit_extrinsic`].
@@ -357,15 +365,16 @@ impl Guard {
         is_last_holder && self.contact == Contact::Lost && self.watched.is_some() && !self.rules.is_strict
     }
 
-    /// Returns the blocks to search for a successor's weights while this process is cut off. Returns `None` while a
-    /// predecessor may be active, because its weights would look the same and must not stop this process.
+    /// Returns the blocks to search for a successor's weights while this process is cut off from the lease store.
+    /// Returns `None` while an earlier holder may be active, because its weights would look the same and must not stop
+    /// this process.
     pub(crate) fn unverified(&self) -> Option<Watched> {
         let has_rival = self.predecessor.as_ref().is_some_and(|predecessor| !predecessor.is_superseded());
         if self.is_cut_off() && !has_rival { self.watched } else { None }
     }
 
-    /// Records a chain check that was made while holding the lease, and removes the findings that a predecessor
-    /// explains.
+    /// Records a check for a second signer that was made while holding the lease. Removes any weights from `check` that
+    /// an earlier holder may have set.
     pub(crate) fn note_check(&mut self, watched: Watched, check: &mut SubnetCheck) {
         self.watched = Some(watched);
         if let Some(predecessor) = &mut self.predecessor {
@@ -377,17 +386,18 @@ impl Guard {
         self.predecessor.as_mut()
     }
 
-    /// The last extrinsics of this process and of the holders before it.
+    /// Returns the most recent extrinsics signed by this process and by earlier lease holders.
     pub(crate) fn attempts(&self) -> &[AttemptRecord] {
         &self.attempts
     }
 
-    /// Drops an extrinsic that no transaction pool has, so that the next write omits it.
+    /// Forgets an extrinsic that is not in any transaction pool, so that the next write of the lease omits it.
     pub(crate) fn forget(&mut self, extrinsic: ExtrinsicHash) {
         self.attempts.retain(|attempt| attempt.hash != extrinsic);
     }
 
-    /// Moves these extrinsics behind the others, so that newer ones do not push out a request whose client still waits.
+    /// Moves `extrinsics` to the end of the recorded list, so that newer extrinsics do not evict those of a request
+    /// whose client is still waiting.
     pub(crate) fn keep(&mut self, extrinsics: &[ExtrinsicHash]) {
         // The sort is stable, so the attempts of a request stay in their order.
         self.attempts.sort_by_key(|attempt| extrinsics.contains(&attempt.hash));
@@ -399,17 +409,17 @@ impl Guard {
         self.handover.take_if(|_| matches!(self.belief, LeaseState::Ours(_)))
     }
 
-    /// Sets the open requests that the release of the lease writes.
+    /// Sets the unfinished requests to store in the lease when it is released, for the next holder to resume.
     pub(crate) fn hand_over(&mut self, requests: String) {
         self.handover = Some(requests);
     }
 
-    /// Marks a process that never requests the lease.
+    /// Marks this process as a standby, which never requests the lease.
     pub(crate) fn stand_by(&mut self) {
         self.belief = LeaseState::Standby;
     }
 
-    /// From now on nothing is signed; the next request gives the lease back.
+    /// Stops all signing. The next request to the lease store releases the lease.
     pub(crate) fn stop(&mut self) {
         self.stopping = true;
     }
@@ -419,7 +429,7 @@ impl Guard {
         self.stopping && !self.under_way && !matches!(self.belief, LeaseState::Ours(_))
     }
 
-    /// Time left until the lease ends for its holder.
+    /// Returns the time until the lease expires for this process, or zero if it does not hold the lease.
     pub(crate) fn time_left(&self, now: Moment) -> Duration {
         match &self.belief {
             LeaseState::Ours(tenure) if !self.stopping => {
@@ -429,7 +439,7 @@ impl Guard {
         }
     }
 
-    /// Since when the lease is held without a break, and its epoch.
+    /// Returns when this process acquired the lease, and the lease epoch. Returns `None` if it is not the holder.
     pub(crate) fn tenure(&self) -> Option<(Moment, u64)> {
         match &self.belief {
             LeaseState::Ours(tenure) => Some((tenure.acquired, tenure.record.epoch)),
@@ -456,7 +466,7 @@ impl Guard {
         Some(Ticket { sent: now, request })
     }
 
-    /// How long until the next request is due.
+    /// Returns the time until the next request to the lease store is due.
     pub(crate) fn wait(&self, now: Moment) -> Duration {
         let asked = self.asked.map_or(Duration::MAX, |asked| asked.age_at_least(now));
         let retry = self.rules.retry_after.saturating_sub(asked);

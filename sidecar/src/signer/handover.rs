@@ -12,11 +12,13 @@ use tracing::warn;
 
 use super::Signer;
 
-/// Maximum size of the requests as JSON. The annotations of a Lease hold 256 KiB, and weights for 256 neurons have about 5 KiB.
+/// Maximum size of the handed-over requests, as JSON. A Lease's annotations are limited to 256 KiB, and weights for 256
+/// neurons take about 5 KiB.
 const BYTES_MAX: usize = 160 * 1024;
 
 impl Signer {
-    /// Leaves requests to the next holder of the lease.
+    /// Encrypts unfinished requests and leaves them for the next lease holder. Drops the last ones if they do not all
+    /// fit.
     pub(super) fn hand_over(&self, mut requests: Vec<OpenRequest>) {
         while !requests.is_empty() {
             let json = serde_json::to_vec(&requests).expect("the journal stores the same values");
@@ -28,7 +30,8 @@ impl Signer {
         }
     }
 
-    /// The requests that the previous holder has left. Returns them once, after this process has acquired the lease.
+    /// Returns the unfinished requests that the previous lease holder left. They are returned only once, after this
+    /// process has acquired the lease.
     pub(super) fn take_handover(&self) -> Vec<OpenRequest> {
         let Some(text) = self.lease.take_handover() else { return Vec::new() };
         let json = BASE64.decode(text).ok().and_then(|bytes| self.keys.cipher.decrypt(&self.handover_context(), bytes));
@@ -38,7 +41,7 @@ impl Signer {
         })
     }
 
-    /// Contains the version of the format.
+    /// Returns the encryption context, which binds the handed-over requests to a format version, a subnet and a chain.
     fn handover_context(&self) -> String {
         let network = self.network.borrow();
         let chain = network.genesis_hash.map(|hash| hash.to_string()).unwrap_or_default();

@@ -20,13 +20,13 @@ use sidecar_util::{AbsentKey, CryptoType, Hotkey, Sign};
 
 use super::{Cipher, RemoteConfig, RemoteSigner};
 
-/// Purpose of the secret that a key gives to the [`Cipher`].
+/// The label with which the [`Cipher`]'s secret is derived from a signing key.
 const CIPHER: &str = "mycelium-cipher-v1";
 
 /// The well-known keys that can be named instead of a key file. Any other URI is more likely a mistyped path.
 const DEVELOPMENT_KEYS: [&str; 6] = ["//Alice", "//Bob", "//Charlie", "//Dave", "//Eve", "//Ferdie"];
 
-/// Where the hotkey is.
+/// Where the hotkey's private key is stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HotkeyLocation {
     /// In a file, which may need a password.
@@ -36,18 +36,18 @@ pub enum HotkeyLocation {
         /// File with the password.
         password_file: Option<PathBuf>,
     },
-    /// On another machine.
+    /// In a remote signer on another machine.
     Remote(RemoteConfig),
-    /// Outside of the reach of this sidecar.
+    /// Not available to this sidecar, which only knows the public key.
     Absent(Hotkey),
 }
 
-/// A key that acts for the hotkey.
+/// A key that submits extrinsics on behalf of the hotkey.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DelegateKey {
     /// Key file of a wallet.
     pub file: PathBuf,
-    /// What the hotkey has allowed.
+    /// The role that the hotkey has granted to this key: weight delegate or proxy.
     pub authority: Authority,
 }
 
@@ -94,13 +94,14 @@ impl Keys {
         Ok(Self { hotkey, signatory, cipher })
     }
 
-    /// The hotkey of the neuron.
+    /// Returns the public key of the neuron's hotkey.
     pub(crate) fn hotkey(&self) -> Hotkey {
         self.signatory.hotkey
     }
 }
 
-/// Reads a key file. The password is in a file, or in the environment variable of Bittensor's wallet.
+/// Reads a key file. The password comes from `password_file`, or else from the environment variable that Bittensor's
+/// wallet uses.
 ///
 /// # Errors
 /// The file cannot be used. The error never contains the content of the file.

@@ -28,7 +28,7 @@ const TICK_MAX: Duration = Duration::from_secs(10);
 /// Time limit for releasing the lease at shutdown. If the release fails, the lease expires by itself.
 const RELEASE_DEADLINE: Duration = Duration::from_secs(3);
 
-/// Why a store did not do what it was asked.
+/// Why a request to the lease store failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum StoreError {
     /// The stored record is not the version that the write expected.
@@ -37,18 +37,19 @@ pub(crate) enum StoreError {
     /// The store is down or unreachable.
     #[error("{0}")]
     Unavailable(String),
-    /// Anything else; with the remedy where there is one.
+    /// Any other failure. The message includes the fix, if one is known.
     #[error("{0}")]
     Failed(String),
 }
 
-/// Where a lease is kept.
+/// Storage for the signing lease.
 ///
 /// # Guarantees
-/// A write replaces exactly the version it names, or nothing. A call that was dropped or failed may have had its effect.
+/// A write either replaces exactly the version that it names, or changes nothing. A call that was dropped or that
+/// failed may still have taken effect.
 #[async_trait]
 pub(crate) trait LeaseStore: Send + Sync {
-    /// The record; `None` where there is none.
+    /// Reads the lease record. Returns `None` if it does not exist.
     async fn read(&self) -> Result<Option<LeaseRecord>, StoreError>;
 
     /// Replaces the version `over`, or creates the record if `over` is `None`. Returns the record with its version,
@@ -74,7 +75,7 @@ impl LeaseStore for Unusable {
 pub(crate) struct Lease {
     guard: Mutex<Guard>,
     clock: Arc<dyn Clock>,
-    /// Wakes the task that renews.
+    /// Wakes the task that renews the lease.
     due: Notify,
     /// Counts completed requests to the lease store, so that callers can wait for the next one.
     heard: watch::Sender<u64>,
@@ -90,7 +91,7 @@ impl Lease {
         self.clock.now()
     }
 
-    /// Whether this process has the lease. See [`Guard::held`].
+    /// Returns a permit if this process holds the lease. See [`Guard::held`].
     pub(crate) fn held(&self) -> Result<Permit, NotHeld> {
         self.guard.lock().held(self.clock.now())
     }
@@ -134,17 +135,18 @@ impl Lease {
         self.guard.lock().note_check(watched, check);
     }
 
-    /// Cause and fix, if an earlier holder seems to set weights.
+    /// Returns a message with the cause and the fix if an earlier lease holder appears to be setting weights.
     pub(crate) fn predecessor_report(&self) -> Option<String> {
         self.guard.lock().predecessor()?.report()
     }
 
-    /// Returns the same report in structured form, for the operator.
+    /// Returns the machine of an earlier lease holder that appears to be setting weights, and when those weights were
+    /// seen, for the operator.
     pub(crate) fn previous_pod(&self) -> Option<sidecar_util::http::PreviousPodStatus> {
         self.guard.lock().predecessor()?.status()
     }
 
-    /// Ends that report.
+    /// Clears the warning that an earlier lease holder has set weights.
     pub(crate) fn acknowledge_predecessor(&self) {
         if let Some(predecessor) = self.guard.lock().predecessor() {
             predecessor.acknowledge();
@@ -203,7 +205,7 @@ impl Lease {
         self.guard.lock().time_left(self.clock.now())
     }
 
-    /// For how long it has been held without a break, and its epoch.
+    /// Returns how long this process has held the lease without interruption, and the lease epoch.
     pub(crate) fn tenure(&self) -> Option<(Duration, u64)> {
         let (since, epoch) = self.guard.lock().tenure()?;
         Some((since.age_at_least(self.clock.now()), epoch))
@@ -284,7 +286,8 @@ impl Lease {
     }
 }
 
-/// A name that no other process has, and that tells people where it runs.
+/// Returns a unique lease holder name for this process. It includes the host name and `machine`, so that people can
+/// tell where the process runs.
 pub(crate) fn identity(machine: Option<&str>) -> String {
     // The image of the sidecar has no `uname`, and other systems have no `/proc`.
     let uname = |_| std::process::Command::new("uname").arg("-n").output().map(|output| output.stdout);

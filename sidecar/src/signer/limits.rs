@@ -12,7 +12,7 @@ use super::{Moment, Operation, Rates};
 /// client. Any further clients share one limit.
 const CLIENTS_MAX: usize = 1024;
 
-/// Rates of each client, and of repeated lines in the log.
+/// Rate limiters for each client's operations, and for logging refusals.
 pub(super) struct Limits {
     pub(super) rates: Rates,
     pub(super) operations: BTreeMap<Operation, Buckets<u64>>,
@@ -32,7 +32,8 @@ impl Limits {
         Self { rates, operations, refusals: Buckets::new(line, line, 64) }
     }
 
-    /// Takes one operation of a client, or returns the time until the next one.
+    /// Charges one operation to the client's rate limit. If the limit is exhausted, returns how long the client must
+    /// wait.
     pub(super) fn take(&self, client: u64, operation: Operation, now: Moment) -> Result<(), Duration> {
         let boot = UnixTime::from_nanos(u64::try_from(now.boot.as_nanos()).unwrap_or(u64::MAX));
         self.operations[&operation].take(client, boot)

@@ -9,12 +9,12 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
 
-/// What was to be signed.
+/// The kind of data for which a signature was requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Kind {
-    /// A message of a domain.
+    /// A message, such as one in a domain of the signer policy.
     Message,
-    /// A request to another neuron, by one of the typed schemes.
+    /// An HTTP request to another neuron, signed with one of the built-in request schemes.
     Request,
     /// An extrinsic.
     Extrinsic,
@@ -36,14 +36,14 @@ struct Labels {
     result: &'static str,
 }
 
-/// What gauges show of the signer at the moment.
+/// The current values of the signer's gauges.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Gauges {
     pub(crate) held: bool,
     pub(crate) lease_left_s: f64,
     pub(crate) epoch: u64,
     pub(crate) foreign: bool,
-    /// Reason of the state, as in the status.
+    /// The reason for the signer's state, as shown in the status. It is always `Held` if the signer is able to sign.
     pub(crate) reason: String,
 }
 
@@ -66,13 +66,13 @@ impl SignerMetrics {
         metrics
     }
 
-    /// Where gauges are read from now on.
+    /// Sets the callback from which the gauges are read. Only the first call has an effect.
     pub(crate) fn read_from(&self, source: impl Fn() -> Gauges + Send + Sync + 'static) {
         // A process has one signer; a second one would be a mistake that shows in the gauges.
         let _ = self.source.set(Arc::new(source));
     }
 
-    /// A signature was made (`signed`), or refused for a reason from a closed set.
+    /// Counts a signature request. `result` is `signed`, `permitted` or the reason for a refusal, from a fixed set.
     pub(crate) fn signature(&self, kind: Kind, result: &'static str) {
         self.signatures.get_or_create(&Labels { kind: kind.name(), result }).inc();
     }

@@ -14,7 +14,8 @@ use sidecar_util::{NetUid, write_durably};
 use tracing::{info, warn};
 
 const VERSION: u32 = 1;
-/// How long weights are remembered: a day. A process that has been silent for longer has stopped, and its weights have expired.
+/// Number of blocks (one day) for which another process's weights are remembered. A process that has been silent for
+/// longer has stopped, and its weights have expired.
 const REMEMBERED_BLOCKS: u64 = 7200;
 
 #[derive(Default, Serialize, Deserialize)]
@@ -27,14 +28,16 @@ struct Stored {
     blocks: BTreeMap<u8, u64>,
 }
 
-/// See the module. Failures of the file only cause warnings: the other process's next weights are found in any case.
+/// Remembers when other processes last set weights for mechanisms that this validator does not serve. File errors only
+/// cause warnings, because the other process's next weights are detected anyway.
 pub(super) struct OtherWeights {
     path: PathBuf,
     stored: Stored,
 }
 
 impl OtherWeights {
-    /// Reads the file, if it exists. Weights of another subject do not count.
+    /// Loads the state from `path`, if the file exists. Ignores a file that was written for a different `subject`
+    /// (account and chain).
     pub(super) fn open(path: PathBuf, subject: String) -> Self {
         let read = || -> io::Result<Stored> { Ok(serde_json::from_slice(&fs::read(&path)?)?) };
         let stored = match read() {
@@ -48,7 +51,8 @@ impl OtherWeights {
         Self { path, stored: Stored { version: VERSION, subject, ..stored } }
     }
 
-    /// The block of the other process's weights in a mechanism, unless they are too old at block `now`.
+    /// Returns the block in which another process last set weights for `mechanism`, unless they have expired by block
+    /// `now`.
     pub(super) fn block_in(&self, netuid: NetUid, mechanism: u8, now: u64) -> Option<u64> {
         let block = *self.stored.blocks.get(&mechanism)?;
         (self.stored.netuid == netuid.0 && now < block + REMEMBERED_BLOCKS).then_some(block)
@@ -72,7 +76,7 @@ impl OtherWeights {
         self.save();
     }
 
-    /// Forgets the weights before a block, or all of them.
+    /// Forgets the weights that were set before block `before`, or all weights if it is `None`.
     pub(super) fn acknowledge(&mut self, before: Option<u64>) {
         let count = self.stored.blocks.len();
         self.stored.blocks.retain(|_, block| before.is_some_and(|before| *block >= before));

@@ -27,56 +27,58 @@ use orders::no_order;
 pub(crate) use wallet::innermost;
 use wallet::{OtherCall, Pattern};
 
-/// Default maximum length of a message of a domain.
+/// Default maximum length of a message that is signed in one of the policy's domains.
 const MESSAGE_BYTES_MAX: usize = 64 * 1024;
 
-/// Default maximum length of a message of a wallet. No policy can exceed it.
+/// Default maximum length of a message from subnet code with a wallet. No policy can set a higher limit.
 const MESSAGE_BYTES_LIMIT: usize = 16 * 1024 * 1024;
 
-/// Domains of one policy; more are a mistake.
+/// Maximum number of message domains in a policy. A longer list is assumed to be a mistake.
 const DOMAINS_MAX: usize = 64;
 
-/// Maximum length of a domain name, and minimum length of a raw domain's prefix. A shorter prefix would not tell
-/// messages apart.
+/// Maximum length of a domain name.
 const NAME_BYTES_MAX: usize = 32;
+/// Minimum length of a raw domain's prefix. A shorter prefix would not tell messages apart.
 const PREFIX_BYTES_MIN: usize = 4;
 
-/// Length of a hash: an extrinsic of more than 256 bytes is signed as one.
+/// Length of a hash. An extrinsic's payload is hashed before signing if it exceeds 256 bytes.
 const HASH_BYTES: usize = 32;
 
-/// Digits of the current Unix time in seconds.
+/// Minimum number of digits for a number to count as a timestamp. The current Unix time in seconds has this many.
 const TIME_DIGITS_MIN: usize = 10;
 
-/// Domain of the texts that HTTP requests sign. The slash keeps the name apart from those of a policy.
+/// The built-in message domain for the signed text of HTTP requests. Domain names in a policy cannot contain a slash,
+/// so they never clash with it.
 pub(crate) const REQUESTS: &str = "http/request";
 
-/// Maximum age of the text of a request, so that nobody collects signatures for a later time.
+/// Maximum difference between a request's timestamp and the current time, so that nobody can collect signatures for
+/// later use.
 const REQUEST_AGE_MAX: Duration = Duration::from_secs(30);
 
-/// Weights of one call: as many as a subnet has uids.
+/// Maximum number of weights in one call, which is the maximum number of UIDs in a subnet.
 const WEIGHTS_MAX: usize = 4096;
 
-/// How a message becomes what is signed.
+/// How a message is wrapped before it is signed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Form {
-    /// Between `<Bytes>` and `</Bytes>`, as wallets in browsers sign.
+    /// The message is enclosed in `<Bytes>` and `</Bytes>`, as browser wallets do.
     Bytes,
-    /// After `mycelium:message:v1:`, the domain's name and a colon.
+    /// The message is prefixed with `mycelium:message:v1:`, the domain's name and a colon.
     Prefixed,
-    /// As it is: text that begins with the domain's prefix.
+    /// The message is signed unchanged. It must be text that begins with the domain's prefix.
     Raw,
 }
 
-/// A purpose of messages.
+/// A named category of messages that the policy allows to be signed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Domain {
-    /// What a request calls it.
+    /// The name by which a signing request selects this domain.
     pub(crate) name: String,
-    /// How its messages are signed.
+    /// How messages in this domain are wrapped before signing.
     pub(crate) form: Form,
-    /// How its raw messages begin.
+    /// The text with which every message must begin. Only used with the `raw` form.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) prefix: Option<String>,
 }
@@ -87,7 +89,7 @@ pub(crate) struct Domain {
 pub(crate) enum CallKind {
     /// `set_weights`, `set_mechanism_weights`.
     SetWeights,
-    /// `commit_timelocked_weights` and the same of mechanisms.
+    /// `commit_timelocked_weights`, `commit_timelocked_mechanism_weights`.
     CommitWeights,
     /// `serve_axon`.
     ServeAxon,
@@ -106,7 +108,7 @@ impl CallKind {
         }
     }
 
-    /// The rate that the call uses up.
+    /// Returns the operation whose rate limit applies to this call.
     pub(crate) fn operation(self) -> Operation {
         match self {
             Self::SetWeights | Self::CommitWeights => Operation::Weights,
@@ -115,7 +117,7 @@ impl CallKind {
         }
     }
 
-    /// The chain's name of the pallet.
+    /// Returns the name of the pallet that contains this call.
     fn pallet(self) -> &'static str {
         match self {
             Self::SetWeights | Self::CommitWeights | Self::ServeAxon => "SubtensorModule",
@@ -123,7 +125,7 @@ impl CallKind {
         }
     }
 
-    /// The kind of an encoded call; `None` for the calls that a policy allows by name.
+    /// Returns the kind of call with this purpose, or `None` for calls that a policy must list in `other_calls`.
     fn of_purpose(purpose: CallPurpose) -> Option<Self> {
         match purpose {
             CallPurpose::SetWeights => Some(Self::SetWeights),
@@ -134,7 +136,7 @@ impl CallKind {
         }
     }
 
-    /// The kind of a call by the chain's name of it.
+    /// Returns the kind of the call that has this name on the chain.
     pub(crate) fn of(name: &str) -> Option<Self> {
         match name {
             "set_weights" | "set_mechanism_weights" => Some(Self::SetWeights),
@@ -146,18 +148,18 @@ impl CallKind {
     }
 }
 
-/// What is counted for rates.
+/// A category of signing requests that has its own rate limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Operation {
-    /// A message.
+    /// Signing a message.
     Message,
-    /// Weights, in whichever form the chain wants them.
+    /// Setting or committing weights.
     Weights,
-    /// An axon.
+    /// Publishing an axon.
     Axon,
-    /// A commitment.
+    /// Setting a commitment.
     Commitment,
-    /// A call that the policy allows by name.
+    /// A call that the policy lists in `other_calls`.
     Other,
 }
 
@@ -193,7 +195,7 @@ impl Rate {
     }
 }
 
-/// Rates of each operation, for each user of the socket. [`Self::of`] has the defaults.
+/// The rate limit for each operation, applied separately to each client. [`Self::of`] supplies the defaults.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Rates {
@@ -216,23 +218,24 @@ impl Rates {
             Operation::Other => self.other,
         };
         configured.unwrap_or(match operation {
-            // These calls can cost fees: one for each block.
+            // These calls can cost fees, so allow one per block.
             Operation::Other => Rate { burst: 16, every_s: 12.0 },
-            // An Axon signs for each request of a stranger. This is more than a Python server can handle.
+            // An Axon signs a response to every request, even from unknown senders. This rate is more than a Python
+            // server can handle.
             Operation::Message if has_wallet => Rate { burst: 10_000, every_s: 0.0001 },
             // SDKs repeat a rejected call at once. The chain's own limits are lower.
             _ if has_wallet => Rate { burst: 64, every_s: 1.0 },
             // Enough for a validator that repeatedly queries all miners of a subnet at once.
             Operation::Message => Rate { burst: 1024, every_s: 0.01 },
-            // The chain takes weights once in 100 blocks or so. What fails may be tried again.
+            // The chain accepts weights about once every 100 blocks. The higher rate leaves room for retries.
             Operation::Weights | Operation::Commitment => Rate { burst: 4, every_s: 60.0 },
-            // The chain takes an axon once in 50 blocks.
+            // The chain accepts one axon update every 50 blocks.
             Operation::Axon => Rate { burst: 3, every_s: 300.0 },
         })
     }
 }
 
-/// Bounds of weights, beside the chain's own.
+/// Limits that the policy places on weights, in addition to the chain's own limits.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct WeightLimits {
@@ -240,9 +243,9 @@ pub(crate) struct WeightLimits {
     pub(crate) min_count: usize,
     /// Maximum number of neurons with a non-zero weight.
     pub(crate) max_count: usize,
-    /// Largest share of one neuron.
+    /// Maximum fraction of the total weight that one neuron may receive.
     pub(crate) max_share: f64,
-    /// The only version key that is signed.
+    /// If set, weights with any other version key are refused.
     pub(crate) version_key: Option<u64>,
 }
 
@@ -252,23 +255,24 @@ impl Default for WeightLimits {
     }
 }
 
-/// The policy. A file may leave out what it does not change.
+/// The rules for what the sidecar may sign. Fields that a policy file omits keep their defaults.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Policy {
-    /// Calls to the chain.
+    /// The kinds of chain calls that may be signed.
     pub(crate) calls: BTreeSet<CallKind>,
-    /// Purposes of messages.
+    /// The named categories of messages that may be signed.
     pub(crate) domains: Vec<Domain>,
-    /// Longest message.
+    /// Maximum length of a message. If unset, the default depends on whether the message comes from a wallet.
     pub(crate) message_bytes_max: Option<usize>,
-    /// A message of a wallet must match one of these. `None` allows all messages.
+    /// Patterns for messages from subnet code with a wallet. Each message must match at least one. `None` allows all
+    /// messages.
     pub(crate) message_patterns: Option<Vec<Pattern>>,
-    /// Calls of a wallet in addition to `calls`.
+    /// The calls that subnet code with a wallet may submit in addition to `calls`.
     pub(crate) other_calls: Vec<OtherCall>,
     /// Rate limits for each operation.
     pub(crate) rates: Rates,
-    /// Bounds of weights.
+    /// Limits on the weights that may be set.
     pub(crate) weights: WeightLimits,
 }
 
@@ -316,18 +320,18 @@ pub(crate) enum PolicyError {
 }
 
 impl Policy {
-    /// Reads and checks a file.
+    /// Reads and validates a policy file.
     ///
     /// # Errors
-    /// The file, the field and the remedy.
+    /// The file is unreadable or invalid. The error names the file, the field and the fix.
     pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
         Self::parse(path, std::fs::read(path))
     }
 
-    /// Parses and checks the content of a file.
+    /// Parses and validates the content of a policy file.
     ///
     /// # Errors
-    /// The file, the field and the remedy.
+    /// The file is unreadable or invalid. The error names the file, the field and the fix.
     pub(crate) fn parse(path: &Path, read: std::io::Result<Vec<u8>>) -> anyhow::Result<Self> {
         let at = || path.to_owned();
         let bytes = read.map_err(|source| PolicyError::Read { path: at(), source })?;
@@ -408,15 +412,16 @@ impl Policy {
         Ok(signed)
     }
 
-    /// Whether a program can get the hash of a limit order signed. Patterns are trusted to exclude it.
+    /// Returns whether the subnet's code could get the hash of a limit order signed. If `message_patterns` is set, the
+    /// patterns are trusted to exclude such hashes.
     pub(crate) fn signs_hashes(&self, has_wallet: bool) -> bool {
         (has_wallet && self.message_patterns.is_none()) || self.domains.iter().any(|domain| domain.form == Form::Bytes)
     }
 
-    /// Refuses what is not allowed of a call.
+    /// Checks that the policy allows the call `name`, and that `netuid` is the sidecar's `own` subnet.
     ///
     /// # Errors
-    /// The call or its subnet, and what is allowed.
+    /// The call or its subnet is not allowed.
     pub(crate) fn call(&self, name: &str, netuid: NetUid, own: NetUid) -> Result<(), ValueError> {
         let Some(kind) = CallKind::of(name) else {
             let expected = "cannot be signed by a sidecar: sidecars sign calls for weights, axons and commitments only";
@@ -433,10 +438,11 @@ impl Policy {
         Ok(())
     }
 
-    /// Like [`Self::call`], for a call that a remote signer has decoded. `netuids` are the allowed subnets, or empty.
+    /// Checks a call that a remote signer has decoded, like [`Self::call`]. `netuids` lists the allowed subnets, or is
+    /// empty to allow all.
     ///
     /// # Errors
-    /// The call or its subnet, and what is allowed.
+    /// The call or its subnet is not allowed.
     pub(crate) fn remote_call(
         &self,
         pallet: &str,
@@ -483,10 +489,11 @@ impl Policy {
         Ok(domain.name.clone())
     }
 
-    /// Refuses weights that the policy does not allow. `neurons` is the number of neurons of the subnet, where it is known.
+    /// Checks that weights are valid and within the policy's limits. `neurons` is the number of neurons in the subnet,
+    /// if known.
     ///
     /// # Errors
-    /// Field, value and rule.
+    /// The weights are invalid or break a limit. The error names the field, the value and the rule.
     pub(crate) fn weights(
         &self,
         uids: &[u16],
@@ -517,10 +524,11 @@ impl Policy {
         self.weight_limits(weights, version_key)
     }
 
-    /// Like [`Self::weights`], for valid weights of hotkeys.
+    /// Checks weights that are addressed by hotkey against the policy's limits. Unlike [`Self::weights`], this assumes
+    /// that the values have already been validated.
     ///
     /// # Errors
-    /// Field, value and rule.
+    /// The weights break a limit. The error names the field, the value and the rule.
     pub(crate) fn hotkey_weights(
         &self,
         hotkeys: &[Hotkey],
@@ -588,7 +596,8 @@ impl Domain {
                         format!("is not a text of at least {PREFIX_BYTES_MIN} bytes without control characters");
                     return Err(ValueError::new(&field, prefix, expected));
                 }
-                // The typed requests and the other forms are signed by their own rules only.
+                // Reserve these prefixes, so that a raw domain cannot bypass the rules for built-in request schemes and
+                // the other forms.
                 if prefix.starts_with('<') || prefix.starts_with("mycelium") || "mycelium".starts_with(prefix.as_str())
                 {
                     let expected = "is reserved for Mycelium: choose another prefix";
@@ -652,7 +661,7 @@ pub(crate) fn no_extrinsic(signed: &[u8], genesis: Option<&BlockHash>) -> Result
     Ok(())
 }
 
-/// Beginnings of what a sidecar signs about itself.
+/// The prefixes of the statements that a sidecar signs on its own behalf, each with a description for the log.
 const OWN_STATEMENTS: [(&str, &str); 5] = [
     ("mycelium-record-v1\n", "peer record"),
     (encrypted::STATEMENT_PREFIX, "encryption key"),
@@ -661,13 +670,13 @@ const OWN_STATEMENTS: [(&str, &str); 5] = [
     (sidecar_store::charter::STATEMENT_PREFIX, "members and rules of the group"),
 ];
 
-/// Whether a text is a request of this hotkey in the scheme `btauth/1`.
+/// Returns whether `text` is the signed text of a `btauth/1` request whose sender is `own`.
 fn is_own_btauth_request(text: &str, own: &Hotkey) -> bool {
     let lines: Vec<&str> = text.split('\n').collect();
     matches!(lines[..], ["btauth/1", _, _, _, _, _, sender, _] if sender.parse() == Ok(*own))
 }
 
-/// Whether a text is a request in one of Fiber's schemes: nonce, receiver, and a hash or the name of a key.
+/// Returns whether `text` is the signed text of a Fiber request: a nonce, the receiver, and a hash or a key name.
 fn is_fiber_request(text: &str) -> bool {
     let mut parts = text.splitn(3, ':');
     let nonce = parts.next().and_then(|nonce| nonce.split_once('_'));
@@ -676,11 +685,12 @@ fn is_fiber_request(text: &str) -> bool {
     is_time && is_text(text.as_bytes()) && parts.next().is_some_and(|receiver| receiver.parse::<Hotkey>().is_ok())
 }
 
-/// Checks a message of the domain [`REQUESTS`], which is signed as it is: the text of a request that this hotkey sends now, or
-/// its statement about an encryption key, which is valid for minutes.
+/// Checks a message in the [`REQUESTS`] domain, which is signed without a wrapper. The message must have a current
+/// timestamp, and be either the text of a request from this hotkey or its short-lived statement about an encryption
+/// key.
 ///
 /// # Errors
-/// The message is neither of them.
+/// The message is neither a current request nor a current statement.
 pub(crate) fn check_request(
     message: &[u8],
     own: &Hotkey,
@@ -707,8 +717,8 @@ pub(crate) fn check_request(
 /// Refuses texts that look like the signed text of an HTTP request. Some receivers, such as those of Fiber and of the
 /// Bittensor SDK, also accept the signature of `<Bytes>text</Bytes>` for such a request.
 ///
-/// All known schemes (`btauth/1`, Fiber, SDK 10, Epistula) join their parts with a line feed, `:` or `.`. One part is the
-/// hotkey of a peer and another one a Unix time, which Fiber extends after `_`.
+/// All known schemes (`btauth/1`, Fiber, SDK 10, Epistula) join their parts with a line feed, `:` or `.`. One part is a
+/// peer's hotkey and another is a Unix time, to which Fiber appends `_` and a suffix.
 ///
 /// # Errors
 /// The message could be sent as a request of this hotkey.

@@ -10,25 +10,27 @@ use jiff::Timestamp;
 use sidecar_metagraph::extrinsics::SubnetCheck;
 use sidecar_util::http::PreviousPodStatus;
 
-/// Blocks for which unknown weights are reported: two usual epochs, so the report lasts while a program sets weights.
+/// Number of blocks for which weights from an unknown process are reported. This is two typical epochs, so the report
+/// persists as long as that process keeps setting weights.
 const REPORT_BLOCKS: u64 = 720;
 
-/// See the module.
+/// An earlier lease holder that did not release the lease, and may still be setting weights.
 #[derive(Debug, Clone)]
 pub(super) struct Predecessor {
     identity: String,
-    /// Block of the unknown weights that are reported.
+    /// The block of the latest weights attributed to the predecessor, while they are being reported.
     weights: Option<u64>,
-    /// Time at which they were found.
+    /// When the predecessor's latest weights were detected.
     seen: Timestamp,
     /// Whether the chain has newer weights from this process, which make the predecessor stop.
     is_superseded: bool,
-    /// Whether [`REPORT_BLOCKS`] have passed since the takeover and since its last weights.
+    /// Whether [`REPORT_BLOCKS`] have passed since both the takeover and the predecessor's last weights.
     is_silent: bool,
 }
 
 impl Predecessor {
-    /// Returns `None` if `identity` is an earlier process of this pod on this Kubernetes node, which must have exited.
+    /// Starts tracking the earlier lease holder `identity`. Returns `None` if that is this process (`own`), or an
+    /// earlier process of the same pod on the same Kubernetes node, which must have exited.
     pub(super) fn new(identity: &str, own: &str) -> Option<Self> {
         let has_ended = identity == own || (place(own).is_some() && place(own) == place(identity));
         (!has_ended).then(|| Self {
@@ -49,7 +51,8 @@ impl Predecessor {
         self.is_superseded
     }
 
-    /// Takes the foreign weights out of a check. This process has held the lease since the block `since`.
+    /// Attributes the foreign weights in `check` to the predecessor and removes them, so that they do not stop this
+    /// signer. This process has held the lease since block `since`.
     pub(super) fn explain(&mut self, check: &mut SubnetCheck, since: u64) {
         // The predecessor may have set these weights before this process's first request, and they must not block that
         // request.
@@ -68,14 +71,15 @@ impl Predecessor {
         self.weights = None;
     }
 
-    /// With this, the operator can end the report when the machine is back.
+    /// Returns the predecessor's Kubernetes node and when its weights were seen, if any are being reported. The
+    /// operator uses this to end the report once that node is back.
     pub(super) fn status(&self) -> Option<PreviousPodStatus> {
         self.weights?;
         let (_, machine) = place(&self.identity)?;
         Some(PreviousPodStatus { machine: machine.into(), weights_seen_s: self.seen.as_second().unsigned_abs() })
     }
 
-    /// What the administrator must do.
+    /// Returns a message that tells the administrator what to do, if the predecessor appears to have set weights.
     pub(super) fn report(&self) -> Option<String> {
         let block = self.weights?;
         let machine = match place(&self.identity) {
@@ -89,7 +93,7 @@ impl Predecessor {
     }
 }
 
-/// Pod and machine of an identity of [`super::lease::identity`].
+/// Extracts the pod and Kubernetes node names from an identity created by [`super::lease::identity`].
 fn place(identity: &str) -> Option<(&str, &str)> {
     Some((identity.split_once('_')?.0, identity.split_once('@')?.1))
 }

@@ -18,16 +18,17 @@ pub(crate) use client::RemoteSigner;
 pub(crate) use identity::{create_identity, parse_identity};
 pub(crate) use server::{ServerConfig, serve_signer};
 
-/// Path of the only request.
+/// The path of the remote signer's only HTTP endpoint.
 const SIGN_PATH: &str = "/v1/sign";
 
-/// Maximum size of a request. A commit for 2,500 neurons has 32 KiB, and is sent twice in base64.
+/// Maximum size of a signing request. A weight commit for 2,500 neurons takes 32 KiB, and the request contains it
+/// twice, in base64.
 const BODY_BYTES_MAX: usize = 256 * 1024;
 
-/// Maximum size of a request to sign a message of a wallet: 16 MiB in base64, and the JSON around it.
+/// Maximum size of a request to sign a wallet's message. It fits a 16 MiB message in base64, plus the surrounding JSON.
 pub(crate) const WALLET_BODY_BYTES_MAX: usize = 22 * 1024 * 1024;
 
-/// Connection to a remote signer.
+/// The settings for connecting to a remote signer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RemoteConfig {
     /// Hotkey that the remote signer holds.
@@ -36,13 +37,13 @@ pub struct RemoteConfig {
     pub crypto: CryptoType,
     /// Host and port of the remote signer.
     pub address: String,
-    /// Public id of the remote signer.
+    /// The ID of the remote signer's public TLS key.
     pub id: KeyId,
     /// TLS key of this sidecar.
     pub identity_file: PathBuf,
 }
 
-/// What to sign.
+/// The body of a request to the remote signer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SignBody {

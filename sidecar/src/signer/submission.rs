@@ -18,7 +18,7 @@ use super::guard::ERA_BLOCKS;
 use super::policy::CallKind;
 use super::{Caller, Kind, NotHeld, Operation, Policy, Refusal, Signer};
 
-/// A change of the chain, as a container requests it.
+/// A container's request to submit an extrinsic.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum SubmissionRequest {
     Weights {
@@ -33,7 +33,7 @@ pub(crate) enum SubmissionRequest {
         protocol: AxonProtocol,
         version: u32,
     },
-    /// An axon whose address a program with a wallet has chosen. It can be a placeholder.
+    /// An axon whose address was chosen by subnet code with a wallet. The address may be a placeholder.
     AxonOfProgram(AxonInfo),
     Commitment {
         data: Vec<u8>,
@@ -51,11 +51,11 @@ pub(crate) enum WeightTargets {
 /// The running submitter.
 pub(super) struct Running {
     submitter: Submitter,
-    /// What it was started for.
+    /// The Network settings with which the submitter was started.
     started_for: Started,
 }
 
-/// What a submitter cannot change while it runs.
+/// The Network settings that can only be changed by restarting the submitter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Started {
     endpoints: Vec<Endpoint>,
@@ -71,7 +71,7 @@ impl Started {
 }
 
 impl Running {
-    /// Starts a submitter on the journal in a folder.
+    /// Starts a submitter, which records its signed extrinsics in a journal under `folder`.
     ///
     /// # Errors
     /// The folder cannot be used.
@@ -109,7 +109,7 @@ impl Running {
     }
 }
 
-/// Queries the signer before every signature and every transmission.
+/// The gate through which the submitter asks the signer for permission before it signs or sends an extrinsic.
 pub(super) struct LeaseGate(pub(super) Weak<Signer>);
 
 #[async_trait]
@@ -153,7 +153,7 @@ impl Gate for LeaseGate {
 }
 
 impl Signer {
-    /// Whether an extrinsic may be signed now, or, with its record, sent.
+    /// Checks that `call` may be signed now or, if `attempt` is given, that the signed extrinsic may be sent.
     async fn permit_call(&self, call: &str, netuid: NetUid, attempt: Option<&AttemptRecord>) -> Result<(), Refusal> {
         let outcome = self.check_before(call, netuid, attempt).await;
         match &outcome {
@@ -186,7 +186,8 @@ impl Signer {
         Ok(permit.map_err(Refusal::NotHeld)?.epoch)
     }
 
-    /// Rejects a request without a query to the chain.
+    /// Checks a new request against the wallet mode, the policy, foreign signers, the lease and the rate limit, without
+    /// querying the chain.
     fn admit(&self, caller: Caller, operation: Operation, request: &Request) -> Result<(), Refusal> {
         if self.is_mounted() {
             let expected = "disables submissions through the sidecar: sign with the hotkey in the mounted wallet";
@@ -205,7 +206,7 @@ impl Signer {
         self.take(caller, operation)
     }
 
-    /// Carries out a request once, and waits for its result.
+    /// Submits a request and waits for its result. `key` is an idempotency key, so a retry does not take effect twice.
     ///
     /// # Errors
     /// The signer or the chain rejects the request.
@@ -226,7 +227,7 @@ impl Signer {
         self.submit_request(caller, key, (request, operation), wait).await
     }
 
-    /// Like [`Self::submit`], for a request whose arguments the policy allows.
+    /// Submits a request like [`Self::submit`], once its arguments have passed the policy's checks.
     pub(super) async fn submit_request(
         &self,
         caller: Caller,
@@ -259,12 +260,13 @@ impl Signer {
     async fn is_known(&self, key: &str) -> bool {
         let Ok(handle) = self.with_submitter(Running::handle) else { return false };
         let known = handle.submission(key).await.ok().flatten();
-        // A call that failed in its block has a result too. Without a block, the request had no effect and starts again.
+        // A call that failed in a block also has a result. A request that ended without reaching a block had no effect,
+        // so it starts again.
         let had_no_effect = |state| matches!(state, SubmissionState::Failed | SubmissionState::Unchanged);
         known.is_some_and(|known| known.receipt.is_some() || !had_no_effect(known.state))
     }
 
-    /// The request in the chain's terms.
+    /// Converts a container's request into a request for the submitter, and checks any weights against the policy.
     fn request_of(&self, wanted: SubmissionRequest) -> Result<Request, Refusal> {
         let (netuid, allow_private) = {
             let network = self.network.borrow();
@@ -309,7 +311,7 @@ impl Signer {
         })
     }
 
-    /// All submissions of the last days, oldest first.
+    /// Returns all submissions from the last few days, oldest first.
     ///
     /// # Errors
     /// There is no submitter.
@@ -348,7 +350,7 @@ fn intent_key(caller: Caller, key: &str) -> String {
     format!("{:016x}:{key}", caller.container)
 }
 
-/// The key under which release 77bb755 stored a request.
+/// Returns the idempotency key under which release 77bb755 would have stored this request.
 fn legacy_key(caller: Caller, key: &str, request: &Request) -> Option<String> {
     let operation = match request {
         Request::Weights(_) => "weights",
@@ -359,7 +361,7 @@ fn legacy_key(caller: Caller, key: &str, request: &Request) -> Option<String> {
     Some(format!("{operation}:{}:{key}", caller.uid))
 }
 
-/// Shows the key as the caller gave it.
+/// Removes the caller's prefix from the submission's idempotency key, restoring the key that the caller supplied.
 fn without_caller(mut submission: Submission) -> Submission {
     let with_caller = match submission.key.split_once(':') {
         Some(("weights" | "axon" | "commitment", legacy)) => legacy,

@@ -9,21 +9,22 @@ use tracing::debug;
 
 use super::{Caller, Kind, NotHeld, Operation, Refusal, Signer};
 
-/// Time for which a call waits for the signer. Programs publish their axon once, at their start, when the sidecar may still wait
-/// for its lease or for an endpoint with a rate limit.
+/// Maximum time that a wallet's call waits for the signer to become ready. Subnet code publishes its axon only once, at
+/// startup, when the sidecar may still be waiting for its lease or for a rate-limited endpoint.
 const SIGNER_WAIT: Duration = Duration::from_mins(10);
 
-/// Maximum time between two attempts. A new block starts the next one earlier.
+/// Maximum delay before a temporarily refused call is retried. A new block triggers the retry sooner.
 const RETRY: Duration = Duration::from_secs(12);
 
 impl Signer {
-    /// Signs a message of the program. Returns the signature, and whether it covers `<Bytes>message</Bytes>`.
+    /// Signs a message for subnet code with a wallet. Returns the signature, and `true` if the message was wrapped in
+    /// `<Bytes>` and `</Bytes>` before signing.
     ///
     /// This needs no lease, because two signatures of a message do no harm. A validator that cannot sign scores all miners as
     /// failed, and would do so during each restart of the API server.
     ///
     /// # Errors
-    /// The policy, the rate or the key.
+    /// The policy refuses the message, the rate limit is exceeded, or the key is unavailable.
     pub(crate) async fn sign_for_wallet(&self, caller: Caller, message: Vec<u8>) -> Result<([u8; 64], bool), Refusal> {
         let length = message.len();
         let signed = async {
@@ -34,7 +35,7 @@ impl Signer {
         };
         let signed = signed.await;
         match &signed {
-            // Not in the default log: an Axon signs for each request of a stranger, who could fill the log in this way.
+            // Log at debug level: an Axon signs a response to every request, so anyone could otherwise fill the log.
             Ok(_) => {
                 self.metrics.signature(Kind::Message, "signed");
                 debug!(target: "sidecar::audit", purpose = "wallet", bytes = length, uid = caller.uid, "signed");
@@ -44,10 +45,11 @@ impl Signer {
         signed
     }
 
-    /// Decodes a call of the program, and checks it against the policy. `name` is the call that the program means.
+    /// Decodes a call from subnet code with a wallet, and checks it against the policy. If `name` is given, the bytes
+    /// must decode to the call with that name.
     ///
     /// # Errors
-    /// The bytes are no call that the policy allows, or the chain cannot be read in time.
+    /// The bytes do not encode a call that the policy allows, or the chain cannot be read in time.
     pub(crate) async fn decode_for_wallet(
         &self,
         caller: Caller,
@@ -77,8 +79,9 @@ impl Signer {
         Ok(operation)
     }
 
-    /// Submits a call of the program once, and waits for its result. A call that fails in its block is a result too, as it is
-    /// for a program with a key.
+    /// Submits a call from subnet code with a wallet, at most once per `key`, and waits for the result. An extrinsic
+    /// that fails in its block is returned as a result rather than an error, as it would be if the code held the
+    /// hotkey.
     ///
     /// # Errors
     /// The signer or the chain rejects the call.
@@ -98,7 +101,8 @@ impl Signer {
             Ok(submission) => return Ok(submission),
             Err(refusal) => refusal,
         };
-        // The extrinsic of a proxy succeeds also if its call fails, so the program would read a success from the block.
+        // A proxy's extrinsic succeeds even if its inner call fails. That case must remain an error, because the
+        // subnet's code would see a success in the block.
         let is_in_block = matches!(&refusal, Refusal::Submission(error)
             if matches!(&**error, SubmitError::Dispatch { receipt, .. } if receipt.has_event("System", "ExtrinsicFailed")));
         if is_in_block { self.submission(caller, key).await?.ok_or(refusal) } else { Err(refusal) }
@@ -125,7 +129,8 @@ impl Signer {
     }
 }
 
-/// Whether nothing was submitted, and the cause needs no administrator.
+/// Returns whether a refusal is worth retrying: nothing was submitted, and the cause can clear without an
+/// administrator.
 fn is_temporary(refusal: &Refusal) -> bool {
     match refusal {
         Refusal::NotHeld(cause) => !matches!(cause, NotHeld::Released | NotHeld::Standby),

@@ -13,7 +13,7 @@ use sidecar_util::config::{AxonCorrection, NodeSettings};
 use sidecar_util::{AxonProtocol, NetUid, ValueError};
 use tokio::sync::watch;
 
-/// The parts of an axon that describe the program.
+/// The axon fields that describe the subnet's software rather than its address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct AxonSoftware {
     pub(crate) version: u32,
@@ -23,9 +23,9 @@ pub(crate) struct AxonSoftware {
 /// What happened to the program's last `serve_axon` call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LastCall {
-    /// There was none, or it went to the chain.
+    /// No call has been made, or the call was passed to the chain unchanged.
     Passed,
-    /// It went to the chain with a certificate or placeholders, which the sidecar cannot repeat.
+    /// The call was passed to the chain with a certificate or placeholder values, which the sidecar cannot reproduce.
     Special,
     /// The call was replaced, because the settings specify the address.
     Replaced(AxonSoftware),
@@ -33,7 +33,7 @@ pub(crate) enum LastCall {
     Corrected(SocketAddr, AxonSoftware),
 }
 
-/// The program's part of the published axon.
+/// Intercepts `serve_axon` calls from the subnet's code, and remembers what the last call requested.
 pub(crate) struct ProgramAxon {
     settings: watch::Receiver<Arc<NodeSettings>>,
     correction: watch::Receiver<Arc<AxonCorrection>>,
@@ -48,7 +48,7 @@ impl ProgramAxon {
         Self { settings, correction, last: Mutex::new(LastCall::Passed) }
     }
 
-    /// The address that the sidecar publishes, whatever the program says.
+    /// Returns the axon address from the settings, if any. It overrides the address that the subnet's code requests.
     pub(crate) fn fixed_address(&self) -> Option<SocketAddr> {
         self.settings.borrow().axon
     }
@@ -61,7 +61,8 @@ impl ProgramAxon {
         *self.last.lock()
     }
 
-    /// Whether the sidecar publishes the axon instead of this call.
+    /// Returns `true` if the sidecar intercepts this call and publishes the axon itself, or `false` if the call should
+    /// go to the chain unchanged. Records the outcome if it is a `serve_axon` call.
     ///
     /// # Errors
     /// The call has a certificate, and the settings have an address.

@@ -28,16 +28,18 @@ use crate::signer::keys::{HotkeyLocation, Keys};
 /// Paths and contents of the hook's files.
 pub(crate) const HOOK: &[(&str, &str)] = include!("../../hook/files.rs");
 
-/// Directory next to the hook with the wallet that replaces a missing one. Python cannot import this name.
+/// The name of the directory, next to the hook, that contains the substitute for a missing wallet. The hyphen prevents
+/// Python from importing it.
 pub(crate) const FALLBACK_WALLET: &str = "public-wallet";
 
-/// The program can run as any user.
+/// Permissions of files without secrets. They are world-readable, because the subnet's code can run as any user.
 const PUBLIC_MODE: u32 = 0o644;
 
 /// Permissions of a mounted key: this user, and the group that the containers of the pod share.
 const SECRET_MODE: u32 = 0o640;
 
-/// Time for which a starting sidecar waits for the coldkey. The kubelet waits for a minute before it restarts the sidecar.
+/// Maximum time that a starting sidecar waits to read the coldkey from the chain. The kubelet restarts the sidecar if
+/// it has not started within a minute.
 const COLDKEY_WAIT: Duration = Duration::from_secs(30);
 
 /// Checks the name of a wallet or hotkey, which becomes the name of a file.
@@ -52,7 +54,7 @@ pub(crate) fn check_name(field: &str, name: &str) -> Result<String, ValueError> 
     Ok(name.to_owned())
 }
 
-/// Writes the files that the flags of a sidecar name, apart from `coldkeypub.txt`.
+/// Writes the hook and the wallet files to the directories given by the sidecar's flags, except for `coldkeypub.txt`.
 ///
 /// # Errors
 /// A directory cannot be written, or contains another wallet.
@@ -138,7 +140,7 @@ pub(crate) fn write_hook(
     Ok(())
 }
 
-/// The value of `PYTHONPATH` with which a child process loads the hook from this directory.
+/// Returns a `PYTHONPATH` value that makes a child process load the hook from the directory `hook`.
 pub(crate) fn python_path(hook: PathBuf) -> Result<OsString, env::JoinPathsError> {
     let inherited = env::var_os("PYTHONPATH").filter(|paths| !paths.is_empty());
     env::join_paths([hook].into_iter().chain(inherited.iter().flat_map(env::split_paths)))
@@ -153,7 +155,8 @@ pub(crate) struct ColdkeyFile {
 }
 
 impl ColdkeyFile {
-    /// Waits for the first metagraph, for a limited time, and writes the file. Programs read it when they start.
+    /// Waits a limited time for the first metagraph, and then writes `coldkeypub.txt`, which subnet code reads at
+    /// startup.
     pub(crate) async fn start(wallets: Vec<PathBuf>, hotkey: Hotkey, chain: QuerierHandle) -> Self {
         let mut views = chain.watch();
         let _ = tokio::time::timeout(COLDKEY_WAIT, views.wait_for(|view| view.has_found_subnet())).await.map(drop);
@@ -165,7 +168,8 @@ impl ColdkeyFile {
         file
     }
 
-    /// Follows the chain: a hotkey can be registered later, and a coldkey can be swapped.
+    /// Rewrites `coldkeypub.txt` whenever the hotkey's owner changes, because the hotkey can be registered later and a
+    /// coldkey can be swapped.
     pub(crate) async fn run(mut self) {
         let mut views = self.chain.watch();
         loop {
@@ -197,18 +201,19 @@ fn key_file(account: AccountId, crypto: CryptoType, seed: Option<&str>) -> Vec<u
     if crypto == CryptoType::Ed25519 {
         file["cryptoType"] = 0.into();
     }
-    // The order of keys depends on how `serde_json` was built, and the content is compared.
+    // Sort the keys, because their order depends on the features of `serde_json` and files are compared byte by byte.
     file.sort_all_objects();
     file.to_string().into_bytes()
 }
 
-/// The digits of a hotkey file that is only a seed. The sidecar accepts such a file, but the SDKs do not.
+/// Returns the hex digits of a hotkey file that contains only a seed. The sidecar accepts such a file, but the SDKs do
+/// not.
 fn bare_seed(file: &[u8]) -> Option<&str> {
     let digits = std::str::from_utf8(file).ok()?.trim().trim_matches('"').trim_start_matches("0x");
     (digits.len() == 64 && digits.bytes().all(|digit| digit.is_ascii_hexdigit())).then_some(digits)
 }
 
-/// Writes a public key file, unless a wallet program has written one.
+/// Writes a public key file, unless a file that Mycelium did not write already exists at `path`.
 fn write_public(path: &Path, content: &[u8]) -> anyhow::Result<()> {
     let is_ours = |found: &[u8]| {
         let has_form = |key: Hotkey| {
@@ -229,7 +234,7 @@ fn read(path: &Path) -> anyhow::Result<Option<Vec<u8>>> {
     }
 }
 
-/// Replaces a file in one step, because programs can start at any time.
+/// Replaces a file atomically, because the subnet's code may start and read it at any time.
 fn write(path: &Path, content: &[u8], mode: u32) -> anyhow::Result<()> {
     let attempt = || {
         fs::create_dir_all(path.parent().unwrap_or(path))?;

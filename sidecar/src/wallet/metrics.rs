@@ -19,14 +19,15 @@ struct ModeLabels {
     mode: &'static str,
 }
 
-/// Only a sidecar that signs for a wallet has the gauges.
+/// The label of the wallet gauges. Using a label keeps each gauge out of the metrics until it is first set.
 const SIDECAR: ModeLabels = ModeLabels { mode: "sidecar" };
 
 /// Metrics of the wallet. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct WalletMetrics {
     refusals: Family<RefusalLabels, Counter>,
-    /// For alerts: `increase` does not see the first refusal of a series.
+    /// The Unix time of the last refusal. Alerts use it because Prometheus's `increase` misses the first refusal in a
+    /// series.
     last_refusal: Family<ModeLabels, Gauge>,
     hook_loaded: Family<ModeLabels, Gauge>,
 }

@@ -18,14 +18,15 @@ const HOLD: Duration = Duration::from_millis(2);
 /// Longest wait for older requests, whose bodies may be slow. A Dendrite waits 12 seconds by default.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Sender, uuid of the Dendrite, and nonce.
+/// The sort key of a request: the sender's hotkey, the Dendrite's UUID and the request nonce.
 type Key = (Hotkey, String, UnixTime);
 
-/// Requests that are not sent yet: at most one for each connection.
+/// The Dendrite requests that have not been forwarded yet, in nonce order. There is at most one per connection.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Order(Arc<Mutex<BTreeMap<Key, CancellationToken>>>);
 
-/// The place of a request in the order. Newer requests wait until it is dropped.
+/// A request's position in the forwarding order. Newer requests from the same Dendrite wait until the ticket is
+/// dropped.
 #[derive(Debug)]
 pub(crate) struct Ticket {
     order: Order,
@@ -33,7 +34,7 @@ pub(crate) struct Ticket {
 }
 
 impl Order {
-    /// Adds a request.
+    /// Adds a request to the forwarding order, and returns the ticket that holds its position.
     pub(crate) fn enter(&self, key: Key) -> Ticket {
         self.0.lock().entry(key.clone()).or_default();
         Ticket { order: self.clone(), key }

@@ -24,7 +24,8 @@ impl TrackedBody {
         tracked
     }
 
-    /// The server stops polling a body once it has sent the announced length.
+    /// Records progress, and counts the request if its status is an error or its body is complete. Completion is
+    /// checked here because the server stops polling a body once it has sent the announced length.
     fn note_progress(&mut self) {
         self.request.note_progress();
         if self.status >= 400 || self.body.size_hint().exact() == Some(0) {

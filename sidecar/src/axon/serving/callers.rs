@@ -6,13 +6,14 @@ use std::collections::HashMap;
 use sidecar_util::Uid;
 use sidecar_util::http::UnservedStake;
 
-/// A validator is forgotten when it has not asked for this time.
+/// How long after its last request a validator still counts as querying this miner.
 const CALLER_TTL_S: u64 = 24 * 3600;
-/// Requests must fail for this time, so that a short fault does not count.
+/// Minimum time for which a validator's requests must keep failing before it counts as unserved, so that brief faults
+/// are ignored.
 const FAILING_MIN_S: u64 = 5 * 60;
-/// Consecutive failed requests after which a validator is unserved: first for a validator that has never had an answer,
-/// then for one that has.
+/// Minimum number of consecutive failed requests for a validator that has never been answered to count as unserved.
 const MISSES_MIN: u32 = 3;
+/// Minimum number of consecutive failed requests for a previously answered validator to count as unserved.
 const MISSES_AFTER_ANSWER_MIN: u32 = 10;
 /// Minimum percentage of all validator stake that the unserved validators must hold. Otherwise, blacklisting small
 /// validators would raise a warning whenever they are the first to query a new pod.
@@ -22,9 +23,11 @@ const STAKE_PERCENT_MIN: u128 = 10;
 struct Caller {
     was_answered: bool,
     last_s: u64,
-    /// The requests since the last answer: their number, the time of the first, and the result of the last.
+    /// The number of failed or refused requests since the last answer.
     misses: u32,
+    /// When the first request since the last answer failed or was refused.
     first_miss_s: u64,
+    /// The result of the most recent failed or refused request.
     result: String,
 }
 
@@ -35,7 +38,8 @@ impl Caller {
     }
 }
 
-/// Has at most one entry for each UID of the subnet.
+/// The request history of each validator that has queried this miner. It has at most one entry for each UID of the
+/// subnet.
 #[derive(Debug, Default)]
 pub(super) struct Callers(HashMap<Uid, Caller>);
 

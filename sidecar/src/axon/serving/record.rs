@@ -10,15 +10,16 @@ use super::callers::Callers;
 
 /// How long the port may be closed before it is reported. A server that restarts itself is back within this time.
 const CLOSED_MAX_S: u64 = 30;
-/// This many failures without an answer between them are a fault.
+/// Minimum number of failed requests, with no answer between them, for the miner to be reported as failing.
 const FAILURES_MIN: u64 = 3;
-/// Failures expire this long after the last one, because the next request may be hours away.
+/// How long failures are remembered after the most recent one. They expire because the next request may be hours away.
 const FAILURE_TTL_S: u64 = 30 * 60;
 
-/// Number of recent responses that a trial uses to compare two pods. It is small, so warm-up errors soon drop out.
+/// Number of recent responses whose error rate is used to compare an updated pod with its predecessor. It is small, so
+/// warm-up errors soon drop out.
 const LATEST_MAX: usize = 50;
-/// Maximum number of distinct results counted for the program, and separately for the gate. A program can use hundreds
-/// of status codes.
+/// Maximum number of distinct request results (such as status codes) that get their own counter, applied separately to
+/// the miner and the gate. A miner can use hundreds of status codes.
 const RESULTS_MAX: usize = 12;
 
 /// The result of a verified request.
@@ -26,15 +27,15 @@ const RESULTS_MAX: usize = 12;
 pub(crate) enum Outcome {
     /// The program has sent an error status, or a complete response with another status.
     Status(u16),
-    /// The connection to the program has failed, also in the middle of a response.
+    /// The connection to the miner failed, either before or during the response.
     Unreachable,
     /// The validator or the gate has stopped waiting.
     Timeout,
-    /// The body is above the limit of the gate.
+    /// The request body exceeds the axon gate's size limit.
     TooLarge,
 }
 
-/// What an outcome says about the miner. All counts follow from it.
+/// What a request's outcome says about the miner. It determines which counters are updated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Judgement {
     Answered,
@@ -46,7 +47,7 @@ enum Judgement {
     Loading,
 }
 
-/// Each state has the time of its start.
+/// The state of the miner's port, with the Unix time at which that state began.
 #[derive(Debug, Clone, Copy)]
 enum Port {
     NeverOpen(u64),
@@ -93,7 +94,7 @@ impl Record {
         }
     }
 
-    /// Counts a request, once, when its outcome is final.
+    /// Counts a request with its final outcome. Call this once per request.
     pub(super) fn note_request(&mut self, validator: Uid, outcome: Outcome, now_s: u64) {
         let (judgement, name) = (self.judge(validator, outcome), self.result_name(outcome));
         match judgement {
@@ -155,7 +156,7 @@ impl Record {
         }
     }
 
-    /// Adds to the responses that a trial compares.
+    /// Adds a response to the window of recent responses, whose error rate is compared between pods after an update.
     fn note_response(&mut self, is_error: bool) {
         if self.latest.len() == LATEST_MAX {
             self.requests.latest_errors -= u32::from(self.latest.pop_front() == Some(true));
@@ -187,7 +188,8 @@ impl Record {
         self.failures.filter(|failures| now_s < failures.last_s + FAILURE_TTL_S)
     }
 
-    /// The state, its start, and a sentence. The sentence has no counts, so that the status of a Miner changes rarely.
+    /// Returns the serving state, the time at which it began, and a description. The description contains no counts, so
+    /// that the Miner's status rarely changes.
     pub(super) fn verdict(&self, port: u16, now_s: u64) -> (ServingState, u64, String) {
         let failures = self.current_failures(now_s).filter(|failures| failures.count >= FAILURES_MIN);
         match (self.port, failures) {

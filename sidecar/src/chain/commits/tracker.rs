@@ -10,39 +10,42 @@ use sidecar_metagraph::extrinsics::DropCause;
 use sidecar_metagraph::{CommitQueue, EpochClock};
 use sidecar_util::http::{CommitStatus, RevealState};
 
-/// Blocks from the start of an epoch to the first read of its commits. Their round is due after three blocks, and the chain
-/// needs two more to store and use it.
+/// Number of blocks into the reveal epoch at which a commit is first checked. Its drand round is due after three
+/// blocks, and the chain needs two more to store and use the round.
 const FIRST_READ_BLOCKS: u64 = 6;
 
-/// Blocks between two reads of a commit that waits for a late round. The pause grows with the delay. Its maximum is far below the
-/// 256 blocks whose state a node keeps.
+/// Minimum number of blocks between checks of a commit whose drand round is late. The interval grows with the delay.
 const PAUSE_BLOCKS_MIN: u64 = 4;
+/// Maximum number of blocks between checks of a commit whose drand round is late. It is far below the 256 blocks for
+/// which a subtensor node keeps state.
 const PAUSE_BLOCKS_MAX: u64 = 64;
 
-/// Blocks that a search reads before it bisects, relative to the start of an epoch. Most commits end between them.
+/// Block offsets from the start of an epoch to try first, before bisecting, when searching for the block in which a
+/// commit left the chain's queue. Most commits leave within this range.
 const LIKELY_BLOCKS: [i64; 6] = [4, 6, 2, -1, 0, -16];
 
-/// Blocks after which a commit that still waits is overdue.
+/// Number of blocks after its expected reveal block at which a pending commit counts as overdue.
 const OVERDUE_BLOCKS: u64 = 10;
 
-/// Maximum number of remembered commits: more than the public chain's rate limit allows in the 48 hours of the journal.
+/// Maximum number of remembered commits. This exceeds what the public chain's rate limit allows in the 48 hours for
+/// which submissions are kept.
 const COMMITS_MAX: usize = 256;
 
-/// Reads of the cause of a loss that may fail. After them, the calls go to newer commits.
+/// Maximum number of attempts to read why the chain dropped a commit. After that, reads are spent on newer commits.
 const CAUSE_TRIES: u8 = 3;
 
-/// The next read of the chain.
+/// A chain read that the tracker needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Read {
-    /// The commits of one epoch, or of all epochs, that wait at this block.
+    /// Read the commits that are pending at `block`, for one epoch or, if `epoch` is `None`, for all epochs.
     Queue { block: u64, epoch: Option<u64> },
-    /// The number of reveals in this block.
+    /// Read the number of reveal events in `block`.
     Reveals { block: u64 },
-    /// Why the chain has dropped commits of an epoch in this block.
+    /// Read why the chain dropped the commits of `epoch` in `block`.
     Causes { block: u64, epoch: u64 },
 }
 
-/// What the newest metagraph says.
+/// The values that the tracker needs from the newest metagraph.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Latest {
     pub(super) block: u64,
@@ -55,36 +58,36 @@ pub(super) struct Latest {
 struct Commit {
     status: CommitStatus,
     epoch: u64,
-    /// The last known block at which the queue has the commit.
+    /// The last block at which the commit is known to have been in the chain's queue of pending commits.
     present_at: u64,
-    /// Tempo at that block, from which the reveal block follows.
+    /// The subnet's tempo at `present_at`, from which the reveal block was calculated.
     tempo: u16,
-    /// The first known block at which the queue lacks it.
+    /// The first block at which the commit is known to have left the chain's queue, and the epoch timing at that block.
     absent_at: Option<(u64, EpochClock)>,
-    /// Remaining tries to read why the chain has dropped it.
+    /// The number of attempts left to read why the chain dropped this commit.
     cause_tries: u8,
 }
 
-/// See the module.
+/// Works out whether each weight commit of one hotkey and mechanism was revealed, replaced or lost.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Tracker {
-    /// Oldest first.
+    /// The tracked commits, oldest first.
     commits: Vec<Commit>,
     /// All commits that were pending at this block are known.
     scanned: u64,
     /// The subtensor node has pruned the state of all blocks up to this one.
     discarded: u64,
-    /// Block of the newest weights, or of their commit, that the chain has applied.
+    /// The block in which the newest weights that the chain has applied were set or committed.
     applied: Option<u64>,
 }
 
 impl Tracker {
-    /// The next read, if one is due.
+    /// Returns the next chain read to perform, if one is due.
     pub(super) fn next(&self, latest: Latest) -> Option<Read> {
         if let Some(commit) = self.commits.iter().rfind(|commit| commit.cause_tries > 0) {
             return Some(Read::Causes { block: commit.present_at + 1, epoch: commit.epoch });
         }
-        // The chain moves the last update in the block of each commit, whoever has signed it.
+        // The chain sets `last_update` to the block of each commit, regardless of which process signed it.
         if let Some(block) = latest.last_update.filter(|block| *block > self.scanned && *block <= latest.block) {
             return Some(Read::Queue { block: if block > self.discarded { block } else { latest.block }, epoch: None });
         }
@@ -102,7 +105,7 @@ impl Tracker {
         })
     }
 
-    /// Takes the result of [`Read::Queue`].
+    /// Records the result of [`Read::Queue`].
     pub(super) fn observe(&mut self, epoch: Option<u64>, queue: &CommitQueue, latest: Latest) {
         let CommitQueue { block, clock, .. } = *queue;
         for queued in &queue.commits {
@@ -125,7 +128,8 @@ impl Tracker {
         let newest = queue.commits.iter().find(|queued| queued.block == block);
         if epoch.is_none() {
             self.scanned = block;
-            // Weights without a time lock have no queue. The tracker does not follow commits by hash either.
+            // Weights without a time lock are never queued, so count them as applied. The same goes for hash-based
+            // commits, which the tracker does not follow.
             if newest.is_none() && latest.last_update == Some(block) {
                 self.applied = Some(block);
             }
@@ -145,13 +149,13 @@ impl Tracker {
         self.commits.drain(..self.commits.len().saturating_sub(COMMITS_MAX));
     }
 
-    /// Takes the result of [`Read::Reveals`]. `None` means that the chain cannot tell.
+    /// Records the result of [`Read::Reveals`]. `None` means that the number of reveals could not be determined.
     pub(super) fn settle(&mut self, block: u64, reveals: Option<usize>) {
         let mut due = Vec::new();
         for commit in self.commits.iter_mut().filter(|commit| commit.is_open()) {
             let Some((_, clock)) = commit.absent_at.filter(|(absent_at, _)| *absent_at == block) else { continue };
             if commit.present_at + 1 < block {
-                // The commit may have left in a block whose state is gone.
+                // The commit may have left the queue in a block whose state has been pruned.
                 if self.discarded + 1 >= block {
                     commit.status.state = RevealState::Unknown;
                 }
@@ -179,7 +183,7 @@ impl Tracker {
         }
     }
 
-    /// Takes the result of [`Read::Causes`]. `None` means that the read has failed.
+    /// Records the result of [`Read::Causes`]. `None` means that the read failed.
     pub(super) fn explain(&mut self, block: u64, causes: Option<&[(u64, DropCause)]>) {
         for commit in self.commits.iter_mut().filter(|commit| commit.cause_tries > 0 && commit.present_at + 1 == block)
         {
@@ -201,7 +205,7 @@ impl Tracker {
         self.discarded = self.discarded.max(block);
     }
 
-    /// Whether the tracker has searched the commits up to this block.
+    /// Returns whether the tracker has already searched for commits up to and including `block`.
     pub(super) fn has_scanned(&self, block: u64) -> bool {
         block <= self.scanned
     }
@@ -210,17 +214,17 @@ impl Tracker {
         self.applied
     }
 
-    /// All commits, oldest first.
+    /// Returns all tracked commits, oldest first.
     pub(super) fn commits(&self) -> impl DoubleEndedIterator<Item = &CommitStatus> {
         self.commits.iter().map(|commit| &commit.status)
     }
 
-    /// The newest lost commit, unless the chain has applied newer weights.
+    /// Returns the newest lost commit, unless the chain has applied newer weights.
     pub(super) fn lost(&self) -> Option<&CommitStatus> {
         self.commits().rfind(|commit| commit.state == RevealState::Lost && Some(commit.block) > self.applied)
     }
 
-    /// The commit that is lost, or that still waits long after its reveal block.
+    /// Returns the newest lost commit or, failing that, a commit that is still pending well after its reveal block.
     pub(super) fn overdue(&self) -> Option<&CommitStatus> {
         let is_late = |commit: &&Commit| commit.present_at >= commit.status.reveal_block.saturating_add(OVERDUE_BLOCKS);
         self.lost().or_else(|| self.open().find(is_late).map(|commit| &commit.status))

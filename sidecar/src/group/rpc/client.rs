@@ -34,7 +34,7 @@ pub(crate) struct PeerClient {
     connections: Mutex<HashMap<(MemberId, Lane), PeerConnection>>,
 }
 
-/// Connection to a member. It ends with its last caller.
+/// A handle to the connection to a member. The connection closes when the last clone is dropped.
 #[derive(Debug, Clone)]
 struct PeerConnection {
     address: String,
@@ -45,7 +45,7 @@ struct PeerConnection {
     timeouts: u32,
 }
 
-/// A request whose caller waits.
+/// A request to another member, with the channel on which its caller waits for the reply.
 #[derive(Debug)]
 struct Call {
     request: Bytes,
@@ -53,13 +53,14 @@ struct Call {
 }
 
 impl PeerConnection {
-    /// Starts to connect.
+    /// Starts connecting in a background task, and returns a handle that can queue calls immediately.
     fn open(tls: ClientConfig, address: String) -> Self {
         let (calls, mut queue) = mpsc::channel(FRAMES_MAX);
         let (connector, cause) = (TlsConnector::from(Arc::new(tls)), Arc::new(OnceLock::new()));
         let (to, ended) = (address.clone(), cause.clone());
         tokio::spawn(async move {
-            // The callers see the reason after this value and the queue are dropped.
+            // Keep `open` and the queue alive until the cause has been stored, because dropping them wakes the callers,
+            // which then read the cause.
             let open = Mutex::new(HashMap::new());
             let connecting = tokio::time::timeout(HANDSHAKE_DEADLINE, connect(connector, to));
             let exchanged = match connecting.await {
@@ -74,13 +75,14 @@ impl PeerConnection {
 
     async fn call(&self, request: Bytes) -> Result<Bytes, String> {
         let (caller, reply) = oneshot::channel();
-        // If the connection has ended, the caller is dropped.
+        // If the connection has ended, the reply channel is dropped, and the next line reports the cause.
         let _ = self.calls.send(Call { request, caller }).await;
         reply.await.map_err(|_| self.cause.get().cloned().unwrap_or_default())
     }
 }
 
-/// Sends requests, and passes the replies to their callers. `open` has the callers that wait for a reply.
+/// Sends the queued requests, and passes each reply to its caller. `open` contains the callers that are waiting for a
+/// reply, by call number.
 async fn exchange(
     stream: impl AsyncRead + AsyncWrite,
     queue: &mut mpsc::Receiver<Call>,
@@ -98,7 +100,7 @@ async fn exchange(
         loop {
             let (call, reply) = read_frame(&mut reader).await?;
             if let Some(caller) = open.lock().remove(&call) {
-                // The caller may not wait any more.
+                // The caller may have stopped waiting.
                 let _ = caller.send(reply);
             }
         }
@@ -158,7 +160,8 @@ impl PeerClient {
         Ok(connection)
     }
 
-    /// Closes a broken connection, so that the next call resolves the address again.
+    /// Records the outcome of a call. Drops the connection if it is broken or keeps timing out, so that the next call
+    /// resolves the address again.
     fn note(&self, member: MemberId, lane: Lane, error: Option<&TransportError>) {
         let mut connections = self.connections.lock();
         let Some(connection) = connections.get_mut(&(member, lane)) else { return };
@@ -183,7 +186,8 @@ impl PeerTransport for PeerClient {
     }
 }
 
-/// Creates a channel to the store of a member. It connects at its first call and after an error, and resolves the address each time.
+/// Creates a gRPC channel to a member's store. The channel connects on first use and after an error, and resolves the
+/// address each time.
 pub(crate) fn channel(tls: ClientConfig, address: String) -> Channel {
     let connector = TlsConnector::from(Arc::new(tls));
     let connect = tower::service_fn(move |_: http::Uri| {

@@ -7,11 +7,12 @@ use sidecar_consensus::FRAME_BYTES_MAX;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufWriter};
 use tokio::sync::mpsc;
 
-/// Maximum number of frames that wait for a connection, and that leave together.
+/// Maximum number of frames queued for sending on a connection, and also the maximum written in one batch.
 pub(super) const FRAMES_MAX: usize = 64;
 
-/// A message with the number of its call. On the connection, the number has eight bytes, and the length of the message four, both
-/// big-endian. A reply has the number of its request. A ping is an empty request, with an empty reply.
+/// A call number and a message. On the wire, the message is preceded by the call number (eight bytes) and its length
+/// (four bytes), both big-endian. A reply repeats the number of its request. A ping is an empty request with an empty
+/// reply.
 pub(super) type Frame = (u64, Bytes);
 
 pub(super) async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Frame> {
@@ -23,7 +24,8 @@ pub(super) async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> io::Res
     Ok((call, message.into()))
 }
 
-/// Writes a frame for each item of a queue until the queue is closed. Frames that wait at the same time leave together.
+/// Writes a frame for each item in `queue` until the queue is closed. Items that are queued at the same time are
+/// flushed together.
 pub(super) async fn write_frames<T>(
     stream: impl AsyncWrite + Unpin,
     queue: &mut mpsc::Receiver<T>,

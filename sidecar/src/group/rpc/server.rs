@@ -31,13 +31,14 @@ use crate::group::store_tls;
 use crate::group::tls::PeerTls;
 use crate::net::connections::{Limits, Turn, accept};
 
-/// A group has a few dozen members at most, with three connections each.
+/// Connection limits of the peer port. A group has a few dozen members at most, with three connections each.
 pub(super) const LIMITS: Limits = Limits { connections_max: 512, of_address_max: 128, patience: HANDSHAKE_DEADLINE };
 
-/// Time for the first bytes of a TLS handshake. Clients send them as soon as they are connected.
+/// Timeout for the first bytes of a TLS handshake, which clients send as soon as they have connected.
 const FIRST_BYTES_DEADLINE: Duration = Duration::from_secs(1);
 
-/// Maximum number of concurrent calls per connection. Each call with writes to the store lasts until the group has confirmed them.
+/// Maximum number of concurrent calls per connection. A call that writes to the store stays open until the group has
+/// confirmed the write.
 const CALLS_MAX: usize = 4096;
 
 /// Handles the calls of other members.
@@ -50,9 +51,11 @@ pub(crate) trait PeerHandler: Send + Sync + 'static {
     fn heard_from(&self, from: Hotkey);
 }
 
-/// Serves the other members, and the clients of the store, until `stop`. Clients with a token need `store_tls_dir`.
+/// Serves the other members and the store's clients until `stop`. Clients can only authenticate with a token if
+/// `store_tls_dir` is set.
 ///
-/// Everybody can connect. So handshakes and clients use the runtime `shared`, where they do not delay the messages of members.
+/// Anyone can connect, so handshakes and store clients run on the `shared` runtime, where they cannot delay messages
+/// between members.
 ///
 /// # Errors
 /// The TLS configuration is invalid.

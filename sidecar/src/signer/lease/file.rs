@@ -29,21 +29,22 @@ use crate::signer::guard::RELEASED;
 /// Permissions of the file. Its content is not secret, but anyone who can open the file can lock it.
 const MODE: u32 = 0o600;
 
-/// The content is padded to this, so that one write replaces all of it.
+/// Size to which the lease file is padded, so that a single write overwrites all of the previous content.
 const BYTES: usize = 8 * 1024;
 
-/// Version of the content. Its field is `format`, because `version` counts the writes.
+/// Version of the lease file's format. It is stored in the `format` field, because `version` counts the writes.
 const FORMAT: u32 = 1;
 
-/// Maximum number of bytes that are read. Newer formats may be longer than [`BYTES`].
+/// Maximum number of bytes read from a lease file. Newer formats may be longer than [`BYTES`].
 const READ_BYTES_MAX: usize = 64 * 1024;
 
-/// The subnet of the sidecar now, and the genesis hash of its chain. The network file can change both.
+/// A callback that returns the sidecar's current netuid and genesis hash. Both can change when the network file is
+/// reloaded.
 type Subnet = Box<dyn Fn() -> (NetUid, Option<BlockHash>) + Send + Sync>;
 
 /// A lease in a file.
 pub(crate) struct FileStore {
-    /// The file that the user names.
+    /// The path that the user specified, shared by all subnets. Each subnet's lease file adds `.NETUID` to this path.
     shared_path: PathBuf,
     subnet: Subnet,
     locks: Arc<Mutex<Locks>>,
@@ -63,7 +64,7 @@ struct Content {
     holder: Option<String>,
     epoch: u64,
     attempts: Vec<AttemptRecord>,
-    /// The chain of the attempts.
+    /// The genesis hash of the blockchain for which the extrinsics in `attempts` were signed.
     #[serde(default)]
     chain: Option<BlockHash>,
     version: u64,
@@ -74,13 +75,14 @@ impl FileStore {
         Self { shared_path: path, subnet: Box::new(subnet), locks: Arc::default() }
     }
 
-    /// Fails if the lease of a subnet does not exist and cannot be created. A full disk is no such failure, because it can end.
+    /// Fails if the subnet's lease file does not exist and cannot be created. A full disk is not an error here, because
+    /// it may be temporary.
     pub(crate) fn check_directory(shared_path: &Path, netuid: NetUid) -> anyhow::Result<()> {
         let path = shared_path.with_added_extension(netuid.to_string());
         if path.exists() {
             return Ok(());
         }
-        // An empty lease would count as released.
+        // Test with a separate file, because an empty lease file would count as a released lease.
         let probe = path.with_added_extension("probe");
         match path.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| File::create(&probe)) {
             Ok(_) => drop(std::fs::remove_file(probe)),
@@ -127,7 +129,7 @@ impl LeaseStore for FileStore {
     }
 }
 
-/// Returns `None` if another process has the exclusive lock.
+/// Opens `path` and takes a shared lock on it. Returns `None` if another process holds an exclusive lock.
 fn lock_shared(path: &Path) -> Result<Option<File>, StoreError> {
     if let Some(directory) = path.parent() {
         std::fs::create_dir_all(directory).map_err(|error| failed(path, "has no directory", &error))?;
@@ -209,7 +211,7 @@ fn write(
             if found.version.to_string() != over {
                 return Err(StoreError::Conflict);
             }
-            // The lock holds the lease, so a renewal that changes nothing can skip the disk write.
+            // The file lock keeps the lease valid, so a renewal that changes nothing can skip the disk write.
             if (&found.holder, found.epoch, &found.attempts) == (&record.holder, record.epoch, &record.attempts) {
                 return Ok(LeaseRecord { version: over.to_owned(), ..record });
             }

@@ -19,13 +19,13 @@ use sidecar_util::Hotkey;
 use super::{LeaseRecord, LeaseStore, StoreError};
 use crate::signer::guard::{RELEASED, Rules};
 
-/// Annotation with the last extrinsics, as a JSON array.
+/// The Lease annotation that stores the most recently signed extrinsics, as a JSON array.
 const ATTEMPTS: &str = "mycelium.network/attempts";
 
-/// Annotation with the open requests of the holder that has released the lease.
+/// The Lease annotation that stores the unfinished requests of the holder that released the lease.
 const HANDOVER: &str = "mycelium.network/handover";
 
-/// Annotation with an earlier holder that has not released the lease.
+/// The Lease annotation that names an earlier holder that did not release the lease, and may still set weights.
 const PREDECESSOR: &str = "mycelium.network/predecessor";
 
 /// Label with the hotkey that the lease is for. The operator sets it.
@@ -41,12 +41,12 @@ pub(crate) struct KubernetesStore {
     name: String,
     /// Hotkey of this sidecar.
     hotkey: Hotkey,
-    /// The object as it was read or written last, so that a renewal is one request.
+    /// The Lease as it was last read or written, cached so that a renewal needs only one request.
     last: Mutex<Option<Lease>>,
 }
 
 impl KubernetesStore {
-    /// The lease of this name, by the service account of the pod.
+    /// Creates a store for the named Lease, using the pod's service account.
     ///
     /// # Errors
     /// This process does not run in a pod, or its service account cannot be used.
@@ -87,8 +87,8 @@ impl KubernetesStore {
     }
 
     fn record(&self, lease: Lease) -> Result<LeaseRecord, StoreError> {
-        // The Secret can change between the creation of a pod and the start of its sidecar. Two leases for one hotkey would mean two
-        // signers.
+        // The hotkey's Secret can change between the creation of the pod and the start of its sidecar. If the hotkey
+        // could use another hotkey's Lease as well as its own, two processes could sign with it.
         let label = lease.metadata.labels.as_ref().and_then(|all| all.get(HOTKEY));
         if let Some(other) = label.filter(|label| **label != self.hotkey.to_string()) {
             let (namespace, name, hotkey) = (&self.namespace, &self.name, self.hotkey);

@@ -11,16 +11,16 @@ use sidecar_util::ValueError;
 
 use super::innermost;
 
-/// Start of the text that a hardware wallet shows and signs.
+/// The prefix of a limit order's text form, which hardware wallets display and sign.
 const TEXT_PREFIX: &[u8] = b"TAO.com order v";
 
 const ACCOUNT_BYTES: usize = 32;
 const RELAYERS_MAX: usize = 10;
 
-/// Refuses an order in each form that can be recognised.
+/// Refuses a message that is a limit order, in either text or SCALE encoding.
 ///
 /// # Errors
-/// The message is one.
+/// The message is a limit order.
 pub(super) fn no_order(message: &[u8]) -> Result<(), ValueError> {
     let order = innermost(message);
     if order.starts_with(TEXT_PREFIX) || Fields(order).order().is_some() {
@@ -31,11 +31,11 @@ pub(super) fn no_order(message: &[u8]) -> Result<(), ValueError> {
     Ok(())
 }
 
-/// The unread rest of a message in SCALE.
+/// A cursor over the unread bytes of a SCALE-encoded message.
 struct Fields<'a>(&'a [u8]);
 
 impl Fields<'_> {
-    /// Reads the chain's `VersionedOrder`, and fails unless the message ends with it.
+    /// Reads the chain's `VersionedOrder`. Returns `None` if the bytes are not an order, or if any bytes remain.
     fn order(&mut self) -> Option<()> {
         let is_second_version = self.flag()?;
         // Signer, hotkey and netuid.
@@ -72,7 +72,7 @@ impl Fields<'_> {
         self.0.split_off_first().copied()
     }
 
-    /// A boolean, or the tag of an option or of an enum with two variants.
+    /// Reads a byte that must be 0 or 1: a boolean, or the tag of an option or of an enum with two variants.
     fn flag(&mut self) -> Option<bool> {
         self.byte().filter(|byte| *byte < 2).map(|byte| byte == 1)
     }

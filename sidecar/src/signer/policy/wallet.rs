@@ -17,10 +17,11 @@ use sidecar_util::{AccountId, BlockHash, NetUid, ValueError};
 
 use super::{CallKind, HASH_BYTES, MESSAGE_BYTES_LIMIT, Operation, Policy, WeightLimits, no_order};
 
-/// Lengths of a payload that the chain verifies without hashing it.
+/// The possible lengths of an extrinsic payload that is signed directly. Longer payloads are hashed first.
 const PAYLOAD_BYTES: RangeInclusive<usize> = 72..=256;
 
-/// Maximum number of patterns, and of other calls. Each message is compared with all patterns.
+/// Maximum number of entries in each of `message_patterns` and `other_calls`. Each message may be compared with every
+/// pattern.
 const ENTRIES_MAX: usize = 32;
 
 const OPEN: &[u8] = b"<Bytes>";
@@ -38,7 +39,7 @@ impl TryFrom<String> for Pattern {
     type Error = ValueError;
 
     fn try_from(text: String) -> Result<Self, ValueError> {
-        // The text must be valid alone, or it could close the group around it.
+        // Compile the pattern on its own first, because an unbalanced `)` could otherwise escape the anchored group.
         let whole = Regex::new(&text).and_then(|_| Regex::new(&format!(r"(?s)\A(?:{text})\z")));
         let whole = whole.map_err(|error| {
             let error = error.to_string();
@@ -66,7 +67,7 @@ impl PartialEq for Pattern {
 #[serde(deny_unknown_fields)]
 pub(crate) struct OtherCall {
     pub(crate) name: CallName,
-    /// The only contract of `Contracts.call`.
+    /// For `Contracts.call`, the contract that this entry allows to be called.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) contract: Option<AccountId>,
 }
@@ -93,7 +94,8 @@ impl Policy {
         Ok(())
     }
 
-    /// The bytes to sign for a message of the program. Errors reach the status, so they never contain the message.
+    /// Returns the bytes to sign for a message from subnet code with a wallet. Errors appear in the status, so they
+    /// never contain the message.
     ///
     /// # Errors
     /// The message is too long, matches no pattern, contains the genesis hash, or is a statement of Mycelium or a limit order.
@@ -102,7 +104,7 @@ impl Policy {
         Ok(if can_be_payload(&message) { [OPEN, &message, CLOSE].concat() } else { message })
     }
 
-    /// For a remote signer: checks that [`Self::wallet_message`] can have returned these bytes.
+    /// Checks that [`Self::wallet_message`] could have returned these bytes. The remote signer uses this check.
     ///
     /// # Errors
     /// As for [`Self::wallet_message`], or the bytes can be the payload of an extrinsic.
@@ -140,10 +142,11 @@ impl Policy {
         Ok(())
     }
 
-    /// Checks a call of the program, and returns the rate that it uses. `netuids` are the allowed subnets, or empty for all.
+    /// Checks a call from subnet code with a wallet, and returns the operation whose rate limit applies. `netuids`
+    /// lists the allowed subnets, or is empty to allow all.
     ///
     /// # Errors
-    /// The call, its subnet or its contract, and what is allowed.
+    /// The call, its subnet or its contract is not allowed.
     pub(crate) fn wallet_call(&self, call: &DecodedCall, netuids: &[NetUid]) -> Result<Operation, ValueError> {
         let operation = self.named_call(call.name)?;
         let named = call.netuids();
@@ -165,7 +168,7 @@ impl Policy {
         Ok(operation)
     }
 
-    /// Checks a call by its name alone, and returns the rate that it uses.
+    /// Checks a call by its name alone, and returns the operation whose rate limit applies.
     pub(super) fn named_call(&self, name: CallName) -> Result<Operation, ValueError> {
         let denied =
             |fix: String| Err(ValueError::new("call", name, format!("is not allowed by the signer policy: add {fix}")));
@@ -177,7 +180,8 @@ impl Policy {
         }
     }
 
-    /// Like [`Self::call`], which checks a call again before each signature, for a sidecar with a wallet.
+    /// Checks a call again just before it is signed. A sidecar that signs for a wallet uses this instead of
+    /// [`Self::call`].
     ///
     /// # Errors
     /// The policy or the subnet has changed since the request.
@@ -202,7 +206,8 @@ impl Policy {
         Ok(())
     }
 
-    /// Applies the limits for weights to a call of the program. Without limits, only the chain judges the weights.
+    /// Checks a call from subnet code with a wallet against the policy's weight limits. If the policy sets no limits,
+    /// only the chain validates the weights.
     ///
     /// # Errors
     /// The weights break a limit, or cannot be read.
@@ -225,7 +230,7 @@ fn is_contract_call(name: CallName) -> bool {
     name.pallet == "Contracts"
 }
 
-/// Whether the chain could verify a signature of these bytes as that of an extrinsic.
+/// Returns whether `bytes` could be an extrinsic's signing payload, so that signing them might authorise an extrinsic.
 fn can_be_payload(bytes: &[u8]) -> bool {
     bytes.len() == HASH_BYTES
         || PAYLOAD_BYTES.contains(&bytes.len()) && bytes.contains(&0) && unwrapped(bytes).is_none()
@@ -235,7 +240,7 @@ fn unwrapped(bytes: &[u8]) -> Option<&[u8]> {
     bytes.strip_prefix(OPEN)?.strip_suffix(CLOSE)
 }
 
-/// The message inside all of its `<Bytes>`.
+/// Returns the message with all enclosing `<Bytes>` wrappers removed.
 pub(crate) fn innermost(mut message: &[u8]) -> &[u8] {
     while let Some(inner) = unwrapped(message) {
         message = inner;
@@ -243,8 +248,8 @@ pub(crate) fn innermost(mut message: &[u8]) -> &[u8] {
     message
 }
 
-/// Whether a message begins like Mycelium's certificates, records, tokens and domains: `mycelium-store-key-v1`,
-/// `mycelium:message:v1`, and those of later versions.
+/// Returns whether a message begins with a prefix that Mycelium uses for its own certificates, records, tokens and
+/// domains, such as `mycelium-store-key-v1` or `mycelium:message:v1`. Any version number matches.
 fn is_own_statement(message: &[u8]) -> bool {
     let Some(rest) = message.strip_prefix(b"mycelium") else { return false };
     let length = rest.iter().take_while(|byte| byte.is_ascii_lowercase() || b"-:".contains(byte)).count();

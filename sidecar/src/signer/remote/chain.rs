@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-/// Time for the endpoint to describe an extrinsic. It must be shorter than the client's deadline.
+/// Timeout for decoding an extrinsic with the endpoint's metadata. It must be shorter than the client's timeout.
 const INSPECT_DEADLINE: Duration = Duration::from_secs(4);
 
 /// Time between two checks of the connection, and between two attempts to connect.
@@ -50,7 +50,8 @@ impl Chain {
         }
     }
 
-    /// Reads an extrinsic. The outer error says why the chain cannot be read, and the inner one why nobody may sign the call.
+    /// Decodes an extrinsic and derives its payload. The outer error means that the chain cannot be read, and the inner
+    /// error means that the call must never be signed.
     pub(super) async fn inspect(&self, extrinsic: UnsignedExtrinsic) -> Result<Result<Inspected, ValueError>, String> {
         let inspected = async {
             let mut inspectors = self.inspector.subscribe();

@@ -25,7 +25,7 @@ use tracing::debug;
 use super::identity::read_identity;
 use super::{ExtrinsicBody, RemoteConfig, SIGN_PATH, SignBody, SignatureBody};
 
-/// Time for one signature, with a new connection if necessary.
+/// Timeout for one signing request, including connecting if necessary.
 const DEADLINE: Duration = Duration::from_secs(5);
 
 /// Maximum number of unused connections that are kept. A validator signs requests to all miners at once.
@@ -34,7 +34,7 @@ const IDLE_MAX: usize = 16;
 /// Maximum size of a response.
 const ANSWER_BYTES_MAX: usize = 16 * 1024;
 
-/// A hotkey in a remote signer.
+/// A client that signs with a hotkey held by a remote signer.
 pub(crate) struct RemoteSigner {
     hotkey: Hotkey,
     crypto: CryptoType,
@@ -45,7 +45,7 @@ pub(crate) struct RemoteSigner {
 }
 
 impl RemoteSigner {
-    /// Creates the key. Connects only when there is something to sign.
+    /// Creates the client. It does not connect until there is something to sign.
     ///
     /// # Errors
     /// The identity file cannot be used.
@@ -110,7 +110,7 @@ impl RemoteSigner {
         let name = ServerName::try_from("signer").map_err(|error| error.to_string())?;
         let stream = self.connector.connect(name, stream).await.map_err(|error| error.to_string())?;
         let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
-        // Ends when the sender is dropped.
+        // This task ends when the sender is dropped.
         tokio::spawn(async move {
             if let Err(error) = connection.await {
                 debug!(%error, "connection to the remote signer ended");

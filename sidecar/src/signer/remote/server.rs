@@ -37,19 +37,20 @@ use crate::signer::clock::{Clock as _, MachineClock};
 use crate::signer::keys;
 use crate::signer::policy::{Operation, Policy};
 
-/// Connections without a request make room for others. A client keeps its connection between requests.
+/// Connection limits of the remote signer. Clients keep their connections open between requests, and idle connections
+/// are closed when room is needed.
 const LIMITS: Limits = Limits { connections_max: 256, of_address_max: 64, patience: Duration::from_mins(5) };
 
-/// Time for a TLS handshake.
+/// Timeout for a TLS handshake.
 const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(5);
 
-/// Time to receive a body.
+/// Timeout for receiving a request body.
 const BODY_DEADLINE: Duration = Duration::from_secs(5);
 
-/// End of the refusals that a program with a wallet can cause.
+/// The hint appended to refusals that could be caused by subnet code with a wallet.
 const WALLET_HINT: &str = "; for a program with a wallet, start the signer with `--wallet-mode sidecar`";
 
-/// The flags of `signer serve`, which documents them.
+/// The flags of `signer serve`. See that command for their documentation.
 pub(crate) struct ServerConfig {
     pub(crate) hotkey_file: PathBuf,
     pub(crate) hotkey_password_file: Option<PathBuf>,
@@ -62,7 +63,7 @@ pub(crate) struct ServerConfig {
     pub(crate) has_wallet: bool,
 }
 
-/// Holds a hotkey and signs for its clients until a signal.
+/// Runs the remote signer, which holds a hotkey and signs for its clients, until it receives a shutdown signal.
 ///
 /// # Errors
 /// A flag or a file cannot be used.
@@ -146,16 +147,16 @@ async fn serve(listener: TcpListener, acceptor: TlsAcceptor, server: Arc<Server>
     accept(TcpListenerStream::new(listener), LIMITS, stop, |_| {}, serve).await;
 }
 
-/// Reason why nothing is signed.
+/// A refused signing request: the HTTP status, the problem type and the message.
 struct Denied(StatusCode, &'static str, String);
 
 struct Server {
     pair: HotkeyPair,
     policy: Policy,
     limits: signer::Limits,
-    /// Whether the rules for programs with a wallet apply.
+    /// Whether to apply the broader signing rules for subnet code with a wallet.
     has_wallet: bool,
-    /// Subnets of the calls that are signed. Empty for all.
+    /// The subnets for which calls may be signed. An empty list allows all subnets.
     netuids: Vec<NetUid>,
     chain: Option<Chain>,
     clients: BTreeMap<KeyId, String>,
@@ -164,7 +165,7 @@ struct Server {
 /// A client that has proven its identity.
 struct Client {
     name: String,
-    /// Key of its rate limits.
+    /// The client's index, which selects its rate limiters.
     number: u64,
 }
 
@@ -258,7 +259,7 @@ impl Server {
         })
     }
 
-    /// Checks a call, and returns its rate.
+    /// Checks a call against the policy, and returns the operation whose rate limit applies.
     fn check_call(&self, call: &DecodedCall) -> Result<Operation, ValueError> {
         if self.has_wallet {
             return self.policy.wallet_call(call, &self.netuids);
@@ -273,7 +274,8 @@ impl Server {
         }
     }
 
-    /// Reads what an extrinsic does, and checks that the payload belongs to it. Returns its rate, subnet and name.
+    /// Decodes an extrinsic, checks its call against the policy, and verifies that the payload matches the call.
+    /// Returns the rate-limited operation, the netuid and the call's name.
     async fn inspect(&self, extrinsic: &UnsignedExtrinsic) -> Result<(Operation, Option<NetUid>, String), Denied> {
         let unavailable = |detail| Denied(StatusCode::SERVICE_UNAVAILABLE, "chain-unavailable", detail);
         let denied = |error: ValueError| Denied(StatusCode::FORBIDDEN, "policy-denied", error.to_string());
