@@ -195,7 +195,7 @@ impl ConsensusManager {
         reply
     }
 
-    /// The group from the view of this member. Cheap, and never waits.
+    /// Returns the status of the group as this member sees it. This is cheap, and never waits.
     pub fn status(&self) -> GroupStatus {
         self.inner.status()
     }
@@ -211,7 +211,8 @@ impl ConsensusManager {
         self.inner.won.lock().by_reason.clone()
     }
 
-    /// Whether the leader accepts the writes and renewals of other hotkeys from this member. A member of another owner needs a vote for that.
+    /// Returns whether the leader accepts writes and lease renewals that this member forwards for other hotkeys. A
+    /// member that does not belong to the group's founder needs the right to vote for this.
     pub fn may_forward(&self) -> bool {
         self.inner.trust(&self.inner.id.hotkey) > Trust::Learner
     }
@@ -221,7 +222,8 @@ impl ConsensusManager {
         self.inner.proposals.count()
     }
 
-    /// Number of flushes of the log since the start, and the time that they took together. `None` during the shutdown.
+    /// Returns the number of log flushes since this member started, and their total duration. `None` after the
+    /// shutdown.
     pub fn flushes(&self) -> Option<(u64, Duration)> {
         let flushes = self.inner.link().ok()?.disk.log.flushes();
         Some((flushes.count, Duration::from_micros(flushes.time_us)))
@@ -237,13 +239,14 @@ impl ConsensusManager {
         self.inner.link().is_ok_and(|link| link.disk.log.is_flushing())
     }
 
-    /// The current leader. `None` if this member knows no leader, or has not received a message of the leader for too
-    /// long.
+    /// Returns the hotkey of the current leader. `None` if this member knows no leader, or has not heard from the
+    /// leader for too long.
     pub fn leader(&self) -> Option<Hotkey> {
         self.inner.leader()
     }
 
-    /// Whether this member accepts connections of a hotkey: a listed one, or one that is still part of the group.
+    /// Returns whether this member accepts connections from a hotkey. The hotkey must be in the member list, or still
+    /// be part of the Raft membership.
     ///
     /// A validator that is being deleted leaves the list first. Until it has left the group, the others may need its vote, and it
     /// may have to hand over leadership.
@@ -251,7 +254,8 @@ impl ConsensusManager {
         self.inner.directory.contains(hotkey) || self.inner.membership().nodes().any(|(_, node)| node.hotkey == *hotkey)
     }
 
-    /// Executes a command of the store itself, on any member. The reply is the one of the keyspace.
+    /// Executes a command with the store's own authority rather than a caller's permissions, and returns the keyspace's
+    /// reply. This can be called on any member.
     ///
     /// The command takes effect at most once. If the leader changes, this member proposes it again as soon as the first proposal is
     /// certainly lost.
@@ -280,14 +284,14 @@ impl ConsensusManager {
         }
     }
 
-    /// Lets clients write with the permissions of a hotkey.
+    /// Returns a writer through which clients change the store with the permissions of the hotkey in `key`.
     pub fn writer(&self, key: Arc<dyn Sign>) -> Writer {
         let (writer, sending) = Writer::new(self.inner.clone(), key);
         self.inner.spawn(sending);
         writer
     }
 
-    /// Handles a request of a client that is no member. `from` is the hotkey that the transport has verified.
+    /// Handles a request from a client outside the group. `from` is the hotkey that the transport has verified.
     ///
     /// # Errors
     /// There was no result in time, or the command is not signed by this hotkey.
@@ -320,7 +324,7 @@ impl ConsensusManager {
         Ok(ExternalReply::Executed(self.until_stopped(self.inner.execute(command)).await?))
     }
 
-    /// Waits until this member has every change that was confirmed before the call.
+    /// Waits until this member has applied every change that was committed before the call.
     ///
     /// # Errors
     /// There was no leader in time, or it could not be reached.
@@ -361,7 +365,7 @@ impl ConsensusManager {
         &self.inner.raft.config().cluster_name
     }
 
-    /// Node id of the current leader, under the conditions of [`Self::leader`].
+    /// Returns the Raft node id of the current leader. `None` whenever [`Self::leader`] returns `None`.
     pub fn leader_id(&self) -> Option<u64> {
         self.inner.leader()?;
         self.inner.followed().map(|leader| leader.node_id)
@@ -401,7 +405,7 @@ impl ConsensusManager {
         self.inner.stakes.send_replace(Some(Arc::new(observation)));
     }
 
-    /// Passes this member the data from which callers' permissions are derived. Call this on all members for each
+    /// Passes the data from which callers' permissions are derived to this member. Call this on all members for each
     /// metagraph. The leader writes the roles to the log if they have changed.
     pub fn observe_access(&self, mut observation: access::Observation) {
         self.cluster_id().clone_into(&mut observation.group);

@@ -41,7 +41,7 @@ impl LeaseTask {
     /// Resets all leases at the start and after each outage, and revokes those that expire. Never returns.
     async fn lead(&self) {
         loop {
-            // Afterwards, this member has all leases that earlier leaders have granted.
+            // Once a read is confirmed, this member has applied all leases that earlier leaders granted.
             while self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await.is_err() {
                 sleep(self.timing.heartbeat).await;
             }
@@ -59,7 +59,8 @@ impl LeaseTask {
                 () = self.until_majority_is_silent() => return,
                 () = self.replica.until_lease_is_due() => {}
             }
-            // An outage may just have begun. Until the lease is taken, its client can still renew it.
+            // An outage may just have begun. The client can still renew its lease until `take_expired_leases` is
+            // called.
             if timeout(self.timing.silent_after(), self.until_majority_replies()).await.is_err() {
                 return;
             }

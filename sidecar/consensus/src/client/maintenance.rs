@@ -20,7 +20,7 @@ use crate::storage::space::FULL_PAUSE;
 use crate::storage::state_machine::Raft;
 use crate::types::timing::Timing;
 
-/// Free space of the volume as a multiple of the data: for a log and two snapshots.
+/// Free space to reserve on the volume, as a multiple of the store's data size: room for a log and two snapshots.
 const RESERVE_FACTOR: u64 = 3;
 
 /// Proposes [`ReplicatedState::next_maintenance`] while this member leads.

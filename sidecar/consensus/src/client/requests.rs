@@ -23,17 +23,19 @@ use crate::types::proposal::Proposal;
 use crate::types::timing::Timing;
 use crate::types::type_config::{LeaderId, TypeConfig};
 
-/// Maximum number of reads that are received at once.
+/// Maximum number of waiting reads that one `recv_many` call takes from the queue.
 const READS_MAX: usize = 1024;
 
-/// Maximum number of proposals in a call, and the size at which no more proposals are added to it.
+/// Maximum number of proposals that are forwarded to the leader in one call.
 const PROPOSALS_MAX: usize = 256;
+/// Maximum total size of the proposals in one call, in bytes. A larger proposal is sent alone.
 const PROPOSALS_BYTES: usize = 1024 * 1024;
 
-/// Number of calls with proposals that are open at the same time. Each one ends when the group has confirmed its proposals.
+/// Number of concurrent calls to the leader at which new proposals wait in the queue. A call ends when the group has
+/// committed its proposals.
 const CALLS_MAX: usize = 8;
 
-/// The leader that a member follows. It may have failed since.
+/// Returns the leader that this member follows. That leader may have failed in the meantime.
 pub(crate) fn followed(server: &RaftServerMetrics<TypeConfig>) -> Option<LeaderId> {
     server.current_leader.map(|_| server.vote.leader_id)
 }
@@ -102,13 +104,13 @@ impl ProposalTask {
     }
 }
 
-/// Reads that wait for a confirmation.
+/// A handle to the queue of linearisable reads that wait for the leader to confirm its leadership.
 pub(crate) struct Reads {
     queue: mpsc::UnboundedSender<oneshot::Sender<u64>>,
 }
 
 impl Reads {
-    /// The log index that this member must have applied before a read. Waits until there is a leader.
+    /// Returns the log index that this member must have applied before a read. Waits until there is a leader.
     pub(crate) async fn index(&self) -> Result<u64, RequestError> {
         let (caller, index) = oneshot::channel();
         self.queue.send(caller).map_err(|_| RequestError::Stopped)?;
@@ -116,7 +118,7 @@ impl Reads {
     }
 }
 
-/// Requests the confirmations, one after the other.
+/// Asks the leader to confirm its leadership for the waiting reads, with one request in flight at a time.
 pub(crate) struct ReadTask {
     raft: Raft,
     link: Arc<Link>,
@@ -133,7 +135,7 @@ impl ReadTask {
     pub(crate) async fn run(mut self) {
         let mut waiting = Vec::new();
         while !waiting.is_empty() || self.queue.recv_many(&mut waiting, READS_MAX).await > 0 {
-            // Requests that have arrived at the same time need one confirmation together.
+            // Yield first, so that reads that arrive at the same time share one confirmation.
             tokio::task::yield_now().await;
             while let Ok(caller) = self.queue.try_recv() {
                 waiting.push(caller);

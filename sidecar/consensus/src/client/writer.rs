@@ -23,24 +23,29 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::types::error::RequestError;
 
-/// Maximum number of commands in an envelope, and the size at which no more commands are added to it.
+/// Maximum number of commands in an envelope (a signed batch of commands).
 pub(crate) const COMMANDS_MAX: usize = 256;
+/// Maximum total size of the commands in an envelope, in bytes. A larger command is sent alone.
 const ENVELOPE_BYTES: usize = 1024 * 1024;
 
-/// Size of the commands that wait for an envelope, in bytes. The command of a caller that has given up stays in the queue.
+/// Maximum total size of the commands that wait to be sent, in bytes. A command stays in the queue even if its caller
+/// has given up.
 const QUEUE_BYTES: u32 = 8 * 1024 * 1024;
 
-/// Memory of a decoded operation in addition to its keys and values, in bytes.
+/// Estimated memory of a decoded operation, excluding its keys and values, in bytes.
 const STEP_BYTES: usize = 128;
 
-/// After an envelope with at least this many commands, the next envelope waits up to `GATHER_MAX` for more commands.
+/// Minimum number of commands in an envelope for the writer to count as busy. A busy writer waits briefly for more
+/// commands before it sends the next envelope.
 const BUSY_COMMANDS: usize = 5;
+/// Maximum time that a busy writer waits for more commands.
 const GATHER_MAX: Duration = Duration::from_millis(2);
 
-/// Number of attempts to send an envelope. Another process with the same hotkey can replace the key.
+/// Maximum number of session keys with which the writer tries to send a batch. Another process with the same hotkey can
+/// invalidate a session key by certifying its own.
 const KEYS_MAX: usize = 3;
 
-/// The group, as a [`Writer`] reaches it: through a member in this process, or from outside.
+/// A [`Writer`]'s connection to the Raft group: through a member in this process, or from outside the group.
 #[async_trait]
 pub trait Group: Send + Sync + 'static {
     /// Id of the group.
@@ -49,7 +54,7 @@ pub trait Group: Send + Sync + 'static {
     /// Time limit for a command.
     fn timeout(&self) -> Duration;
 
-    /// Generation of the last certificate of a hotkey, 0 if there is none.
+    /// Returns the generation (serial number) of the hotkey's latest session key certificate, or 0 if there is none.
     async fn generation(&self, hotkey: &Hotkey) -> Result<u64, RequestError>;
 
     /// Executes a [`Command::Certify`] or [`Command::Envelope`]. After [`RequestError::Denied`] and
@@ -57,12 +62,12 @@ pub trait Group: Send + Sync + 'static {
     async fn submit(&self, command: Command) -> Result<Reply, RequestError>;
 }
 
-/// Writes keys with the permissions of one hotkey. Clones use the same key.
+/// Writes to the store with the permissions of one hotkey. Clones share the same queue and signing key.
 #[derive(Clone)]
 pub struct Writer {
     caller: Arc<str>,
     queue: mpsc::UnboundedSender<Waiting>,
-    /// Has a permit for each free byte of the queue.
+    /// Limits the size of the queue, with one permit for each free byte.
     room: Arc<Semaphore>,
 }
 
@@ -72,10 +77,10 @@ impl fmt::Debug for Writer {
     }
 }
 
-/// A command whose caller waits.
+/// A queued command, with the channel on which its caller waits for the reply.
 struct Waiting {
     command: keyspace::Command,
-    /// Has a permit for each byte of the command.
+    /// The command's share of the queue's capacity: one permit for each byte.
     room: OwnedSemaphorePermit,
     /// Whether the command needs an envelope of its own.
     is_alone: bool,
@@ -114,7 +119,7 @@ impl Writer {
     }
 }
 
-/// Memory of a command in bytes, at most that of the whole queue.
+/// Returns the estimated memory of a command in bytes, capped at the capacity of the queue.
 fn size(command: &keyspace::Command) -> u32 {
     let encoded = postcard::experimental::serialized_size(command).unwrap_or(ENVELOPE_BYTES);
     let steps = command.transaction().map_or(1, keyspace::Transaction::steps);
@@ -128,12 +133,12 @@ struct WriterTask {
     queue: mpsc::UnboundedReceiver<Waiting>,
 }
 
-/// A key that the group knows.
+/// A session key for signing envelopes, which the hotkey has certified to the group, and the key's sequence number.
 struct Session {
     key: SigningKey,
-    /// Number of the next envelope.
+    /// Sequence number of the next envelope.
     next: u64,
-    /// Whether an envelope with this number may have taken effect, or still can.
+    /// True if an envelope with the sequence number `next` may have taken effect, or still can.
     is_in_doubt: bool,
 }
 
@@ -147,7 +152,7 @@ enum Sent {
 impl WriterTask {
     async fn run(mut self) {
         let (mut session, mut waiting) = (None, Vec::new());
-        // The reason why commands that were not sent have to wait.
+        // The error for commands that time out in the queue: the last envelope's error, or else a plain timeout.
         let mut delay = RequestError::TimedOut;
         while !waiting.is_empty() || self.queue.recv_many(&mut waiting, COMMANDS_MAX).await > 0 {
             // Commands that have arrived at the same time share an envelope.
@@ -179,7 +184,7 @@ impl WriterTask {
                     let mark = |(position, sent)| Waiting { is_alone: positions.contains(&position), ..sent };
                     waiting.splice(..0, batch.into_iter().enumerate().map(mark));
                 }
-                // All commands would fail, or their sum exceeds a limit.
+                // All commands would fail, or together they exceed a limit. Retry each in a separate envelope.
                 Err(RequestError::Denied) if count > 1 => {
                     waiting.splice(..0, batch.into_iter().map(|refused| Waiting { is_alone: true, ..refused }));
                 }
@@ -238,7 +243,7 @@ impl WriterTask {
         Err(RequestError::NotSigned)
     }
 
-    /// Sends an envelope with the next number, and records whether the number is used.
+    /// Sends an envelope with the session's next sequence number, and records whether that number is now used up.
     async fn submit(&self, session: &mut Session, commands: Vec<keyspace::Command>) -> Result<Reply, RequestError> {
         let envelope = Envelope::new(self.group.id(), self.key.hotkey(), &session.key, session.next, commands);
         let reply = self.group.submit(Command::Envelope(envelope)).await;
@@ -256,7 +261,7 @@ impl WriterTask {
         reply
     }
 
-    /// Creates a key, and makes it valid in the group.
+    /// Creates a session key, and registers it with the group in a certificate that the hotkey signs.
     async fn certify(&self) -> Result<Session, RequestError> {
         let key = SigningKey::from_bytes(&random::value());
         let (hotkey, public) = (self.key.hotkey(), key.verifying_key().to_bytes());

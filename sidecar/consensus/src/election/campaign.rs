@@ -29,12 +29,13 @@ use crate::types::type_config::{Membership, NodeId, PeerNode, TypeConfig, Vote};
 /// Time between two attempts of one campaign.
 const RETRY: Duration = Duration::from_millis(30);
 
-/// The view of a member on the leader at one moment.
+/// A member's view of the leader at one moment.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sample {
     /// The vote that this member follows.
     pub(crate) vote: Vote,
-    /// Time since the last message of the vote's owner. `None` if there was no message since the start.
+    /// Time since the last message from the leader or candidate in `vote`. `None` if there has been no message since
+    /// this member started.
     pub(crate) idle: Option<Duration>,
     pub(crate) state: ServerState,
 }
@@ -110,8 +111,8 @@ impl Campaigner {
         let suspicion = self.timing.suspicion();
         if !sample.may_campaign() {
             pings.forget();
-            // A learner records messages of the leader. It checks twice within the time for which `Inner::leader`
-            // accepts them.
+            // A learner only records when it last heard from the leader. `Inner::leader` trusts that record for two
+            // leases, so refresh it once per lease.
             return if sample.state == ServerState::Leader { Duration::MAX } else { self.timing.lease };
         }
         let idle = sample.idle.unwrap_or_else(|| started.elapsed());
@@ -128,11 +129,11 @@ impl Campaigner {
         tracing::debug!(idle_ms = idle.as_millis(), due_ms = due.as_millis(), "campaigning");
         // A stopped openraft ends the loop at the next sample.
         let _ = self.raft.trigger().elect(true).await;
-        // After the turn of the last rank there is probably no quorum, so retry less often.
+        // If even the lowest-ranked voter has had time to win, there is probably no quorum, so retry less often.
         if idle < self.timing.watchdog_timeout(membership.voter_ids().count()) { RETRY } else { self.timing.slot }
     }
 
-    /// Time without a message of the leader after which this voter campaigns.
+    /// Returns how long the leader must be silent before this voter campaigns.
     fn due(&self, sample: &Sample, membership: &Membership, pings: &Pings) -> Duration {
         let faults = &self.link.faults();
         let order = Ranking { weights: self.replica.live().state.weights(), faults }.campaign_order(membership);
@@ -179,7 +180,7 @@ impl Campaigner {
     }
 }
 
-/// The voters that reply while the leader is silent.
+/// Tracks which voters reply to pings while the leader is silent.
 #[derive(Default)]
 struct Pings {
     /// Time of the first round of pings.
@@ -191,12 +192,12 @@ struct Pings {
 #[derive(Default)]
 struct Replies {
     last: BTreeMap<NodeId, Instant>,
-    /// Voters with an open ping. Each voter gets one ping at a time.
+    /// Voters with a ping in flight. Each voter is sent one ping at a time.
     pending: BTreeSet<NodeId>,
 }
 
 impl Pings {
-    /// Starts again, because the leader is not silent any more.
+    /// Discards all ping results, because the leader is no longer silent.
     fn forget(&mut self) {
         *self = Self::default();
     }

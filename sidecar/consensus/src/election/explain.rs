@@ -15,7 +15,7 @@ use crate::rpc::progress::Progress;
 use crate::types::timing::Timing;
 use crate::types::type_config::{Membership, NodeId, PeerNode};
 
-/// Everything that the explanations depend on.
+/// The state of the group from which each member's rank and role are explained.
 pub(crate) struct Standings<'a> {
     pub(crate) membership: &'a Membership,
     pub(crate) ranking: Ranking<'a>,
@@ -94,7 +94,8 @@ impl Standings<'_> {
         }
     }
 
-    /// The reason for a member's role, followed by whatever lowers its rank or is about to change it.
+    /// Returns the reason for a member's role, followed by any faults that lower its rank and any pending change of
+    /// rank.
     fn explanation(&self, id: NodeId, node: &PeerNode) -> String {
         let mut parts = vec![self.reason(id)];
         if let Some(faults) = self.ranking.faults(id).describe() {
@@ -124,7 +125,7 @@ impl Standings<'_> {
     }
 
     fn reason(&self, id: NodeId) -> String {
-        // Silent voters delay nobody.
+        // Silent voters do not delay the campaigns of lower ranks, so they are not counted.
         let counts = |other: &NodeId| *other == id || self.health(*other) != MemberHealth::Silent;
         let place = self.campaigners().filter(counts).position(|other| other == id);
         let barred = self.membership.get_node(&id).and_then(|node| self.barred.get(&node.id()));

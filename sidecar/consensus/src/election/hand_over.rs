@@ -11,7 +11,7 @@ use crate::storage::state_machine::Raft;
 use crate::types::timing::Timing;
 use crate::types::type_config::NodeId;
 
-/// Number of leases that a leader waits for its successor during a shutdown.
+/// Maximum time that a stopping leader waits for its successor, as a multiple of the leader lease.
 pub(crate) const HAND_OVER_LEASES: u32 = 2;
 
 /// Transfers the leadership to another voter. openraft accepts no writes until there is a new leader, so the caller
@@ -36,7 +36,7 @@ pub(crate) async fn hand_over(raft: &Raft, link: &Link, to: NodeId, reason: Elec
     }
 }
 
-/// The highest-ranked other voter that is online and has the log.
+/// Returns the highest-ranked other voter that is online and caught up with the log.
 pub(crate) fn successor(order: &[NodeId], me: NodeId, raft: &Raft, timing: Timing) -> Option<NodeId> {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
@@ -47,7 +47,7 @@ pub(crate) fn successor(order: &[NodeId], me: NodeId, raft: &Raft, timing: Timin
     order.iter().copied().find(|id| *id != me && ready(id))
 }
 
-/// Maximum age of the last heartbeat that the successor acknowledged.
+/// Returns how recently a voter must have acknowledged a heartbeat to be chosen as the successor.
 fn heartbeat_age_max(timing: Timing) -> Duration {
     timing.heartbeat * 2 + timing.heartbeat / 2
 }

@@ -16,20 +16,21 @@ use crate::types::type_config::NodeId;
 
 /// Period over which flush times are averaged. A period without flushes is ignored, but a flush that hangs counts.
 pub(crate) const PERIOD: Duration = Duration::from_secs(10);
-/// A disk whose flushes are faster than this never counts as slow, because clients hardly notice the difference.
+/// Mean flush time up to which a disk never counts as slow, because clients hardly notice the difference.
 const FLUSH_FLOOR: Duration = Duration::from_millis(50);
-/// A slow disk needs this many times as long as the median of the other voters.
+/// Factor by which a member's mean flush time must exceed the median of the other voters for its disk to be slow.
 const SLOW_FACTOR: u32 = 4;
 /// Consecutive slow periods after which a disk counts as slow: two minutes. A backup or a download on the same disk
 /// often takes a minute.
 const PERIODS_TO_FALL: u32 = 12;
-/// Consecutive periods after which it is fast again: ten minutes, so that the leadership does not move back and forth.
+/// Number of consecutive fast periods after which a slow disk counts as fast again: ten minutes, so that the leadership
+/// does not move back and forth.
 const PERIODS_TO_RISE: u32 = 60;
 
 /// Finds slow disks.
 #[derive(Debug, Default)]
 pub(crate) struct DiskJudge {
-    /// The counters at the start of the period.
+    /// Each member's flush counters at the start of the current period.
     earlier: BTreeMap<NodeId, Flushes>,
     /// Number of consecutive periods in which a disk's flush times have contradicted its current verdict (slow or
     /// fast).

@@ -15,17 +15,18 @@ use crate::types::type_config::{Membership, NodeId};
 /// Sort key that decides which members vote. The smallest key ranks highest.
 pub(crate) type Place = (Reverse<u32>, Reverse<Tao>, Hotkey);
 
-/// Sorts by band, then stake, then hotkey.
+/// Returns the key that sorts a hotkey by band (its rank class), then by stake, then by the hotkey itself.
 pub(crate) fn place(hotkey: &Hotkey, weights: Option<&WeightTable>) -> Place {
     let weight = weights.and_then(|table| table.entries.get(hotkey));
     let (band, stake) = weight.map_or((0, Tao::ZERO), |weight| (weight.band, weight.stake));
     (Reverse(band), Reverse(stake), *hotkey)
 }
 
-/// What makes a member clearly better as a leader: tier, faults and band. The smallest key is the best.
+/// Sort key that decides whether one member would be a clearly better leader than another: tier, faults and band (rank
+/// class). The smallest key is the best.
 pub(crate) type Grade = (Reverse<u32>, Faults, Reverse<u32>);
 
-/// The order of leadership.
+/// Orders members by their suitability as the leader, using their election weights and faults.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Ranking<'a> {
     pub(crate) weights: Option<&'a WeightTable>,
@@ -43,7 +44,7 @@ impl Ranking<'_> {
         (Reverse(tier), self.faults(id), Reverse(band))
     }
 
-    /// Sorts members by grade and then by place, highest rank first.
+    /// Sorts members by `Grade` and then by `Place`, highest rank first.
     pub(crate) fn sort(self, members: impl Iterator<Item = (NodeId, Hotkey)>) -> Vec<NodeId> {
         let mut order: Vec<_> =
             members.map(|(id, hotkey)| (self.grade(id, &hotkey), place(&hotkey, self.weights), id)).collect();

@@ -11,8 +11,8 @@ use crate::election::campaign::Sample;
 use crate::storage::state_machine::Raft;
 use crate::types::timing::Timing;
 
-/// Pause between two attempts, in leases. If elections were always on, a voter without a quorum would send pre-votes after
-/// every election timeout.
+/// Pause before openraft's own elections are enabled again, as a multiple of the leader lease. If they were always on,
+/// a voter without a quorum would send pre-votes after every election timeout.
 const PAUSE_LEASES: u32 = 2;
 
 pub(crate) struct Watchdog {

@@ -65,7 +65,8 @@ impl BootstrapTask {
     fn may_bootstrap(&self, group: &GroupConfig) -> bool {
         let me = self.link.disk.identity();
         let is_named = group.is_bootstrapped_by(self.link.me);
-        // A disk with the incarnation of a leader belongs to that leader's group, even if it has no log entry yet.
+        // A disk that has stored a leader's incarnation belongs to that leader's group, even if it has no log entry
+        // yet.
         is_named && (me.incarnation == 0 || me.bootstrapped_here)
     }
 
@@ -101,7 +102,8 @@ impl BootstrapTask {
         match self.raft.initialize(std::collections::BTreeMap::from([(identity.node_id, node)])).await {
             Ok(()) => {
                 tracing::info!(cluster_id = %identity.cluster_id, node_id = identity.node_id, "group bootstrapped");
-                // The only voter can start an election immediately, because there is no other lease.
+                // The only voter can start an election immediately, because there is no earlier leader whose lease must
+                // expire.
                 let _ = self.raft.trigger().elect(false).await;
             }
             Err(error) => tracing::info!(%error, "the group was not bootstrapped"),

@@ -27,7 +27,7 @@ use crate::election::ranking::{Ranking, place};
 use crate::types::performance::FaultTable;
 use crate::types::type_config::{LogId, NodeId, PeerNode};
 
-/// The view of the leader, on which the decision depends.
+/// The leader's view of the group, from which the next membership change is decided.
 #[derive(Debug, Clone)]
 pub(crate) struct View {
     /// Node id of the leader.
@@ -36,9 +36,9 @@ pub(crate) struct View {
     pub(crate) listed: BTreeMap<MemberId, String>,
     /// Listed members that must not vote.
     pub(crate) barred: BTreeSet<MemberId>,
-    /// Members of other owners.
+    /// Members that belong to an owner other than the group's founder.
     pub(crate) foreign: BTreeSet<MemberId>,
-    /// Nodes that want to restart.
+    /// Raft nodes in the restart queue, which lets voters restart one at a time.
     pub(crate) restarts: Vec<NodeId>,
     /// Maximum number of voters.
     pub(crate) voters_wanted: usize,
@@ -47,9 +47,10 @@ pub(crate) struct View {
     /// Voters of the membership. During joint consensus, the new voters.
     pub(crate) voters: BTreeSet<NodeId>,
     pub(crate) phase: Phase,
-    /// Log entry with the membership. A change takes effect only if no other one has replaced it.
+    /// Id of the log entry that contains this membership. A change takes effect only if that entry is still the latest
+    /// membership.
     pub(crate) changed_at: Option<LogId>,
-    /// Recorded node of each member.
+    /// The Raft node id that the replicated state records for each member.
     pub(crate) recorded: BTreeMap<MemberId, NodeId>,
     /// Nodes that replied just now at the listed address of their member and may join. They have the same incarnation
     /// and timing as the group, and their node ids are not retired.
@@ -69,7 +70,7 @@ pub(crate) struct View {
 /// Progress of the latest membership change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// The change is complete.
+    /// The latest membership change is complete.
     Settled,
     /// Only the joint membership is committed, because the leader that started the change has failed.
     Joint,
@@ -83,7 +84,7 @@ pub(crate) enum Phase {
 pub(crate) struct Peer {
     /// Whether the node acknowledged a message within the last lease.
     pub(crate) alive: bool,
-    /// Whether the node has been silent for so long that a new node of the same hotkey may replace it.
+    /// Whether the Raft node has been silent for so long that a new node of the same member may replace it.
     pub(crate) gone: bool,
     /// Whether the node lacks at most a few log entries.
     pub(crate) caught_up: bool,
@@ -109,17 +110,17 @@ pub(crate) enum MembershipChange {
     /// Replaces the voters. Previous voters become learners.
     SetVoters {
         voters: BTreeSet<NodeId>,
-        /// Whether election weights are the only reason for the change.
+        /// True if the change replaces a voter only because a learner has a higher election weight.
         exchange: bool,
     },
     /// Makes another voter the leader.
     HandOver(NodeId),
-    /// Removes a Raft node that will not return from the restart queue.
+    /// Removes a Raft node from the restart queue, because the node will not return.
     EndRestart(NodeId),
 }
 
 impl View {
-    /// The next change, if a change is necessary and safe.
+    /// Returns the next membership change, if one is necessary and safe.
     pub(crate) fn next_change(&self) -> Option<MembershipChange> {
         match self.phase {
             Phase::Pending => return None,
@@ -172,9 +173,9 @@ impl View {
         Some(MembershipChange::AddLearner(node_id, PeerNode::new(member, self.listed.get(&member)?)))
     }
 
-    /// Calls already use the address in the member list. The membership needs the new address for members without the
-    /// list. The correct node must reply at the new address first, because an address of another node could create two
-    /// quorums.
+    /// Returns the change that writes a member's new address to the Raft membership. Calls already use the address in
+    /// the member list, but members without that list rely on the membership. The correct node must reply at the new
+    /// address first, because the address of another node could create two quorums.
     fn update_address(&self) -> Option<MembershipChange> {
         let moved = |(member, node_id): (MemberId, NodeId)| {
             let address = self.listed.get(&member)?;
@@ -214,7 +215,7 @@ impl View {
         self.set_voters(voters, false)
     }
 
-    /// Replaces a lost voter, because the next failure could otherwise stop the group.
+    /// Replaces a voter that has been silent for a long time, because the next failure could otherwise stop the group.
     fn replace_lost_voter(&self) -> Option<MembershipChange> {
         let lost = *self.voters.iter().find(|id| self.peer(**id).lost)?;
         let others_online = self.voters.iter().all(|id| [self.me, lost].contains(id) || self.peer(*id).alive);
@@ -283,7 +284,8 @@ impl View {
         self.set_voters(voters, true)
     }
 
-    /// A change of the voters, if it is safe. Joint consensus needs a majority of both the old and the new voters.
+    /// Returns the change to `voters`, if it is safe. Joint consensus needs a majority of both the old and the new
+    /// voters.
     fn set_voters(&self, voters: BTreeSet<NodeId>, exchange: bool) -> Option<MembershipChange> {
         let joining_are_ready = voters.difference(&self.voters).all(|id| self.is_ready(*id));
         let safe = !voters.is_empty() && joining_are_ready && self.is_quorum(&voters);
@@ -295,7 +297,8 @@ impl View {
         online > voters.len() / 2
     }
 
-    /// Members and their current nodes, including the leader.
+    /// Returns the members whose Raft node id has just been confirmed, with that id: the leader and those in
+    /// `replying`.
     fn identified(&self) -> impl Iterator<Item = (MemberId, NodeId)> {
         let me = self.nodes.get(&self.me).map(|node| (node.id(), self.me));
         me.into_iter().chain(self.replying.iter().map(|(member, node_id)| (*member, *node_id)))
@@ -307,7 +310,7 @@ impl View {
         self.by_rank(learners.filter(|id| self.is_ready(*id) && self.may_vote(*id)))
     }
 
-    /// The lowest-ranked voter, but never the leader.
+    /// Returns the lowest-ranked voter other than the leader.
     fn lowest_ranked(&self, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
         self.by_rank(voters.iter().copied().filter(|id| *id != self.me)).pop()
     }

@@ -37,7 +37,7 @@ use crate::types::performance::{FaultTable, Faults};
 use crate::types::timing::Timing;
 use crate::types::type_config::{NodeId, PeerNode, TypeConfig};
 
-/// Maximum number of changes without a pause. A group of seven needs fewer, so more changes mean an endless loop.
+/// Maximum number of membership changes in a row. A group of seven needs fewer, so more indicate an endless loop.
 const CHANGES_MAX: usize = 32;
 
 /// The stakes in one metagraph.
@@ -66,11 +66,11 @@ pub(crate) struct LeaderTask {
     pub(crate) access: watch::Receiver<Option<Arc<access::Observation>>>,
     /// Epoch in which this leader last replaced a voter by a higher-ranked learner.
     pub(crate) exchanged_in: Option<u64>,
-    /// Epoch in which this member last handed over leadership. If the successor fails at once, the group is not interrupted
-    /// again and again.
+    /// Epoch in which this member last handed over leadership. Allowing one hand-over per epoch prevents repeated
+    /// interruptions if the successor fails at once.
     pub(crate) handed_over_in: Option<u64>,
     pub(crate) history: History,
-    /// The judge of the disks while this member leads, with the start of its period.
+    /// The slow disk detector, and the start of its current measuring period. `None` unless this member leads.
     pub(crate) disks: Option<(DiskJudge, Instant)>,
     pub(crate) transfers: Arc<Transfers>,
     pub(crate) won: Arc<Mutex<ElectionsWon>>,
@@ -79,7 +79,7 @@ pub(crate) struct LeaderTask {
 /// Elections that this member has won since its start.
 #[derive(Debug, Default)]
 pub(crate) struct ElectionsWon {
-    /// Term of the last one.
+    /// Raft term of the last election that this member won.
     term: u64,
     pub(crate) by_reason: BTreeMap<ElectionReason, u64>,
 }
@@ -96,7 +96,8 @@ enum NodeState {
 }
 
 impl History {
-    /// Records the current state of each peer, and marks it as settled or lost if that state has lasted long enough.
+    /// Records the current state of each peer. Marks a peer as `settled` if it has been ready for long enough, and as
+    /// `lost` if it has been silent for long enough.
     fn update(&mut self, peers: &mut BTreeMap<NodeId, Peer>, timing: Timing) {
         self.0.retain(|id, _| peers.contains_key(id));
         for (id, peer) in peers {
@@ -173,7 +174,8 @@ impl LeaderTask {
             (*id, Faults { has_slow_disk: slow.contains(id), is_inactive })
         });
         let mut faults: FaultTable = judged.filter(|(_, faults)| *faults != Faults::default()).collect();
-        // A leader of an earlier release would hand the leadership back to a member with a fault.
+        // Ignore faults while a voter runs an earlier release, which reports no flushes. As the leader, that voter
+        // would hand the leadership back to a member with a fault.
         if voters.iter().any(|id| reported.get(id) == Some(&None)) {
             faults.clear();
         }
@@ -183,8 +185,8 @@ impl LeaderTask {
         }
     }
 
-    /// Returns the charter and its rules, if the group has several owners. Fails if this release cannot read the rules,
-    /// in which case the leader changes nothing.
+    /// Returns the charter (the signed members and rules of a group with several owners) with its parsed rules, if
+    /// there is one. Fails if this release cannot read the rules, in which case the leader changes nothing.
     fn charter(&self) -> Result<Option<(Arc<ParsedCharter>, Rules)>, ()> {
         let Some(charter) = self.link.directory.charter() else { return Ok(None) };
         let failed =
@@ -193,7 +195,7 @@ impl LeaderTask {
         Ok(Some((charter, rules)))
     }
 
-    /// Returns whether the replicated roles match the chain.
+    /// Replicates the callers' roles if they have changed. Returns `false` if the update failed and must be retried.
     async fn replicate_access(&self) -> bool {
         let seen = self.access.borrow().clone();
         let Some(seen) = seen.and_then(|seen| Rules::observation(self.link.directory.charter().as_deref(), seen))
@@ -225,7 +227,7 @@ impl LeaderTask {
         let replies = join_all(nodes.iter().chain(&listed).map(|member| self.link.hello(member))).await;
         let knows = |hello: &Option<Hello>| hello.as_ref().map(|hello| hello.details.version >= VERSION);
         let (nodes, listed) = replies.split_at(nodes.len());
-        // A listed member that has not joined and is silent may never start.
+        // A listed member that has not joined and is silent may never start, so it does not block the upgrade.
         if nodes.iter().any(|hello| knows(hello) != Some(true))
             || listed.iter().any(|hello| knows(hello) == Some(false))
         {
@@ -235,7 +237,7 @@ impl LeaderTask {
         self.propose(Command::Upgrade).await.is_some()
     }
 
-    /// Writes into the log why this member leads. Returns whether the log contains this.
+    /// Writes to the log why this member became the leader. Returns whether the current term's election is recorded.
     async fn record_election(&self) -> bool {
         let leader = self.raft.server_metrics().borrow_watched().vote.leader_id;
         let recorded = || self.replica.live().state.elections().last().copied().filter(|last| last.term == leader.term);
@@ -258,7 +260,8 @@ impl LeaderTask {
         true
     }
 
-    /// Returns whether the replicated election weights match the stakes.
+    /// Replicates the election weights if they need an update. Returns `false` if the update failed and must be
+    /// retried.
     async fn replicate_weights(&self) -> bool {
         let Some(seen) = self.stakes.borrow().clone() else { return true };
         let Ok(charter) = self.charter() else { return true };
@@ -274,7 +277,8 @@ impl LeaderTask {
         done
     }
 
-    /// Clears the alarms of nodes that have left the group, one in each call. Returns whether there were none to clear.
+    /// Clears the full-volume alarm of one Raft node that has left the group. Returns `true` if there was none to
+    /// clear.
     async fn end_old_alarms(&self) -> bool {
         let membership = self.raft.server_metrics().borrow_watched().membership_config.membership().clone();
         let mut old = self.replica.alarms().into_iter().filter(|id| membership.get_node(id).is_none());
@@ -283,7 +287,8 @@ impl LeaderTask {
         false
     }
 
-    /// Returns whether no change is necessary and there are no other members to watch.
+    /// Carries out the membership changes that are due. Returns `true` if no periodic check is needed, because no
+    /// change remains and the group has no other members.
     async fn change_membership(&mut self) -> bool {
         for _ in 0..CHANGES_MAX {
             let Some(view) = self.view().await else { return false };
@@ -303,7 +308,8 @@ impl LeaderTask {
         match change {
             MembershipChange::Finish => self.change(ChangeMembers::ReplaceAllVoters(view.voters.clone()), view).await,
             MembershipChange::Record(member, node_id) => {
-                // Members of an earlier release must not see the command for a replica.
+                // Check before proposing, because members on an earlier release must never receive the command that
+                // records an additional replica of a hotkey.
                 let may_record = self.replica.read_state(|state| state.check_member(member.id(), node_id)).is_ok();
                 may_record && self.propose(Command::record(&member, node_id)).await == Some(Reply::Done)
             }
@@ -333,7 +339,8 @@ impl LeaderTask {
         }
     }
 
-    /// Proposes a change of the membership in the view. Previous voters become learners.
+    /// Proposes a membership change that applies only if the membership is still the one in `view`. Previous voters
+    /// become learners. Returns whether the change was committed.
     pub(crate) async fn change(&self, members: ChangeMembers<NodeId, PeerNode>, view: &View) -> bool {
         let guard = Precondition::LastMembershipLogId { last_membership_log_id: view.changed_at };
         self.finish(self.raft.change_membership_if(members, true, [guard])).await.is_some()

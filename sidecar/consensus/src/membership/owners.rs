@@ -1,4 +1,5 @@
-//! Connects the owners of a group: the founder signs the charter, and the other owners use it to find the group.
+//! Connects the owners of a group. The founder (the owner who created the group) signs the charter, which lists the
+//! members and rules, and the other owners use the charter to find the group.
 //!
 //! The founder's validator that signed the last charter keeps the charter in sync with its own network file. Another of
 //! the founder's validators takes over only if that signer is silent or no longer listed. The rules therefore do not
@@ -33,7 +34,7 @@ use crate::storage::state_machine::Raft;
 /// about two checks.
 const CHECKS_UNTIL_PROBLEM: u32 = 5;
 
-/// Why members cannot join.
+/// The problems that prevent members from joining a group with several owners.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Obstacles {
     /// Why this member cannot join another owner's group.
@@ -101,8 +102,8 @@ impl OwnersTask {
         self.leads() || self.contact.is_within(self.link.timing.lease * 2)
     }
 
-    /// Signs and proposes a new charter, if the configuration differs from the last charter and this member is
-    /// responsible for signing.
+    /// Signs and proposes a new charter (the group's members and rules), if the configuration differs from the last
+    /// charter and this member is responsible for signing.
     async fn sign(&self, network: &NetworkConfig, group: &GroupConfig) {
         let (terms, me) = (terms(network, group), self.link.me);
         let is_due = match self.link.directory.charter() {
@@ -127,7 +128,8 @@ impl OwnersTask {
         }
     }
 
-    /// Whether no other validator of the founder keeps the charter up to date.
+    /// Returns whether this member is responsible for signing the charter, because no validator of the founder that
+    /// takes precedence is online and in the group.
     async fn is_signer(&self, last: &Charter, group: &GroupConfig) -> bool {
         let me = self.link.me;
         let goes_first = |other: &&Member| {
@@ -170,9 +172,11 @@ impl OwnersTask {
         (size > network.store.size_bytes()).then(text)
     }
 
-    /// Fetches the charter, unless there is a leader. Returns what keeps this member out of the group.
+    /// Fetches the charter from other members, unless this member already has a leader and a charter. Returns the
+    /// problem that keeps this member out of the group, if any.
     async fn find_group(&self, group: &GroupConfig, leaderless_checks: u32) -> Option<String> {
-        // A new member needs the size of the store before the whole data has arrived.
+        // Fetch a missing charter even if there is a leader: a new member must learn the store's size limit before all
+        // the data has arrived.
         if leaderless_checks == 0 && self.link.directory.charter().is_some() {
             return None;
         }

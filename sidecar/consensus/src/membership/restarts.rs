@@ -18,10 +18,10 @@ use crate::state::replica::Replica;
 use crate::types::timing::Timing;
 use crate::types::type_config::NodeId;
 
-/// What the task needs of its member.
+/// The operations that `RestartTask` needs from the local group member.
 #[async_trait]
 pub(crate) trait Voter: Group {
-    /// Whether this member has every confirmed change.
+    /// Returns whether this member has applied every committed change.
     async fn has_log(&self) -> bool;
 
     /// Returns whether the group would keep its majority without this member. Also true with fewer than three voters,
@@ -57,8 +57,8 @@ impl RestartTask {
         }
     }
 
-    /// Waits in the queue while a restart is wanted, then holds the turn for a while. The process usually exits during
-    /// that time.
+    /// Waits in the restart queue while a restart is wanted. Then sets `has_turn` for a limited time, to signal that
+    /// this member may restart. The process usually exits during that time.
     async fn take_turn(&self) {
         while !self.may_restart().await {
             if !*self.is_wanted.borrow() {
@@ -76,7 +76,8 @@ impl RestartTask {
             sleep(self.timing.membership_interval()).await;
         }
         self.has_turn.store(false, Ordering::Relaxed);
-        // The operator may just have deleted the pod, and the sidecar stops after the other containers.
+        // Stay first in the queue for longer: the operator may just have deleted the pod, and the sidecar stops after
+        // the other containers.
         sleep(time).await;
     }
 

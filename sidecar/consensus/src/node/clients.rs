@@ -66,7 +66,7 @@ impl Inner {
             match outcome {
                 ProposalOutcome::Applied(reply) => return Ok(reply),
                 ProposalOutcome::Unknown => return Err(RequestError::TimedOut),
-                // For example during a hand-over.
+                // The leader can refuse a proposal during a hand-over, for example. It is safe to propose it again.
                 ProposalOutcome::Lost => pause(&self.raft, Some(leader), self.timing).await,
             }
         }
@@ -76,7 +76,7 @@ impl Inner {
     /// refusals of other members.
     async fn refused(&self, leader: LeaderId, proposal: Proposal) {
         if leader.node_id != self.node_id {
-            // Without the task, this member is stopping.
+            // Sending fails only if `ProposalTask` has ended, which means that this member is stopping.
             let _ = self.outbox.send((leader, proposal));
         } else if !self.append(leader, proposal).await {
             return;
@@ -103,14 +103,15 @@ impl Inner {
         join_all(proposals.into_iter().map(append)).await.into_iter().flatten().collect()
     }
 
-    /// Writes a command to the log, if this member is this leader. Returns `false` if the command is certainly not in the log.
+    /// Writes a command to the log, provided that this member still leads as `leader`. Returns `false` if the command
+    /// is certainly not in the log.
     async fn append(&self, leader: LeaderId, proposal: Proposal) -> bool {
         let (responder, completed) = ProgressResponder::complete_only();
         let written = self.raft.write(proposal).with_leader(leader).responder(responder).await;
         written.is_err() || !matches!(completed.await, Ok(Err(ClientWriteError::ForwardToLeader(_))))
     }
 
-    /// Returns when this member has every change that was confirmed before the call.
+    /// Waits until this member has applied every change that was committed before the call.
     pub(super) async fn confirm_read(&self) -> Result<(), RequestError> {
         let confirmed = async {
             let index = self.reads.index().await?;
@@ -120,12 +121,13 @@ impl Inner {
         timeout(self.timing.request_timeout(), confirmed).await.unwrap_or_else(|_| Err(self.no_answer()))
     }
 
-    /// The reason why a request without an effect was not answered in time.
+    /// Returns the error for a read or lease request that got no answer in time: `NoLeader` or `TimedOut`.
     pub(super) fn no_answer(&self) -> RequestError {
         if self.leader().is_none() { RequestError::NoLeader } else { RequestError::TimedOut }
     }
 
-    /// Renews a lease, or only returns its remaining time. The leader has the deadlines.
+    /// Renews a store lease if `renew` is set, and returns its remaining time in seconds. The request goes to the
+    /// leader, which tracks the deadlines.
     pub(super) async fn lease(&self, id: i64, renew: bool) -> Result<Option<i64>, RequestError> {
         let deadline = Instant::now() + self.timing.request_timeout();
         loop {
@@ -152,7 +154,7 @@ impl Inner {
         if self.leads() { Ok(time) } else { Err(NotLeading) }
     }
 
-    /// The log index for a read of another member.
+    /// Returns the log index that must be applied before a linearisable read. Fails unless this member is the leader.
     pub(super) async fn read_index(&self) -> Result<u64, NotLeading> {
         if !self.leads() {
             return Err(NotLeading);
@@ -174,8 +176,8 @@ impl Inner {
         let mut full = disk.log.full();
         loop {
             let is_full = *full.borrow_and_update();
-            // A member that is not trusted with a vote must not block the others with an alarm. It refuses their
-            // entries instead.
+            // A member that is not trusted with a vote must not block the group's writes with an alarm. It refuses the
+            // leader's log entries instead.
             let has_alarm = is_full && self.trust(&self.id.hotkey) > Trust::Learner;
             if self.replica.alarms().contains(&self.node_id) != has_alarm {
                 tracing::warn!(

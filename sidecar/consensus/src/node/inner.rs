@@ -42,7 +42,7 @@ use crate::types::proposal::Proposal;
 use crate::types::timing::Timing;
 use crate::types::type_config::{LeaderId, Membership, NodeId};
 
-/// Time limit for the last users of the disk during a shutdown.
+/// Maximum time that the shutdown waits for other tasks to release their handles to the disk.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What the clones of a [`crate::ConsensusManager`] share.
@@ -52,14 +52,14 @@ pub(super) struct Inner {
     pub(super) raft: Raft,
     pub(super) replica: Arc<Replica>,
     pub(super) proposals: Arc<Proposals>,
-    /// Proposals for other leaders.
+    /// Queue of proposals to forward when another member is the leader.
     pub(super) outbox: mpsc::UnboundedSender<(LeaderId, Proposal)>,
     pub(super) reads: Reads,
     pub(super) timing: Timing,
     pub(super) group: watch::Receiver<GroupConfig>,
     pub(super) directory: Directory,
     pub(super) obstacles: Arc<Mutex<Obstacles>>,
-    /// Whether this member may restart now.
+    /// Whether this member may restart now: it is first in the restart queue, and the group can spare it.
     pub(super) has_turn: Arc<AtomicBool>,
     pub(super) contact: Arc<Contact>,
     /// Last applied index after reading the disk.
@@ -74,7 +74,8 @@ pub(super) struct Inner {
     /// The task of `campaign`. Tests stop this task.
     #[cfg(test)]
     pub(super) campaigner: Mutex<Option<AbortHandle>>,
-    /// `None` after the shutdown, so that the folder can be opened again.
+    /// The handle for calling other members, which keeps the disk open. `None` after the shutdown, so that the folder
+    /// can be opened again.
     pub(super) link: Mutex<Option<Arc<Link>>>,
 }
 
@@ -140,7 +141,7 @@ impl Inner {
         self.raft.server_metrics().borrow_watched().membership_config.membership().clone()
     }
 
-    /// What a member may do in the group.
+    /// Returns a hotkey's trust level, which determines what its members may do in the group.
     pub(super) fn trust(&self, hotkey: &Hotkey) -> Trust {
         self.directory.trust(hotkey, self.raft.server_metrics().borrow_watched().membership_config.membership())
     }
@@ -190,7 +191,7 @@ async fn close(mut disk: Arc<Disk>) {
     loop {
         match Arc::try_unwrap(disk) {
             Ok(disk) => {
-                // The result contains no further information.
+                // A failure of the blocking task needs no handling during the shutdown.
                 let _ = tokio::task::spawn_blocking(move || drop(disk)).await;
                 return;
             }

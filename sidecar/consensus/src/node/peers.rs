@@ -100,7 +100,8 @@ impl Inner {
         }
     }
 
-    /// Members with a vote also renew the leases of their clients.
+    /// Returns whether `sender` may renew a store lease. Members that may vote can renew any lease, on behalf of their
+    /// clients. Other members can renew only their own.
     fn may_renew(&self, sender: &Hotkey, lease: i64) -> bool {
         let is_own = || self.replica.read_state(|state| state.judge(&sender.to_string(), &[Use::Lease(lease)]).is_ok());
         self.trust(sender) > Trust::Learner || is_own()

@@ -75,7 +75,8 @@ impl Inner {
             .is_some_and(|charter| charter.terms.members.iter().any(|member| member.trust == Trust::Voter));
         let (nodes, faults) = (self.membership(), &self.faults());
         let weights = self.replica.live().state.weights().map_or_else(Vec::new, |table| {
-            // A hotkey with replicas has the rank of its best one. No node has the id 0.
+            // A hotkey with several replicas ranks as its best replica. A hotkey without a node is graded with the
+            // unused id 0, which has no faults.
             let ranking = Ranking { weights: Some(table), faults };
             let mut order = table.campaign_order();
             order.sort_by_key(|(hotkey, _)| {
@@ -124,7 +125,7 @@ impl Inner {
         }
     }
 
-    /// What this member observes of the others, if it leads.
+    /// Returns the replication progress of each member. Empty unless this member is the leader.
     pub(super) fn progress(&self) -> Vec<(NodeId, Progress)> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

@@ -20,7 +20,7 @@ struct Appends<S, F, C: Future> {
     requests: stream::Fuse<S>,
     send: F,
     calls: FuturesOrdered<C>,
-    /// Whether the last open call has entries.
+    /// Whether the most recently sent request contains log entries.
     has_open_entries: bool,
 }
 

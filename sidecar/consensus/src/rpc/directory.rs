@@ -29,7 +29,8 @@ impl Directory {
         Self { group, charter }
     }
 
-    /// The charter of this group. The state of a restored group still has that of the old one.
+    /// Returns the charter (signed members and rules) of this group, if any. Ignores the previous group's charter,
+    /// which remains in the state after a restore.
     pub(crate) fn charter(&self) -> Option<Arc<ParsedCharter>> {
         self.charter.get().filter(|charter| charter.group == self.group.borrow().cluster_id)
     }
@@ -41,7 +42,7 @@ impl Directory {
         members.map(|member| self.resolve(&PeerNode::new(member.id, &*member.address))).collect()
     }
 
-    /// The member of a node, with its current address.
+    /// Returns the member that a Raft node belongs to, with the member's current address.
     pub(crate) fn resolve(&self, node: &PeerNode) -> Member {
         let address = self.address_in_file(node.id()).or_else(|| {
             let charter = self.charter()?;
@@ -57,7 +58,7 @@ impl Directory {
         all.find(|member| member.id() == id).map(|member| member.address)
     }
 
-    /// Whether the file or the charter lists a hotkey.
+    /// Returns whether the network file or the charter lists a hotkey.
     pub(crate) fn contains(&self, hotkey: &Hotkey) -> bool {
         self.listed_trust(hotkey).is_some()
     }
@@ -69,7 +70,7 @@ impl Directory {
         }
         match self.listed_trust(hotkey) {
             Some(trust) if trust > Trust::Learner => trust,
-            // The group needs a voter until the leader has replaced it.
+            // A current voter remains trusted as one, because the group needs it until the leader has replaced it.
             _ if membership
                 .voter_ids()
                 .filter_map(|id| membership.get_node(&id))

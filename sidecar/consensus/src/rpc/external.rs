@@ -9,16 +9,18 @@ use crate::rpc::wire::{WireError, decode, encode};
 /// Maximum number of commands, comparisons and operations in an envelope: 256 transactions with two full branches.
 const STEPS_MAX: usize = 256 * 257;
 
-/// Maximum size of a request without an envelope, in bytes. The lists of other commands have no limit while they are decoded.
+/// Maximum size of a request that is not an envelope, in bytes. The limit is needed because the lists in other commands
+/// are decoded without a length limit.
 const OTHER_BYTES_MAX: usize = 4096;
 
-/// The bytes after the version in a request with an envelope: the positions of [`ExternalRequest::Submit`] and [`Command::Envelope`].
+/// The two bytes that follow the version byte in a request with an envelope: the variant indexes of
+/// [`ExternalRequest::Submit`] and [`Command::Envelope`].
 const SUBMIT_ENVELOPE: [u8; 2] = [1, 7];
 
-/// A request of a client that is no member.
+/// A request from a client outside the group.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum ExternalRequest {
-    /// Requests the generation of the client's last certificate.
+    /// Requests the generation (serial number) of the client's latest session key certificate.
     Generation,
     /// Executes a [`Command::Certify`] or [`Command::Envelope`] of the client.
     Submit(Command),
@@ -38,7 +40,7 @@ impl ExternalRequest {
         encode(self)
     }
 
-    /// Decodes a message of the same version, with limited memory.
+    /// Decodes a request using a bounded amount of memory. Fails if the request has a different wire version.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         if bytes.len() > OTHER_BYTES_MAX && bytes[1..3] != SUBMIT_ENVELOPE {
             return Err(WireError::Decode(postcard::Error::SerdeDeCustom));
@@ -53,7 +55,7 @@ impl ExternalReply {
         encode(self)
     }
 
-    /// Decodes a message of the same version.
+    /// Decodes a reply. Fails if the reply has a different wire version.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         decode(bytes)
     }

@@ -46,7 +46,8 @@ pub(crate) fn check(
         check_sender(request.from, sender, membership, directory)?;
     }
     let Some(vote) = vote_of(&request.body) else {
-        // Members that do not know each other yet say `Hello`. The requests of clients are for members of one group.
+        // `Hello`, `Ping` and `Charter` also pass between members that are not in one group yet. All other requests
+        // need both members to have the same incarnation.
         return match request.body {
             RequestBody::Hello | RequestBody::Ping | RequestBody::Charter => Ok(()),
             _ if me.incarnation != 0 && me.incarnation == request.incarnation => Ok(()),
@@ -74,7 +75,7 @@ pub(crate) fn check(
     }
 }
 
-/// The sender must be in the member list or in the membership, and must not use the node id of another member.
+/// Checks that the sender is in the member list or the Raft membership, and does not use another member's node id.
 fn check_sender(
     node_id: NodeId,
     sender: Hotkey,
@@ -162,7 +163,8 @@ impl Transfers {
         Ok(())
     }
 
-    /// The reason of the hand-over that has made a node the leader.
+    /// Returns the reason for the hand-over that made `leader` the leader, or `None` if no such hand-over was
+    /// announced.
     pub(crate) fn reason(&self, leader: LeaderId) -> Option<ElectionReason> {
         let announced = *self.announced.borrow();
         announced.filter(|hand_over| hand_over.is_for(leader)).map(|hand_over| hand_over.reason)

@@ -27,12 +27,13 @@ pub(crate) fn may_propose(trust: Trust, (hotkey, node): (&Hotkey, NodeId), comma
     }
 }
 
-/// The last log index that each learner has confirmed, with the vote of the leader at that time.
+/// For each learner, the last log index that it has acknowledged, and the leader's vote at that time.
 #[derive(Default)]
 pub(crate) struct Confirmed(Mutex<BTreeMap<NodeId, (Vote, Option<u64>)>>);
 
 impl Confirmed {
-    /// Whether the reply of a learner is plausible. The request had the entries after `previous`, up to `last`.
+    /// Returns whether a learner's reply to an append is plausible, and records what it acknowledges. The append
+    /// contained the entries after `previous`, up to `last`.
     pub(crate) fn admits(
         &self,
         learner: NodeId,
@@ -49,7 +50,7 @@ impl Confirmed {
                 true
             }
             Appended::Conflict => previous > *confirmed,
-            // A leader that was replaced learns that from the voters.
+            // Never believe these replies from a learner. If the leader has been replaced, the voters will tell it.
             Appended::HigherVote(_) | Appended::Until(_) => false,
         }
     }

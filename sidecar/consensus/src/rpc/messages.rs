@@ -59,7 +59,7 @@ impl From<VoteRequest> for Candidacy {
 }
 
 impl Candidacy {
-    /// Returns a request that must wait for the end of the current leader's lease.
+    /// Converts this into an ordinary vote request, which voters reject until the current leader's lease has expired.
     pub(crate) fn into_ordinary_request(self) -> VoteRequest {
         VoteRequest::new(self.vote, self.last_log_id)
     }

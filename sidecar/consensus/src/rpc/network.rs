@@ -33,8 +33,8 @@ use crate::types::type_config::{
     Vote, VoteRequest, VoteResponse,
 };
 
-/// Number of times that a receiver can request an earlier part of a snapshot. After that, openraft starts the transfer
-/// again later.
+/// Maximum number of times that the receiver of a snapshot may ask for a chunk again. After that, the transfer fails,
+/// and openraft restarts it later.
 const REWINDS_MAX: usize = 8;
 
 /// Calls other members.
@@ -91,7 +91,7 @@ impl Link {
         }
     }
 
-    /// The members with faults, as the last leader has judged them.
+    /// Returns the members that perform badly, according to the most recent leader.
     pub(crate) fn faults(&self) -> FaultTable {
         self.performance.faults.lock().clone()
     }
@@ -113,7 +113,7 @@ impl Link {
         self.call(&peer, to, body, deadline.saturating_duration_since(Instant::now())).await.ok()
     }
 
-    /// Requests the identity of a member. Returns `None` if there is no reply, or that of another member.
+    /// Requests a member's identity. Returns `None` if there is no reply, or if a different member replies.
     pub(crate) async fn hello(&self, peer: &Member) -> Option<Hello> {
         let failed = |error: &String| tracing::debug!(peer = %peer.id(), error, "a member did not reply to `Hello`");
         self.try_hello(peer).await.inspect_err(failed).ok()
@@ -129,7 +129,8 @@ impl Link {
         }
     }
 
-    /// The reason why another member cannot be in one group with this one, with the fix.
+    /// Returns why another member cannot be in the same group as this member, and how to fix that. `None` if they
+    /// match.
     pub(crate) fn mismatch(&self, other: &Hello) -> Option<String> {
         let incarnation = self.disk.identity().incarnation;
         let netuid = other.details.netuid.filter(|netuid| *netuid != self.netuid);
@@ -176,7 +177,7 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// Whether the node belongs to another owner, and the founder has given it no vote.
+    /// Returns whether the Raft node belongs to another owner, and the group's founder has not allowed it to vote.
     fn is_untrusted(&self) -> bool {
         self.link.directory.listed_trust(&self.node.hotkey) == Some(Trust::Learner)
     }
@@ -200,7 +201,7 @@ impl Peer {
     }
 }
 
-/// The reply does not match the request. This is a bug in the other member, or a lie.
+/// Returns the error for a reply that does not match the request, which means that the other member has a bug or lies.
 fn unexpected(reply: &ReplyBody) -> RPCError<TypeConfig> {
     RPCError::Network(NetworkError::from_string(format!("unexpected reply: {reply:?}")))
 }

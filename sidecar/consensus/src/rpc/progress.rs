@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::type_config::{NodeId, TypeConfig};
 
-/// Maximum number of log entries that a new voter may lack. The leader sends them within one round trip.
+/// Maximum number of log entries that a member may lack and still count as caught up, as a new voter must be. The
+/// leader can send that many in one round trip.
 pub(crate) const LAG_MAX: u64 = 64;
 
 /// What the leader observes of another member.

@@ -35,7 +35,8 @@ impl SnapshotReceiver {
         Self { folder, incoming: Mutex::default() }
     }
 
-    /// Adds a chunk. Returns the snapshot if it is complete, and the offset of the next chunk as `Err` otherwise. Blocks.
+    /// Adds a chunk, with blocking IO. Returns `Ok(Ok(snapshot))` if the snapshot is complete, and otherwise
+    /// `Ok(Err(offset))` with the offset of the next chunk.
     pub(crate) fn put(&self, chunk: &SnapshotChunk) -> io::Result<Result<StoredSnapshot, u64>> {
         let mut incoming = self.incoming.lock();
         let is_same =

@@ -53,11 +53,11 @@ pub enum Lane {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct PeerRequest {
     pub(crate) cluster_id: String,
-    /// Incarnation of the sender's group, 0 if the sender has not joined one.
+    /// Incarnation of the sender's group (a random id from its bootstrap), or 0 if the sender has not joined a group.
     pub(crate) incarnation: u64,
-    /// Node of the sender.
+    /// Raft node id of the sender.
     pub(crate) from: NodeId,
-    /// Node of the receiver, 0 if the sender does not know the node.
+    /// Raft node id of the receiver, or 0 if the sender does not know the id.
     pub(crate) to: NodeId,
     pub(crate) body: RequestBody,
     /// The faults that the leader has found, sent with heartbeats and hand-overs. Earlier releases neither send nor
@@ -77,7 +77,7 @@ pub(crate) enum RequestBody {
     Snapshot(SnapshotChunk),
     /// Hands the leadership over, and announces this to the other members.
     TransferLeader(#[serde(with = "crate::types::format")] TransferRequest, ElectionReason),
-    /// Writes commands to the log, if the receiver is this leader.
+    /// Asks the receiver to write commands to the log, provided that it still leads as `leader`.
     Propose {
         #[serde(with = "crate::types::format")]
         leader: LeaderId,
@@ -90,9 +90,9 @@ pub(crate) enum RequestBody {
         id: i64,
         renew: bool,
     },
-    /// Requests what the leader observes of the other members.
+    /// Requests the replication progress of all members from the leader.
     Progress,
-    /// Requests the newest charter that the receiver knows.
+    /// Requests the newest charter (the signed members and rules of the group) that the receiver knows.
     Charter,
 }
 
@@ -137,9 +137,9 @@ pub(crate) enum ReplyBody {
         refused: Vec<u64>,
     },
     ReadIndex(Result<u64, NotLeading>),
-    /// The time in seconds, or `None` if there is no such lease.
+    /// The store lease's remaining time in seconds, or `None` if there is no such lease.
     Lease(Result<Option<i64>, NotLeading>),
-    /// Empty if the member does not lead.
+    /// The replication progress of each member. Empty if the replying member is not the leader.
     Progress(Vec<(NodeId, Progress)>),
     Charter(Option<Charter>),
 }
@@ -153,18 +153,19 @@ pub(crate) struct NotLeading;
 pub(crate) struct Hello {
     pub(crate) hotkey: Hotkey,
     pub(crate) node_id: NodeId,
-    /// Incarnation of the member's group, 0 if the member has not joined one.
+    /// Incarnation of the member's group (a random id from its bootstrap), or 0 if the member has not joined a group.
     pub(crate) incarnation: u64,
     /// Whether the member has a log or a vote.
     pub(crate) initialized: bool,
-    /// All members need the same profile, because leases of different lengths are unsafe.
+    /// The member's timing profile. All members need the same one, because leader leases of different lengths are
+    /// unsafe.
     pub(crate) timing: TimingProfile,
-    /// Members of version 1 do not send this, and ignore it.
+    /// Further details of the member. Members that only know state version 1 neither send nor read this field.
     #[serde(deserialize_with = "or_default")]
     pub(crate) details: Details,
 }
 
-/// The part of a [`Hello`] that version 2 has added.
+/// The fields of a [`Hello`] that members send from state version 2 on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Details {
     /// Newest version of the state that the member can apply. 0 for members that only know version 1.
@@ -179,7 +180,7 @@ impl Hello {
     }
 }
 
-/// Reads the last field of a message, if it is there.
+/// Deserialises the last field of a message, or returns the default value if the field is missing or unreadable.
 #[expect(clippy::unnecessary_wraps, reason = "serde needs this signature")]
 fn or_default<'de, T: Default + Deserialize<'de>, D: Deserializer<'de>>(deserializer: D) -> Result<T, D::Error> {
     Ok(T::deserialize(deserializer).unwrap_or_default())
@@ -228,7 +229,7 @@ impl PeerRequest {
         encode(self)
     }
 
-    /// Decodes a message of the same version.
+    /// Decodes a request. Fails if the request has a different wire version.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         decode(bytes)
     }
@@ -243,7 +244,7 @@ impl PeerRequest {
         }
     }
 
-    /// Name of the kind, for metrics and traces. There is a fixed set of names.
+    /// Returns the name of the request type, for metrics and traces. The set of names is fixed.
     pub fn kind(&self) -> &'static str {
         match &self.body {
             RequestBody::Hello => "hello",
@@ -269,7 +270,7 @@ impl PeerReply {
         encode(self)
     }
 
-    /// Decodes a message of the same version.
+    /// Decodes a reply. Fails if the reply has a different wire version.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         decode(bytes)
     }

@@ -7,12 +7,12 @@ use tokio::sync::watch;
 
 use crate::state::rules::ParsedCharter;
 
-/// Clones refer to the same charter.
+/// The newest charter (the signed members and rules of the group) that this member knows. Clones share the value.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct KnownCharter(watch::Sender<Option<Arc<ParsedCharter>>>);
 
 impl KnownCharter {
-    /// Keeps a verified charter, unless a newer one is known.
+    /// Stores a charter that the caller has verified, if it is newer than the known one.
     pub(crate) fn learn(&self, charter: Option<&Charter>) {
         let Some(charter) = charter else { return };
         self.0.send_if_modified(|known| {

@@ -23,12 +23,12 @@ use crate::types::type_config::LeaderId;
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ProposalOutcome {
     Applied(Reply),
-    /// It has not taken effect, and never will.
+    /// The proposal has not taken effect, and never will.
     Lost,
     Unknown,
 }
 
-/// The proposals whose callers wait.
+/// Tracks this member's proposals while their callers wait for the outcome.
 #[derive(Debug, Default)]
 pub(crate) struct Proposals(Mutex<Open>);
 
@@ -38,12 +38,13 @@ struct Open {
     count: u64,
     /// Leader that wrote the last applied entry.
     leader: Option<LeaderId>,
-    /// If the sender is dropped, the proposal is lost.
+    /// The waiting callers by proposal id, each with the leader that the proposal was sent to. Dropping a sender
+    /// reports the proposal as lost.
     callers: BTreeMap<u64, (LeaderId, oneshot::Sender<ProposalOutcome>)>,
 }
 
 impl Proposals {
-    /// Creates a proposal for one leader.
+    /// Creates a proposal that only `leader` may append to the log, and a handle to wait for its outcome.
     pub(crate) fn create(self: &Arc<Self>, leader: LeaderId, command: &Command) -> (Proposal, Pending) {
         let id = random::generator().random_range(1..=u64::MAX);
         let (caller, outcome) = oneshot::channel();
@@ -60,7 +61,8 @@ impl Proposals {
         self.0.lock().count
     }
 
-    /// Must be called before an entry of this leader is applied.
+    /// Reports the pending proposals to leaders before `leader` as lost. Must be called before an entry written by
+    /// `leader` is applied.
     pub(crate) fn follow(&self, leader: LeaderId) {
         let mut open = self.0.lock();
         if open.leader != Some(leader) {
@@ -69,7 +71,8 @@ impl Proposals {
         }
     }
 
-    /// Passes the reply to the caller, if this member has proposed the command for a client. Returns the reply otherwise.
+    /// Passes the reply to the waiting caller, if any, and returns `Reply::Nothing`. If `id` is 0, the command was not
+    /// proposed for a client, and the reply is returned instead.
     pub(crate) fn reply(&self, id: u64, reply: Reply) -> Reply {
         if id == 0 {
             return reply;
@@ -81,7 +84,7 @@ impl Proposals {
         Reply::Nothing
     }
 
-    /// The leader has refused these proposals, so they never take effect.
+    /// Reports proposals as lost because the leader has refused them. They never take effect.
     pub(crate) fn lose(&self, ids: &[u64]) {
         let mut open = self.0.lock();
         for id in ids {
@@ -89,7 +92,8 @@ impl Proposals {
         }
     }
 
-    /// A snapshot has replaced the state. It may contain the effect of any proposal, and has no replies.
+    /// Reports the outcome of all pending proposals as unknown, after a snapshot has replaced the state. The snapshot
+    /// may contain the effect of any proposal, but contains no replies.
     pub(crate) fn skip(&self, leader: Option<LeaderId>) {
         let mut open = self.0.lock();
         open.leader = leader;

@@ -28,12 +28,13 @@ use crate::state::watchers::{Hold, Watchers};
 /// Maximum number of expired leases that are revoked in one batch.
 const EXPIRED_MAX: usize = 256;
 
-/// Maximum number of clients outside the group whose last reply is kept, and maximum size of a kept reply: 16 MiB together.
+/// Maximum number of clients outside the group whose last reply is cached.
 const REPLIES_MAX: usize = 1024;
+/// Maximum size of a cached reply, in bytes. The whole cache therefore uses at most 16 MiB.
 const REPLY_BYTES_MAX: usize = 16 * 1024;
 
-/// Size of the compacted history that a member keeps for slow clients, in bytes. One compaction of a full store with the default size
-/// frees less. A larger store may use a third of its memory.
+/// Maximum size of the compacted history that a member retains for slow clients, in bytes. One compaction of a full
+/// store of the default size frees less than this. The limit rises to a third of the store's memory if that is more.
 const HELD_BYTES_MAX: u64 = 32 * 1024 * 1024;
 
 /// The state after the last applied log entry.
@@ -43,9 +44,9 @@ pub struct Replica {
     applied: watch::Sender<u64>,
     /// The newest charter that this member knows. It can be ahead of the state.
     pub(crate) charter: KnownCharter,
-    /// Has the same leases as the keyspace. Only the leader uses their deadlines. Locked after `live`.
+    /// The deadlines of all leases in the keyspace, which only the leader uses. To hold both locks, lock `live` first.
     leases: Mutex<LeaseClock>,
-    /// Notified when another lease may expire first.
+    /// Notified when the earliest lease deadline may have changed.
     leases_changed: Notify,
     started: Instant,
     /// Number of requests that this member has refused, by the role of the caller.
@@ -60,13 +61,14 @@ pub(crate) struct Live {
     pub(crate) state: ReplicatedState,
     watchers: Watchers,
     held: Held,
-    /// Number and reply of the last envelope of each client outside the group. After a failure, the client sends the envelope
-    /// again, to any member. The reply is encoded, because its operations would need 30 times the memory.
+    /// Sequence number and reply of the last envelope (signed batch) of each client outside the group. After a failure,
+    /// the client resends the envelope to any member. The reply is stored encoded, because it could need 30 times as
+    /// much memory when decoded.
     replies: BTreeMap<Hotkey, (u64, Box<[u8]>)>,
 }
 
 impl Live {
-    /// The first reply to a repeated envelope, if it was kept.
+    /// Returns the cached reply to an envelope that was sent again, or `EnvelopeError::Repeated` if none is cached.
     fn repeated(&self, hotkey: &Hotkey, sequence: u64) -> Reply {
         let kept = self.replies.get(hotkey).filter(|(last, _)| *last == sequence);
         let reply = kept.and_then(|(_, encoded)| postcard::from_bytes(encoded).ok());
@@ -74,19 +76,20 @@ impl Live {
     }
 }
 
-/// The history that clients may keep after a compaction.
+/// The limit on how much compacted history is retained for clients that still read it.
 #[derive(Debug, Default)]
 struct Held {
-    /// Revision of this compaction.
+    /// Revision of the compaction for which `oldest` was computed.
     compacted: i64,
-    /// Clients that need an older revision are cancelled.
+    /// Oldest revision that is retained for clients. Reads and watches that need an older revision are cancelled.
     oldest: i64,
 }
 
-/// The parts of a file with the state at one moment. The state can change meanwhile.
+/// An iterator over the parts of a snapshot or backup file. The file describes the state at one moment, even if the
+/// state changes while the parts are read.
 #[derive(Debug, Clone)]
 pub struct StateFile {
-    /// Revision of the keys.
+    /// Revision of the keyspace that the file contains.
     pub revision: i64,
     replica: Arc<Replica>,
     reader: FileReader,
@@ -122,22 +125,24 @@ impl Replica {
         self.live.read()
     }
 
-    /// Reads the keys. No change is made until `read` returns.
+    /// Calls `read` with the keyspace. The state cannot change until `read` returns.
     pub fn read<T>(&self, read: impl FnOnce(&Keyspace) -> T) -> T {
         read(self.live.read().state.keyspace())
     }
 
-    /// Nodes whose volumes are almost full. The store refuses new data while there is one.
+    /// Returns the ids of the Raft nodes whose volumes are almost full. The store refuses new data while there are any.
     pub fn alarms(&self) -> Vec<u64> {
         self.live.read().state.alarms().iter().copied().collect()
     }
 
-    /// Reads keys together with the callers' permissions. No change is made until `read` returns.
+    /// Calls `read` with the whole state, including the callers' permissions. The state cannot change until `read`
+    /// returns.
     pub fn read_state<T>(&self, read: impl FnOnce(&ReplicatedState) -> T) -> T {
         read(&self.live.read().state)
     }
 
-    /// The reply to an envelope of a client outside the group that has already taken effect.
+    /// Returns the cached reply to an envelope (signed batch) that an outside client has resent after it took effect,
+    /// or `EnvelopeError::Repeated` if none is cached.
     pub fn repeated(&self, envelope: &Envelope) -> Reply {
         self.live.read().repeated(&envelope.hotkey, envelope.sequence)
     }
@@ -157,7 +162,7 @@ impl Replica {
         self.denials.lock().clone()
     }
 
-    /// Changes the table of watchers. No change is made until `update` returns.
+    /// Calls `update` to modify the table of watchers. The state cannot change until `update` returns.
     pub fn update_watchers<T>(&self, update: impl FnOnce(&ReplicatedState, &mut Watchers) -> T) -> T {
         let Live { state, watchers, .. } = &mut *self.live.write();
         update(state, watchers)
@@ -172,7 +177,8 @@ impl Replica {
         })
     }
 
-    /// Starts to read a file with the current state. The history that it needs stays for `time` at most.
+    /// Starts to read the current state as a file, in parts. The history that the file needs is retained for at most
+    /// `time`, if given.
     pub fn file(
         self: &Arc<Self>,
         time: Option<Duration>,
@@ -188,7 +194,7 @@ impl Replica {
     /// Waits until the callers' permissions have been derived from a block of the chain.
     pub async fn until_chain_is_read(&self) {
         let is_read = |_: &u64| self.read_state(|state| state.access().is_some_and(|table| table.block > 0));
-        // `self` has the sender, so there is no error.
+        // Waiting cannot fail, because `self` owns the sender.
         let _ = self.applied.subscribe().wait_for(is_read).await;
     }
 
@@ -288,7 +294,8 @@ impl Replica {
         self.applied.send_replace(index);
     }
 
-    /// Wakes the watchers, and starts all leases, after a snapshot has replaced the keys. `next` is the first revision that is new.
+    /// Wakes the watchers and resets all leases to their full time to live, after a snapshot has replaced the keys.
+    /// `next` is the first new revision.
     fn wake_after_snapshot(&self, state: &ReplicatedState, watchers: &Watchers, next: i64) {
         if state.keyspace().compacted() > next {
             // The stream of each watcher finds out whether it has missed something.
@@ -303,7 +310,7 @@ impl Replica {
 
     /// Waits until this member has applied a log entry.
     pub(crate) async fn until_applied(&self, index: u64) {
-        // `self` has the sender, so there is no error.
+        // Waiting cannot fail, because `self` owns the sender.
         let _ = self.applied.subscribe().wait_for(|applied| *applied >= index).await;
     }
 
@@ -374,11 +381,11 @@ impl Replica {
     }
 }
 
-/// Frees the compacted history, apart from a limited size that clients still have to read.
+/// Frees the compacted history, except for a limited amount that clients still have to read.
 fn sweep(state: &mut ReplicatedState, watchers: &Watchers, held: &mut Held) {
     let compacted = state.keyspace().compacted();
     if held.compacted != compacted {
-        // Usually nobody reads old revisions, and nothing remains to be measured.
+        // Sweep first: usually no client reads old revisions, which leaves nothing for `oldest_within` to measure.
         state.sweep(watchers.oldest_unread(i64::MIN));
         let oldest = state.keyspace().oldest_within(HELD_BYTES_MAX.max(state.keyspace().bytes() / 3));
         *held = Held { compacted, oldest };

@@ -12,7 +12,7 @@ use sidecar_util::access::StoreAccess;
 use sidecar_util::config::{GroupConfig, Member, NetworkConfig, Tier};
 use sidecar_util::{MemberId, Tao};
 
-/// [`Terms::rules`].
+/// The rules of a group, parsed from the JSON in [`Terms::rules`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Rules {
@@ -22,11 +22,11 @@ pub(crate) struct Rules {
     pub(crate) store: StoreAccess,
 }
 
-/// A charter with its parsed rules.
+/// A charter (the signed members and rules of a group with several owners), with its rules parsed.
 #[derive(Debug)]
 pub(crate) struct ParsedCharter {
     signed: Charter,
-    /// An error if a newer release has signed the charter.
+    /// The parsed rules, or an error if this release cannot read them because a newer release signed the charter.
     pub(crate) rules: serde_json::Result<Rules>,
 }
 
@@ -54,7 +54,8 @@ impl Rules {
         Some(Arc::new(Observation { members, minimum_stake, access, ..Arc::unwrap_or_clone(seen) }))
     }
 
-    /// The members that must not vote, each with the reason. `seen` has the neurons, if this member has read the chain.
+    /// Returns the members that must not vote, each with the reason. `seen` provides the neurons and their stakes, if
+    /// this member has read the chain.
     pub(crate) fn barred(&self, charter: &Charter, seen: Option<&Observation>) -> BTreeMap<MemberId, String> {
         let without_stake = |member: &CharterMember| {
             let seen = seen.filter(|seen| seen.block > 0)?;
@@ -78,7 +79,7 @@ impl Rules {
     }
 }
 
-/// The terms in the file of the founder.
+/// Builds the terms of a charter (the group's members and rules) from the founder's network file.
 pub(crate) fn terms(network: &NetworkConfig, group: &GroupConfig) -> Terms {
     let own = group.members.iter().map(|member| {
         let is_same = |public: &&Member| public.id() == member.id();

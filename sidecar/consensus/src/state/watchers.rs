@@ -15,19 +15,21 @@ use tokio::time::Instant;
 /// A range that a stream watches.
 #[derive(Debug)]
 pub struct Watcher {
-    /// The keys.
+    /// The watched keys.
     pub range: KeyRange,
     /// Changes before this revision do not concern the watcher.
     pub start: i64,
-    /// The first revision with a change that the stream has not read, or 0. Only changes under the lock of the state.
+    /// The first revision with a change that the stream has not read, or 0 if there is none. This is only modified
+    /// while the state is locked.
     unread: AtomicI64,
-    /// The first revision of the response that the stream is sending, or 0. The stream takes its parts from the history.
+    /// The first revision of the response that the stream is sending, or 0 if there is none. The stream reads that
+    /// response from the history in parts.
     sending: AtomicI64,
     stream: Arc<Notify>,
 }
 
 impl Watcher {
-    /// A watcher that has read everything. `stream` is notified of changes.
+    /// Creates a watcher with no unread changes. `stream` is notified when a watched key changes.
     pub fn new(range: KeyRange, start: i64, stream: Arc<Notify>) -> Self {
         Self { range, start, unread: AtomicI64::new(0), sending: AtomicI64::new(0), stream }
     }
@@ -54,7 +56,8 @@ impl Watcher {
         self.sending.store(0, Ordering::Relaxed);
     }
 
-    /// The first revision that the stream still needs. A response has the previous values too.
+    /// Returns the oldest revision that the stream still needs. While a response is being sent, this is one before its
+    /// first revision, because events include the previous values.
     fn needed(&self) -> Option<i64> {
         let sending = self.sending.load(Ordering::Relaxed);
         if sending == 0 { self.unread() } else { Some(sending - 1) }
@@ -78,7 +81,7 @@ pub struct Hold {
 /// All watchers of this member.
 #[derive(Debug, Default)]
 pub struct Watchers {
-    /// Most watchers of ordinary clients have one key. Finding them does not depend on their number.
+    /// Watchers of a single key, which is the usual kind. They are indexed by key, so a change does not scan them all.
     of_keys: BTreeMap<Vec<u8>, Vec<Arc<Watcher>>>,
     of_ranges: Vec<Arc<Watcher>>,
     holds: Vec<Weak<Hold>>,
@@ -113,7 +116,8 @@ impl Watchers {
         }
     }
 
-    /// Keeps the history since a revision for somebody who reads it in several steps.
+    /// Retains the history from `revision` on, for a reader that takes several steps. The hold ends when it is dropped,
+    /// or at `until`.
     pub(crate) fn hold(&mut self, revision: i64, until: Option<Instant>) -> Arc<Hold> {
         let hold = Arc::new(Hold { revision, until });
         self.holds.retain(|hold| hold.strong_count() > 0);
@@ -146,7 +150,8 @@ impl Watchers {
         }
     }
 
-    /// The first revision that somebody still has to read. Clients that need a revision before `oldest` are too slow, and do not count.
+    /// Returns the oldest revision that a watcher or `Hold` still needs, or `i64::MAX` if there is none. Clients that
+    /// need a revision before `oldest` are too slow, and are ignored.
     pub(crate) fn oldest_unread(&self, oldest: i64) -> i64 {
         let unread = self.of_keys.values().flatten().chain(&self.of_ranges).filter_map(|watcher| watcher.needed());
         let unread = unread.filter(|revision| *revision >= oldest);

@@ -15,7 +15,7 @@ use crate::storage::log::Log;
 use crate::types::error::ConsensusError;
 
 pub(super) const MAGIC: &[u8; 4] = b"MYCM";
-/// Format of the file `member`, and of all files in the folder that have none of their own.
+/// Format version of the file `member`. It also covers all files in the folder that have no version of their own.
 pub(super) const FORMAT: u16 = 1;
 
 /// Identity of the member that owns this disk. Written at the first start.
@@ -23,14 +23,14 @@ pub(super) const FORMAT: u16 = 1;
 pub(crate) struct Identity {
     pub(crate) cluster_id: String,
     pub(crate) hotkey: Hotkey,
-    /// Random, so that a wiped disk gets a new id. With the previous id, openraft would trust the empty log, and the
-    /// group could split.
+    /// The member's Raft node id. It is random, so that a wiped disk gets a new id. With the previous id, openraft
+    /// would trust the empty log, and the group could split.
     pub(crate) node_id: u64,
-    /// Incarnation of the group that this member has joined, 0 before. Two incarnations of one group id are different
-    /// groups, and their members must reject each other.
+    /// Incarnation of the group (a random id from its bootstrap), or 0 until this member joins. Two incarnations of one
+    /// group id are different groups, and their members must reject each other.
     pub(crate) incarnation: u64,
-    /// Whether this member has created the incarnation. Only this member may repeat the bootstrap, if it crashed before
-    /// the first log entry.
+    /// Whether this member bootstrapped the group. Only that member may repeat the bootstrap, if it crashed before
+    /// writing the first log entry.
     pub(crate) bootstrapped_here: bool,
 }
 
@@ -40,12 +40,13 @@ pub(crate) struct Disk {
     identity: Mutex<Identity>,
     /// The file with the identity. Locked while it is replaced.
     path: Mutex<PathBuf>,
-    /// Locked until the folder is closed.
+    /// The lock file, which keeps other processes out of the folder until this value is dropped.
     _lock: File,
 }
 
 impl Disk {
-    /// Opens the folder, and checks that it belongs to this validator. A new folder gets this group. Blocks.
+    /// Opens the folder, with blocking IO, and checks that it belongs to `hotkey`. A new folder is assigned to the
+    /// group `cluster_id`.
     pub(crate) fn open(folder: &Path, cluster_id: &str, hotkey: Hotkey) -> Result<Self, ConsensusError> {
         let failed = |source: io::Error| ConsensusError::Disk { path: folder.to_owned(), source };
         std::fs::create_dir_all(folder).map_err(failed)?;
@@ -61,7 +62,7 @@ impl Disk {
                 let (folder, found) = (folder.to_owned(), identity.hotkey);
                 return Err(ConsensusError::ForeignHotkey { folder, found, expected: hotkey });
             }
-            // The log is created first.
+            // The log is created before the identity file, so a missing log means that data was lost.
             Some(_) if !log.exists() => return Err(ConsensusError::Damaged { file: log, offset: 0 }),
             _ => {}
         }
@@ -93,7 +94,8 @@ impl Disk {
         self.update(|current| *current = identity)
     }
 
-    /// Stores the incarnation of the group if the disk has none. Returns whether the disk now has this incarnation.
+    /// Binds the disk to one incarnation (bootstrap) of the group, unless it is already bound. Returns whether the disk
+    /// now belongs to `incarnation`.
     pub(crate) async fn bind(self: &Arc<Self>, incarnation: u64, bootstrapped_here: bool) -> io::Result<bool> {
         let known = self.identity().incarnation;
         if known != 0 {

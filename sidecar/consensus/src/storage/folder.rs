@@ -24,7 +24,7 @@ use crate::types::config::ConsensusConfig;
 use crate::types::error::ConsensusError;
 use crate::types::type_config::{Membership, PeerNode, SnapshotMeta, StoredMembership};
 
-/// Opens or creates the folder for the group of the configuration. Blocks.
+/// Opens or creates the data folder for the configured group, with blocking IO.
 pub(crate) fn open(config: &ConsensusConfig, group: &GroupConfig) -> Result<(Disk, StateMachine), ConsensusError> {
     let folder = &config.folder;
     let failed = |source| ConsensusError::Disk { path: folder.clone(), source };
@@ -87,7 +87,7 @@ fn restore(config: &ConsensusConfig, group: &GroupConfig, old: &Disk) -> Result<
     StateMachine::write(&path, &meta, &state).map_err(failed)
 }
 
-/// Terms must never decrease.
+/// Copies the vote from the old log to the new log, because Raft terms must never decrease.
 fn copy_vote(old: &Log, new: &Log) -> io::Result<()> {
     old.vote()?.map_or(Ok(()), |vote| futures::executor::block_on(new.save_vote(vote)))
 }

@@ -49,9 +49,11 @@ use crate::types::format;
 use crate::types::performance::Flushes;
 use crate::types::type_config::{Entry, LogId, TypeConfig, Vote};
 
-/// Size of new entries after which a snapshot replaces the log, in bytes. The volume also has the journal of the signer.
+/// Total size of new entries at which a snapshot is requested to replace the log, in bytes. The log must leave room on
+/// the volume for the signer's journal of extrinsics.
 const LOG_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Size of the latest entries that stay in memory. The largest entry fits, and followers that keep up need no others.
+/// Maximum total size of the latest written entries that stay in memory, in bytes. The largest possible entry fits, and
+/// followers that keep up need no older entries.
 const CACHE_BYTES: usize = 2 * 1024 * 1024;
 /// Memory of an entry in addition to its command, in bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
@@ -68,7 +70,7 @@ struct Shared {
     state: Mutex<State>,
     /// Notified when the writer has something to do.
     wake: Condvar,
-    /// Notified after [`LOG_BYTES_MAX`].
+    /// Notified to request a snapshot: when the log has grown by [`LOG_BYTES_MAX`], or earlier on a full volume.
     is_long: Notify,
     /// Whether the volume has less free space than `reserve_bytes`.
     is_full: watch::Sender<bool>,
@@ -83,17 +85,18 @@ struct Shared {
 #[derive(Default)]
 struct State {
     entries: BTreeMap<u64, Slot>,
-    /// Indexes and sizes of the entries that are on disk and in memory. Some may be gone.
+    /// Indexes and sizes of the entries that are both on disk and in memory, oldest first. Some of these entries may
+    /// have been removed from the log since.
     cached: VecDeque<(u64, usize)>,
     cached_bytes: usize,
     purged: Option<LogId>,
     committed: Option<LogId>,
     vote: Option<Vote>,
-    /// Size of the new entries since `is_long`.
+    /// Total size of the entries appended since `is_long` was last notified, in bytes.
     appended_bytes: usize,
     /// First index at which the files differ from `entries`.
     unwritten: u64,
-    /// What the writer has not taken yet.
+    /// Work that the writer thread has not started yet.
     work: Work,
     is_closed: bool,
     /// Whether the writer has taken work and not finished it.
@@ -116,30 +119,31 @@ struct Place {
     span: Span,
 }
 
-/// What the writer does in one step.
+/// The work that the writer thread does in one step.
 #[derive(Default)]
 struct Work {
     callbacks: Vec<IOFlushed<TypeConfig>>,
-    /// Whether files can be deleted.
+    /// Whether entries were purged, so that old segment files may be deleted.
     purges: bool,
-    /// Number of the first file that still has entries. `None` if all entries are new.
+    /// Number of the first segment file that still has entries. `None` if no entry of the log is on disk yet.
     first_file: Option<u64>,
-    /// Whether the last mark is out of date.
+    /// Whether the last `Mark` on disk is out of date, because the log was truncated or its committed entry has
+    /// changed.
     marks: bool,
 }
 
 impl Work {
-    /// Whether somebody waits for the writer.
+    /// Returns whether the writer thread must run now, because a caller waits for a flush or entries were purged.
     fn is_urgent(&self) -> bool {
         !self.callbacks.is_empty() || self.purges
     }
 }
 
 impl Log {
-    /// Opens the log, or creates an empty one in a new folder. Blocks.
+    /// Opens the log, or creates an empty one in a new folder, with blocking IO.
     ///
     /// # Errors
-    /// Entries are missing that were on disk.
+    /// Fails if the files cannot be accessed, or if entries that had been flushed to disk are missing.
     pub(crate) fn open(folder: &Path) -> Result<Self, ConsensusError> {
         let (state, writer) = recovery::open(folder)?;
         let shared = Arc::new(Shared { state: Mutex::new(state), ..Shared::default() });
@@ -172,7 +176,7 @@ impl Log {
         self.check_space();
     }
 
-    /// Whether the volume is full. The log checks this after each flush.
+    /// Returns a receiver for whether the volume is full. The log updates the value after each flush.
     pub(crate) fn full(&self) -> watch::Receiver<bool> {
         self.shared.is_full.subscribe()
     }
@@ -181,7 +185,7 @@ impl Log {
         self.shared.check_space(&self.folder);
     }
 
-    /// Number of flushes since the start, and the time that they took together.
+    /// Returns the number of flushes since the log was opened, and their total duration.
     pub(crate) fn flushes(&self) -> Flushes {
         let (ended, started) = *self.shared.flushes.lock();
         ended.with_time(started.map(|start| start.elapsed()).unwrap_or_default())
@@ -191,7 +195,7 @@ impl Log {
         self.shared.simulated.clone()
     }
 
-    /// Waits until a snapshot should replace the log.
+    /// Waits until the log has grown so large that a snapshot should replace it.
     pub(crate) async fn until_long(&self) {
         self.shared.is_long.notified().await;
     }
@@ -206,7 +210,7 @@ impl Log {
         Ok(())
     }
 
-    /// Removes all entries up to this one.
+    /// Removes all entries up to and including `log_id`.
     pub(crate) fn purge(&self, log_id: LogId) -> io::Result<()> {
         let mut state = self.shared.state.lock();
         state.check()?;
@@ -257,14 +261,15 @@ impl Log {
         Ok(state.purged)
     }
 
-    /// The last entry, also if it was purged.
+    /// Returns the id of the last entry, even if that entry was purged.
     pub(crate) fn last(&self) -> io::Result<Option<LogId>> {
         let state = self.shared.state.lock();
         state.check()?;
         Ok(state.entries.last_key_value().map(|(_, slot)| slot.log_id).or(state.purged))
     }
 
-    /// Whether these entries are the ones that this member knows to be committed. Later entries and purged ones count as equal.
+    /// Returns `false` if one of the ids conflicts with an entry that this member knows to be committed. Uncommitted
+    /// and purged entries count as matching.
     pub(crate) fn agrees(&self, entries: impl IntoIterator<Item = LogId>) -> bool {
         let state = self.shared.state.lock();
         let is_committed = |log_id: &LogId| state.committed.is_some_and(|committed| committed.index >= log_id.index);
@@ -290,7 +295,7 @@ impl Log {
         found.into_iter().map(|found| found.or_else(|place| place.read())).collect()
     }
 
-    /// Whether the writer has work that it will finish.
+    /// Returns whether the writer thread has work in progress or due. A flush that a test holds up does not count.
     pub(crate) fn is_flushing(&self) -> bool {
         #[cfg(test)]
         if self.shared.hangs.load(Ordering::Relaxed) {
@@ -332,13 +337,13 @@ impl Shared {
         let Ok(free) = free_space(folder) else { return };
         let is_full = free < self.reserve_bytes.load(Ordering::Relaxed);
         self.is_full.send_if_modified(|known| std::mem::replace(known, is_full) != is_full);
-        // Otherwise, the log itself could keep a small volume full.
+        // Request a snapshot early, because the log itself could otherwise keep a small volume full.
         if is_full {
             self.shorten(&mut self.state.lock(), SEGMENT_BYTES);
         }
     }
 
-    /// Requests a snapshot if there are more new entries than this.
+    /// Requests a snapshot if the entries appended since the last request add up to at least `bytes_max`.
     fn shorten(&self, state: &mut State, bytes_max: usize) {
         if state.appended_bytes >= bytes_max {
             state.appended_bytes = 0;
@@ -352,7 +357,7 @@ impl Slot {
         Self { log_id: entry.log_id(), bytes: size(&entry), entry: Some(entry), place: None }
     }
 
-    /// The entry, or its place in a file.
+    /// Returns the entry as `Ok` if it is in memory, and otherwise its position on disk as `Err`.
     fn get(&self) -> Option<Result<Entry, Place>> {
         self.entry.clone().map(Ok).or_else(|| self.place.clone().map(Err))
     }

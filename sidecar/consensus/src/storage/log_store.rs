@@ -15,7 +15,7 @@ use crate::types::type_config::{Entry, LogId, TypeConfig, Vote};
 /// one entry can have 1.5 MiB.
 const APPEND_BYTES_MAX: usize = 1024 * 1024;
 
-/// Clones share the disk.
+/// openraft's log storage, backed by the member's `Disk`. Clones share the disk.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     disk: Arc<Disk>,

@@ -20,18 +20,19 @@ use crate::types::error::ConsensusError;
 use crate::types::format::{self, Format};
 use crate::types::type_config::{LogId, Vote};
 
-/// Size of a file, in bytes. The largest record fits: it comes from a message.
+/// Size of a segment file, in bytes. The largest record fits, because each entry must also fit into a message.
 pub(crate) const SEGMENT_BYTES: usize = 8 * 1024 * 1024;
 
 pub(super) const MAGIC: &[u8; 4] = b"MYCL";
-/// A new [`Kind`] needs a new format, because an unknown record looks like an incomplete one.
+/// Format version of segment files. Adding a [`Kind`] requires a new version, because an unknown record looks like an
+/// incomplete one.
 pub(super) const FORMAT: u16 = 1;
-/// Size of the pieces in which a new file is filled with zeros. The kernel caches the file in these pieces, and writing
-/// a record into a larger piece takes longer.
+/// Size of each write that fills a new file with zeros, in bytes. The kernel caches the file in pieces of this size,
+/// and writing a record into a larger piece takes longer.
 const PIECE_BYTES: usize = 4096;
 /// Offset of the first record.
 pub(crate) const HEAD_BYTES: usize = 24;
-/// Tag, length and checksum of a record.
+/// Size of the prefix of a record (tag, length and checksum), in bytes.
 pub(crate) const PREFIX_BYTES: usize = 12;
 const ALIGNMENT: usize = 8;
 
@@ -39,7 +40,7 @@ const ALIGNMENT: usize = 8;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Kind {
-    /// [`Mark`].
+    /// A [`Mark`], which stores the vote and the positions of the log.
     Mark = 0,
     /// An entry of the log. It replaces all entries from its index on.
     Entry = 1,
@@ -54,7 +55,7 @@ pub(crate) struct Mark {
     pub(crate) next: u64,
     /// The last committed entry.
     pub(crate) committed: Option<LogId>,
-    /// The last entry that the log does not need any more.
+    /// Id of the last entry that has been purged from the log.
     pub(crate) purged: Option<LogId>,
     pub(crate) vote: Option<Vote>,
 }
@@ -77,7 +78,7 @@ impl Format for Mark {
     }
 }
 
-/// Position of a record in its file, without the zeros at its end.
+/// Position and length of a record in its file, excluding the padding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Span {
     pub(crate) start: usize,
@@ -104,7 +105,7 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
-    /// Creates a file without records. It is complete on disk before it gets its name.
+    /// Creates a segment file without records. The file is renamed to its final name only after it is complete on disk.
     pub(crate) fn create(folder: &Path, number: u64) -> io::Result<Self> {
         let tag = rand::random_range(1..=u32::MAX);
         let mut piece = [0; PIECE_BYTES];
@@ -157,7 +158,7 @@ impl Segment {
         Some(Record { kind, content, span, next: (offset + span.length).next_multiple_of(ALIGNMENT) })
     }
 
-    /// Appends a record to `buffer`, whose first byte belongs to `start` in the file.
+    /// Appends a record to `buffer`, and returns its position. `start` is the file offset of the buffer's first byte.
     pub(crate) fn encode(&self, buffer: &mut Vec<u8>, start: usize, kind: Kind, content: &impl Format) -> Span {
         let begin = buffer.len();
         buffer.extend_from_slice(&[0; PREFIX_BYTES]);
@@ -166,7 +167,7 @@ impl Segment {
         self.finish(buffer, start, begin)
     }
 
-    /// Writes the prefix of the last record in `buffer`, and the zeros behind it.
+    /// Completes the record that starts at `begin` in `buffer`, by filling in its prefix and adding the padding.
     pub(crate) fn finish(&self, buffer: &mut Vec<u8>, start: usize, begin: usize) -> Span {
         let body = &buffer[begin + PREFIX_BYTES..];
         let length = u32::try_from(body.len()).expect("a record is smaller than a file");
@@ -179,7 +180,7 @@ impl Segment {
         span
     }
 
-    /// Reads the content of a record again.
+    /// Reads the content of a record from the file, and verifies its checksum.
     pub(crate) fn read(&self, span: Span) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; span.length];
         self.file.read_exact_at(&mut bytes, wide(span.start))?;
@@ -201,7 +202,7 @@ impl Segment {
     }
 }
 
-/// The name of a file in the folder of the log. Names have the order of numbers.
+/// Returns the path of a segment file. The number is padded with zeros, so that the names sort in numeric order.
 pub(crate) fn path(folder: &Path, number: u64) -> PathBuf {
     folder.join(format!("{number:016}.log"))
 }
@@ -223,7 +224,7 @@ fn head(number: u64, tag: u32) -> [u8; HEAD_BYTES] {
     head
 }
 
-/// The record is valid only at its own offset.
+/// Returns the checksum of a record. It includes the offset, so a record is valid only where it was written.
 fn checksum(offset: usize, body: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&wide(offset).to_be_bytes());

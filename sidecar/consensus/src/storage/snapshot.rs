@@ -24,9 +24,10 @@ pub(super) const MAGIC: &[u8; 4] = b"MYCR";
 pub(super) const FORMAT: u8 = 1;
 /// Size of everything before the [`SnapshotMeta`].
 const HEAD_BYTES: usize = 13;
-/// A new file is flushed in steps of this size. The log's next flush would otherwise wait for the whole snapshot.
+/// Number of bytes after which a new snapshot file is flushed, repeatedly while it is written. The log's next flush
+/// would otherwise wait for the whole snapshot.
 const FLUSH_BYTES: u64 = 1024 * 1024;
-/// Start of the names of new files.
+/// Name prefix of the temporary files that new snapshots are written to.
 const NEW: &str = "snapshot-";
 
 /// A snapshot with its metadata, as openraft passes it.
@@ -36,17 +37,17 @@ pub(crate) type Snapshot = SnapshotOf<TypeConfig, StoredSnapshot>;
 #[derive(Debug)]
 pub(crate) struct StoredSnapshot {
     file: File,
-    /// Offset of the encoded state, and its size.
+    /// File offset of the encoded state, whose length in bytes is `size`.
     start: u64,
     pub(crate) size: u64,
-    /// Name of the file until it replaces the snapshot of this member.
+    /// Temporary path of a new snapshot, until the file replaces the member's current snapshot.
     new: Option<TempPath>,
     /// The state, if it was decoded.
     state: Option<ReplicatedState>,
 }
 
 impl StoredSnapshot {
-    /// Reads a part of the encoded state, which ends at the end of the snapshot at the latest.
+    /// Reads up to `size` bytes of the encoded state from `offset`. Returns fewer at the end of the snapshot.
     pub(crate) fn read(&self, offset: u64, size: usize) -> io::Result<Vec<u8>> {
         let rest = usize::try_from(self.size.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut bytes = vec![0; size.min(rest)];
@@ -99,7 +100,7 @@ impl NewSnapshot {
         Ok(())
     }
 
-    /// Returns the snapshot when it is on disk.
+    /// Flushes the file to disk, and returns the complete snapshot.
     pub(crate) fn finish(self) -> io::Result<StoredSnapshot> {
         let (file, path) = self.file.into_parts();
         file.sync_all()?;
@@ -107,7 +108,7 @@ impl NewSnapshot {
     }
 }
 
-/// The place of the latest snapshot.
+/// A handle to the file that contains the member's latest snapshot.
 #[derive(Debug)]
 pub(crate) struct SnapshotFile {
     pub(crate) folder: PathBuf,
@@ -116,7 +117,7 @@ pub(crate) struct SnapshotFile {
 }
 
 impl SnapshotFile {
-    /// Opens the folder, and removes what a crash has left.
+    /// Opens the snapshot file in a folder, and removes any temporary snapshots that a crash has left.
     pub(crate) fn of(folder: &Path) -> io::Result<Self> {
         for entry in std::fs::read_dir(folder)? {
             let entry = entry?;
@@ -143,7 +144,7 @@ impl SnapshotFile {
         let new = if let Some(new) = snapshot.new.take() {
             new
         } else {
-            // It belongs to another folder.
+            // The snapshot belongs to another folder, so copy it.
             let mut copy = NewSnapshot::create(&self.folder, meta)?;
             snapshot.file.seek(SeekFrom::Start(snapshot.start))?;
             io::copy(&mut snapshot.file, &mut copy.file)?;

@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-/// Time after which a full volume is checked again.
+/// Interval between checks of a full volume.
 pub(crate) const FULL_PAUSE: Duration = Duration::from_secs(2);
 
 /// Free space of the volume with this folder, in bytes.

@@ -21,7 +21,8 @@ use crate::storage::snapshot::{NewSnapshot, Snapshot, SnapshotFile, StoredSnapsh
 use crate::storage::space::{FULL_PAUSE, is_full};
 use crate::types::type_config::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
 
-/// After an entry of this size, replication and replies get their turn on the group's only thread.
+/// Minimum size of an entry, in bytes, after which the state machine yields. This lets replication and replies run on
+/// the group's only thread.
 const LARGE_BYTES: usize = 32 * 1024;
 
 /// The handle to openraft.
@@ -34,12 +35,14 @@ pub(crate) struct StateMachine {
     replica: Arc<Replica>,
     proposals: Arc<Proposals>,
     file: Arc<SnapshotFile>,
-    /// Each [`SnapshotBuilder`] holds this, because it fails if a restore replaces the keys that it reads.
+    /// Makes a restore wait for any running [`SnapshotBuilder`], which would fail if the keys that it reads were
+    /// replaced. Each builder holds a read lock.
     building: Arc<RwLock<()>>,
 }
 
 impl StateMachine {
-    /// Opens the folder, and reads the snapshot. A damaged one is an error, because the log does not contain its entries.
+    /// Opens the folder, and reads the snapshot. A damaged snapshot is an error, because the log no longer contains the
+    /// entries that it covers.
     pub(crate) fn open(folder: &Path) -> io::Result<Self> {
         let file = Arc::new(SnapshotFile::of(folder)?);
         let (replica, proposals) = <(Arc<Replica>, Arc<Proposals>)>::default();
@@ -51,7 +54,8 @@ impl StateMachine {
         Ok(machine)
     }
 
-    /// The state after the snapshot and all log entries in a folder, committed or not. Blocks.
+    /// Returns the last log id and the state after applying the snapshot and all log entries in a folder, committed or
+    /// not. Uses blocking IO.
     pub(crate) fn replay(folder: &Path, log: &Log) -> io::Result<(Option<LogId>, ReplicatedState)> {
         let (mut last, mut state) = match SnapshotFile::of(folder)?.open()? {
             Some((meta, mut snapshot)) => (meta.last_log_id, snapshot.take_state()?),
@@ -166,7 +170,7 @@ pub(crate) struct SnapshotBuilder {
     _building: OwnedRwLockReadGuard<()>,
 }
 
-/// Blocks.
+/// Writes the state to a new snapshot that replaces the current one, with blocking IO.
 fn write(meta: &SnapshotMeta, state: StateFile, file: &SnapshotFile) -> io::Result<StoredSnapshot> {
     let mut new = NewSnapshot::create(&file.folder, meta)?;
     for part in state {
@@ -183,7 +187,7 @@ fn write(meta: &SnapshotMeta, state: StateFile, file: &SnapshotFile) -> io::Resu
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = StoredSnapshot;
 
-    /// Waits while the volume is full.
+    /// Writes the snapshot to disk. While the volume is full, waits and retries.
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         loop {
             let (meta, state, file) = (self.meta.clone(), self.state.clone(), self.file.clone());

@@ -37,7 +37,8 @@ pub(crate) fn check(folder: &Path) -> Result<(), ConsensusError> {
     }
 }
 
-/// Checks a file that starts with a magic and a big-endian format. `known` is the encoded format of this version.
+/// Fails if a file's format version is newer than `known`, the version of this release. The file starts with `magic`,
+/// followed by the version. Both versions are big-endian.
 fn check_file(path: &Path, magic: [u8; 4], known: &[u8]) -> Result<(), ConsensusError> {
     let mut head = Vec::new();
     if_exists(path, File::open(path).and_then(|file| file.take(8).read_to_end(&mut head)))?;

@@ -14,16 +14,17 @@ pub struct ConsensusConfig {
     pub folder: PathBuf,
     /// Hotkey of the validator.
     pub hotkey: Hotkey,
-    /// Number of this sidecar among those with the hotkey.
+    /// Replica number, which distinguishes the sidecars that share the hotkey.
     pub replica: u8,
-    /// Subnet of the validator. Any member can lead and derive the roles, so all of them need the same one.
+    /// The validator's Bittensor subnet. All members need the same one, because any of them can become the leader and
+    /// derive the callers' roles from it.
     pub netuid: NetUid,
     /// Free space of the volume, in bytes, below which the group refuses new data. A large store needs more.
     pub reserve_bytes: u64,
 }
 
 impl ConsensusConfig {
-    /// Replica 0 of a hotkey on subnet 0, without a reserve.
+    /// Creates a configuration for replica 0 of a hotkey on subnet 0, with no disk space reserved.
     pub fn new(folder: PathBuf, hotkey: Hotkey) -> Self {
         Self { folder, hotkey, replica: 0, netuid: NetUid(0), reserve_bytes: 0 }
     }

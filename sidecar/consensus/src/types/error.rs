@@ -24,7 +24,8 @@ pub enum ConsensusError {
         path.display()
     )]
     DiskFormat { path: PathBuf, found: u16, known: u16 },
-    /// The disk has lost data that the member had confirmed. Without this data the member could vote against it.
+    /// The disk has lost data that the member had acknowledged. The member must stop, because it could otherwise vote
+    /// for a leader that lacks this data.
     #[error(
         "`{}` is damaged at byte {offset}, and contains data that this member has confirmed: check the volume, then delete the \
          folder `group` on it. The member joins again and gets all data from the others, if their majority is online. If several \
@@ -49,7 +50,7 @@ pub enum ConsensusError {
         /// The problem and the expected value, as the end of the sentence.
         expected: &'static str,
     },
-    /// The member does not recover by itself.
+    /// The member has stopped, and does not recover by itself.
     #[error("this member has stopped ({cause}): restart the sidecar")]
     Stopped { cause: String },
 }

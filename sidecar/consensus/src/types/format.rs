@@ -21,15 +21,17 @@ use crate::types::type_config::{
     StoredMembership, TransferRequest, TransferResponse, Vote, VoteResponse,
 };
 
-/// The reason why a decoded value is not valid. Only memberships have conditions.
+/// The error for a decoded value that is not valid. Only a Raft membership can be invalid.
 pub(crate) type Invalid = NodeNotFound<NodeId>;
 
-/// A type of openraft, and the type that is encoded in its place.
+/// Converts an openraft type to and from the stable type that represents it in messages and files.
 pub(crate) trait Format: Sized {
     type Encoded: Serialize + DeserializeOwned;
 
     fn to_encoded(&self) -> Self::Encoded;
 
+    /// Converts the encoded form back to the openraft type.
+    ///
     /// # Errors
     /// The value is not valid.
     fn from_encoded(encoded: Self::Encoded) -> Result<Self, Invalid>;
@@ -130,7 +132,7 @@ impl Format for Vote {
 }
 
 impl Format for Membership {
-    /// Voters, two sets during a change, and all nodes.
+    /// The sets of voters (two during joint consensus, otherwise one), and all Raft nodes.
     type Encoded = (Vec<BTreeSet<NodeId>>, BTreeMap<NodeId, PeerNode>);
 
     fn to_encoded(&self) -> Self::Encoded {
@@ -173,7 +175,7 @@ impl Format for Entry {
 }
 
 impl Format for SnapshotMeta {
-    /// Last entry, and the last membership with its entry.
+    /// Id of the last entry, id of the entry with the last membership, and that membership.
     type Encoded =
         (<Option<LogId> as Format>::Encoded, <Option<LogId> as Format>::Encoded, <Membership as Format>::Encoded);
 
@@ -190,7 +192,7 @@ impl Format for SnapshotMeta {
 }
 
 impl Format for AppendRequest {
-    /// Vote of the leader, the entry before the first one, the entries, and the last committed entry.
+    /// The leader's vote, the id of the preceding entry, the new entries, and the id of the last committed entry.
     type Encoded = (
         <Vote as Format>::Encoded,
         <Option<LogId> as Format>::Encoded,

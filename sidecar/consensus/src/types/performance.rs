@@ -8,16 +8,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::type_config::NodeId;
 
-/// What is wrong with a member. The greater value ranks lower. Members of all releases must agree on this order.
+/// A member's performance problems. A member with a greater value ranks lower, and all releases must agree on this
+/// order.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Faults {
     pub(crate) has_slow_disk: bool,
-    /// Whether the chain does not count its weights.
+    /// True if the weights that this validator sets do not count on the chain.
     pub(crate) is_inactive: bool,
 }
 
 impl Faults {
-    /// The faults in words.
+    /// Describes the faults for users, or returns `None` if there are none.
     pub(crate) fn describe(self) -> Option<&'static str> {
         match (self.has_slow_disk, self.is_inactive) {
             (true, true) => Some("its disk is slow, and its weights do not count on the chain"),
@@ -31,7 +32,8 @@ impl Faults {
 /// The members that have a fault.
 pub(crate) type FaultTable = BTreeMap<NodeId, Faults>;
 
-/// The flushes of a member's log since its start. The time includes that of a flush which has not ended.
+/// The number and total duration of a member's log flushes since it started. The duration includes any flush that is
+/// still in progress.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Flushes {
     pub(crate) count: u64,
@@ -55,8 +57,9 @@ impl Flushes {
 /// The performance data that this member has received through heartbeats.
 #[derive(Debug, Default)]
 pub(crate) struct Performance {
-    /// The verdicts of the last leader.
+    /// The members that perform badly, according to the most recent leader.
     pub(crate) faults: Mutex<FaultTable>,
-    /// The last replies to this leader. A member of an earlier release reports no flushes.
+    /// The flush counters from each member's last heartbeat reply, collected while this member leads. `None` for a
+    /// member on an earlier release, which reports no counters.
     pub(crate) flushes: Mutex<BTreeMap<NodeId, Option<Flushes>>>,
 }

@@ -9,7 +9,7 @@ use sidecar_store::Command;
 /// A command in the log. It is encoded once, and decoded when it is applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Proposal {
-    /// Random number of a proposal for a client, else 0.
+    /// Random id that matches the reply to the waiting client, or 0 if the command was not proposed for a client.
     id: u64,
     command: Bytes,
 }
@@ -17,7 +17,7 @@ pub(crate) struct Proposal {
 impl From<&Command> for Proposal {
     fn from(command: &Command) -> Self {
         let command = postcard::to_stdvec(command).expect("postcard supports all commands, and a Vec can grow");
-        // The log counts the length of a command, and the vector can have twice that capacity.
+        // Drop the vector's spare capacity, which can double its memory, because the log accounts only for the length.
         Self { id: 0, command: command.into_boxed_slice().into() }
     }
 }
@@ -38,10 +38,10 @@ impl Proposal {
         self.id
     }
 
-    /// The command.
+    /// Decodes the command.
     ///
     /// # Errors
-    /// A newer version has proposed it.
+    /// The command is unknown, because a newer release proposed it.
     pub(crate) fn command(&self) -> io::Result<Command> {
         postcard::from_bytes(&self.command).map_err(|error| {
             let text =

@@ -9,7 +9,8 @@ use std::time::Duration;
 use openraft::{Config, SnapshotPolicy};
 use sidecar_util::config::TimingProfile;
 
-/// Maximum number of slots that a voter waits for higher ranks. Five slots fit into one lease in all profiles.
+/// Maximum number of slots (delays of `Timing::slot`) that a voter waits for higher-ranked voters to campaign. Five
+/// slots fit into one leader lease in all profiles.
 const RANKS_MAX: usize = 5;
 /// Number of log entries between two snapshots.
 const ENTRIES_PER_SNAPSHOT: u64 = 4096;
@@ -30,9 +31,9 @@ pub(crate) struct Timing {
     /// Delay between the campaigns of two consecutive ranks. It must cover a heartbeat, two round trips, two flushes
     /// and the delay of the scheduler. Otherwise a voter campaigns before a higher-ranked live voter can win.
     pub(crate) slot: Duration,
-    /// A voter that has had the log for this long can take leadership back.
+    /// Time for which a voter must be online and caught up before a lower-ranked leader hands over to it.
     pub(crate) settled_after: Duration,
-    /// A voter that is silent for this long loses its vote to a learner. A machine restarts in less time.
+    /// Time for which a voter must be silent before a learner replaces it. A machine restarts in less time.
     pub(crate) lost_after: Duration,
 }
 
@@ -52,7 +53,7 @@ impl Timing {
         Self { profile, heartbeat, lease, election_min, slot, settled_after, lost_after }
     }
 
-    /// A voter that answers no ping for this long is ignored when ranks are counted.
+    /// Returns how long a voter may leave pings unanswered before lower-ranked voters stop waiting for its campaign.
     pub(crate) fn silent_after(self) -> Duration {
         self.heartbeat * 3
     }
@@ -63,7 +64,7 @@ impl Timing {
         self.lease * 2 / 5
     }
 
-    /// Time that a rank waits for the higher ranks.
+    /// Returns how long a voter with this rank delays its campaign, so that higher-ranked voters can win first.
     pub(crate) fn wait_of_rank(self, rank: usize) -> Duration {
         self.slot * u32::try_from(rank.min(RANKS_MAX)).expect("at most RANKS_MAX")
     }
@@ -94,7 +95,7 @@ impl Timing {
         self.lease * 2
     }
 
-    /// Time limit for a request of a client. The same as in etcd: a new leader can be elected meanwhile.
+    /// Returns the time limit for a client's request. As in etcd, it leaves enough time to elect a new leader.
     pub(crate) fn request_timeout(self) -> Duration {
         Duration::from_secs(5) + self.lease * 2
     }
@@ -122,7 +123,7 @@ impl Timing {
             enable_pre_vote: Some(true),
             // The followers write an entry to disk at the same time as the leader.
             broadcast_submitted_on_append: Some(true),
-            // A leader without a quorum pauses its heartbeats and replication. Otherwise it would renew the leases of
+            // A leader without a quorum pauses its heartbeats and replication. Otherwise it would renew its lease on
             // the members that it still reaches, and they could not vote for a new leader.
             quorum_loss_probe_interval: Some(millis(self.lease * 2)),
             // A restarted leader needs a new election, because its state may be older than the entries that it

@@ -29,7 +29,8 @@ pub(crate) struct PeerNode {
     pub(crate) address: String,
 }
 
-/// Hotkey and address. A replica other than 0 follows the address, as in `host:9101#2`, so logs of version 1 keep their bytes.
+/// The encoded form of a `PeerNode`: hotkey and address. A replica number other than 0 is appended to the address, as
+/// in `host:9101#2`, so that the encoding remains compatible with logs of version 1.
 type EncodedNode = (Hotkey, String);
 
 impl From<PeerNode> for EncodedNode {
@@ -72,7 +73,7 @@ impl Default for PeerNode {
 
 pub(crate) type NodeId = <TypeConfig as RaftTypeConfig>::NodeId;
 pub(crate) type Entry = <TypeConfig as RaftTypeConfig>::Entry;
-/// The term of a leader and its node. Later leaders have higher ids.
+/// Identifies a leader by its term and Raft node id. Later leaders compare as greater.
 pub(crate) type LeaderId = CommittedLeaderIdOf<TypeConfig>;
 pub(crate) type LogId = LogIdOf<TypeConfig>;
 pub(crate) type Vote = VoteOf<TypeConfig>;

@@ -12,7 +12,7 @@ use crate::types::error::ConsensusError;
 use crate::types::format;
 use crate::types::type_config::LogId;
 
-/// Reads all files. Returns the state of the log, and the writer for its end.
+/// Reads all segment files. Returns the state of the log, and a writer that appends after the last valid record.
 pub(super) fn open(folder: &Path) -> Result<(State, Writer), ConsensusError> {
     let failed = |source| ConsensusError::Disk { path: folder.to_owned(), source };
     std::fs::create_dir_all(folder).map_err(failed)?;
@@ -39,7 +39,7 @@ pub(super) fn open(folder: &Path) -> Result<(State, Writer), ConsensusError> {
             old.push_back(segment);
             continue;
         }
-        // Only a file that is full has a successor with records.
+        // This file has no end record, so the log ends here. If that is before the flushed position, data was lost.
         if (segment.number, end) < synced {
             return Err(damaged(end));
         }
@@ -56,7 +56,7 @@ pub(super) fn open(folder: &Path) -> Result<(State, Writer), ConsensusError> {
         }
         state.unwritten = state.next();
         state.appended_bytes = state.entries.values().map(|slot| slot.bytes).sum();
-        // The crash may have removed this entry.
+        // The crash may have removed the entry that was recorded as committed.
         state.committed = state.committed.filter(|committed| state.log_id(committed.index) == Some(*committed));
         file.write(segment.number, end).and_then(|()| file.0.sync_data()).map_err(failed)?;
         let (folder, shared) = (folder.to_owned(), Arc::default());
@@ -65,7 +65,8 @@ pub(super) fn open(folder: &Path) -> Result<(State, Writer), ConsensusError> {
 }
 
 impl State {
-    /// Adds the records of a file. Returns their end, and whether the log continues in the next file.
+    /// Applies the records of a segment file to the state. Returns the offset after the last record, and whether the
+    /// log continues in the next file.
     pub(super) fn replay(&mut self, segment: &Arc<Segment>, bytes: &[u8]) -> io::Result<(usize, bool)> {
         let mut offset = HEAD_BYTES;
         while let Some(record) = segment.record(bytes, offset) {

@@ -18,8 +18,9 @@ use crate::storage::space::{FULL_PAUSE, is_full};
 use crate::types::performance::Flushes;
 use crate::types::type_config::Entry;
 
-/// Size of a record of the kind [`Kind::End`], and maximum size of one of the kind [`Kind::Mark`].
+/// Size of a [`Kind::End`] record, in bytes.
 const END_BYTES: usize = 16;
+/// Maximum size of a [`Kind::Mark`] record, in bytes.
 const MARK_BYTES_MAX: usize = 128;
 
 /// The writer thread.
@@ -32,7 +33,7 @@ pub(super) struct Writer {
     /// Offset of the next record.
     pub(super) end: usize,
     pub(super) synced: Synced,
-    /// The next file, which another thread creates while this one has space.
+    /// The thread that creates the next segment file in advance, while the current file still has space.
     pub(super) next: Option<JoinHandle<io::Result<Segment>>>,
 }
 
@@ -48,15 +49,15 @@ impl Writer {
                 // `io::Error` cannot be cloned.
                 callback.io_completed(written.as_ref().copied().map_err(|e| io::Error::new(e.kind(), e.to_string())));
             }
-            // Nobody waits for this.
+            // Check the free space after the callbacks, so that the check delays no caller.
             self.shared.check_space(&self.folder);
             self.shared.state.lock().is_writing = false;
         }
         if let Some(next) = self.next.take() {
-            // The next start must not create the same file at the same time.
+            // Wait for the thread, because a reopened log must not create the same file at the same time.
             let _ = next.join();
         }
-        // A power failure would otherwise lose the last mark, and the end of what is on disk.
+        // Flush both files, because a power failure could otherwise lose the last `Mark` and the position in `synced`.
         if let Err(error) = self.sync().and_then(|()| self.synced.0.sync_data()) {
             tracing::warn!(%error, "closing the log failed");
         }
@@ -163,7 +164,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Creates the next file. Waits while the volume is full: this member then confirms no entries, and can still be read.
+    /// Creates the next segment file. Waits while the volume is full, during which this member acknowledges no entries
+    /// but can still serve reads.
     fn create_next(&self) -> io::Result<Segment> {
         loop {
             match Segment::create(&self.folder, self.segment.number + 1) {
@@ -176,7 +178,7 @@ impl Writer {
         }
     }
 
-    /// Deletes the files before this one.
+    /// Deletes the segment files whose numbers are below `number`.
     fn delete_before(&mut self, number: u64) -> io::Result<()> {
         while let Some(segment) = self.old.pop_front_if(|segment| segment.number < number) {
             std::fs::remove_file(&segment.path)?;
@@ -216,7 +218,7 @@ impl Synced {
 
 /// Records that are written together.
 struct Batch {
-    /// Offset of the first one.
+    /// File offset of the first record in the batch.
     start: usize,
     bytes: Vec<u8>,
 }
