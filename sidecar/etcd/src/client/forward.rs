@@ -57,24 +57,25 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 /// timeout.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Pause after all members have failed. It doubles up to the maximum.
+/// Initial pause before a request is retried after all members have failed. The pause doubles with each round.
 const PAUSE: Duration = Duration::from_millis(50);
+/// Maximum pause before a request is retried after all members have failed.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// The messages of a response. There is one, unless the call returns a stream.
 type Messages = BoxStream<'static, Result<Bytes, Status>>;
 
-/// The group whose store is offered, and how to reach it.
+/// The remote group whose store the forwarder serves, and how to reach it.
 pub struct Remote {
     /// Id of the group.
     pub group: String,
-    /// Signs the changes.
+    /// The hotkey that signs the local clients' changes.
     pub key: Arc<dyn Sign>,
     /// Address of each member, with a connection.
     pub members: tokio::sync::watch::Receiver<Vec<(String, Channel)>>,
 }
 
-/// Offers the store of a group to the clients of a listener until `stop`, and finishes open calls.
+/// Serves a remote group's store to the clients of a listener until `stop` is cancelled, then finishes open calls.
 pub async fn forward<S>(incoming: impl Stream<Item = io::Result<S>>, remote: Remote, stop: CancellationToken)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -95,7 +96,7 @@ where
 /// The members of a group, of which one is used at a time.
 struct Members {
     all: tokio::sync::watch::Receiver<Vec<(String, Channel)>>,
-    /// Number of the current member, modulo the number of members.
+    /// Counter that selects the member in use: its index is this value modulo the number of members.
     turn: AtomicUsize,
     rate: RateQueue,
 }
@@ -107,8 +108,8 @@ impl Members {
         Some((turn, address, channel))
     }
 
-    /// Sends a request to one member after the other, until there is a response or a final error. Clients that need a leader get the
-    /// error as soon as each member has failed once.
+    /// Sends a request to each member in turn, until there is a response or a permanent error. With `needs_leader`,
+    /// returns the error as soon as each member has failed once.
     async fn request<T, F: Future<Output = Result<T, Status>>>(
         &self,
         needs_leader: bool,
@@ -148,7 +149,7 @@ impl Members {
         }
     }
 
-    /// Passes on a call with one request.
+    /// Forwards a call that has a single request message to the group, and returns the response messages.
     async fn call(&self, path: &PathAndQuery, message: &Bytes, needs_leader: bool) -> Result<Messages, Status> {
         // A lease could expire while its renewal waits for a member without a leader, or behind other requests.
         let is_renewal = path == KEEP_ALIVE;
@@ -160,7 +161,7 @@ impl Members {
                 request.metadata_mut().insert(SPLITS, tonic::metadata::MetadataValue::from_static("true"));
             }
             let mut messages = grpc.server_streaming(request, path.clone(), RawCodec).await?.into_inner();
-            // Until the first message, another member can still respond.
+            // Wait for the first message here, because until it arrives the call can still fail over to another member.
             let first = messages.message().await?;
             Ok(stream::iter(first.map(Ok)).chain(messages).boxed())
         };
@@ -168,7 +169,8 @@ impl Members {
     }
 }
 
-/// Whether another member may succeed. The store itself uses only the first of these codes.
+/// Returns whether another member may succeed after this error. Of these codes, the store's outages use only
+/// `Unavailable`.
 fn is_temporary(error: &Status) -> bool {
     matches!(error.code(), Code::Unavailable | Code::Unknown | Code::Internal | Code::Cancelled)
 }
@@ -180,7 +182,7 @@ fn with_leader<T>(mut request: Request<T>, needs_leader: bool) -> Request<T> {
     request
 }
 
-/// The group, for the writer of this process.
+/// The connection through which the forwarder's `Writer` submits signed commands to the remote group.
 struct RemoteGroup {
     id: String,
     members: Arc<Members>,
@@ -242,13 +244,13 @@ impl Group for RemoteGroup {
     }
 }
 
-/// Serves the clients.
+/// The gRPC service that forwards local clients' calls to the group.
 #[derive(Clone)]
 struct Forwarder {
     members: Arc<Members>,
     writer: Writer,
     cluster_id: u64,
-    /// Ends the watches.
+    /// Cancelled at shutdown, to end watches and other long-running calls.
     stopping: CancellationToken,
 }
 
@@ -263,7 +265,7 @@ impl Forwarder {
             "/etcdserverpb.KV/Compact" => self.change::<CompactionRequest>(path, message).await,
             "/etcdserverpb.Lease/LeaseGrant" => self.change::<LeaseGrantRequest>(path, message).await,
             "/etcdserverpb.Lease/LeaseRevoke" => self.change::<LeaseRevokeRequest>(path, message).await,
-            // It has a stream of requests.
+            // A restore has a stream of requests, which the forwarder does not pass on.
             RESTORE => {
                 Err(Status::unimplemented("only a validator can restore a snapshot: run the command in its pod"))
             }

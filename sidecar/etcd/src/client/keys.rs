@@ -44,7 +44,7 @@ impl KeysClient {
         let mut request = RangeRequest { key, range_end, limit: PAGE_KEYS, keys_only: true, ..RangeRequest::default() };
         loop {
             match in_time(self.0.range(request.clone())).await {
-                // Long keys can exceed the size of a response.
+                // Long keys can make a page exceed the response size limit, so retry with fewer keys.
                 Err(status) if status.code() == Code::ResourceExhausted && request.limit > 1 => request.limit /= 2,
                 response => {
                     let entries = response?.kvs.into_iter();

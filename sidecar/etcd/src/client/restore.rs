@@ -14,16 +14,17 @@ use crate::protocol::calls::REPLACE;
 /// Size of a message with a part of the snapshot, in bytes.
 const PART_BYTES: u64 = 64 * 1024;
 
-/// Gives a store the keys of a snapshot, and returns the revision of the store. `address` is `unix:///PATH` or `http://HOST:PORT`.
+/// Restores a snapshot into a store, and returns the store's new revision. `address` is `unix:///PATH` or
+/// `http://HOST:PORT`.
 ///
 /// # Errors
 /// No store answers at the address, or it rejects the snapshot.
 pub async fn restore(address: &str, replace: bool, mut snapshot: impl Read + Send + 'static) -> Result<i64, Status> {
     let mut client = MaintenanceClient::new(connect(address).await?);
-    // The process can share the memory of a sidecar, so the file is never in memory as a whole.
+    // Stream the file instead of loading it, because this process may share a sidecar's memory limit.
     let parts = std::iter::from_fn(move || {
         let mut blob = Vec::new();
-        // The store reports that the end is missing.
+        // A read error ends the stream early, and the store then rejects the snapshot as incomplete.
         snapshot.by_ref().take(PART_BYTES).read_to_end(&mut blob).ok().filter(|read| *read > 0)?;
         Some(SnapshotResponse { blob, ..SnapshotResponse::default() })
     });

@@ -12,44 +12,50 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// Rate of writes, in bytes per second. Every member writes these bytes to its disk, and keeps them in its history.
+/// Maximum combined write rate of all clients outside the group, in bytes per second. Every member writes these bytes
+/// to its disk, and keeps them in its history.
 const WRITE_RATE: u64 = 2 * 1024 * 1024;
 
-/// Rate of reads and watch events, in bytes per second. A job of a mebibyte reaches 256 miners in 8 seconds.
+/// Maximum combined rate of reads and watch events for all clients outside the group, in bytes per second. At this
+/// rate, a 1 MiB job reaches 256 miners in 8 seconds.
 const READ_RATE: u64 = 32 * 1024 * 1024;
 
-/// A caller waits while its debt is larger.
+/// Maximum debt that a caller can have without waiting, in bytes. Debt is traffic that the caller's share of the
+/// bandwidth has not covered yet.
 const BURST_BYTES: u64 = 64 * 1024;
 
-/// Minimum size that a write counts for, because of its signature and its flush.
+/// Minimum number of bytes charged for a write, to cover the cost of its signature and its flush.
 const WRITE_BYTES_MIN: u32 = 2 * 1024;
 
-/// Size that an operation of a transaction counts for, in addition to its keys and values.
+/// Number of bytes charged for each operation of a transaction, in addition to its keys and values.
 pub(crate) const STEP_BYTES: u64 = 128;
 
-/// Size of the writes that are in the log at the same time, and not applied yet. A write of a member waits at most for these.
-/// A larger write goes to the log alone.
+/// Maximum total size of the outside clients' writes that are in progress but not applied yet, in bytes. This bounds
+/// how much a member's own write has to wait for. A larger write goes to the log alone.
 const OPEN_WRITE_BYTES: u32 = 64 * 1024;
 
-/// Maximum wait of a request. After 3 seconds, the sidecar of a client sends its request to the next member.
+/// Maximum time that a request waits for bandwidth. It is below the 3 seconds after which a client's sidecar sends the
+/// request to the next member.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Shortest and longest sleep before a wait is recalculated. A caller's share of the rate grows when other callers have
-/// paid off their debts.
+/// Minimum sleep before a caller's wait is recalculated.
 const STEP_MIN: Duration = Duration::from_millis(1);
+/// Maximum sleep before a caller's wait is recalculated. The wait can shrink, because a caller's share of the rate
+/// grows when other callers stop using theirs.
 const STEP_MAX: Duration = Duration::from_millis(250);
 
-/// The caller would have to wait for too long.
+/// The error for a request that would have to wait too long for bandwidth.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Busy;
 
-/// What all clients outside the group share on one member.
+/// The bandwidth and concurrency limits that all clients outside the group share on one member.
 #[derive(Debug)]
 pub(crate) struct Shares {
     pub(crate) writes: Bandwidth,
     pub(crate) reads: Bandwidth,
     open_writes: Semaphore,
-    /// One scan of these clients at a time enters the queue in which the scans of members wait.
+    /// Lets only one scan (a request that visits many keys) from outside the group join the member's scan queue at a
+    /// time.
     pub(crate) scans: tokio::sync::Mutex<()>,
 }
 
@@ -76,7 +82,7 @@ impl Shares {
     }
 }
 
-/// A rate in bytes per second.
+/// A rate limit in bytes per second, which is divided equally among the callers that use it.
 #[derive(Debug)]
 pub(crate) struct Bandwidth {
     rate: u64,
@@ -85,16 +91,17 @@ pub(crate) struct Bandwidth {
 
 #[derive(Debug)]
 struct Debts {
-    /// Time of the last payment.
+    /// Time at which the callers' debts were last reduced.
     paid_at: Instant,
     bytes: BTreeMap<Arc<str>, u64>,
 }
 
 impl Debts {
-    /// Divides the bytes that the rate has allowed since the last payment equally between all callers with a debt.
+    /// Reduces the callers' debts. The bytes that `rate` has allowed since the last reduction are divided equally among
+    /// all callers with a debt.
     fn pay(&mut self, rate: u64) {
         let elapsed = self.paid_at.elapsed();
-        // Smaller parts would be rounded to nothing.
+        // Over a shorter time, each caller's share could be rounded down to zero.
         if elapsed >= STEP_MIN {
             let part = u128::from(rate) * elapsed.as_micros() / 1_000_000 / self.bytes.len().max(1) as u128;
             self.bytes.retain(|_, debt| {
@@ -111,21 +118,21 @@ impl Bandwidth {
         Self { rate, debts: Mutex::new(Debts { paid_at: Instant::now(), bytes: BTreeMap::new() }) }
     }
 
-    /// Adds to the debt of a caller.
+    /// Charges a caller for `bytes` of traffic. This debt delays the caller's later requests.
     pub(crate) fn spend(&self, caller: &Arc<str>, bytes: u64) {
         let mut debts = self.debts.lock();
         debts.pay(self.rate);
         *debts.bytes.entry(caller.clone()).or_default() += bytes;
     }
 
-    /// Waits until a caller may continue.
+    /// Waits until a caller's share of the bandwidth has covered its earlier traffic, apart from the burst allowance.
     pub(crate) async fn wait(&self, caller: &str) {
         while let Some(delay) = self.delay(caller) {
             sleep(delay.clamp(STEP_MIN, STEP_MAX)).await;
         }
     }
 
-    /// Like [`Self::wait`], for a request that can be refused.
+    /// Like [`Self::wait`], but fails with `Busy` instead of waiting longer than `WAIT_TIMEOUT`.
     pub(crate) async fn wait_briefly(&self, caller: &str) -> Result<(), Busy> {
         match self.delay(caller) {
             None => Ok(()),

@@ -20,24 +20,27 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::body::Body;
 
-/// Size of all messages together, in bytes. 256 miners can send or receive an answer of 64 KiB at the same time.
+/// Maximum total size of all in-flight messages, in bytes. It lets 256 miners each send or receive 64 KiB at once.
 const MESSAGE_BYTES_MAX: usize = 24 * 1024 * 1024;
 
-/// Size of everything that is open, in bytes. 256 miners can have a connection with six calls each.
+/// Maximum total memory of all open connections, calls and watches, in bytes. It lets 256 miners each have a connection
+/// with six calls.
 const OPEN_BYTES_MAX: usize = 40 * 1024 * 1024;
 
-/// Estimated memory of a connection with its buffers for TLS and HTTP/2, of a call, and of a watch without its keys.
+/// Estimated memory of a connection with its TLS and HTTP/2 buffers, in bytes.
 const CONNECTION_BYTES: usize = 48 * 1024;
+/// Estimated memory of an open call, in bytes.
 const CALL_BYTES: usize = 16 * 1024;
+/// Estimated memory of a watch without its keys, in bytes.
 const WATCH_BYTES: usize = 512;
 
 /// Estimated memory of a queued request without its content.
 const QUEUED_BYTES: usize = 256;
 
-/// A gRPC message begins with a flag and its length.
+/// Size of the prefix of a gRPC message (a compression flag and the length), in bytes.
 const PREFIX_BYTES: usize = 5;
 
-/// The memory of all connections.
+/// The memory budget that a set of connections shares.
 #[derive(Debug)]
 pub(crate) struct Memory {
     messages: Arc<Mutex<Pool>>,
@@ -61,13 +64,14 @@ impl Default for Memory {
 }
 
 impl Memory {
-    /// Size of all connections, calls and watches.
+    /// Returns the estimated memory of all open connections, calls and watches, in bytes.
     pub(crate) fn open_bytes(&self) -> usize {
         self.open.lock().bytes
     }
 
-    /// Waits until all messages together use at most `bytes_max`. If more than half of that size has been waiting for
-    /// longer than `time`, closes the connection with the largest share of it. Only one task may wait at a time.
+    /// Waits until all in-flight messages together use at most `bytes_max`. If the messages older than `time` use more
+    /// than half of `bytes_max`, closes the connection with the largest share of them. Only one task may wait at a
+    /// time.
     pub(crate) async fn until_sent(&self, bytes_max: usize, time: Duration) {
         loop {
             let freed = {
@@ -90,7 +94,7 @@ impl Memory {
     }
 }
 
-/// The memory of one connection.
+/// A handle that charges one connection's memory to the shared budget.
 #[derive(Debug, Clone)]
 pub(crate) struct ConnectionMemory {
     memory: Arc<Memory>,
@@ -99,7 +103,7 @@ pub(crate) struct ConnectionMemory {
 }
 
 impl ConnectionMemory {
-    /// `close` is cancelled if the connection has to make room.
+    /// Charges a new connection to the budget. `close` is cancelled if the connection must be closed to free memory.
     pub(crate) fn new(memory: Arc<Memory>, hotkey: Arc<str>, close: CancellationToken) -> Self {
         let owner = Arc::new(Owner { hotkey, close });
         let connection = Arc::new(Part::new(&memory.open, &owner, CONNECTION_BYTES));
@@ -116,7 +120,8 @@ impl ConnectionMemory {
         Part::new(&self.memory.open, &self.owner, WATCH_BYTES + 2 * name_bytes)
     }
 
-    /// Counts a request while it arrives, and until the returned part is dropped.
+    /// Charges a request body to the budget as it arrives. The memory is released when the body and the returned `Part`
+    /// have been dropped.
     pub(crate) fn request(&self, body: Body) -> (Body, Arc<Part>) {
         let part = Arc::new(Part::new(&self.memory.messages, &self.owner, 0));
         let growing = part.clone();
@@ -127,8 +132,8 @@ impl ConnectionMemory {
         (Body::new(body), part)
     }
 
-    /// Reads a stream of requests ahead of its service, and counts each one until the service takes it. Otherwise they would wait in the
-    /// HTTP/2 window, which is not counted.
+    /// Reads a stream of requests ahead of the service, and charges each request to the budget until the service takes
+    /// it. Otherwise the requests would wait in the HTTP/2 window, whose memory is not counted.
     pub(crate) fn stream(&self, body: Body) -> Body {
         let (queue, mut requests) = mpsc::unbounded_channel();
         let buffers = Arc::new(Part::new(&self.memory.open, &self.owner, 0));
@@ -157,7 +162,7 @@ impl ConnectionMemory {
                 // The decoder reports the incomplete message.
                 None => break counted(buffer),
             }
-            // This buffer and that of the decoder never shrink.
+            // Charge any growth twice, because neither this buffer nor the decoder's buffer ever shrinks.
             buffers.grow(2 * buffer.len().saturating_sub(largest));
             largest = largest.max(buffer.len());
             while let Some(bytes) = first_message_bytes(&buffer) {
@@ -167,7 +172,8 @@ impl ConnectionMemory {
         let _ = queue.send(last);
     }
 
-    /// Counts each frame of a response until the connection has sent it, and the call until it has sent all of them.
+    /// Charges each frame of a response to the budget until the connection has sent it. `call` remains charged until
+    /// all frames have been sent.
     pub(crate) fn response(self, body: Body, call: Part) -> Body {
         let call = Arc::new(call);
         Body::new(body.map_frame(move |frame| {
@@ -199,7 +205,7 @@ impl AsRef<[u8]> for CountedFrame {
     }
 }
 
-/// A connection.
+/// The connection that memory is charged to.
 #[derive(Debug)]
 struct Owner {
     hotkey: Arc<str>,
@@ -209,7 +215,7 @@ struct Owner {
 #[derive(Debug)]
 struct Pool {
     max: usize,
-    /// Chooses the connection that has to make room.
+    /// Chooses the connection to close when the pool exceeds `max`.
     choose: fn(&Parts) -> Option<Arc<Owner>>,
     bytes: usize,
     next_id: u64,
@@ -254,7 +260,7 @@ fn largest<'a>(parts: impl Iterator<Item = &'a Used> + Clone) -> Option<Arc<Owne
     parts.map(|used| &used.owner).max_by_key(size).cloned()
 }
 
-/// A part of the memory, until this value is dropped or its connection is closed.
+/// An amount of memory that is charged to the budget until this value is dropped or its connection is closed.
 #[derive(Debug)]
 pub(crate) struct Part {
     pool: Arc<Mutex<Pool>>,

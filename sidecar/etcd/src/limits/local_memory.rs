@@ -23,16 +23,17 @@ use crate::protocol::listener::WAITING_REQUESTS_MAX;
 /// Size at which a message counts as large, and the unit in which memory is reserved.
 const UNIT_BYTES: u64 = 64 * 1024;
 
-/// Memory for all large messages together: 8 MiB. Each one needs it several times, for example to encode it.
+/// Size of the budget for all large messages, in units of `UNIT_BYTES`: 8 MiB. The real memory use is several times
+/// higher, because messages are copied, for example during encoding.
 const UNITS: u32 = 128;
 
 /// Maximum size of the keys and values that a transaction returns.
 pub(crate) const OUTPUT_BYTES_MAX: u64 = UNITS as u64 * UNIT_BYTES;
 
-/// Time that a response waits for memory. Clients have a time limit of their own.
+/// Maximum time that a response waits for memory. Clients also have their own time limit.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The memory of all calls.
+/// The memory budget that all local calls share for their large messages.
 #[derive(Debug, Clone)]
 pub(crate) struct MemoryBudget {
     units: Arc<Semaphore>,
@@ -47,7 +48,7 @@ impl Default for MemoryBudget {
     }
 }
 
-/// The memory of one call. Clones belong to the same call.
+/// The memory that one call has reserved from the budget. Clones share the reservation.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Reservation(Arc<Mutex<Option<OwnedSemaphorePermit>>>);
 
@@ -61,7 +62,8 @@ fn units(bytes: u64) -> u32 {
 }
 
 impl MemoryBudget {
-    /// Lets a large request wait for memory before its message is read. The body fails if too many requests wait.
+    /// Wraps a request body, so that a large request waits for memory before its message is read. The body returns an
+    /// error if too many requests are already waiting.
     pub(crate) fn request(&self, body: Body, reservation: Reservation) -> Body {
         let start = Some((self.clone(), reservation, Vec::new()));
         Body::new(StreamBody::new(stream::unfold((body, start), |(mut body, mut start)| async {
@@ -107,12 +109,12 @@ impl MemoryBudget {
 }
 
 impl Reservation {
-    /// The memory of the call with this request.
+    /// Returns the reservation of the call that a request belongs to.
     pub(crate) fn of<T>(request: &Request<T>) -> Self {
         request.extensions().get().cloned().unwrap_or_default()
     }
 
-    /// Keeps the memory until the end of a response.
+    /// Wraps a response body, so that the memory stays reserved until the body is dropped.
     pub(crate) fn keep(self, body: Body) -> Body {
         if self.0.lock().is_none() {
             return body;

@@ -29,32 +29,35 @@ use crate::limits::connection_memory::{ConnectionMemory, Memory};
 use crate::protocol::calls::{KEEP_ALIVE, RESTORE, WATCH};
 use crate::protocol::errors::{failure, with_data};
 
-/// Size of all requests that have no response yet, in bytes.
+/// Maximum total size of the requests that have no response yet, in bytes.
 const REQUEST_BYTES_MAX: usize = 24 * 1024 * 1024;
 
 /// Total size of connections, calls and watches above which new calls are refused. It fits all the calls that one
 /// connection can have, and is below the size at which [`Memory`] closes connections.
 const OPEN_BYTES_MAX: usize = 36 * 1024 * 1024;
 
-/// Memory of a restore: one message of the backup, and the block that it belongs to.
+/// Memory charged for a running restore, in bytes: one message of the backup file, and the block of the file that is
+/// being assembled.
 const RESTORE_BYTES: usize = 3 * 1024 * 1024;
 
-/// Size of the unsent responses above which the next ones wait.
+/// Total size of unsent responses above which new responses wait, in bytes.
 const UNSENT_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// A smaller response never waits. The memory of its call covers it.
+/// Minimum size at which a response waits for memory, in bytes. A smaller response is covered by the memory that is
+/// charged for its call.
 pub(crate) const WAITING_BYTES_MIN: u64 = 4 * 1024;
 
-/// Time for a client to take its responses while others wait. A program can block its event loop for some seconds.
+/// Time for which a client may leave responses unread while other responses wait, before its connection can be closed.
+/// A program can block its event loop for several seconds.
 const UNSENT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The memory of all clients of a listener.
+/// The memory budget that all clients of a local listener share.
 #[derive(Debug)]
 pub(crate) struct PodMemory {
     connections: Arc<Memory>,
-    /// Has a permit for each free byte.
+    /// Limits the total size of unanswered requests, with one permit for each free byte.
     requests: Arc<Semaphore>,
-    /// The queue of responses that wait.
+    /// Makes responses wait for memory one at a time, in order of arrival.
     turn: tokio::sync::Mutex<()>,
 }
 
@@ -66,19 +69,21 @@ impl Default for PodMemory {
 }
 
 impl PodMemory {
-    /// Counts the memory of one connection to a service. The caller closes the connection when `close` is cancelled.
+    /// Wraps a service for one connection, so that the connection's memory is charged to this budget. The caller must
+    /// close the connection when `close` is cancelled.
     pub(crate) fn connect<S>(self: &Arc<Self>, service: S, close: CancellationToken) -> PodConnection<S> {
         let memory = ConnectionMemory::new(self.connections.clone(), "pod".into(), close);
         PodConnection { service, pod: self.clone(), memory }
     }
 
-    /// Waits until another response may be built.
+    /// Waits until enough earlier responses have been sent for another response to be built.
     pub(crate) async fn until_room(&self) {
         let _turn = self.turn.lock().await;
         self.connections.until_sent(UNSENT_BYTES_MAX, UNSENT_TIMEOUT).await;
     }
 
-    /// Counts a request while it arrives, and until both results are dropped. The body fails above the limit.
+    /// Charges a request body to the budget as it arrives, until both returned values are dropped. The body returns an
+    /// error if the unanswered requests exceed `REQUEST_BYTES_MAX`.
     fn request(&self, body: Body) -> (Body, Arc<Mutex<Option<OwnedSemaphorePermit>>>) {
         let (free, used) = (self.requests.clone(), Arc::new(Mutex::new(None::<OwnedSemaphorePermit>)));
         let growing = used.clone();

@@ -17,17 +17,18 @@ const BURST: Duration = Duration::from_secs(1);
 /// Number of tracked callers at which the callers without debt are dropped.
 const CALLERS_MAX: usize = 1024;
 
-/// For each caller, the time at which all its requests so far were due at the allowed rate.
+/// A rate limiter. For each caller, it stores the time by which the permitted rate covers all requests so far.
 #[derive(Debug, Default)]
 pub(crate) struct Rates(Mutex<BTreeMap<Arc<str>, Instant>>);
 
 impl Rates {
-    /// Counts a request, unless the caller is too fast. Returns whether the request was counted.
+    /// Counts a request against a caller's rate limit. Returns `false`, and counts nothing, if the caller is over the
+    /// limit.
     pub(crate) fn count(&self, caller: &Arc<str>, per_second: u32) -> bool {
         self.add(caller, 1, per_second, |due, now| due <= now + BURST)
     }
 
-    /// Counts more steps of a request that was counted. They delay the next requests.
+    /// Charges `steps` extra requests for a request that was already admitted. This delays the caller's next requests.
     pub(crate) fn count_steps(&self, caller: &Arc<str>, steps: u32, per_second: u32) {
         self.add(caller, steps, per_second, |_, _| true);
     }

@@ -19,7 +19,8 @@ use crate::protocol::convert;
 /// Maximum size of a request. The same as in etcd.
 const REQUEST_BYTES_MAX: usize = 1024 * 1024 + 512 * 1024;
 
-/// Shorter leases are extended, as in etcd: a change of the leader takes about as long.
+/// Minimum time to live of a lease, in seconds. Shorter leases are extended, as in etcd, because a change of leader
+/// takes about this long.
 const TTL_MIN_S: i64 = 2;
 
 /// A call that changes keys or leases.
@@ -29,7 +30,7 @@ pub(crate) trait Change: Message + Default + 'static {
     /// Takes the command out of the request.
     fn take_command(&mut self) -> Result<Command, Status>;
 
-    /// The response after the command.
+    /// Builds the call's response from the store's reply to the command.
     fn response(self, reply: Reply, header: ResponseHeader) -> Result<Self::Response, Status>;
 }
 

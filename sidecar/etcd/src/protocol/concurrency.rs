@@ -44,7 +44,7 @@ pub(crate) struct CampaignResponse {
     pub(crate) leader: Option<LeaderKey>,
 }
 
-/// The key of a candidate. `rev` is the revision of its creation.
+/// The key that represents a candidate in an election. `rev` is the revision at which the key was created.
 #[derive(Clone, Message)]
 pub(crate) struct LeaderKey {
     #[prost(bytes = "vec", tag = "1")]

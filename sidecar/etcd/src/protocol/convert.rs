@@ -11,7 +11,7 @@ use sidecar_store::keyspace::{
 };
 use tonic::{Code, Status};
 
-/// The response to a request that the keyspace has rejected. Clients compare code and text.
+/// Converts a keyspace error to the gRPC status that etcd would return. Clients compare both the code and the text.
 pub(crate) fn rejection(error: KeyspaceError) -> Status {
     let code = match error {
         KeyspaceError::Compacted | KeyspaceError::FutureRevision | KeyspaceError::LeaseTtlTooLarge => Code::OutOfRange,
@@ -163,7 +163,7 @@ fn response(output: OperationOutput) -> Response {
     }
 }
 
-/// Id of a group in etcd's messages.
+/// Returns the numeric cluster id that represents a group in etcd's messages.
 pub(crate) fn cluster_id(group: &str) -> u64 {
     let hash = Sha256::digest(group);
     hash.iter().take(8).fold(0, |id, byte| (id << 8) | u64::from(*byte)).max(1)

@@ -3,7 +3,7 @@
 use sidecar_consensus::RequestError;
 use tonic::Status;
 
-/// Adds data to an error of etcd. Clients compare the text, so the data is in the metadata.
+/// Adds a metadata entry to an etcd error. Details cannot go into the error's text, because clients compare it.
 pub(crate) fn with_data(mut status: Status, name: &'static str, value: &str) -> Status {
     if let Ok(value) = value.parse() {
         status.metadata_mut().insert(name, value);
@@ -15,7 +15,7 @@ pub(crate) fn no_token() -> Status {
     Status::invalid_argument("etcdserver: user name is empty")
 }
 
-/// Clients authenticate again after this error, for example after a restart of the store.
+/// Returns etcd's error for an invalid token, for example after a restart of the store. Clients then log in again.
 pub(crate) fn invalid_token() -> Status {
     Status::unauthenticated("etcdserver: invalid auth token")
 }
@@ -38,12 +38,12 @@ pub(crate) fn failure(error: RequestError) -> Status {
     }
 }
 
-/// Whether a request was refused because of the caller's rate. It had no effect.
+/// Returns whether a request was refused as "too many requests". Such a request had no effect.
 pub(crate) fn is_above_rate(error: &Status) -> bool {
     error.message() == "etcdserver: too many requests"
 }
 
-/// The response to a change from outside the group that has no envelope.
+/// Returns the error for a change from outside the group that was not sent in a signed envelope.
 pub(crate) fn not_signed() -> Status {
     Status::failed_precondition("the change is not signed: connect with `mycelium-sidecar store connect`")
 }

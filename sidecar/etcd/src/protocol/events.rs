@@ -7,7 +7,7 @@ use sidecar_etcd_api::mvccpb;
 use sidecar_etcd_api::mvccpb::event::EventType;
 use sidecar_store::keyspace::{Event, KeyValueRef};
 
-/// Numbers of the fields of `WatchResponse`, `Event` and `KeyValue`. Each one needs one byte.
+/// Protobuf field numbers in `WatchResponse`, `Event` and `KeyValue`. The tag of each field is encoded in one byte.
 const EVENTS: u32 = 11;
 const KV: u32 = 2;
 const PREV_KV: u32 = 3;
@@ -16,7 +16,7 @@ const VALUE: u32 = 5;
 
 /// An event as a field of a `WatchResponse`.
 pub(crate) struct EncodedEvent<'a> {
-    /// The event without its keys.
+    /// The event without its `kv` and `prev_kv` fields.
     rest: mvccpb::Event,
     current: KeyValueRef<'a>,
     previous: Option<KeyValueRef<'a>>,
@@ -35,7 +35,7 @@ impl<'a> EncodedEvent<'a> {
         field_len(self.content_len())
     }
 
-    /// Appends the bytes from `offset` on, until `out` has `max` bytes.
+    /// Appends the encoded event to `out`, skipping its first `offset` bytes, and stopping when `out` has `max` bytes.
     pub(crate) fn write(&self, mut offset: usize, out: &mut Vec<u8>, max: usize) {
         let mut append = |bytes: &[u8]| {
             let rest = bytes.get(offset..).unwrap_or_default();
@@ -66,7 +66,7 @@ impl<'a> EncodedEvent<'a> {
     }
 }
 
-/// A key without its name and value.
+/// Returns the numeric fields of a key-value pair, with an empty key and value.
 fn numbers(entry: KeyValueRef<'_>) -> mvccpb::KeyValue {
     let KeyValueRef { create_revision, mod_revision, version, lease, .. } = entry;
     mvccpb::KeyValue { create_revision, mod_revision, version, lease, key: Vec::new(), value: Vec::new() }

@@ -27,13 +27,14 @@ use tower::Service;
 /// backpressure for requests. Some clients use one stream for each watch.
 const STREAMS_MAX: u32 = 2048;
 
-/// Size of the data that a client sends before the store reads its request.
+/// HTTP/2 stream window: the maximum number of bytes that a client can send before the store reads its request.
 const STREAM_WINDOW_BYTES: u32 = 128 * 1024;
 
 /// Maximum number of requests that a service may leave unread.
 pub(crate) const WAITING_REQUESTS_MAX: u32 = 120;
 
-/// The unread requests must not fill the window of their connection. Otherwise the requests that they wait for never arrive.
+/// HTTP/2 connection window, in bytes. It is larger than all unread requests together, because they could otherwise
+/// block the requests that they are waiting for.
 const CONNECTION_WINDOW_BYTES: u32 = (WAITING_REQUESTS_MAX + 8) * STREAM_WINDOW_BYTES;
 
 /// Time to finish open calls during shutdown.
@@ -42,9 +43,10 @@ const GRACE: Duration = Duration::from_secs(5);
 /// Pause after an error of `accept`, which happens if no file descriptor is left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Serves the clients of a listener until `stop`, and finishes open calls.
+/// Serves the clients of a listener until `stop` is cancelled, then finishes open calls.
 ///
-/// `connect` returns the service for a connection, which must always be ready. Its argument closes the connection.
+/// `connect` returns the service for a connection, and that service must always be ready. Cancelling the token passed
+/// to `connect` closes the connection.
 pub(crate) async fn listen<C, S>(
     incoming: impl Stream<Item = io::Result<C>>,
     connect: impl Fn(CancellationToken) -> S,

@@ -35,7 +35,8 @@ pub(crate) fn decode_transaction(message: Bytes) -> Result<TxnRequest, Status> {
     TxnRequest::decode(message).map_err(|error| Status::internal(error.to_string()))
 }
 
-/// The fields of a message that have a length, with their numbers. Ends where the message is malformed, and so does the decoder.
+/// Returns the number and content of each length-delimited field in a protobuf message. Stops at malformed data, where
+/// the decoder would stop too.
 fn fields(mut message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
     std::iter::from_fn(move || {
         while !message.is_empty() {

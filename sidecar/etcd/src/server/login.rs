@@ -29,10 +29,11 @@ use crate::protocol::errors::{invalid_token, no_token, not_signed, with_data, wr
 use crate::server::router::Services;
 use crate::store::member::Member;
 
-/// Number of calls after which a connection without a valid token is closed. Each open call needs memory.
+/// Maximum number of calls that a connection may make without a valid token before it is closed. Each open call uses
+/// memory.
 const ATTEMPTS_MAX: u32 = 16;
 
-/// Maximum size of a user with a password.
+/// Maximum size of an authentication request (user name and password), in bytes.
 const LOGIN_BYTES_MAX: usize = 1024;
 
 /// The calls that a token allows. The member refuses a transaction with changes, because nobody has signed it.
@@ -64,13 +65,14 @@ pub struct Login {
 #[derive(Debug)]
 struct Session {
     token: Token,
-    /// SHA-256 of the text. The signature of the same text is verified only once.
+    /// SHA-256 of the token's text, so that the signature is not verified again when the same token is reused.
     digest: [u8; 32],
     services: Services,
 }
 
 impl Login {
-    /// Accepts the tokens of a group. The caller closes the connection when `close` is cancelled.
+    /// Creates the services for one connection, which accept tokens issued for `group`. The caller must close the
+    /// connection when `close` is cancelled.
     pub fn new(member: Arc<Member>, group: &str, close: CancellationToken) -> Self {
         Self { member, group: group.into(), close, attempts: Arc::default(), session: watch::Sender::new(None) }
     }
@@ -93,12 +95,13 @@ impl Login {
             if let Some(session) = &*sessions.borrow_and_update() {
                 return session.token;
             }
-            // `self` has the sender, so there is no error.
+            // Waiting cannot fail, because `self` owns the sender.
             let _ = sessions.changed().await;
         }
     }
 
-    /// Returns the hotkey of a token with its services, or `refusal` with the reason.
+    /// Verifies a token, and returns its hotkey and that hotkey's services. On failure, returns the error from
+    /// `refusal` with the reason attached.
     fn accept(&self, text: &str, refusal: fn() -> Status) -> Result<(Hotkey, Services), Status> {
         let refuse = |reason: &dyn Display| with_data(refusal(), "reason", &reason.to_string());
         let (digest, now_s) = (Sha256::digest(text).into(), now_s());

@@ -34,13 +34,15 @@ use crate::services::external::ExternalClient;
 use crate::services::parts::EncodedBody;
 use crate::store::member::Member;
 
-/// Maximum size of a message about watches or leases. Clients can have many streams of them.
+/// Maximum size of a watch or lease request from a local client, in bytes. It is small because a client can open many
+/// streams of these requests.
 const STREAM_MESSAGE_BYTES_MAX: usize = 64 * 1024;
 
-/// The same for clients outside the group. Each stream keeps a buffer for its largest message.
+/// Maximum size of a watch or lease request from a client outside the group, in bytes. Each stream keeps a buffer as
+/// large as its largest message.
 const EXTERNAL_STREAM_MESSAGE_BYTES_MAX: usize = 4 * 1024;
 
-/// Time after which a request appears in the log.
+/// Duration from which a request is logged as slow.
 const SLOW: Duration = Duration::from_secs(1);
 
 /// Serves the store to the clients of a listener until [`Member::stop`], and finishes open calls.
@@ -56,10 +58,10 @@ where
     }
 }
 
-/// The response to calls of etcd that the store does not have.
+/// The error message for etcd calls that the store does not implement.
 const UNKNOWN: &str = "the store does not offer this call: docs/store-compatibility.md has the list of calls";
 
-/// All services. The path of a call starts with the name of its service.
+/// Routes each call to one of the store's gRPC services, by the service name at the start of the call's path.
 #[derive(Debug, Clone)]
 pub struct Services {
     api: Api,
@@ -103,7 +105,7 @@ impl Service<Request<Body>> for Services {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        // Outside the group, the forwarder has these services, because only it can sign their changes.
+        // Clients outside the group get locks and elections from their forwarder, because only it can sign the changes.
         if self.api.1.is_none() && concurrency::has_call(request.uri().path()) {
             return concurrency::call(self.clone(), self.api.0.stopping.clone(), request);
         }

@@ -25,8 +25,8 @@ use crate::protocol::errors::failure;
 use crate::services::api::Api;
 use crate::store::clients::Caller;
 
-/// An envelope that enters the log with failing commands is charged this many times its size, on top of its normal
-/// cost.
+/// Penalty for an envelope (signed batch) that enters the log with failing commands, as a multiple of its size. It is
+/// charged to the caller's write bandwidth on top of the normal cost.
 const FAILURE_PENALTY: u64 = 7;
 
 impl Api {
@@ -36,15 +36,16 @@ impl Api {
         let check = || self.0.read_state(|state| state.check_request(name, command));
         if check().is_err() {
             self.0.confirm_read().await?;
-            // This error names the rule.
+            // Check the permissions first, because the error from `read_as` names the rule that denies access.
             self.read_as(caller, &command.uses(), |_| ())?;
             check().map_err(rejection)?;
         }
         Ok(())
     }
 
-    /// Checks a command of `bytes` that a client outside the group has signed. Returns its reply, if it needs no log entry.
-    /// `splits` is whether the client splits envelopes.
+    /// Checks a signed command from a client outside the group. Returns the reply if the command needs no log entry,
+    /// and `None` if it should be proposed. `bytes` is the request's size. `splits` is true if the client can split an
+    /// envelope (signed batch) in which only some commands would fail.
     pub(crate) async fn admit_signed(
         &self,
         caller: &Arc<str>,
@@ -122,14 +123,15 @@ impl Api {
     }
 }
 
-/// Replaces the errors that the sidecars of earlier releases cannot decode. They occur only if the state has changed since the admission.
+/// Replaces the errors that sidecars on earlier releases cannot decode. These errors occur only if the state has
+/// changed since the command was admitted.
 pub(crate) fn compatible(reply: Reply) -> Reply {
     let Reply::Envelope(Ok(mut replies)) = reply else { return reply };
     for reply in &mut replies {
         match reply {
             // The client then asks for the reason.
             Err(KeyspaceError::ReplyTooLarge { .. }) => *reply = Err(KeyspaceError::PermissionDenied),
-            // The client reports a timeout, and continues with the next number.
+            // The client reports a timeout, and continues with the next sequence number.
             Err(KeyspaceError::ReplyDropped { .. }) => return Reply::Envelope(Err(EnvelopeError::Repeated)),
             _ => {}
         }

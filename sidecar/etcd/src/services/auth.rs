@@ -20,7 +20,8 @@ use crate::services::cluster::all;
 use crate::store::clients::{Caller, Clients};
 
 impl Api {
-    /// The caller that has sent a request. An error if the request needs a leader and there is none.
+    /// Identifies the caller of a request, and counts the request against the caller's rate limit. Also fails if the
+    /// request requires a leader and there is none.
     pub(crate) async fn caller(&self, metadata: &MetadataMap) -> Result<Caller, Status> {
         if needs_leader(metadata) {
             self.0.check_leader()?;
@@ -63,7 +64,7 @@ impl Api {
         self.0.read_state(|state| state.access()?.limits(caller).requests_per_second)
     }
 
-    /// Counts the steps of a request. The first one was counted with the request.
+    /// Counts each step of a request against the caller's rate limit, except for the first, which `caller` has counted.
     pub(crate) fn count_steps(&self, caller: &Caller, steps: usize) {
         if let (Some(caller), more @ 1..) = (caller, steps.saturating_sub(1))
             && let Some(limit) = self.requests_per_second(caller)
@@ -82,7 +83,7 @@ impl Api {
         Ok(())
     }
 
-    /// Reads keys if the caller has permission at this moment.
+    /// Calls `read` with the keyspace if the caller currently has permission for all `uses`, and fails otherwise.
     pub(crate) fn read_as<T>(
         &self,
         caller: &Caller,

@@ -19,7 +19,8 @@ use crate::protocol::convert::rejection;
 use crate::services::api::Api;
 use crate::store::member::Position;
 
-/// The version of etcd whose behaviour the store has. kube-apiserver uses some calls only from certain versions on.
+/// The etcd version that the store reports and behaves like. kube-apiserver uses some calls only if the version is
+/// recent enough.
 const ETCD_VERSION: &str = "3.7.0";
 
 /// Returns the action of accessing all keys, for a permission check.
@@ -102,7 +103,7 @@ impl Maintenance for Api {
         let caller = self.caller(request.metadata()).await?;
         self.authorise(&caller, &[all(Access::Delete)]).await?;
         let (member, replace) = (self.0.clone(), request.metadata().contains_key(REPLACE));
-        // The task also frees the blocks of a client that has disconnected.
+        // Use a separate task, so that a partial restore is cleaned up even if the client disconnects.
         let restored = tokio::spawn(async move { member.restore(replace, request.into_inner()).await }).await;
         restored.map_err(|error| Status::internal(error.to_string()))??;
         let revision = self.0.read(Keyspace::revision);

@@ -27,7 +27,7 @@ use self::local_client::{LocalClient, delete};
 use crate::protocol::concurrency::{HeaderResponse, LockRequest, LockResponse, UnlockRequest};
 use crate::protocol::raw::RawCodec;
 
-/// Maximum size of a request. It stays in memory for as long as its client waits.
+/// Maximum size of a lock or election request, in bytes. The request stays in memory for as long as its client waits.
 const REQUEST_BYTES_MAX: usize = 64 * 1024;
 
 const LOCK: &str = "/v3lockpb.Lock/Lock";
@@ -40,7 +40,7 @@ const OBSERVE: &str = "/v3electionpb.Election/Observe";
 
 type Messages = BoxStream<'static, Result<Bytes, Status>>;
 
-/// Whether a path is that of a call of these services.
+/// Returns whether a gRPC path belongs to the `Lock` or `Election` service.
 pub(crate) fn has_call(path: &str) -> bool {
     [LOCK, UNLOCK, CAMPAIGN, PROCLAIM, RESIGN, LEADER, OBSERVE].contains(&path)
 }

@@ -34,7 +34,7 @@ const WATCHES_MAX: usize = 100;
 /// Maximum size of the keys and values in a response. Clients in several languages accept 4 MiB.
 const OUTPUT_BYTES_MAX: u64 = 2 * 1024 * 1024;
 
-/// The client of a connection.
+/// The hotkey and resource limits of one connection from outside the group.
 #[derive(Debug)]
 pub(crate) struct ExternalClient {
     hotkey: Hotkey,
@@ -45,7 +45,7 @@ pub(crate) struct ExternalClient {
 }
 
 impl ExternalClient {
-    /// `close` closes the connection.
+    /// Creates the client for a new connection. `close` is cancelled if the connection must be closed to free memory.
     pub(crate) fn new(member: &Member, hotkey: Hotkey, close: CancellationToken) -> Self {
         let name: Arc<str> = hotkey.to_string().into();
         let memory = ConnectionMemory::new(member.memory.clone(), name.clone(), close);
@@ -67,14 +67,15 @@ impl Api {
         }
     }
 
-    /// The response to a request that would wait for too long. Without a leader, the client must use another member.
+    /// Returns the error for a request that would wait too long for bandwidth. If there is no leader, reports that
+    /// instead, so that the client switches to another member.
     fn busy(&self, access: &str) -> Status {
         let reason = format!("clients outside the group {access} too many bytes per second: try again later");
         let busy = || with_data(failure(RequestError::TooManyRequests), "reason", &reason);
         self.0.check_leader().err().unwrap_or_else(busy)
     }
 
-    /// Lets a client outside the group wait until it may send the next message in a stream.
+    /// Makes a client outside the group wait until its rate limit allows the next message in a stream.
     pub(crate) async fn pace(&self, caller: &Caller) {
         if let (Some(_), Some(caller)) = (&self.1, caller)
             && let Some(limit) = self.requests_per_second(caller)
@@ -85,7 +86,8 @@ impl Api {
         }
     }
 
-    /// Refuses a response that is too large. `part` is the size that is in memory at once.
+    /// Refuses a response that is too large. `bytes` is its total size, and `part` is the most that is in memory at
+    /// once.
     pub(crate) fn check_response(&self, bytes: u64, part: u64) -> Result<(), Status> {
         let is_external = self.1.is_some();
         let max = if is_external { OUTPUT_BYTES_MAX } else { local_memory::OUTPUT_BYTES_MAX };
@@ -97,14 +99,16 @@ impl Api {
         Ok(())
     }
 
-    /// Like [`Self::check_response`], and waits for the memory of other responses.
+    /// Checks the size like [`Self::check_response`]. For a local client, then waits until there is memory for the
+    /// response.
     pub(crate) async fn reserve(&self, reservation: &Reservation, bytes: u64, part: u64) -> Result<(), Status> {
         self.check_response(bytes, part)?;
         if self.1.is_some() || part < WAITING_BYTES_MIN {
             return Ok(());
         }
         if local_memory::is_large(part) {
-            // This frees the reservations of a client that does not read.
+            // This wait closes the connection of a client that does not read its responses, which frees its
+            // reservations.
             self.0.pod_memory.until_room().await;
             self.0.budget.response(reservation, part).await?;
         }
@@ -128,7 +132,7 @@ impl Api {
         self.check_forwarding()?;
         self.caller(request.metadata()).await?;
         let (bytes, splits) = (request.get_ref().len(), request.metadata().contains_key(SPLITS));
-        // Few requests have their turn at the same time, so only few are decoded.
+        // Decode only after getting the write permit, so that few decoded requests are in memory at once.
         let _turn = self.0.shares.start_write(&client.name, bytes).await.map_err(|Busy| self.busy("write"))?;
         let mut signed = ExternalRequest::decode(&request.into_inner())
             .map_err(|error| Status::invalid_argument(format!("the request is malformed or too large: {error}")))?;

@@ -86,7 +86,7 @@ impl Api {
         }
         self.admit_scan(&caller, &uses).await?;
         self.start_read().await?;
-        // Returns the size, and the keys if they are small enough.
+        // Returns the size of the result, and the result itself if `fits` accepts that size.
         let read = |fits: fn(u64) -> bool| {
             self.read_as(&caller, &uses, |keyspace| {
                 let bytes = keyspace.read_bytes(&range);
@@ -107,7 +107,7 @@ impl Api {
         Ok(Read::Whole(convert::range_response(output, header)))
     }
 
-    /// Handles the call `Txn`. The generated service would decode a transaction of any size.
+    /// Handles the `Txn` call with a limit on the number of operations. The generated service would decode any number.
     pub(crate) async fn transaction(&self, request: Request<Bytes>) -> Result<Response<Bytes>, Status> {
         let (metadata, extensions, message) = request.into_parts();
         let request = Request::from_parts(metadata, extensions, decode_transaction(message)?);
@@ -123,7 +123,7 @@ impl Api {
         let uses = command.uses();
         self.count_steps(&caller, uses.len());
         let reply = match command {
-            // It needs no log entry.
+            // A read-only transaction needs no log entry.
             Command::Execute(transaction) if transaction.is_read_only() => {
                 self.0.confirm_read().await?;
                 self.admit_scan(&caller, &uses).await?;

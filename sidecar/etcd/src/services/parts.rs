@@ -18,7 +18,7 @@ use tonic::body::Body;
 use crate::protocol::convert::{key_value, range_response, rejection};
 use crate::store::member::Member;
 
-/// Size of keys and values after which a part ends. Smaller reads have one part.
+/// Size of keys and values at which a part of a large range response ends, in bytes. Smaller responses are not split.
 pub(crate) const PART_BYTES: u64 = 512 * 1024;
 
 /// The parts of a response. Only the last part has the header, `more` and `count`.
@@ -27,7 +27,7 @@ pub(crate) struct RangeParts {
     member: Arc<Member>,
     _hold: Arc<Hold>,
     reader: RangeReader,
-    /// `None` after the last part.
+    /// The header, `more` and `count` for the last part. `None` once that part has been returned, or after an error.
     end: Option<RangeResponse>,
 }
 
@@ -47,7 +47,7 @@ impl RangeParts {
         })
     }
 
-    /// All parts as one message: the fields of a message can come in any order, and repeatedly.
+    /// Streams all parts as a single gRPC message. This works because protobuf fields may repeat and come in any order.
     pub(crate) async fn into_message(self) -> Result<EncodedBody, Status> {
         let sizes = self.clone().map(|part| part.map(|part| part.encoded_len()));
         let size = tokio::task::spawn_blocking(|| sizes.sum::<Result<usize, Status>>()).await;
@@ -101,7 +101,7 @@ impl EncodedBody {
         Self(Arc::new(Mutex::new(Some(body))))
     }
 
-    /// Replaces the body of a response, if the response has this extension.
+    /// Replaces the body of a response with the `EncodedBody` in its extensions, if there is one.
     pub(crate) fn put_into(response: &mut http::Response<Body>) {
         if let Some(Self(body)) = response.extensions_mut().remove()
             && let Some(body) = body.lock().take()

@@ -24,7 +24,7 @@ impl Member {
         let command = move |block| Command::RestorePart(RestorePart { id, replace, revision_min, block });
         let restored = self.restore_blocks(parts, command).await;
         if restored.is_err() {
-            // The store may have some of the blocks.
+            // Send an empty block, so that the store discards the blocks that it has already received.
             let _ = self.add_block(command(Vec::new())).await;
         }
         restored
@@ -45,7 +45,7 @@ impl Member {
             while let Some(block) =
                 backup::take_block(&mut bytes).map_err(|error| Status::invalid_argument(error.to_string()))?
             {
-                // The keyspace reports every unreadable snapshot as damaged.
+                // Detect a newer format here, because the keyspace reports every unreadable snapshot as damaged.
                 if Restore::is_first(&block)
                     && let Err(newer @ SnapshotError::TooNew { .. }) = Restore::default().add(&block)
                 {
@@ -75,8 +75,8 @@ impl Member {
     }
 }
 
-/// A revision that no store has used so far: the Unix time in microseconds. No store makes a million revisions per second, and
-/// JavaScript has exact numbers of this size.
+/// Returns a revision that no store has used yet: the Unix time in microseconds. No store creates a million revisions
+/// per second, and JavaScript can represent numbers of this size exactly.
 fn unused_revision() -> i64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(now.as_micros()).unwrap_or_default()

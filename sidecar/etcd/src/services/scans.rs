@@ -13,11 +13,13 @@ use crate::store::clients::Caller;
 /// counts as another request.
 const SCAN_KEYS: usize = 1000;
 
-/// Maximum number of keys in all ranges of a request with several ranges. A full store of a group has less than half of this number.
+/// Maximum total number of keys that a request with several ranges may visit. A group's store holds fewer than half
+/// this many keys when it is full.
 const KEYS_MAX: usize = 500_000;
 
 impl Api {
-    /// Waits until a request may visit its ranges. Returns at once if they have few keys.
+    /// Makes a scan (a request that visits many keys) wait behind earlier scans, and refuses one whose ranges together
+    /// exceed `KEYS_MAX`. Returns at once if the request visits only a few keys.
     pub(crate) async fn admit_scan(&self, caller: &Caller, uses: &[Use]) -> Result<(), Status> {
         let ranges = uses.iter().filter_map(|used| match used {
             Use::Keys { range, .. } if range.single().is_none() => Some(range),

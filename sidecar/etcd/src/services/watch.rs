@@ -43,35 +43,36 @@ use crate::services::parts::EncodedBody;
 use crate::store::clients::Caller;
 use crate::store::member::Member;
 
-/// Size of the events in a part of a response, in bytes.
+/// Maximum number of event bytes that are read from the history and sent at a time.
 const PART_BYTES: usize = 16 * 1024;
 
-/// Size that an event counts for if a filter hides it. This limits the time for which a stream locks the state.
+/// Number of bytes that an event hidden by a filter counts towards the size of a batch. This limits how long a stream
+/// locks the state.
 const HIDDEN_EVENT_BYTES: usize = 256;
 
 /// Size of the events in a response after which the next revision starts a new response. This equals etcd's size limit
 /// for a request.
 const EVENT_BYTES: usize = 1024 * 1024 + 512 * 1024;
 
-/// Time after which a quiet watcher with `progress_notify` hears that it has missed nothing. The same as in etcd.
+/// Interval at which an idle watcher with `progress_notify` is told that it has missed nothing, as in etcd.
 const PROGRESS_INTERVAL: Duration = Duration::from_mins(10);
 
 /// Time between two checks whether there is still a leader.
 const LEADER_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Id in responses that concern no watcher, or all of them.
+/// The watch id in responses that apply to no watcher, or to all watchers of the stream.
 const NO_WATCHER: i64 = -1;
 
-/// The client has disconnected, or has got an error.
+/// Signals that the stream has ended, because the client disconnected or was sent an error.
 struct Disconnected;
 
 #[tonic::async_trait]
 impl Watch for Api {
-    /// [`EncodedBody`] replaces this stream.
+    /// An empty placeholder, because [`EncodedBody`] supplies the real response body.
     type WatchStream = stream::Empty<Result<WatchResponse, Status>>;
 
     async fn watch(&self, request: Request<Streaming<WatchRequest>>) -> Result<Response<Self::WatchStream>, Status> {
-        // One part waits for a slow client. Everything else waits in the history.
+        // Buffer only one part for a slow client. Its remaining events stay in the history.
         let (responses, receiver) = mpsc::channel(1);
         let needs_leader = needs_leader(request.metadata());
         let memory = self.1.as_ref().map(|client| &client.memory).or_else(|| request.extensions().get()).cloned();
@@ -101,24 +102,27 @@ impl Watch for Api {
 /// One stream with its watchers.
 struct WatchStream {
     api: Api,
-    /// `None` for the watches of locks and elections, whose memory is counted with their call instead.
+    /// The budget that the watches are charged to. `None` for the watches of locks and elections, whose memory is
+    /// counted with their call instead.
     memory: Option<ConnectionMemory>,
     member: Arc<Member>,
     caller: Caller,
-    /// The roles and rules by which all watchers were judged.
+    /// The access table against which the permissions of all watchers were last checked.
     judged: Option<Arc<AccessTable>>,
     responses: mpsc::Sender<Frame<Bytes>>,
     watchers: BTreeMap<i64, Watched>,
     ids: WatchIds,
-    /// End of the skipped revisions against which all watchers were checked.
+    /// End of the range of revisions that a restore skipped, as of the last time that `cancel_lost` checked the
+    /// watchers.
     lost_until: i64,
-    /// Revision of the last compaction after which the watchers were told their progress.
+    /// Revision of the last compaction for which progress notifications were sent.
     compacted: i64,
     /// Wakes the stream after a change of a watched key, and after a compaction.
     changed: Arc<Notify>,
-    /// Set when a watcher wants notifications of its progress.
+    /// Timer for progress notifications. `None` until a watcher requests them.
     progress: Option<Interval>,
-    /// Set if the client has to hear that there is no leader. Otherwise, the stream continues when there is one again.
+    /// Timer for leader checks, if the client wants an error while there is no leader. If `None`, the stream simply
+    /// continues when there is a leader again.
     leader_checks: Option<Interval>,
 }
 
@@ -126,7 +130,7 @@ struct Watched {
     watcher: Arc<Watcher>,
     /// The request that created the watcher, without its keys.
     options: WatchCreateRequest,
-    /// Whether nothing was sent since the last notification of progress.
+    /// True if no event has been sent to this watcher since the last round of progress notifications.
     is_quiet: bool,
     /// A permit for one of the limited number of watches that a client outside the group may have.
     _place: Option<OwnedSemaphorePermit>,
@@ -188,7 +192,7 @@ impl WatchStream {
         let range = KeyRange::new(if key.is_empty() { vec![0] } else { key }, end);
         let refused = self.api.authorise(&self.caller, &reads(&range)).await.err();
         let place = self.api.1.as_ref().map(|client| client.watches.clone().try_acquire_owned());
-        // The client can repeat a filter any number of times.
+        // Remove duplicates, because the client can repeat a filter any number of times.
         let filters = [FilterType::Noput, FilterType::Nodelete].map(i32::from);
         request.filters = filters.into_iter().filter(|filter| request.filters.contains(filter)).collect();
         let reason = if request.start_revision < 0 {
@@ -256,7 +260,7 @@ impl WatchStream {
         })
     }
 
-    /// Sends all events that the watchers have not received. Returns the revision up to which they have received all.
+    /// Sends all pending events to the watchers. Returns the revision up to which all watchers are now up to date.
     async fn deliver(&mut self) -> Result<i64, Disconnected> {
         loop {
             let mut batch = self.read_batch();
@@ -301,7 +305,8 @@ impl WatchStream {
         Ok(())
     }
 
-    /// Sends the events that were measured for a watcher. Returns `false` if they were gone before the first byte.
+    /// Sends the events that `measure` selected for a watcher. Returns `false` if they were compacted before anything
+    /// was sent.
     async fn send_events(&self, watch_id: i64, events: Events) -> Result<bool, Disconnected> {
         let Some(watched) = self.watchers.get(&watch_id) else { return Ok(true) };
         let Events { promised, mut next, responses } = events;
@@ -325,7 +330,8 @@ impl WatchStream {
         Ok(true)
     }
 
-    /// Waits until the client takes another part. A client outside the group also waits for its part of the bandwidth.
+    /// Waits until the response channel has room for another part. A client outside the group also waits for its share
+    /// of the bandwidth.
     async fn room(&self, bytes: usize) -> Result<mpsc::Permit<'_, Frame<Bytes>>, Disconnected> {
         let room = self.responses.reserve().await.map_err(|_| Disconnected)?;
         if let Some(client) = &self.api.1 {
@@ -335,7 +341,7 @@ impl WatchStream {
         Ok(room)
     }
 
-    /// Measures the next events of all watchers at one revision of the store.
+    /// Selects the next events of all watchers at one revision of the store, and computes their encoded size.
     fn read_batch(&mut self) -> Batch {
         self.member.read_state(|state| {
             let keyspace = state.keyspace();
@@ -381,7 +387,8 @@ impl WatchStream {
         if self.progress.is_some() {
             let compacted = self.member.read(Keyspace::compacted);
             if std::mem::replace(&mut self.compacted, compacted) != compacted {
-                // The last event of a watcher can be older than the compaction too.
+                // Notify every watcher, because even one that has just had an event could otherwise resume before the
+                // compaction.
                 self.watchers.values_mut().for_each(|watched| watched.is_quiet = true);
                 return self.report_progress().await;
             }
@@ -424,7 +431,7 @@ impl WatchStream {
     /// Ends the stream with an error.
     async fn fail(&self, error: &Status) -> Disconnected {
         let mut trailers = HeaderMap::new();
-        // Without trailers, the client gets an error too.
+        // If the trailers cannot be built, the client still sees an error, because the stream ends without them.
         if error.add_header(&mut trailers).is_ok() {
             let _ = self.responses.send(Frame::trailers(trailers)).await;
         }
@@ -444,42 +451,43 @@ impl Drop for WatchStream {
 #[derive(Default)]
 struct Batch {
     revision: i64,
-    /// Whether the watchers have everything up to `revision`.
+    /// Whether this batch brings all watchers up to date with `revision`.
     is_complete: bool,
-    /// By the id of their watcher.
+    /// The events to send, each with the id of their watcher.
     events: Vec<(i64, Events)>,
     /// Watchers of keys that the caller may no longer read, with the reason.
     denied: Vec<(i64, String)>,
-    /// Watchers whose next events are gone.
+    /// Ids of the watchers whose next events have been compacted.
     too_slow: Vec<i64>,
 }
 
 /// The next events of a watcher, which are still in the history.
 struct Events {
-    /// Revision for the headers of the responses.
+    /// Revision to put in the response headers. These events bring the watcher up to date with that revision.
     promised: i64,
     next: Cursor,
     /// Size of the events in each response. All but the last one are fragments.
     responses: Vec<usize>,
 }
 
-/// A place in the encoded events.
+/// A byte position in a watcher's encoded events.
 struct Cursor {
     event: EventPosition,
-    /// Bytes of this event that are before the place.
+    /// Number of bytes of `event` that have already been encoded.
     offset: usize,
 }
 
 impl Watched {
-    /// Measures events from a revision on until `bytes` reaches the limit. Returns them with the revision that comes next, if
-    /// there is more. Only fragments split a revision.
+    /// Selects the events from revision `from` on, and adds their encoded size to `bytes` until that reaches
+    /// `EVENT_BYTES`. Returns the events, and the revision to continue from if more remain. The events of one revision
+    /// are split only into fragments.
     fn measure(
         &self,
         keyspace: &Keyspace,
         from: i64,
         bytes: &mut usize,
     ) -> Result<(Option<Events>, Option<i64>), KeyspaceError> {
-        // The length of a message has 32 bits, and some clients read it with a sign.
+        // A gRPC message's length has 32 bits, and some clients read it as a signed number.
         let response_max = if self.options.fragment { EVENT_BYTES } else { i32::MAX as usize / 2 };
         let (mut first, mut responses, mut last, mut rest) = (None, Vec::new(), 0, None);
         for event in keyspace.events(&self.watcher.range, from)? {
@@ -506,7 +514,7 @@ impl Watched {
         Ok((first.map(|event| Events { promised, next: Cursor { event, offset: 0 }, responses }), rest))
     }
 
-    /// Appends the next `bytes` of the events.
+    /// Appends the next `bytes` bytes of the encoded events to `out`, and advances the cursor `next`.
     fn encode(
         &self,
         keyspace: &Keyspace,

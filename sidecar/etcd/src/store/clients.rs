@@ -27,12 +27,12 @@ pub struct AccessRules {
 #[serde(deny_unknown_fields)]
 struct UserRule {
     role: StoreRole,
-    /// In hex digits, as `sha256sum` prints them.
+    /// SHA-256 of the user's password in hexadecimal, as `sha256sum` prints it.
     password_sha256: String,
 }
 
 impl AccessRules {
-    /// The roles and rules of the users.
+    /// Builds the access table from the users' roles and rules.
     ///
     /// # Errors
     /// The name of a user is invalid, or a rule is for an unknown user.
@@ -60,10 +60,10 @@ impl AccessRules {
     }
 }
 
-/// The clients of a store.
+/// How a store identifies its clients.
 #[derive(Debug)]
 pub enum Clients {
-    /// Everybody who can connect may do everything.
+    /// Clients are not identified, and anyone who can connect has full access.
     Unknown,
     /// All clients have the permissions of the hotkey that signs their changes.
     Hotkey(Writer),
@@ -84,16 +84,16 @@ pub struct Users {
 #[derive(Debug)]
 struct User {
     password_sha256: String,
-    /// Valid until the store stops. Go clients authenticate again before every stream, so a user always gets the same
-    /// token.
+    /// The user's authentication token, which is valid until the store stops. It is reused for every login, because Go
+    /// clients authenticate again before each stream.
     token: String,
 }
 
 impl Users {
-    /// Checks the rules.
+    /// Validates the rules, and creates the users with a random token each.
     ///
     /// # Errors
-    /// Those of [`AccessRules::table`].
+    /// The same as for [`AccessRules::table`].
     pub fn new(rules: AccessRules) -> Result<Self, ValueError> {
         let mut users = Self { table: rules.table()?, by_name: BTreeMap::new(), by_token: BTreeMap::new() };
         for (name, UserRule { password_sha256, .. }) in rules.users {
@@ -110,5 +110,5 @@ impl Users {
     }
 }
 
-/// Name of a caller. `None` may do everything.
+/// The name of the user or hotkey that sent a request. `None` is a caller with full access.
 pub(crate) type Caller = Option<Arc<str>>;

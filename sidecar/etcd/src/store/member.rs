@@ -28,10 +28,12 @@ use crate::protocol::convert::{cluster_id, rejection};
 use crate::protocol::errors::{failure, not_signed};
 use crate::store::clients::{Caller, Clients};
 
-/// Time that a request waits for the first block of the chain, from which the roles are derived.
+/// Maximum time that a request waits for the group to read its first block from the chain, which determines the
+/// callers' roles.
 const CHAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time for a client to take a large response. Until then, the store keeps the history that the response needs.
+/// Maximum time for a client to read a large response. The store retains the history that the response needs for this
+/// long.
 const READ_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Settings of a store.
@@ -41,9 +43,9 @@ pub struct Settings {
     pub name: String,
     /// URLs at which clients reach the member.
     pub client_urls: Vec<String>,
-    /// Size in bytes at which a standalone store refuses new values. A group replicates its size.
+    /// Size at which a standalone store refuses new values, in bytes. A group uses its replicated size limit instead.
     pub quota_bytes: u64,
-    /// The clients. Their permissions depend on this.
+    /// How clients are identified, which determines their permissions.
     pub clients: Clients,
 }
 
@@ -56,10 +58,10 @@ pub struct Member {
     replica: Arc<Replica>,
     log: Log,
     pub(crate) rates: Rates,
-    /// Memory for the bodies of clients outside the group.
+    /// Memory budget for the connections and messages of clients outside the group.
     pub(crate) memory: Arc<Memory>,
     pub(crate) shares: Shares,
-    /// Memory for all other clients, and for their large messages.
+    /// Memory budget for local clients. Their large messages also count against `budget`.
     pub(crate) pod_memory: Arc<PodMemory>,
     pub(crate) budget: MemoryBudget,
     /// The queue of requests that visit many keys.
@@ -68,9 +70,9 @@ pub struct Member {
     pub(crate) stopping: CancellationToken,
 }
 
-/// What decides the order of all commands.
+/// The mechanism that puts all commands in order: a local lock, or the group's Raft log.
 enum Log {
-    /// The lock of the replica. Contains the number of commands so far.
+    /// A standalone store, where the replica's lock orders the commands. Contains the number of commands so far.
     Standalone(AtomicU64),
     Group(ConsensusManager),
 }
@@ -81,7 +83,7 @@ impl fmt::Debug for Log {
     }
 }
 
-/// Where the member is in the log.
+/// The member's Raft term, leader and log indexes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Position {
     pub(crate) term: u64,
@@ -128,7 +130,7 @@ impl Member {
         }
     }
 
-    /// Whether a hotkey is registered on the subnet, or named by the Network.
+    /// Returns whether a hotkey is registered on the subnet, or is named in the Network resource.
     pub fn is_named(&self, hotkey: &Hotkey) -> bool {
         self.read_state(|state| state.access().is_some_and(|table| table.is_named(&hotkey.to_string())))
     }
@@ -153,8 +155,8 @@ impl Member {
         Ok(reply)
     }
 
-    /// Compacts the history while the group has members of an earlier release. In later versions of the state, members
-    /// compact when they apply the log.
+    /// Compacts the history if that is due. This is only needed while the group has members on an earlier release,
+    /// because later state versions compact as the log is applied.
     async fn forget_old_history(&self) {
         if let Some(revision) = self.read_state(ReplicatedState::due_compaction) {
             // Another client may have done the same in the meantime.
@@ -162,7 +164,7 @@ impl Member {
         }
     }
 
-    /// Executes a command with the next block of a snapshot.
+    /// Executes a restore command, which carries the next block of a backup file.
     pub(crate) async fn add_block(&self, block: sidecar_store::Command) -> Result<KeysReply, Status> {
         match &self.log {
             Log::Standalone(index) => self.apply(index, block),
@@ -170,7 +172,7 @@ impl Member {
         }
     }
 
-    /// Applies a command of a single member.
+    /// Applies a command directly to a standalone store.
     fn apply(&self, index: &AtomicU64, command: sidecar_store::Command) -> Result<KeysReply, Status> {
         let index = index.fetch_add(1, Ordering::Relaxed) + 1;
         match self.replica.apply(index, Some(command)) {
@@ -199,7 +201,8 @@ impl Member {
         reply.map_err(rejection)
     }
 
-    /// Returns when this member has every change that was answered before the call. A single member always has.
+    /// Waits until this member has applied every change that was acknowledged before the call. A standalone store
+    /// returns at once.
     pub(crate) async fn confirm_read(&self) -> Result<(), Status> {
         match &self.log {
             Log::Standalone(_) => Ok(()),
@@ -207,17 +210,17 @@ impl Member {
         }
     }
 
-    /// Reads the keys. No change is made until `read` returns.
+    /// Calls `read` with the keyspace. The state cannot change until `read` returns.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&Keyspace) -> T) -> T {
         self.replica.read(read)
     }
 
-    /// Reads a file with all keys in parts.
+    /// Starts a backup of all keys, and returns an iterator over the parts of the file.
     pub(crate) fn backup(&self) -> StateFile {
         self.replica.file(Some(READ_TIMEOUT), |state| backup::read(state.keyspace()))
     }
 
-    /// Starts to read keys one after the other.
+    /// Starts to read a range key by key. Returns a `Hold` that retains the history for the read, and the reader.
     pub(crate) fn read_range(&self, range: &Range) -> Result<(Arc<Hold>, RangeReader), Status> {
         let (hold, reader) = self.replica.hold(Some(READ_TIMEOUT), |state| {
             let reader = state.keyspace().read_range(range);
@@ -226,12 +229,14 @@ impl Member {
         Ok((hold, reader.map_err(rejection)?))
     }
 
-    /// Reads keys together with the callers' permissions. No change is made until `read` returns.
+    /// Calls `read` with the whole state, including the callers' permissions. The state cannot change until `read`
+    /// returns.
     pub(crate) fn read_state<T>(&self, read: impl FnOnce(&ReplicatedState) -> T) -> T {
         self.replica.read_state(read)
     }
 
-    /// Waits until the group has read the chain, if the role of a caller depends on this. Gives up after some time.
+    /// Waits until the group has read the chain, unless the caller's role is already known. Gives up after
+    /// `CHAIN_TIMEOUT`.
     pub(crate) async fn until_role_is_known(&self, caller: &str) {
         let is_known = |table: &Arc<AccessTable>| table.block > 0 || table.callers.contains_key(caller);
         if !self.read_state(|state| state.access().is_some_and(is_known)) {
@@ -239,7 +244,7 @@ impl Member {
         }
     }
 
-    /// The reply to an envelope that has already taken effect.
+    /// Returns the reply to an envelope (signed batch) that a client has resent after it took effect.
     pub(crate) fn repeated(&self, envelope: &Envelope) -> sidecar_store::Reply {
         self.replica.repeated(envelope)
     }
@@ -248,7 +253,7 @@ impl Member {
         self.replica.count_denial(role);
     }
 
-    /// Changes the table of watchers. No change is made until `update` returns.
+    /// Calls `update` to modify the table of watchers. The state cannot change until `update` returns.
     pub(crate) fn update_watchers<T>(&self, update: impl FnOnce(&ReplicatedState, &mut Watchers) -> T) -> T {
         self.replica.update_watchers(update)
     }
@@ -285,7 +290,8 @@ impl Member {
         if self.position().leader == 0 { Err(failure(RequestError::NoLeader)) } else { Ok(()) }
     }
 
-    /// All members. Clients reach only this one, because the others serve the containers of their own pods.
+    /// Returns all members of the group. Only this member is listed with client URLs, because each member serves the
+    /// containers of its own pod.
     pub(crate) fn members(&self) -> Vec<pb::Member> {
         let Settings { name, client_urls, .. } = &self.settings;
         let me = pb::Member { id: self.id, name: name.clone(), client_ur_ls: client_urls.clone(), ..<_>::default() };

@@ -11,13 +11,16 @@ use tonic::Status;
 
 use crate::protocol::errors::is_above_rate;
 
-/// Number of refused requests that are repeated at the same time. Several are needed to reach the rate over a slow link.
+/// Maximum number of rate-limited requests that are retried concurrently. Over a slow link, several are needed to reach
+/// the permitted rate.
 const REPEATED_MAX: usize = 8;
 
-/// Pause before the first repetition. All repetitions together are then somewhat faster than a miner's default of 50 per second.
+/// Initial pause between retries of a rate-limited request. All concurrent retries together then run somewhat faster
+/// than a miner's default limit of 50 requests per second.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The pause doubles up to this. A large request can leave a debt of many seconds, and the member reads each repetition in full.
+/// Maximum pause between retries, up to which the pause doubles. A large request can use up the caller's rate for many
+/// seconds, and the member reads each retry in full.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// Pause before an urgent request is retried: the interval between two requests at a miner's default rate.
@@ -26,11 +29,11 @@ const URGENT_PAUSE: Duration = Duration::from_millis(20);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Priority {
     Normal,
-    /// Does not wait behind other requests.
+    /// The request is retried without waiting behind other requests.
     Urgent,
 }
 
-/// The requests that a member has refused because of the rate, in the order of their arrival.
+/// A first-in, first-out queue of the requests that a member has refused because of the caller's rate limit.
 pub(super) struct RateQueue(Semaphore);
 
 impl Default for RateQueue {

@@ -26,7 +26,7 @@ use crate::protocol::calls::needs_leader;
 use crate::protocol::errors::is_above_rate;
 use crate::protocol::watch_ids::WatchIds;
 
-/// Messages that wait for the client, and for the member.
+/// Capacity of each message queue of a watch stream: responses to the client, and requests to the member.
 const MESSAGES_MAX: usize = 8;
 
 /// If a client does not read its events for this long, the connection to the member is closed until the client reads
@@ -56,7 +56,7 @@ impl Watch for Forwarder {
     }
 }
 
-/// One stream with its watches.
+/// A client's watch stream, with the state needed to resume its watches at another member.
 struct WatchStream {
     forwarder: Forwarder,
     needs_leader: bool,
@@ -71,17 +71,17 @@ struct WatchStream {
 
 /// A watch, and what the client has received.
 struct Watched {
-    /// Creates the watch again. `start_revision` is the revision of the next event.
+    /// The request that recreates the watch after a reconnect. Its `start_revision` is the revision of the next event.
     request: WatchCreateRequest,
-    /// Number of events at `start_revision` that the client has received, because their response came in parts.
+    /// Number of events at `start_revision` that the client has already received in fragments of a response.
     received: usize,
-    /// Number of events that the member sends again.
+    /// Number of events to skip after a reconnect, because the member resends them and the client already has them.
     repeated: usize,
 }
 
 enum Unconfirmed {
     New(WatchCreateRequest),
-    /// The client has this watch already.
+    /// The id of a watch that is being recreated after a reconnect. The client has already had its confirmation.
     Known(i64),
 }
 
@@ -91,11 +91,11 @@ struct Connection {
     responses: Streaming<WatchResponse>,
 }
 
-/// What follows after a message.
+/// What the stream does after it has handled a message.
 enum Next {
     Continue,
     Reconnect,
-    /// The client is slow. The connection ends, and the next one begins after the client has taken this response.
+    /// The client is slow. Close the connection to the member, and reconnect once the client has taken this response.
     Wait(Box<WatchResponse>),
     End,
 }
@@ -110,7 +110,8 @@ impl WatchStream {
                 let mut connection = match self.connect().await {
                     Ok(connection) => connection,
                     Err(error) if is_above_rate(&error) || (is_temporary(&error) && !self.needs_leader) => {
-                        // Without validators, the error comes at once.
+                        // Pause to avoid a busy loop, because connecting fails immediately if the group has no
+                        // validators.
                         sleep(PAUSE).await;
                         continue;
                     }
@@ -178,7 +179,8 @@ impl WatchStream {
             let request = with_leader(Request::new(all), true);
             let opened = WatchClient::new(member).max_decoding_message_size(usize::MAX).watch(request).await;
             let responses = opened.map_err(|error| match error.code() {
-                // Many watches may continue at the same time.
+                // Many watches may resume at the same time and exhaust the member's resources, so treat this as
+                // temporary.
                 Code::ResourceExhausted if !is_above_rate(&error) => Status::unavailable(error.message()),
                 _ => error,
             })?;
@@ -213,7 +215,7 @@ impl WatchStream {
             }
             _ => request,
         };
-        // The next connection creates the watches that are missing.
+        // If sending fails, the next connection creates any missing watches.
         if connection.requests.send(request).await.is_ok() { Next::Continue } else { Next::Reconnect }
     }
 
@@ -230,7 +232,8 @@ impl WatchStream {
         }
     }
 
-    /// Records what the client receives with a response. Returns `None` if this is nothing new.
+    /// Updates the watches' resume positions from a member's response. Returns the response to pass on, or `None` if it
+    /// contains nothing new for the client.
     fn receive(&mut self, mut response: WatchResponse) -> Option<WatchResponse> {
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         self.header = response.header;
@@ -255,7 +258,7 @@ impl WatchStream {
             return Some(response);
         }
         if response.watch_id < 0 {
-            // No watch has missed anything.
+            // This is a progress notification for the whole stream: all watches are up to date.
             self.watches.values_mut().for_each(|watched| watched.continue_from(revision + 1));
             return Some(response);
         }
@@ -285,7 +288,7 @@ impl WatchStream {
 }
 
 impl Watched {
-    /// The client has received everything before this revision.
+    /// Records that the client has received all events before `revision`, so that the watch resumes there.
     fn continue_from(&mut self, revision: i64) {
         if revision > self.request.start_revision {
             (self.request.start_revision, self.received, self.repeated) = (revision, 0, 0);
@@ -299,7 +302,7 @@ fn id_at_member(id: i64) -> i64 {
 
 fn create(mut request: WatchCreateRequest) -> WatchRequest {
     request.watch_id = id_at_member(request.watch_id);
-    // The notifications also tell from which revision the watch can continue.
+    // Always request progress notifications, because they advance the revision from which the watch can resume.
     request.progress_notify = true;
     WatchRequest { request_union: Some(RequestUnion::CreateRequest(request)) }
 }

@@ -43,7 +43,7 @@ pub(super) async fn leader(client: &LocalClient, request: LeaderRequest) -> Resu
     Ok(response)
 }
 
-/// Streams the current leader, each later one, and each value that they proclaim.
+/// Streams the election's current leader, every later leader, and each value that a leader proclaims.
 pub(super) fn observe(
     client: LocalClient,
     request: LeaderRequest,
@@ -55,7 +55,8 @@ pub(super) fn observe(
 struct Observer {
     client: LocalClient,
     name: Vec<u8>,
-    /// The keys whose next change concerns the leader. `None` before the first read.
+    /// The watch that detects the next change: on the leader's key, or on all candidates' keys if there is no leader.
+    /// `None` before the first read.
     watch: Option<WatchCreateRequest>,
     /// Revision of the last value that the client has received.
     sent: i64,
@@ -92,7 +93,7 @@ impl Observer {
     }
 }
 
-/// The leader at a revision, or now.
+/// Reads the election's leader at `revision`, or the current leader if `revision` is `None`.
 async fn leader_at(client: &LocalClient, name: &[u8], revision: Option<i64>) -> Result<LeaderResponse, Status> {
     let first = RangeRequest { revision: revision.unwrap_or_default(), ..first_of(name) };
     let response = client.transaction(None, vec![read(first)]).await?;

@@ -25,7 +25,7 @@ use tower::util::BoxCloneSyncService;
 use crate::protocol::calls::needs_leader;
 use crate::protocol::errors::{failure, is_above_rate};
 
-/// Pause before a request is repeated that the store could not take.
+/// Pause before retrying a request that failed because of an outage or a rate limit.
 const PAUSE: Duration = Duration::from_millis(100);
 
 type Store = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Infallible>;
@@ -63,7 +63,7 @@ impl LocalClient {
         Ok(LeaseClient::new(self.store.clone()).lease_grant(request).await?.into_inner().id)
     }
 
-    /// Executes operations if a condition is true, or if there is none.
+    /// Executes the operations in `then` as one transaction, provided that `when` is true or `None`.
     pub(super) async fn transaction(&self, when: Option<Compare>, then: Vec<RequestOp>) -> Result<TxnResponse, Status> {
         let request = TxnRequest { compare: when.into_iter().collect(), success: then, failure: Vec::new() };
         Ok(KvClient::new(self.store.clone()).txn(self.request(request)).await?.into_inner())
@@ -87,7 +87,8 @@ impl LocalClient {
         Err(failure(RequestError::Stopped))
     }
 
-    /// Repeats a step during an outage and above the caller's rate, until the store stops. The step must be safe to repeat.
+    /// Runs `step`, and retries it after an outage or a rate limit error until the store stops. The step must be safe
+    /// to repeat.
     pub(super) async fn repeat<T, F: Future<Output = Result<T, Status>>>(
         &self,
         step: impl Fn() -> F,

@@ -17,20 +17,21 @@ use tonic::Status;
 use super::local_client::{LocalClient, delete, found, modified_at, put, read};
 use crate::protocol::errors::failure;
 
-/// Time to live of the lease for a client that has none. Nobody renews it. The same as in etcd.
+/// Time to live of the lease that is granted to a client that supplies none, in seconds, as in etcd. This lease is
+/// never renewed.
 const DEFAULT_TTL_S: i64 = 60;
 
 /// Time limit for leaving the queue during an outage. After that, the key remains until its lease expires.
 const LEAVE_TIMEOUT: Duration = Duration::from_mins(10);
 
-/// The key of a client that is the first of its queue.
+/// The key of the client at the front of a queue, which holds the lock or leads the election.
 pub(super) struct First {
     pub(super) header: Option<ResponseHeader>,
-    /// Without the value.
+    /// The client's key, without its value.
     pub(super) entry: KeyValue,
 }
 
-/// Reads the first key of a queue.
+/// Returns a request that reads the oldest key in the queue of the lock or election `name`.
 pub(super) fn first_of(name: &[u8]) -> RangeRequest {
     RangeRequest {
         key: [name, b"/"].concat(),
@@ -43,10 +44,11 @@ pub(super) fn first_of(name: &[u8]) -> RangeRequest {
     }
 }
 
-/// Joins a queue, and waits until all earlier keys are gone. A lease that is in the queue already keeps its place.
+/// Joins the queue of a lock or election, and waits until all earlier keys are gone. A lease that is already in the
+/// queue keeps its place.
 ///
 /// # Cancel safety
-/// The work has a task of its own, which removes the key after this future was dropped.
+/// The work runs in a separate task, which removes the key if this future is dropped.
 pub(super) async fn until_first(
     client: LocalClient,
     name: Vec<u8>,
@@ -78,7 +80,7 @@ pub(super) async fn until_first(
     result.await.unwrap_or_else(|_| Err(failure(RequestError::Stopped)))
 }
 
-/// The place of a client in a queue.
+/// A client's position in the queue of a lock or election.
 struct Place {
     client: LocalClient,
     name: Vec<u8>,
@@ -88,11 +90,12 @@ struct Place {
 }
 
 impl Place {
-    /// Also returns whether the place is the first one.
+    /// Adds the client's key to the queue. Returns its place, and whether that place is at the front.
     async fn join(client: LocalClient, name: Vec<u8>, lease: i64, value: Vec<u8>) -> Result<(Self, bool), Status> {
         let lease = if lease == 0 { client.grant_lease(DEFAULT_TTL_S).await? } else { lease };
         let key = [&name, format!("/{lease:x}").as_bytes()].concat();
-        // Unlike etcd, this also writes a key that exists. `leave` of an earlier call then has no effect.
+        // Unlike etcd, write the key even if it exists. The new revision stops an earlier call's `leave` from deleting
+        // it.
         let operations = vec![
             put(key.clone(), value, lease),
             read(RangeRequest { key, keys_only: true, ..RangeRequest::default() }),
