@@ -65,7 +65,7 @@ pub(crate) struct Context {
 pub(crate) struct NetworkVersion {
     /// Hash of the network file that the pods should have.
     pub(crate) file: String,
-    /// Hash of the network file without the validator group's details, which miners do not read.
+    /// Hash of the network file as it matters to miners: of the validator group, it covers only the ID.
     pub(crate) file_of_miners: String,
     /// The namespaces of the Network's workloads, each with an error message if the file could not be written there.
     pub(crate) namespaces: BTreeMap<String, Result<(), String>>,
@@ -118,7 +118,7 @@ impl Context {
         }))
     }
 
-    /// Records the result of a Network's reconcile, and triggers the affected workloads.
+    /// Records the result of a Network's reconcile, and triggers a reconcile of each workload that the change affects.
     pub(crate) fn set_network_version(&self, network: &str, version: NetworkVersion) {
         let mut versions = self.versions.lock();
         let before = versions.get(network).cloned();

@@ -132,7 +132,7 @@ impl Dispatcher {
         });
     }
 
-    /// Watches a kind that the operator creates. A change triggers the object's owner.
+    /// Watches a kind that the operator creates. A change to an object triggers a reconcile of its workload or Network.
     fn watch_owned<K: Cached + kube::Resource<Scope = NamespaceResourceScope>>(&mut self) {
         let managed = watcher::Config::default().labels(labels::MANAGED);
         self.watch(self.in_namespaces(), managed, |ctx, event: Event<K>| {
@@ -146,7 +146,8 @@ impl Dispatcher {
     }
 }
 
-/// Triggers the workload that an object was created for, or its Network if there is no such workload.
+/// Triggers a reconcile of the workload that an object was created for. If the object does not belong to a workload,
+/// its Network is reconciled instead.
 fn trigger_owner(triggers: &Triggers, object: &ObjectMeta) {
     let label = |name: &str| object.labels.as_ref()?.get(name);
     // A download pod lacks the workload labels, so fall back to the owner reference.

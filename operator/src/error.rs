@@ -25,7 +25,7 @@ pub(crate) enum Error {
 }
 
 impl Error {
-    /// Label value for metrics.
+    /// Returns the name of this kind of error, for use as a metric label.
     pub(crate) fn label(&self) -> &'static str {
         match self {
             Self::Api { .. } => "api",

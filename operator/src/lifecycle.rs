@@ -65,7 +65,8 @@ use crate::resources::download::{Pull, Pulls};
 /// The result of the lifecycle for one reconcile of a workload.
 #[derive(Debug)]
 pub(crate) struct Decision {
-    /// The next history, if it differs from the stored one. Storing it makes the other fields out of date.
+    /// The next history, if it differs from the stored history. Once it has been stored, the other fields of this
+    /// decision are out of date.
     pub(crate) transition: Option<Transition>,
     /// The pod that should run. `None` if the spec is invalid and no pod has worked yet.
     pub(crate) target: Option<Pod>,

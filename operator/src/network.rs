@@ -43,11 +43,11 @@ use crate::resources::{config_map, disruption_budget};
 const RESYNC: Duration = Duration::from_mins(1);
 /// Requeue delay while the group has no leader, because the next step depends on how long that has lasted.
 const LEADERLESS_RECHECK: Duration = Duration::from_secs(10);
-/// Requeue delay while waiting for a new endpoint to respond, or for the gateways' key.
+/// Requeue delay while waiting for a new chain endpoint to respond, or for the gateways' TLS key.
 const ENDPOINT_RECHECK: Duration = Duration::from_secs(2);
 
-/// How often the validator list is updated in namespaces without validators. The delay hardly matters, because the
-/// kubelet takes about a minute to update a mounted file anyway.
+/// Minimum interval between updates of the network file's validator list in namespaces that contain only miners. The
+/// delay hardly matters, because the kubelet takes about a minute to update a mounted file anyway.
 const SPREAD_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Reconciles one Network and returns the requeue delay.

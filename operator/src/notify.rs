@@ -71,7 +71,7 @@ pub(crate) struct Notifier {
 }
 
 impl Notifier {
-    /// Returns `None` if no notification Secret is configured.
+    /// Creates the notifier, or returns `None` if no notification Secret is configured.
     pub(crate) fn new(args: &Args) -> Option<Self> {
         let secret = args.notification_secret.clone().filter(|name| !name.is_empty())?;
         let (namespace, record) = (args.lease_namespace.clone(), format!("{}-notifications", args.lease_name));

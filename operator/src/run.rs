@@ -119,7 +119,7 @@ pub(crate) async fn operate(
     lead(Leadership::seek(client, watching, args, watches), &ctx, Notifier::new(args), stop).await
 }
 
-/// The client for requests, and the one for watches.
+/// Creates two Kubernetes clients: one for ordinary requests, and one with a longer read timeout for watches.
 async fn kube_clients() -> anyhow::Result<(Client, Client)> {
     let mut config = kube::Config::infer()
         .await

@@ -38,7 +38,8 @@ pub(crate) trait Cached:
     /// The parts of an object that reconciles read, stored in addition to its field hashes.
     type Facts: Clone + PartialEq + Send + 'static;
 
-    /// Whether the operator changes objects of this kind after it has created them.
+    /// Whether the operator applies a desired state to existing objects of this kind. If not, the cache does not keep a
+    /// hash for each field.
     const IS_APPLIED: bool = true;
 
     fn facts(&self) -> Self::Facts;
@@ -90,7 +91,7 @@ impl Caches {
     }
 }
 
-/// Namespace and name. Cluster-scoped objects have an empty namespace.
+/// An object's key in a cache: its namespace and name. Cluster-scoped objects have an empty namespace.
 type Key = (String, String);
 
 pub(crate) struct Cache<K: Cached> {
@@ -101,7 +102,8 @@ pub(crate) struct Cache<K: Cached> {
 struct Content<F> {
     /// The entries are boxed to save memory, because half of the slots in a B-tree node can be empty.
     entries: BTreeMap<Key, Box<Entry<F>>>,
-    /// Keys seen so far in the current list. Entries that the list does not contain are removed when it completes.
+    /// The objects seen so far in the list that the watch is reading. When the list is complete, all other entries are
+    /// removed.
     listed: HashSet<Key>,
 }
 
@@ -148,7 +150,7 @@ impl<K: Cached> Cache<K> {
                 content.entries.retain(|key, _| listed.contains(key));
                 let lost = content.entries.len() < before;
                 drop(content);
-                // After a relist, the flag is already set.
+                // This fails harmlessly after a relist, because the cache is already marked as ready.
                 let _ = self.read.set(());
                 if lost {
                     notify(CacheEvent::DeletedUnknown);
@@ -215,7 +217,7 @@ impl<K: Cached> Cache<K> {
         content.entries.get(&(namespace.to_owned(), name.to_owned())).map(|entry| entry.facts.clone())
     }
 
-    /// The facts of the objects in a namespace whose names start with `prefix`.
+    /// Returns the cached parts of the objects in a namespace whose names start with `prefix`.
     pub(crate) fn with_prefix(&self, namespace: &str, prefix: &str) -> Vec<K::Facts> {
         let content = self.content.lock();
         let following = content.entries.range((namespace.to_owned(), prefix.to_owned())..);
@@ -223,7 +225,7 @@ impl<K: Cached> Cache<K> {
         matching.map(|(_, entry)| entry.facts.clone()).collect()
     }
 
-    /// The facts of all objects that `wanted` selects.
+    /// Returns the cached parts of all objects for which `wanted` returns true.
     pub(crate) fn select(&self, wanted: impl Fn(&K::Facts) -> bool) -> Vec<K::Facts> {
         let content = self.content.lock();
         content.entries.values().map(|entry| &entry.facts).filter(|facts| wanted(facts)).cloned().collect()
@@ -242,7 +244,8 @@ impl<K: Cached> Cache<K> {
         Some((entry.live.clone(), entry.applied))
     }
 
-    /// Records that an object matches the desired object with this hash.
+    /// Records that the cached object matches the desired object whose hash is `hash`. Does nothing if the cached
+    /// object no longer equals `live`.
     pub(crate) fn agrees(&self, namespace: &str, name: &str, live: &Live, hash: u64) {
         let mut content = self.content.lock();
         let entry = content.entries.get_mut(&(namespace.to_owned(), name.to_owned()));
@@ -252,7 +255,7 @@ impl<K: Cached> Cache<K> {
         }
     }
 
-    /// Stores the response to an apply.
+    /// Stores the API server's response to an apply, together with the `hash` of the desired object that was applied.
     pub(crate) fn applied(&self, object: &K, hash: u64) {
         self.insert(object, Some(hash));
     }

@@ -19,10 +19,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::{Error, chain};
 
-/// Concurrent reconciles, per kind.
+/// Maximum number of reconciles that run at the same time for each resource kind.
 const CONCURRENCY: u16 = 16;
-/// Initial and maximum backoff after a failed reconcile.
+/// Delay before the first retry of a failed reconcile. It doubles with each further failure.
 const BACKOFF_MIN: Duration = Duration::from_millis(500);
+/// Maximum delay between retries of a failed reconcile.
 const BACKOFF_MAX: Duration = Duration::from_mins(1);
 
 /// Requests reconciles from one controller.
@@ -47,8 +48,8 @@ impl<K: Resource> Trigger<K> {
     }
 }
 
-/// Reconciles all objects of the store, and then those that the trigger names. Returns after `stop`, when the running
-/// reconciles have finished.
+/// Reconciles all objects in `store`, and then each object that is sent to `trigger`. Returns once `stop` is cancelled
+/// and the running reconciles have finished.
 ///
 /// `reconcile` returns the requeue delay. `on_deleted` receives the name of a triggered object that no longer exists.
 pub(crate) async fn run<K, F>(
@@ -87,7 +88,7 @@ pub(crate) async fn run<K, F>(
                 on_deleted(&object.name);
                 backoff.reset(object.namespace, object.name);
             }
-            // The error policy has logged it.
+            // `error_policy` has already logged this error.
             Err(controller::Error::ReconcilerFailed(..)) => {}
             Err(error) => tracing::error!(%error, "controller failed"),
         }

@@ -20,8 +20,8 @@ use crate::model::revision::{Refusal, Revision};
 use crate::model::workload::WorkloadKey;
 use crate::model::{labels, quantity};
 
-/// How long a result is cached. The dry run is then repeated, because a quota, a policy or a service account can change
-/// while the spec stays the same.
+/// How long the result of a dry run is cached. The dry run is then repeated, because a quota, a policy or a service
+/// account can change while the spec stays the same.
 const RESULT_TTL: Duration = Duration::from_mins(1);
 
 /// The last dry run of each pod.
@@ -66,15 +66,15 @@ impl DryRuns {
         self.0.lock().insert(key_of(workload), result);
     }
 
-    /// Returns why a workload's new pod was rejected in the last reconcile, if it was. Such a workload is reconciled
-    /// every [`RESULT_TTL`], so a result older than twice that time is ignored.
+    /// Returns why a workload's new pod was rejected in the last reconcile, if it was. A workload with a rejected pod
+    /// is reconciled every [`RESULT_TTL`], so a result older than twice that time is ignored.
     pub(crate) fn last_refusal(&self, workload: &WorkloadKey) -> Option<Refusal> {
         let results = self.0.lock();
         let result = results.get(&key_of(workload)).filter(|result| result.at.elapsed() < 2 * RESULT_TTL)?;
         Some(Refusal { revision: Revision::of(&result.pod), message: result.refusal.clone()? })
     }
 
-    /// Removes the result for a deleted workload.
+    /// Removes the cached dry run of a deleted workload.
     pub(crate) fn forget(&self, workload: &WorkloadKey) {
         self.0.lock().remove(&key_of(workload));
     }
@@ -92,7 +92,8 @@ struct DryRun {
     is_of_api_server: bool,
 }
 
-/// Returns whether the real request would be rejected too, after the running pod has been deleted.
+/// Returns whether the dry run's rejection in `status` would also apply to the real request, which is sent after the
+/// `running` pod has been deleted.
 fn is_final(status: &Status, running: &Pod) -> bool {
     // A webhook with side effects refuses every dry run.
     let untested = status.message.contains("does not support dry run");

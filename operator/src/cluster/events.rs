@@ -40,7 +40,7 @@ impl EventMessage {
     }
 }
 
-/// Maximum number of distinct texts whose repetitions are counted. When it is reached, all counts are reset.
+/// Maximum number of distinct event texts whose repetitions are counted. When it is reached, all counts are reset.
 const TEXTS_MAX: usize = 200;
 
 /// Writes events, and counts repetitions of the same text. Kubernetes does not allow an event's text to change, so a

@@ -10,7 +10,8 @@ use tokio::time::Instant;
 
 use crate::model::workload::{Workload, WorkloadKey};
 
-/// How long an entry is valid. This is shorter than the resync interval, so that each resync reads the Secret again.
+/// How long a cached hotkey is valid. This is shorter than the interval between a workload's periodic reconciles, so
+/// that each of them reads the Secret again.
 const AGE_MAX: Duration = Duration::from_mins(8);
 
 /// A workload's hotkey.
@@ -42,7 +43,7 @@ impl Hotkeys {
         fresh.then_some(known.hotkey)
     }
 
-    /// Stores the hotkey that was read.
+    /// Caches the hotkey that was just read for a workload.
     pub(crate) fn put(&self, workload: &Workload, hotkey: FoundHotkey) {
         let known = Entry { spec: spec(workload), hotkey, at: Instant::now() };
         self.0.lock().insert(workload.key.clone(), known);

@@ -32,18 +32,18 @@ use crate::cluster::watches::Watches;
 use crate::error::chain;
 use crate::model::labels;
 
-/// Name of the election in the response of `/readyz`.
+/// Name under which `/readyz` lists errors of the leader election.
 const HEALTH: &str = "Lease";
 
 /// Lease duration: a replica that stops renewing is replaced after this time. It is long because validators can keep
 /// every CPU core busy, and do not need the operator in order to sign.
 const DURATION: Duration = Duration::from_mins(1);
-/// The holder stops acting this long before the Lease expires.
+/// Safety margin: a leader that cannot renew its Lease stops acting this long before the Lease expires.
 const MARGIN: Duration = Duration::from_secs(5);
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The Lease as this replica sees it.
+/// A handle to the leader election task, which shows whether this operator replica holds the Lease.
 pub(crate) struct Leadership {
     held: watch::Receiver<bool>,
     release: CancellationToken,
@@ -67,7 +67,7 @@ impl Leadership {
         Self { held, release, task }
     }
 
-    /// Returns once the Lease is held.
+    /// Waits until this operator replica holds the Lease.
     pub(crate) async fn gained(&mut self) -> anyhow::Result<()> {
         self.held.wait_for(|held| *held).await.context("the task that renews the Lease ended")?;
         Ok(())
@@ -159,7 +159,8 @@ impl Election {
         seconds.map_or(DURATION, Duration::from_secs)
     }
 
-    /// Renews the Lease until `release`. Returns `None` if it is lost.
+    /// Renews the Lease until `release` is cancelled, and returns its latest version. Returns `None` if the Lease is
+    /// lost. `until` is the deadline for the first renewal.
     async fn keep(&self, mut lease: Lease, mut until: Instant, release: &CancellationToken) -> Option<Lease> {
         let mut pause = RENEW_INTERVAL;
         loop {

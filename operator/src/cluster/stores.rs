@@ -26,7 +26,7 @@ pub(crate) type Guarded<K> = DeserializeGuard<K>;
 pub(crate) struct Watched<K: kube::Resource<DynamicType = ()> + Clone + 'static> {
     store: Store<Guarded<K>>,
     writer: Arc<Mutex<Writer<Guarded<K>>>>,
-    // Used instead of `Store::wait_until_ready`, which wakes only its most recent waiter.
+    // Set once the initial list is complete. `Store::wait_until_ready` wakes only its most recent waiter.
     read: Arc<SetOnce<()>>,
 }
 
@@ -63,7 +63,7 @@ where
         match event {
             watcher::Event::Apply(object) | watcher::Event::Delete(object) => notify(object),
             watcher::Event::InitDone => {
-                // After a relist, the flag is already set.
+                // This fails harmlessly after a relist, because the store is already marked as ready.
                 let _ = self.read.set(());
                 self.store.state().iter().for_each(|object| notify(object));
             }
@@ -77,12 +77,12 @@ where
         self.handle(&watcher::Event::Apply(DeserializeGuard(Ok(object))), |_| {});
     }
 
-    /// The store that a controller reads.
+    /// Returns the reflector store, for a controller to read from.
     pub(crate) fn store(&self) -> Store<Guarded<K>> {
         self.store.clone()
     }
 
-    /// Number of objects that `wanted` selects.
+    /// Counts the objects for which `wanted` returns true, skipping those that could not be deserialised.
     pub(crate) fn count(&self, wanted: impl Fn(&K) -> bool) -> usize {
         self.store.state().iter().filter(|guarded| guarded.0.as_ref().is_ok_and(&wanted)).count()
     }
@@ -97,7 +97,7 @@ where
     }
 }
 
-/// Readers of the watched resources.
+/// The in-memory copies of all Networks, Validators and Miners, which the watches keep up to date.
 #[derive(Clone, Default)]
 pub(crate) struct Stores {
     pub(crate) networks: Watched<Network>,
@@ -111,8 +111,8 @@ impl Stores {
         tokio::join!(self.networks.read.wait(), self.validators.read.wait(), self.miners.read.wait());
     }
 
-    /// Returns a Network by name. A Network that is being deleted is returned for as long as its finalizer waits for
-    /// its workloads.
+    /// Returns a Network by name. A Network that is being deleted is only returned while it still has the operator's
+    /// finalizer, which remains until the Network's workloads are gone.
     pub(crate) fn network(&self, name: &str) -> Option<Arc<Network>> {
         let found = self.networks.store.get(&ObjectRef::new(name))?;
         let waits = |network: &Network| network.finalizers().iter().any(|name| name == labels::NETWORK_FINALIZER);
@@ -127,12 +127,12 @@ impl Stores {
         found.0.as_ref().err().map(|invalid| invalid.error.clone())
     }
 
-    /// Validators of a Network.
+    /// Returns the Validators that belong to a Network.
     pub(crate) fn validators_of(&self, network: &str) -> Vec<Validator> {
         readable(&self.validators, |validator| validator.network() == network)
     }
 
-    /// All Networks that can be read.
+    /// Returns all Networks, except those that could not be deserialised.
     pub(crate) fn all_networks(&self) -> Vec<Network> {
         readable(&self.networks, |_| true)
     }
@@ -203,7 +203,7 @@ impl Stores {
             && found.is_some_and(|found| found.0.as_ref().is_ok_and(|miner| miner.spec.axon.gate.is_some()))
     }
 
-    /// Whether the holder of a reservation is known to exist.
+    /// Returns whether the Validator or Miner that holds a hotkey reservation is in the stores, with the same UID.
     pub(crate) fn has_holder(&self, holder: &ReservationHolder) -> bool {
         self.workload(&WorkloadKey::of_holder(holder)).is_some_and(|(uid, _)| uid == holder.uid)
     }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 /// immediately, and one after this interval.
 pub(crate) const RECONCILE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The time at which the action last started, by Network.
+/// Limits how often an action runs for each Network, by recording when the action last started.
 #[derive(Default)]
 pub(crate) struct Throttle(Mutex<HashMap<String, Instant>>);
 

@@ -8,7 +8,7 @@ use crate::cluster::controller::Trigger;
 use crate::cluster::stores::Guarded;
 use crate::model::workload::{Kind, WorkloadKey};
 
-/// The triggers of the three controllers.
+/// Handles for requesting reconciles from the Network, Validator and Miner controllers.
 #[derive(Default)]
 pub(crate) struct Triggers {
     pub(crate) networks: Trigger<Guarded<Network>>,

@@ -20,13 +20,16 @@ use crate::error::chain;
 
 /// The API server closes a watch after this time. A watch that stays silent for longer has lost its connection.
 pub(crate) const WATCH_TIMEOUT: Duration = Duration::from_mins(1);
-/// Backoff between attempts. Short, because changes during an outage arrive only after the next attempt.
+/// Initial backoff before a failed watch is retried. It doubles with each failure.
 const RETRY_FIRST: Duration = Duration::from_millis(250);
+/// Maximum backoff before a failed watch is retried. It is short, because changes made during an outage only arrive
+/// with the next attempt.
 const RETRY_LAST: Duration = Duration::from_secs(4);
-/// An error is cleared if it has not recurred for this long. A timer is needed because a resumed watch yields no event
+/// How long a watch error is reported if it does not recur. A timer is needed because a resumed watch yields no event
 /// until an object changes.
 const ERROR_TTL: Duration = Duration::from_secs(15);
-/// Page size of lists. The operator holds one page of each kind in memory while it starts.
+/// Maximum number of objects in one page of a list request. The operator holds one page of each kind in memory while it
+/// starts.
 const PAGE: u32 = 100;
 
 /// The health of each watch, by kind.
@@ -223,7 +226,8 @@ where
         Event::Init
     }
 
-    /// Marks a namespace as listed, and returns whether it was the last one.
+    /// Marks the initial list of the namespace at index `place` as complete. Returns whether it was the last incomplete
+    /// list.
     fn read(&mut self, place: usize) -> bool {
         self.reading.remove(&place) && self.reading.is_empty()
     }

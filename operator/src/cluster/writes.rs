@@ -30,8 +30,8 @@ pub(crate) struct ObjectWriter<'a> {
 }
 
 impl ObjectWriter<'_> {
-    /// Creates a reservation. It is not an error if another workload created it first: the next reconcile sees who
-    /// holds it.
+    /// Creates a hotkey reservation. It is not an error if another workload created it first: the next reconcile sees
+    /// which workload holds it.
     pub(crate) async fn reserve(&self, reservation: &HotkeyReservation) -> Result<(), Error> {
         let api: Api<HotkeyReservation> = Api::all(self.client.clone());
         match api.create(&PostParams::default(), reservation).await {
@@ -88,8 +88,8 @@ impl ObjectWriter<'_> {
     /// expire again. Returns the new resource version, or `None` if the Lease has no holder or has changed since
     /// `version`. A change means that the holder is still alive.
     ///
-    /// The holder is recorded as the predecessor, because it still sets weights while it is cut off. Without this
-    /// record, the next sidecar would stop signing when it saw those weights.
+    /// The holder is recorded as the predecessor, because it still sets weights while it cannot reach the API server.
+    /// Without this record, the next sidecar would stop signing when it saw those weights.
     pub(crate) async fn release_lease(
         &self,
         namespace: &str,

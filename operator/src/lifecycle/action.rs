@@ -31,8 +31,8 @@ pub(crate) enum Action {
         images: Pulls,
         progress: Progress,
     },
-    /// Keep the pod until its trial has ended, so that its own change is not blamed for a fault in a new sidecar image
-    /// or in the Network's new settings.
+    /// Keep the pod until its trial has ended, and only then apply a new sidecar image or new Network settings. A fault
+    /// in those would otherwise be blamed on the edit or release that is on trial.
     FinishTrial,
     /// Delete the pod, provided that the API server accepts the target. The next pod is allowed to have the sidecar
     /// image and Network settings in `cleared`.
@@ -63,8 +63,8 @@ pub(super) fn action(facts: &Facts<'_>, history: &History, target: &Target, asse
         (None, _) => Action::Keep,
         (Some(_), _) => converge(facts, history, (target, chosen), pod, assessment),
     };
-    // A failed download, a Network or sidecar change, or a miner's own change can wait for a long time, so a restart
-    // takes priority over them.
+    // A failed download can block a change for a long time. So can the wait for other workloads, in the case of a
+    // Network or sidecar change or a miner's own change. A restart therefore takes priority over these changes.
     let replaces_soon = match &change {
         Action::Stop(_) | Action::Download { progress: Progress::Running, .. } => true,
         Action::Replace { reason, .. } => !reason.can_wait_for_long(facts.workload.key.kind),
@@ -167,13 +167,14 @@ fn converge(
     if progress != Progress::Done {
         return Action::Download { images, progress };
     }
-    // A Network or sidecar change is tried on one workload first. Neither a release nor a rollback may bypass that.
+    // A Network or sidecar change is tried on one workload first, so a release or a rollback must not grant it to the
+    // next pod.
     let cleared = if has_failed || is_release { SharedRevision::default() } else { wanted.shared };
     Action::Replace { reason, cleared, images }
 }
 
-/// Returns whether `entry` is the retry of an image tag, which `pod` is too old for. Only a new pod pulls the tag
-/// again.
+/// Returns whether `entry` retries an image tag that failed before, and `pod` was created before the retry began. The
+/// pod must then be replaced, because only a new pod pulls the tag again.
 fn awaits_new_pull(entry: &Entry, pod: &Pod) -> bool {
     if entry.change != Change::Tag || entry.cause.is_none() {
         return false;
@@ -189,7 +190,7 @@ fn awaits_new_pull(entry: &Entry, pod: &Pod) -> bool {
 /// 3. Prefer the Kubernetes node that already has the pod's volumes or images.
 fn create(facts: &Facts<'_>, history: &History, target: &Target, chosen: &Candidate) -> Action {
     let revision = Revision::of(&chosen.pod);
-    // These pods are based on the last working pod instead of the spec. The last one is the working pod itself.
+    // These candidates are based on the last working pod instead of the spec. The final one is that pod unchanged.
     let recorded: Vec<&Pod> = target.candidates.iter().filter(|one| !one.is_from_spec).map(|one| &one.pod).collect();
 
     let mut pod = chosen.pod.clone();
@@ -218,7 +219,8 @@ fn create(facts: &Facts<'_>, history: &History, target: &Target, chosen: &Candid
 }
 
 /// Returns whether `revision` has a Network or sidecar change that has yet to work on another workload. A pod that is
-/// recreated after an eviction must not pick up such a change, unless it is the sidecar image of its own spec.
+/// recreated after an eviction must not pick up an untested change. A sidecar image in the workload's own spec is
+/// exempt.
 fn has_uncleared_change(facts: &Facts<'_>, history: &History, revision: &Revision) -> bool {
     let Some(working) = &history.working else { return false };
     let Some(cleared) = facts.cleared_changes else { return false };

@@ -25,19 +25,22 @@ use crate::resources::pod::program_containers;
 
 /// How long a pod must stay ready to count as working. A pod in a crash loop is only ready for moments.
 const PROVEN_AFTER: Duration = Duration::from_mins(1);
-/// How long a miner may take to start its axon, and a sidecar to read its first block. This is 15 minutes on mainnet.
+/// Number of blocks that a miner may take to start its axon, and that a sidecar may take to read its first block. This
+/// is 15 minutes on mainnet.
 pub(super) const STARTING_BLOCKS: u64 = 75;
-/// Intervals between checks during a trial, and while any other deadline applies. Each check writes the status, so that
-/// an operator outage can be detected afterwards.
+/// Interval between checks of a pod that is on trial after a change. Each check writes the status, so that an operator
+/// outage can be detected afterwards.
 const TRIAL_CHECK: Duration = Duration::from_mins(1);
+/// Interval between checks of a pod that is not on trial, but has a deadline for its next weights.
 const DEADLINE_CHECK: Duration = Duration::from_mins(5);
-/// A rollback may take this many times longer to start, because wrongly failing it would leave a bad revision running.
+/// Multiplier for the startup timeouts of a rollback. They are longer because wrongly failing a rollback would leave a
+/// bad revision running.
 const ROLLBACK_FACTOR: u32 = 4;
 /// Startup timeouts stop doubling after this many failures. By then, the pauses between retries add up to years.
 const DOUBLINGS_MAX: u32 = 12;
-/// A trial of fewer epochs than this may be too short for a good release. Retries of such a trial are longer, up to
-/// `RETRY_EPOCHS_MAX`, which is the usual activity cutoff.
+/// A trial of fewer epochs than this may be too short for a good release to set weights, so its retries get more time.
 const SHORT_TRIAL_EPOCHS: u64 = 7;
+/// Maximum number of epochs to which the retry of a short trial is extended. This is the usual activity cutoff.
 const RETRY_EPOCHS_MAX: u64 = 14;
 
 /// The result of assessing a pod.
@@ -110,7 +113,7 @@ pub(super) fn assess(facts: &Facts<'_>, history: &History, target: &Target) -> A
     Assessment { phase, finding, required, watchdog, recheck: earliest([until_next_finding, until_next_check]) }
 }
 
-/// Returns the pod, unless it is about to be replaced anyway, or could not be replaced if it failed.
+/// Returns the pod to assess, or `None` if it is about to be replaced anyway, or could not be replaced if it failed.
 fn pod_to_judge<'a>(facts: &Facts<'a>, phase: Phase) -> Option<&'a Pod> {
     let is_running = phase.is_trial() || matches!(phase, Phase::Starting | Phase::Working | Phase::Kept);
     if !is_running || !facts.may_replace || facts.repair.is_some() {
@@ -119,8 +122,8 @@ fn pod_to_judge<'a>(facts: &Facts<'a>, phase: Phase) -> Option<&'a Pod> {
     facts.pod
 }
 
-/// Returns the pod with the faults of unchanged side containers, such as a log shipper, hidden. Such faults say nothing
-/// about the change on trial. Returns `None` if there is nothing to hide.
+/// Returns a copy of the pod in which unchanged side containers, such as a log shipper, appear healthy. Their faults
+/// say nothing about the change on trial. Returns `None` if there is no fault to hide.
 fn without_side_faults(facts: &Facts<'_>, history: &History, target: &Target) -> Option<Pod> {
     let pod = facts.pod?;
     let manifest = target.source_of(pod)?;
@@ -135,7 +138,8 @@ fn without_side_faults(facts: &Facts<'_>, history: &History, target: &Target) ->
     })
 }
 
-/// Writes the deadlines into the status. If there are two, the status names the rule for starting.
+/// Writes the deadlines for working and for starting into the status. If both are set, `deadline_rule` describes the
+/// deadline for starting.
 fn set_deadlines(status: &mut WatchdogStatus, work: Option<Deadline<u64>>, start: Option<Deadline<Timestamp>>) {
     status.deadline_block = work.map(|deadline| deadline.at);
     status.deadline_time = start.map(|deadline| whole_seconds(deadline.at));
@@ -201,7 +205,8 @@ pub(super) struct Judge<'a> {
 }
 
 impl Judge<'_> {
-    /// Returns the finding, and how long it takes until the finding can change without an event.
+    /// Returns whether the pod works, has failed or has stalled, and the time until that finding can change without an
+    /// event.
     fn finding(&self) -> (Finding, Option<Duration>) {
         if self.facts.chain.problem.is_some() {
             return (Finding::Nothing, None);
@@ -221,7 +226,8 @@ impl Judge<'_> {
         (Finding::Nothing, shortest_wait)
     }
 
-    /// Returns from when the pod counts as working. Any evidence is enough for a pod that has already passed its trial.
+    /// Returns the time from which the pod counts as working, or `None` if it has not given the required evidence. Any
+    /// evidence is enough for a pod that has already passed its trial.
     fn works(&self) -> Option<DatedFinding> {
         let (time, proof) = self.proof()?;
         if proof < self.required && self.phase != Phase::Working {
@@ -245,7 +251,7 @@ impl Judge<'_> {
         Some((time, Finding::Stalls))
     }
 
-    /// Returns whether the pod is on trial and must prove more than readiness.
+    /// Returns whether the pod is on trial and must set weights or answer requests to pass, rather than just be ready.
     fn awaits_work(&self) -> bool {
         self.phase.is_trial() && self.required != Proof::Ready
     }
@@ -318,7 +324,8 @@ impl Judge<'_> {
         }
     }
 
-    /// Returns the deadline of a fixed timeout of `blocks` that starts at block `since`.
+    /// Returns the deadline that is `blocks` after block `since`. The timeout is doubled while the chain endpoint's
+    /// rate limit delays calls.
     fn after(&self, since: u64, blocks: u64, rule: DeadlineRule) -> Deadline<u64> {
         Deadline { at: since + blocks * u64::from(self.slowness()), rule }
     }
@@ -348,7 +355,8 @@ impl Judge<'_> {
         }
     }
 
-    /// Returns the block at which the watchdog restarts a silent validator: the earlier of the two configured limits.
+    /// Returns the block at which the watchdog restarts a validator that has stopped setting weights: the earlier of
+    /// the deadlines from `watchdog.restartAfterEpochs` and `watchdog.restartBeforeCutoff`.
     fn restart_deadline(&self, metagraph: &Metagraph, since: u64) -> Option<Deadline<u64>> {
         match (self.after_epochs(metagraph, since), self.before_cutoff(metagraph, since)) {
             (Some(after_epochs), Some(before_cutoff)) if before_cutoff.at < after_epochs.at => Some(before_cutoff),
@@ -357,7 +365,8 @@ impl Judge<'_> {
         }
     }
 
-    /// Returns the deadline of `watchdog.restartAfterEpochs`, which never cuts the measured warm-up short.
+    /// Returns the deadline of `watchdog.restartAfterEpochs`. It is extended if the program is known to need longer for
+    /// its first weights.
     fn after_epochs(&self, metagraph: &Metagraph, since: u64) -> Option<Deadline<u64>> {
         let epochs = self.facts.workload.spec.watchdog.restart_after_epochs?;
         let configured =
@@ -380,8 +389,9 @@ impl Judge<'_> {
         })
     }
 
-    /// Returns the block at which the last weights are about to expire. If a rollback could not renew them anyway,
-    /// there is no hurry, and the time counts from the pod's start instead.
+    /// Returns the block at which the validator's last weights are about to expire. If the old pod had stopped working,
+    /// or the weights had already expired, a rollback is not urgent, and the time counts from the new pod's start
+    /// instead.
     fn expiry(&self, metagraph: &Metagraph) -> Deadline<u64> {
         let last = self.status.newest_weights_block.unwrap_or(0);
         let started = self.status.started_block.unwrap_or(0);
@@ -395,8 +405,8 @@ impl Judge<'_> {
         Deadline { at: last + blocks, rule: DeadlineRule::WeightsExpire }
     }
 
-    /// Returns the extended deadline for a retry whose first trial was short. For any other pod, the returned deadline
-    /// has already passed.
+    /// Returns the extended deadline for retrying a revision whose first trial was short. In all other cases it returns
+    /// block `since`, which extends nothing.
     fn retry(&self, metagraph: &Metagraph, since: u64) -> Deadline<u64> {
         let first = deadline::expiring_age(metagraph, self.status)
             .max(deadline::blocks_needed_for_weights(metagraph, self.status));

@@ -16,7 +16,8 @@ use super::target::{Candidate, Target};
 use crate::model::labels;
 use crate::model::revision::Revision;
 
-/// Returns the event that pauses the target, or `None` if the target can start or does not block anything.
+/// Returns the event that postpones the target revision if it cannot start and is blocking a release, a rollback or a
+/// restart. Otherwise returns `None`.
 pub(super) fn event(facts: &Facts<'_>, history: &History, target: &Target, assessment: &Assessment) -> Option<Event> {
     let live = facts.live()?;
     let chosen = target.chosen()?;

@@ -22,7 +22,8 @@ use crate::model::workload::Kind;
 use crate::resources::pod::hash;
 use crate::rollout::canary::{MinerChanges, Wanted};
 
-/// Returns the change that a miner wants to make next, the changes that have failed on it, and its last successful one.
+/// Returns the change that a miner wants to make next, the changes that have failed on the miner, and the last change
+/// that worked. The result is empty for a validator.
 pub(super) fn of(facts: &Facts<'_>, history: &History, target: &Target, assessment: &Assessment) -> MinerChanges {
     if facts.workload.key.kind != Kind::Miner {
         return MinerChanges::default();
@@ -43,8 +44,8 @@ pub(super) fn of(facts: &Facts<'_>, history: &History, target: &Target, assessme
     let Some(chosen) = target.chosen() else { return changes };
     let Some(id) = id_of(chosen) else { return changes };
     match chosen.entry_in(history) {
-        // The old pod failed too, so the Kubernetes node may be at fault. The failure therefore counts for one pause
-        // only, after which another miner can try the change.
+        // The old pod failed too, so the Kubernetes node may be at fault. The failure therefore only counts for
+        // `PAUSE_EPOCHS`, after which another miner can try the change.
         Some(entry) if entry.outcome == Outcome::Kept => {
             let blocks = facts.epochs(timing::PAUSE_EPOCHS);
             if entry.time.is_some_and(|time| facts.now < time + Duration::from_secs(blocks * BLOCK_SECONDS)) {
@@ -60,8 +61,8 @@ pub(super) fn of(facts: &Facts<'_>, history: &History, target: &Target, assessme
     changes
 }
 
-/// Returns the id of a change: a hash of the values that it adds, or of those that it removes if it adds none. Replaced
-/// values are ignored, because miners may start from different ones.
+/// Returns the id of the change from pod `before` to pod `after`: a hash of the values that the change adds or, if it
+/// adds none, of the values that it removes. Replaced values are ignored, because miners may start from different ones.
 fn id(before: &Pod, after: &Pod, name: &str) -> String {
     let before = values(before, name);
     let after = values(after, name);

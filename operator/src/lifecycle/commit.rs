@@ -10,8 +10,8 @@ use super::facts::Facts;
 use super::history::{History, Update};
 use crate::model::feed::{Followed, HEAD, Release};
 
-/// Returns the commit for the spec, or `None` without `spec.source`. An error contains the reason and message for the
-/// `UpToDate` condition.
+/// Returns the git commit that the spec should run, or `None` without `spec.source`. An error contains the reason and
+/// message for the `UpToDate` condition.
 pub(super) fn resolve(facts: &Facts<'_>, history: &History) -> Result<Option<Update>, (&'static str, String)> {
     let spec = &facts.workload.spec;
     let Some(source) = &spec.source else { return Ok(None) };

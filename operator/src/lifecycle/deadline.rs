@@ -23,7 +23,8 @@ impl<T: Ord> Deadline<T> {
     }
 }
 
-/// Returns whether weights or a weight commit in `block` are too recent to be from an earlier pod.
+/// Returns whether weights or a weight commit in `block` came long enough after the running pod's start that they
+/// cannot be from an earlier pod.
 pub(super) fn is_from_this_pod(status: &WatchdogStatus, block: Option<u64>) -> bool {
     match (block, status.started_block) {
         (Some(block), Some(started)) => block > started + IN_FLIGHT_BLOCKS,
@@ -31,7 +32,7 @@ pub(super) fn is_from_this_pod(status: &WatchdogStatus, block: Option<u64>) -> b
     }
 }
 
-/// Returns the latest start block at which a pod would still be credited with weights in `block`.
+/// Returns the latest block at which a pod can have started for weights in `block` to count as its own.
 pub(super) fn latest_start(block: u64) -> u64 {
     block.saturating_sub(IN_FLIGHT_BLOCKS + 1)
 }
@@ -58,8 +59,8 @@ pub(super) fn max_interval(metagraph: &Metagraph, status: &WatchdogStatus) -> u6
     unmeasured.max(usual_interval(metagraph, status) * 3 / 2)
 }
 
-/// Returns how many blocks the pod may need for its first weights: 0 once it has set them, and `None` if no warm-up has
-/// been measured. Long warm-ups vary, so they get a margin.
+/// Returns the pod's warm-up: how many blocks it may need for its first weights. This is 0 once it has set them, and
+/// `None` if no warm-up has been measured. Long warm-ups vary, so they get a margin.
 pub(super) fn warm_up(metagraph: &Metagraph, status: &WatchdogStatus) -> Option<u64> {
     if is_from_this_pod(status, status.newest_weights_block) {
         return Some(0);
@@ -91,9 +92,9 @@ pub(super) fn expiring_age(metagraph: &Metagraph, status: &WatchdogStatus) -> u6
 pub(super) fn restart_block(metagraph: &Metagraph, status: &WatchdogStatus, since: u64) -> Option<u64> {
     let expiring = status.newest_weights_block? + expiring_age(metagraph, status);
     let started = status.started_block?;
-    // A pod that started after the deadline already is the restart, so it gets a full activity cutoff.
+    // A pod that started after the deadline counts as already restarted, so it gets a full activity cutoff.
     let due = if started >= expiring { started + metagraph.limits.activity_cutoff } else { expiring };
-    // Until the interval has been measured, assume that the second round can take as long as the first.
+    // Until the interval has been measured, assume that the second weights can take as long as the first.
     let round = if status.interval_blocks.is_none() { status.warm_up_blocks.unwrap_or(0) * 3 / 2 } else { 0 };
     Some(due.max(since + blocks_needed_for_weights(metagraph, status).max(round)))
 }

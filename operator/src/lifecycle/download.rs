@@ -14,7 +14,8 @@ use crate::resources::download::{self, Pull, Pulls};
 use crate::resources::pod::program_containers;
 use crate::resources::{claim, preparation};
 
-/// A download that takes longer than this is reported, but continues. This is enough for 50 GB at 60 Mbit/s.
+/// Time after which an unfinished download is reported as a problem, although it continues. This is enough for 50 GB at
+/// 60 Mbit/s.
 const SLOW_AFTER: Duration = Duration::from_hours(2);
 /// Minimum time between download attempts on a Kubernetes node that evicts the download pod.
 const EVICTED_PAUSE: Duration = Duration::from_mins(10);
@@ -23,7 +24,7 @@ const EVICTED_PAUSE: Duration = Duration::from_mins(10);
 pub(crate) enum Progress {
     Done,
     Running,
-    /// The commit does not change any file in `updates.paths`.
+    /// The git commit does not change any file in `updates.paths`, so it need not be installed.
     Unchanged,
     /// The download is failing, with a message that gives the cause and the fix. The kubelet keeps trying.
     Failed(String),
@@ -35,7 +36,8 @@ pub(crate) enum DownloadStep {
     Remove,
 }
 
-/// Returns the images that the next pod would have to pull, and its git commit if the code is new.
+/// Returns the images that the `next` pod would have to pull. With `is_new`, which says that its code has not run
+/// before, this includes its git commit if that can be prepared in advance.
 pub(super) fn needed(live: &Pod, next: &Pod, is_new: bool) -> Pulls {
     let selector = |pod: &Pod| match &pod.spec {
         Some(spec) => spec.node_selector.clone().unwrap_or_default(),

@@ -25,7 +25,7 @@ pub(crate) struct Facts<'a> {
     /// The pod that the spec asks for, without updates. `None` if the spec cannot be applied.
     pub(crate) asked: Option<&'a Pod>,
     pub(crate) pod: Option<&'a Pod>,
-    /// Whether a replacement for the running pod could be created.
+    /// Whether the running pod may be deleted, because the operator would be able to create a replacement.
     pub(crate) may_replace: bool,
     /// Why the pod must be replaced regardless of its revision.
     pub(crate) repair: Option<DisruptionReason>,
@@ -45,7 +45,8 @@ pub(crate) struct Facts<'a> {
     pub(crate) is_endpoint_slow: bool,
     pub(crate) sidecar: &'a PollResult,
     pub(crate) registry: &'a Checks,
-    /// The history entries that the user wants retried, requested by editing the records as in release 328bdb4.
+    /// Numbers of the history entries that the user wants retried. These requests are made by editing or deleting a
+    /// history ConfigMap, as in release 328bdb4.
     pub(crate) retried: &'a [u32],
     /// The changes to the Network or the sidecar image that the next pod may have, because they have worked on another
     /// workload. Only known while there is no pod.
@@ -83,17 +84,17 @@ impl<'a> Facts<'a> {
         epochs.saturating_mul(self.metagraph().map_or(0, deadline::min_interval))
     }
 
-    /// `watchdog.retries`, with its default.
+    /// Returns whether failed revisions are retried automatically (`watchdog.retries`, true by default).
     pub(super) fn retries(&self) -> bool {
         self.workload.spec.watchdog.retries.unwrap_or(true)
     }
 
-    /// `watchdog.copyFiles`, with its default.
+    /// Returns whether the program's files are copied before an update (`watchdog.copyFiles`, true by default).
     pub(super) fn copies_files(&self) -> bool {
         self.workload.spec.watchdog.copy_files.unwrap_or(true)
     }
 
-    /// Returns whether the pod has this annotation, with which the user makes a request.
+    /// Returns whether the user has made a request, such as a restart, by putting `annotation` on the running pod.
     pub(super) fn is_requested(&self, annotation: &str) -> bool {
         self.live().is_some_and(|pod| pod.annotations().contains_key(annotation))
     }

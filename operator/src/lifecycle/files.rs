@@ -56,7 +56,8 @@ pub(super) fn complete(facts: &Facts<'_>, history: &History, entry: Option<&Entr
             }
         }
     }
-    // File sets from earlier updates remain on the volume, and must be hidden from the program even without a switch.
+    // Copies of the files from earlier updates remain on the volume. They must be hidden from the program even if this
+    // pod neither copies nor restores files.
     if switch.is_some() || history.clean.is_some() || (history.entries.len() > 1 && facts.copies_files()) {
         files::add(facts.workload, &mut pod, switch, history.clean);
     }

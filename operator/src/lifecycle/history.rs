@@ -18,13 +18,13 @@ use crate::model::{feed, labels};
 use crate::resources::pod::program_containers;
 use crate::resources::{files, source};
 
-/// How many finished revisions the history keeps, and separately how many that the user has undone. Only the newest
-/// release is tried, so older failures rarely matter.
+/// Maximum number of finished revisions in the history. The same limit applies separately to revisions that the user
+/// has undone. Only the newest release is tried, so older failures rarely matter.
 const ENTRIES_MAX: usize = 20;
 
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(crate) struct History {
-    /// Oldest first.
+    /// The revisions that have run, oldest first.
     pub(crate) entries: Vec<Entry>,
     /// The last pod that has worked.
     pub(crate) working: Option<Working>,
@@ -35,7 +35,7 @@ pub(crate) struct History {
     pub(crate) updates: Vec<Update>,
     /// A newer release that is still waiting for its approval, delay, download or update window.
     pub(crate) waiting: Option<Waiting>,
-    /// The Kubernetes node to which `updates` was downloaded.
+    /// The Kubernetes node to which the images and git commit in `updates` were downloaded.
     pub(crate) machine: Option<String>,
     /// When the user requested a clean installation. Cleared once a pod has carried it out.
     pub(crate) clean: Option<Timestamp>,
@@ -45,7 +45,7 @@ pub(crate) struct History {
     pub(crate) restored_images: Option<Vec<Update>>,
 }
 
-/// A pod that has passed its trial.
+/// The record of a pod that is known to work, and that the workload can therefore be rolled back to.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(crate) struct Working {
     /// Number of the pod's history entry.
@@ -61,11 +61,12 @@ pub(crate) struct Working {
     /// expiring.
     #[serde(default)]
     pub(crate) has_stopped: bool,
-    /// The copy of the pod's files. Set from the moment that other code replaces the pod until the pod runs again.
+    /// The copy of this pod's `spec.state` files that is kept for a rollback. Set from the moment that other code
+    /// replaces the pod until the pod runs again.
     pub(crate) copy: Option<FilesCopy>,
 }
 
-/// The copy of a working pod's files, which the next pod makes.
+/// A copy of a working pod's `spec.state` files. The next pod makes it before its own code starts.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) struct FilesCopy {
     pub(crate) id: Timestamp,
@@ -78,7 +79,7 @@ pub(crate) struct FilesCopy {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Update {
     pub(crate) template: String,
-    /// The replacement, including tag and digest.
+    /// The image or git commit that replaces `template`, including its tag and digest.
     pub(crate) image: String,
 }
 
@@ -104,9 +105,10 @@ pub(crate) struct Entry {
     pub(crate) failures: u32,
     /// Why the last trial failed.
     pub(crate) cause: Option<String>,
-    /// The block at which the pause of an [`Outcome::RolledBack`] revision ends.
+    /// The block after which a revision with [`Outcome::RolledBack`] may be retried.
     pub(crate) retry_block: Option<u64>,
-    /// Whether the git commit crashed with the old packages during this trial, so that it is retried without them.
+    /// Whether the git commit crashed with the Python packages of an earlier commit during this trial, so that it is
+    /// retried in an empty environment.
     #[serde(default)]
     pub(crate) needs_empty_environment: bool,
 }
@@ -160,7 +162,8 @@ impl Working {
         images::digest(own) == Some(digest)
     }
 
-    /// Returns whether `other` writes its files with the same images and git commit as this pod.
+    /// Returns whether `other` runs the same code as this pod: the same git commit, and the same images in the
+    /// containers that mount `spec.state`.
     pub(super) fn has_code_of(&self, other: &Pod) -> bool {
         source::commit(other) == source::commit(&self.pod) && files::writers(other).all(|one| self.has_image_of(one))
     }
@@ -170,8 +173,8 @@ impl Working {
         self.has_image_of(other) && self.container(&other.name).map(settings) == Some(settings(other))
     }
 
-    /// Classifies how another revision differs from this pod. An edit that came with a release counts as a release,
-    /// because the hashes cannot reveal it.
+    /// Classifies how another revision differs from this pod. An edit that came together with a release counts as a
+    /// release, because the revision hashes cannot tell the two cases apart.
     pub(super) fn change_to(&self, revision: &Revision, updates: &[Update]) -> Change {
         let own = self.revision();
         if own == *revision {
@@ -232,7 +235,7 @@ impl History {
         self.working.as_ref().is_some_and(|working| working.revision().shared == *shared)
     }
 
-    /// Returns whether the newest revision replaced the previous one during that revision's trial.
+    /// Returns whether the second newest revision was replaced before its trial had ended.
     pub(super) fn has_cut_a_trial_short(&self) -> bool {
         self.entries.iter().rev().nth(1).is_some_and(|entry| entry.outcome == Outcome::Replaced)
     }
@@ -291,7 +294,8 @@ impl History {
         number
     }
 
-    /// Keeps only the newest `ENTRIES_MAX` entries of one kind, and those of the last two working pods.
+    /// Removes all but the newest `ENTRIES_MAX` of the entries for which `is_of_kind` returns true. The entries of the
+    /// last two working pods are always kept.
     fn drop_oldest(&mut self, is_of_kind: fn(&Entry) -> bool) {
         let in_use: Vec<u32> = self.working.iter().chain(&self.previous).map(|pod| pod.number).collect();
         let mut old = self.numbers(is_of_kind);

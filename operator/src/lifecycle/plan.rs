@@ -24,17 +24,17 @@ pub(crate) struct Transition {
     pub(crate) event: Option<EventMessage>,
 }
 
-/// Something other than the pod's own result that changes the history. It is handled first.
+/// Something that changes the history, other than the pod working or failing. It is handled before the pod's result.
 pub(super) enum Event {
     /// The entries with these numbers no longer apply to the spec.
     Superseded(Vec<u32>),
-    /// The user is undoing this change of the running pod.
+    /// The user wants to undo the running pod's last change, which is of the given kind.
     Undo(Change),
     /// The user wants to retry the entries with these numbers.
     Retry(Vec<u32>),
     /// The user wants a clean installation of the git commit.
     Clean,
-    /// The target cannot start, with the given cause, and is blocking another change.
+    /// The revision that should run cannot start, and is blocking another change. The value is the cause.
     CannotStart(String),
 }
 
@@ -124,7 +124,7 @@ fn event(facts: &Facts<'_>, history: &History, target: &Target, assessment: &Ass
     cannot_start::event(facts, history, target, assessment)
 }
 
-/// A transition that is being built.
+/// Builds the next history, and the Kubernetes event that announces the change.
 struct Next<'a> {
     facts: &'a Facts<'a>,
     target: &'a Target,
@@ -158,7 +158,7 @@ impl Next<'_> {
         }
     }
 
-    /// Puts the most preferred revision whose retry is due on trial again.
+    /// Starts a new trial of the most preferred revision among those whose retry is due.
     fn end_pause(&mut self) {
         let is_due = |entry: &&Entry| timing::is_retry_due(self.facts, self.assessment, entry);
         let Some(number) = self.target.barred_by(&self.history).find(is_due).map(|entry| entry.number) else { return };
@@ -201,8 +201,8 @@ impl Next<'_> {
         entry.cause = Some(cause.to_owned());
     }
 
-    /// Returns whether a rollback could help. The old code is useless if the chain rejects its version key, but the
-    /// newest release may still work without the edit.
+    /// Returns whether a rollback of `pod` could help. It cannot if the chain rejects the last working pod's version
+    /// key, unless `pod` contains an edit and the newest release has yet to be tried without that edit.
     fn has_way_back(&self, pod: &Pod) -> bool {
         let is_refused = self.history.working.as_ref().is_some_and(|working| working.is_refused);
         if !is_refused {
@@ -224,7 +224,7 @@ impl Next<'_> {
     fn roll_back(&mut self, pod: &Pod, cause: &str) {
         let text = format!("rolling back to the last working pod, because the new pod does not work: {cause}");
         self.event = Some(EventMessage::warning(reason::ROLLED_BACK, text));
-        // An older revision that was kept does not work either, so it must not become the rollback target.
+        // A revision with `Outcome::Kept` does not work either, so it must not become the rollback target.
         let kept = self.history.numbers(|entry| entry.outcome == Outcome::Kept);
         self.set_outcomes(&kept, Outcome::RollingBack);
 
@@ -307,7 +307,7 @@ impl Next<'_> {
     }
 
     /// Plans a copy of the working pod's files before other code starts, and forgets the copy once the working code
-    /// runs again. Also forgets a `--clean` request that a new pod has carried out.
+    /// runs again. Also clears a request for a clean installation once a new pod has carried it out.
     fn note_files(&mut self) {
         let facts = self.facts;
         if let Some(pod) = facts.pod
@@ -331,7 +331,8 @@ impl Next<'_> {
         }
     }
 
-    /// Allows revisions that have failed or were undone to run again. A release has to wait again, as if it were new.
+    /// Allows the failed or undone revisions with these entry numbers to run again. A release has to wait for its
+    /// approval, delay and window again, as if it were new.
     fn lift(&mut self, numbers: &[u32]) {
         let history = &mut self.history;
         let now = self.facts.now;
@@ -370,7 +371,8 @@ impl Next<'_> {
         let Finding::Works(proof) = finding else { return };
         working.proof = working.proof.max(*proof);
         working.images.extend(images::of(pod));
-        // Close a tag change once a new pod has pulled the tag and received the working image again.
+        // An entry for a tag that had moved to another image no longer applies once the tag resolves to the working
+        // image again. If that entry has failed, only a pod that was created since can show this.
         for entry in &mut self.history.entries {
             if entry.change != Change::Tag || !entry.is_open() || entry.is_barred() {
                 continue;
@@ -424,7 +426,7 @@ fn set(entry: &mut Entry, outcome: Outcome, now: Timestamp) {
     entry.retry_block = None;
 }
 
-/// Gives an entry its last outcome, after which it no longer affects which revision runs.
+/// Marks a history entry as `Failed` or `Replaced`, after which it no longer affects which revision runs.
 fn close(entry: &mut Entry) {
     entry.outcome = if entry.cause.is_some() { Outcome::Failed } else { Outcome::Replaced };
     entry.retry_block = None;

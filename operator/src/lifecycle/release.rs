@@ -29,8 +29,8 @@ use crate::resources::preparation;
 
 /// Requeue delay while a release is waiting for its window or for a block.
 const WAIT_RECHECK: Duration = Duration::from_secs(20);
-/// How long a release waits for the first pod at most. This is enough for a warm-up and a reveal, and less than half of
-/// the usual activity cutoff.
+/// Maximum number of epochs that a release waits for the first pod after a migration or a restore to work. This is
+/// enough for a warm-up and a reveal, and less than half of the usual activity cutoff.
 const FIRST_POD_EPOCHS: u64 = 5;
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -62,9 +62,9 @@ pub(super) enum Wait {
 #[derive(Default)]
 pub(super) struct Following {
     pub(super) state: ReleaseState,
-    /// The next `History::waiting`.
+    /// The release that is still waiting to be installed, which becomes `History::waiting`.
     pub(super) waiting: Option<Waiting>,
-    /// The next `History::updates`, once the wait has ended.
+    /// The release to install now that its wait has ended, which becomes `History::updates`.
     pub(super) install: Option<Vec<Update>>,
     /// The images to download.
     pub(super) images: Pulls,
@@ -129,7 +129,7 @@ pub(super) fn follow(facts: &Facts<'_>, history: &History, target: &Target, asse
         Some(wait) => {
             Following { state: ReleaseState::Waits(wait), waiting: Some(waiting), install: None, images, recheck }
         }
-        // The other images of the release may be about to appear.
+        // A registry has yet to answer, and may be about to report further images of this release.
         None if state == ReleaseState::Unknown => {
             Following { state, waiting: Some(waiting), install: None, images, recheck }
         }
@@ -214,8 +214,8 @@ fn image_for(updates: &[Update], followed: &Followed) -> Option<String> {
     updates.iter().find(|update| update.template == followed.template).map(|update| update.image.clone())
 }
 
-/// Returns the image that should replace a followed image of the template, or `None` if the template's own image is the
-/// newest.
+/// Returns the newest image for one entry of `spec.updates`, or `None` if the template's own image is the newest. The
+/// error says why no image can be used.
 fn newest(
     facts: &Facts<'_>,
     history: &History,
@@ -259,7 +259,8 @@ fn newest(
     Ok(Some(feed.image(release)))
 }
 
-/// Returns the pod's digest of a followed image. The digest of a tag is only known after the kubelet has pulled it.
+/// Returns the digest that `pod` has for an image or git repository in `spec.updates`. The digest of a tag is only
+/// known after the kubelet has pulled it.
 fn digest_in<'a>(facts: &Facts<'a>, pod: &'a Pod, followed: &Followed) -> Option<&'a str> {
     if feed::is_source(&followed.template) {
         return digest(pod.annotations().get(labels::SOURCE)?);
@@ -275,8 +276,8 @@ fn digest_in<'a>(facts: &Facts<'a>, pod: &'a Pod, followed: &Followed) -> Option
     images::running_digest(live, &followed.container)
 }
 
-/// Returns the current tag if it is within the version range and higher than the newest release. A tag that disappears
-/// from the registry must not cause a downgrade.
+/// Returns the tag of the `current` image if it is within the feed's version range and higher than the newest
+/// `release`. The tag has then disappeared from the registry, which must not cause a downgrade.
 fn higher_tag(feed: &Feed, current: &str, release: &Release) -> Option<String> {
     let Selector::Versions(range) = &feed.selector else { return None };
     let tag = current.split('@').next()?.rsplit_once(':')?.1.to_owned();
@@ -347,7 +348,8 @@ fn wait(
     None
 }
 
-/// Returns whether the first pod may still prove that the program works here as it did before its migration.
+/// Returns whether a release should keep waiting, because the first pod after a migration or a restore may still prove
+/// that the existing code works here.
 fn awaits_first_pod(facts: &Facts<'_>, history: &History, assessment: &Assessment) -> bool {
     let has_worked = history.working.as_ref().is_some_and(|working| working.proof != Proof::Ready);
     // Entries restored from a backup do not have a revision.

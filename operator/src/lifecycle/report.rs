@@ -19,8 +19,9 @@ use crate::model::{images, labels, pod_health};
 use crate::resources::pod::program_containers;
 use crate::rollout::canary::{CanaryState, Health};
 
-/// Maximum numbers of revisions and of failed images in the status.
+/// Number of most recent revisions that the status lists. The running revision is listed even if it is older.
 const REVISIONS_MAX: usize = 10;
+/// Maximum number of failed images that the status lists.
 const FAILED_MAX: usize = 20;
 
 #[derive(Debug, Clone, Default, PartialEq)]

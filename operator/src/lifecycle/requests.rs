@@ -112,7 +112,7 @@ fn undone(facts: &Facts<'_>, history: &History, target: &Target, pod: &Pod) -> R
             None => previous.change_to(&working.revision(), &history.working_updates()),
         };
     }
-    // Undoing a shared change would record it as failed, which would hold it back on all other workloads.
+    // Undoing a Network or sidecar change would record it as failed, which would block it on all other workloads.
     if change == Change::Shared {
         return Err("the last change came from the Network or from a sidecar upgrade: revert it there");
     }

@@ -14,17 +14,21 @@ use super::facts::Facts;
 use super::known::latest;
 use crate::model::workload::Kind;
 
-/// A pod on trial waits this long for its first request.
+/// How long a miner on trial waits for its first request. If none arrives, listening on the axon port is enough to
+/// pass.
 const REQUEST_WAIT: Duration = Duration::from_mins(10);
 /// How long to wait after a failed request for the next request to decide the trial. The sidecar forgets the failure
 /// after the same time.
 const FAILURE_WAIT: Duration = Duration::from_mins(30);
-/// How long a failed request counts as recent. The operator notices a failure within this time.
+/// How long a failed request counts as recent enough to fail a miner's trial. The operator notices a failure within
+/// this time.
 const FAILURE_FRESH: Duration = Duration::from_mins(2);
-/// How long a pod on trial must answer before it is compared with the old pod, however few requests it receives.
+/// Minimum time that a miner on trial must answer requests before it passes, so that its server errors can be compared
+/// with the old pod's. This does not depend on the number of requests.
 const COMPARISON: Duration = Duration::from_mins(1);
-/// The server error rate only counts as clearly higher with at least this many errors, and by at least this margin.
+/// Minimum number of server errors before a new pod's error rate can count as clearly higher than the old pod's.
 const ERRORS_MIN: u32 = 3;
+/// Minimum difference between two server error rates, from 0 to 1, for one to count as clearly higher.
 const ERRORS_MARGIN: f64 = 0.2;
 
 fn time(seconds: u64) -> Timestamp {
@@ -60,8 +64,8 @@ fn is_clearly_larger((old, new): (Share, Share)) -> bool {
     new.part >= ERRORS_MIN && new.ratio() >= old.ratio() + ERRORS_MARGIN && new.bounds().0 > old.bounds().1
 }
 
-/// Returns the time from which the axon counts as working. With `is_trial`, that time allows for requests to arrive
-/// first.
+/// Returns the time from which a miner's axon counts as working, or `None` if it does not work. With `is_trial`, the
+/// time is delayed so that requests can arrive and show whether the miner answers them.
 pub(super) fn works_from(facts: &Facts<'_>, phase: Phase, required: Proof, is_trial: bool) -> Option<Timestamp> {
     const ALREADY: Option<Timestamp> = Some(Timestamp::UNIX_EPOCH);
 
@@ -85,7 +89,7 @@ pub(super) fn works_from(facts: &Facts<'_>, phase: Phase, required: Proof, is_tr
     }
 }
 
-/// Returns why the pod would fail its trial if its deadline had passed.
+/// Returns why a miner fails its trial if the deadline has passed, or `None` if there is currently no cause to fail it.
 pub(super) fn shortfall(facts: &Facts<'_>, phase: Phase) -> Option<&'static str> {
     let serving = facts.sidecar.serving(facts.workload)?;
     let has_more_errors = server_errors(facts, serving, phase).is_some_and(is_clearly_larger);

@@ -14,14 +14,16 @@ use super::watchdog;
 use crate::model::revision::Revision;
 use crate::model::{labels, pod_health};
 
+/// How long a pod on trial may have a container that crashes or cannot start.
 const FAILING_MAX: Duration = Duration::from_mins(1);
-/// Allows time for a new Kubernetes node to be started.
+/// How long a pod on trial may be unschedulable. This allows time for a new Kubernetes node to be started.
 const UNSCHEDULABLE_MAX: Duration = Duration::from_mins(5);
-/// Some validators load large models.
+/// How long a pod on trial may take to become ready. Some validators load large models.
 const STARTING_MAX: Duration = Duration::from_mins(15);
-/// Installing a git commit can involve downloading gigabytes and compiling code.
+/// How long a pod on trial may take to install its git commit, which can involve downloading gigabytes and compiling
+/// code.
 const INSTALLING_MAX: Duration = Duration::from_hours(1);
-/// The sidecar image is small, so the sidecar should start quickly.
+/// How long the sidecar may take to start after its image was changed. The image is small, so this can be short.
 const SIDECAR_MAX: Duration = Duration::from_mins(2);
 /// The kubelet's longest restart backoff. A program that crashed during a chain outage may wait this long for its next
 /// start.
@@ -50,7 +52,7 @@ impl Judge<'_> {
             _ => (DeadlineRule::Starting, STARTING_MAX * self.factor()),
         };
 
-        // The timeout starts when the pod's readiness last changed, unless the pod has a reason to start later.
+        // The timeout starts when the pod's readiness last changed. A retry, a sidecar rollback or an outage delays it.
         let mut since = self.since();
         if let Some(later) = latest([self.after_retries(rule), self.after_sidecar(), self.after_outage()]) {
             since = since.max(later);
@@ -73,8 +75,9 @@ impl Judge<'_> {
         !sidecar.chain.synced && self.facts.block() >= since + STARTING_BLOCKS
     }
 
-    /// Returns the earliest time from which crashes count during a retry, which allows the container more starts. A
-    /// longer timeout would not help, because a crashing container is briefly ready after each start.
+    /// Returns the earliest time from which crashes count against a revision on trial. Each earlier failure delays that
+    /// time, which allows the container more starts. A longer timeout would not help, because a crashing container is
+    /// briefly ready after each start.
     fn after_retries(&self, rule: DeadlineRule) -> Option<Timestamp> {
         if rule != DeadlineRule::Failing || self.phase != Phase::OnTrial {
             return None;
@@ -82,8 +85,8 @@ impl Judge<'_> {
         Some(self.started()? + BACKOFF_MAX * (self.factor() - 1))
     }
 
-    /// Returns when the program's backoff has ended after a rollback of the sidecar. Restarting the sidecar in place
-    /// does not reset that backoff.
+    /// Returns the time by which the kubelet has restarted a crashing program after a rollback of the sidecar.
+    /// Restarting the sidecar in place does not reset the program's backoff.
     fn after_sidecar(&self) -> Option<Timestamp> {
         if self.phase != Phase::RollbackOnTrial {
             return None;

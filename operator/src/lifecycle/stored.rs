@@ -44,7 +44,7 @@ const UPDATES: &str = "updates.v1.json";
 #[serde(default)]
 struct UpdatesFile {
     update: Option<Update>,
-    /// The newest image, and when it started waiting.
+    /// The image of the release that is waiting to be installed, and when it started waiting.
     seen: Option<(String, Timestamp)>,
     failed: Vec<FailedImage>,
 }
@@ -53,7 +53,7 @@ struct UpdatesFile {
 struct FailedImage {
     image: String,
     why: String,
-    /// `None` if the failure is final.
+    /// Set if the image will be retried, and `None` if the failure is final.
     retry_at: Option<Timestamp>,
 }
 
@@ -68,7 +68,8 @@ pub(crate) struct Stored {
 pub(crate) enum StoredState {
     #[default]
     Current,
-    /// The user has edited the copies to request a retry of the entries with these numbers.
+    /// The user has requested a retry of the history entries with these numbers, by removing the key `failed` or the
+    /// updates ConfigMap.
     Edited(Vec<u32>),
     /// The file with this name is corrupt or was written by a newer release, and must not be overwritten.
     Unreadable(String),
@@ -110,7 +111,8 @@ pub(crate) fn read(get: impl Fn(Record) -> Option<Arc<Data>>) -> Stored {
     Stored { history, state: if retried.is_empty() { StoredState::Current } else { StoredState::Edited(retried) } }
 }
 
-/// Completes a working pod with the manifest under `key`. Without a readable manifest, the pod is forgotten.
+/// Adds the pod manifest that is stored under `key` to the record of a working pod. Returns `None` if the manifest is
+/// missing or unreadable.
 fn with_pod(working: Option<Working>, data: &Data, key: &str) -> Option<Working> {
     let working = working?;
     Some(Working { pod: Arc::new(parse(data, key)?), ..working })
@@ -208,8 +210,8 @@ fn earlier_pod(data: &Data) -> Option<Working> {
     Some(Working { pod, images, proof, ..Working::default() })
 }
 
-/// Returns the `ConfigMap`s in the order in which they must be written. The copy of the updates comes first, because
-/// its absence would look like a retry request.
+/// Returns the `ConfigMap`s that store the history, in the order in which they must be written. The updates ConfigMap
+/// comes first, because its absence would look like a retry request.
 pub(crate) fn config_maps(workload: &Workload, history: &History) -> Vec<ConfigMap> {
     let mut data = BTreeMap::from([(HISTORY.to_owned(), json!(history).to_string())]);
     if let Some(working) = &history.working {

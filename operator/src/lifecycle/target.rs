@@ -22,7 +22,7 @@ use crate::resources::source;
 
 pub(super) struct Candidate {
     pub(super) pod: Pod,
-    /// `None` for the working pod itself.
+    /// How this candidate differs from the last working pod, or `None` if it is that pod.
     pub(super) change: Option<Change>,
     /// Whether the pod uses the spec's template and the Network's current settings.
     pub(super) is_from_spec: bool,
@@ -40,7 +40,8 @@ impl Candidate {
 pub(super) struct Target {
     /// The candidates in order of preference.
     pub(super) candidates: Vec<Candidate>,
-    /// Number of candidates before the chosen one.
+    /// Number of leading candidates that are skipped because they have failed or were undone. This is also the index of
+    /// the chosen candidate.
     barred: usize,
     /// Numbers of the history entries to close, because an edit or a newer release has made them irrelevant.
     pub(super) superseded: Vec<u32>,
@@ -140,7 +141,8 @@ fn superseded(facts: &Facts<'_>, candidates: &[Candidate], asked: &Pod, history:
     })
 }
 
-/// Returns the updates that still apply to the spec.
+/// Returns the images and git commit that override the template's: the resolved `commit` and the stored updates,
+/// without those that no longer apply to the spec.
 pub(super) fn current_updates(facts: &Facts<'_>, stored: &History, commit: Option<Update>) -> Vec<Update> {
     let Some(asked) = facts.asked else { return stored.updates.clone() };
     in_template(facts, asked, [Vec::from_iter(commit), stored.updates.clone(), stored.working_updates()].concat())
@@ -162,7 +164,8 @@ fn applies(entry: &Entry, candidate: &Candidate, asked: &Pod, history: &History)
     is_undone_edit || revision.spec_hash == entry.revision.spec_hash
 }
 
-/// Keeps only the first update for each image that is still in the template, and for `spec.source`.
+/// Drops the updates whose image or git source is no longer in the spec, and keeps only the first update for each of
+/// the others.
 fn in_template(facts: &Facts<'_>, asked: &Pod, mut updates: Vec<Update>) -> Vec<Update> {
     let spec = &facts.workload.spec;
     let source = spec.source.as_ref().map(source_template);
@@ -194,7 +197,7 @@ fn changed_pods(facts: &Facts<'_>, asked: &Pod, history: &History) -> Vec<Candid
     };
     let newest = &history.updates;
     let Some(working) = &history.working else { return vec![from_spec(newest, Change::First)] };
-    // A new repository or ref does not have a proven commit yet, so it uses the newest one.
+    // No commit of a new repository or ref has worked yet, so use the newest commit in that case.
     let of_working = history.working_updates();
     let commit = newest.iter().find(|update| update.is_commit());
     let proven = in_template(facts, asked, of_working.iter().chain(commit).cloned().collect());
@@ -209,7 +212,7 @@ fn changed_pods(facts: &Facts<'_>, asked: &Pod, history: &History) -> Vec<Candid
         Candidate { pod, change: Some(Change::Release), is_from_spec: false, entry: None }
     };
     if !is_edited {
-        // This is the rollback, which must not depend on a registry.
+        // This candidate is the rollback target, so pin its digests: a rollback must not depend on a registry.
         pin_tags(&mut without_release.pod, &working.images);
         return vec![from_spec(newest, Change::Release), release_on_working_pod(asked), without_release];
     }
@@ -241,8 +244,8 @@ fn follows(working: &Working, container: &Container) -> bool {
         || Update::of(&working.pod).iter().any(|update| images::is_same(&update.template, template))
 }
 
-/// Pins the images in `spec.updates` to the digests that have worked. The revision does not change, so enabling updates does not
-/// replace the pod.
+/// Returns the `asked` pod with the images in `spec.updates` pinned to the digests that have worked. The revision does
+/// not change, so enabling updates does not replace the pod.
 fn pin_followed(facts: &Facts<'_>, asked: &Pod, working: Option<&Working>) -> Pod {
     let mut pod = asked.clone();
     let followed = Followed::of(&facts.workload.spec).unwrap_or_default();
@@ -264,8 +267,8 @@ fn pin_followed(facts: &Facts<'_>, asked: &Pod, working: Option<&Working>) -> Po
     pod
 }
 
-/// Adds the digests in `running` to the images that lack one. The tags are kept, because they show which image of the
-/// template each image corresponds to.
+/// Adds the digests in `running` to the pod's images that have no digest. The tags are kept, so that each image can
+/// still be matched to the template.
 fn pin_tags(pod: &mut Pod, running: &Images) {
     let mut pinned = Images::new();
     for container in program_containers(pod) {
@@ -307,7 +310,8 @@ fn pin_image(pod: &mut Pod, asked: &Pod, Update { template, image }: &Update) {
     images::pin(pod, &users(asked, template).map(|user| (user.name.clone(), image.clone())).collect());
 }
 
-/// Recreates the working pod with the images that it ran, and with the workload's current labels and owner.
+/// Returns the manifest for recreating a working pod, with the images that it ran and the workload's current labels and
+/// owner.
 fn pod_again(facts: &Facts<'_>, working: &Working) -> Pod {
     let mut pod = Pod::clone(&working.pod);
     if let Some(asked) = facts.asked {

@@ -15,7 +15,7 @@ use crate::model::{images, pod_health};
 
 /// Requeue delay while a revision is waiting for its retry.
 pub(super) const RETRY_RECHECK: Duration = Duration::from_mins(1);
-/// The first pause after a rollback. It doubles with each failure.
+/// Number of epochs before the first retry of a revision that was rolled back. The pause doubles with each failure.
 pub(super) const PAUSE_EPOCHS: u64 = 5;
 
 /// Returns the digest with which the user approves a release: the image's digest, or a hash of all digests if there are
@@ -38,7 +38,7 @@ pub(super) fn is_in_window(facts: &Facts<'_>) -> bool {
     is_open(window, facts.now)
 }
 
-/// Returns the block at which a pause that begins now ends.
+/// Returns the block after which the revision in `entry` may be retried, if its pause begins now.
 pub(super) fn retry_block(facts: &Facts<'_>, entry: &Entry) -> u64 {
     facts.block().saturating_add(facts.epochs(pause_epochs(entry.failures)))
 }
@@ -68,8 +68,8 @@ pub(super) fn is_retry_due(facts: &Facts<'_>, assessment: &Assessment, entry: &E
         return false;
     }
 
-    // Only a version key problem justifies an early retry. Any other stop may be an outage of the subnet owner's API,
-    // during which both the trial and the rollback would fail, leaving the bad revision running.
+    // Only a version key problem justifies an early retry. If the old code stops for another reason, the subnet owner's
+    // API may be down. Both the trial and the rollback would then fail, leaving the bad revision running.
     let status = &assessment.watchdog;
     let has_stopped = watchdog::is_silent(facts, status)
         || watchdog::rejected_commit(facts, status).is_some()

@@ -30,8 +30,8 @@ use crate::resources::wallet;
 
 /// After this time, assume that the kubelet has restarted a changed sidecar, even if the pod never appeared unready.
 const SIDECAR_RESTART_MAX: Duration = Duration::from_mins(1);
-/// A check that is this late indicates an outage of the operator or the API server. An operator restart is quicker,
-/// unless it has to wait for the leader election Lease.
+/// How late a scheduled check of the pod must be to indicate an outage of the operator or the API server. An operator
+/// restart is quicker, unless it has to wait for the leader election Lease.
 const OUTAGE_AFTER: Duration = Duration::from_mins(1);
 
 /// Returns the next `status.watchdog`. The caller fills in whether the pod works, and its deadlines.
@@ -71,7 +71,8 @@ pub(super) fn measure(facts: &Facts<'_>, history: &History) -> WatchdogStatus {
     status
 }
 
-/// Resets the count when different code is running, and records the block at which that code has started.
+/// Resets the count of blocks in which the pod could have worked when different code is running, and records the block
+/// at which that code started.
 fn track_run(status: &mut WatchdogStatus, facts: &Facts<'_>, block: u64) {
     let current = facts.live().map(run);
     if status.run == current {
@@ -91,8 +92,8 @@ fn track_run(status: &mut WatchdogStatus, facts: &Facts<'_>, block: u64) {
     status.slowed = false;
 }
 
-/// Clears the time of the next check once it is due. If the check is very late, the count restarts, because a sidecar
-/// may be unable to sign while the API server is down.
+/// Clears the time of the next check once it is due. If the check is very late, the API server may have been down and
+/// the sidecar unable to sign, so the count of blocks towards the pod's deadline restarts.
 fn track_checks(status: &mut WatchdogStatus, now: Timestamp) {
     let Some(Time(due)) = status.next_check_time else { return };
     if now >= due {
@@ -169,8 +170,9 @@ fn has_started(facts: &Facts<'_>, pod: &Pod) -> bool {
     is_ready_again || facts.now >= changed + SIDECAR_RESTART_MAX
 }
 
-/// Starts the block count, or restarts it when an external problem has ended. Among short problems, only the first
-/// restarts the count, because a busy endpoint can fail briefly in every epoch.
+/// Starts counting the blocks in which the pod could have worked, or restarts the count when an external problem has
+/// ended. Among short problems, only the first restarts the count, because a busy endpoint can fail briefly in every
+/// epoch.
 fn count(status: &mut WatchdogStatus, metagraph: &Metagraph, block: u64) {
     if status.hindrance.is_some() {
         status.hindered_since_block.get_or_insert(block);
@@ -192,7 +194,8 @@ fn count(status: &mut WatchdogStatus, metagraph: &Metagraph, block: u64) {
     }
 }
 
-/// Returns whether the count was restarted after both the pod's start and its last weights.
+/// Returns whether the count of blocks towards the pod's deadline began later than both the pod's start and its last
+/// weights, as happens after an external problem.
 fn is_recounted(status: &WatchdogStatus) -> bool {
     let Some(since) = status.counting_since_block else { return false };
     match latest([status.started_block, status.newest_weights_block]) {
@@ -327,7 +330,7 @@ fn note_weights(status: &mut WatchdogStatus, facts: &Facts<'_>, metagraph: &Meta
     }
 
     let are_first_weights = is_from_this_pod(status, Some(sent)) && !is_from_this_pod(status, Some(before));
-    // A sidecar change does not restart the program, so there is no warm-up to measure after one.
+    // A sidecar change does not restart the program, so it is not followed by a warm-up.
     let has_sidecar_changed = facts.live().and_then(sidecar_changed).is_some();
     let has_better_measurement = was_hindered && status.warm_up_blocks.is_some();
     if are_first_weights && !has_sidecar_changed && !has_better_measurement {

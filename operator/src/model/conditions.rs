@@ -25,7 +25,7 @@ impl Verdict {
         Self { status: "Unknown", reason: reason::UNKNOWN.into(), message: message.into() }
     }
 
-    /// Returns the verdict of an existing condition.
+    /// Copies the status, reason and message of an existing condition.
     pub(crate) fn on_record(condition: &Condition) -> Self {
         let status = match condition.status.as_str() {
             "True" => "True",

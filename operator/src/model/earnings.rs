@@ -11,26 +11,31 @@ use jiff::{SignedDuration, Timestamp};
 use super::conditions::whole_seconds;
 
 const DAY: SignedDuration = SignedDuration::from_hours(24);
-/// How long a baseline is remembered. A decline that takes longer to halve the earnings is not reported.
+/// How long a baseline, the usual level of earnings, is remembered. A decline that takes longer to halve the earnings
+/// is not reported.
 const BASELINE_AGE_MAX: SignedDuration = SignedDuration::from_hours(30 * 24);
-/// How many days a level must last to become the baseline. One lucky day can overlap two of the days that are compared.
+/// Number of days on which earnings must reach a level for it to become the baseline. Two would be too few, because 24
+/// lucky hours can overlap two of the days that are compared.
 const GOOD_DAYS: usize = 3;
-/// How many epochs are needed for a first baseline.
+/// Minimum number of epochs that are needed to calculate a baseline of earnings.
 const EPOCHS_MIN: usize = 10;
 
-/// An epoch is low if it pays less than `LOW` times the baseline. A fall ends early once the earnings are back at
-/// `RECOVERED` times the baseline.
+/// Fraction of the baseline earnings below which an epoch counts as low.
 const LOW: f64 = 0.5;
+/// Fraction of the baseline that earnings must reach again for a reported fall to end early.
 const RECOVERED: f64 = 0.8;
-/// A run of low epochs is a fall if its probability by chance is below this. The limit is small because twenty miners
-/// have 12,000 epochs a month between them.
+/// Probability below which a run of low epochs counts as a real fall in earnings rather than bad luck. The limit is
+/// small because twenty miners have 12,000 epochs a month between them.
 const CHANCE_MAX: f64 = 0.000_05;
-/// An earlier epoch resembles a low epoch if it paid more by at most this fraction of the daily mean.
+/// Tolerance for counting how common low epochs are: an earlier epoch counts as equally low if it paid at most this
+/// much more, as a fraction of the daily mean.
 const SIMILAR: f64 = 0.2;
-/// Stake or vtrust is only named as the cause if it has dropped below this fraction of its earlier value.
+/// Stake or vtrust is only named as the cause of a fall in earnings if it has dropped below this fraction of its
+/// earlier value. For vtrust, the same fraction of the other validators' median also counts.
 const CAUSE_MAX: f64 = 0.8;
 
-/// Updates the baseline and the fall after a new epoch, which is the last of `rows`.
+/// Updates the baseline earnings in `week`, and starts, updates or ends a fall in earnings. The last of `rows` is the
+/// epoch that has just ended.
 pub(crate) fn judge(week: &mut WeekStatus, rows: &[Epoch], now: Timestamp) {
     let (earlier, latest) = rows.split_at(rows.len().saturating_sub(LOW_EPOCHS as usize));
     let Some(latest) = Epoch::mean(latest) else { return };
@@ -63,7 +68,7 @@ fn after(rows: &[Epoch], time: Timestamp) -> &[Epoch] {
     &rows[rows.partition_point(|row| row.time <= time)..]
 }
 
-/// Splits rows into days, counted back from the last row, and returns each day with its mean.
+/// Splits the epochs into 24-hour days, counted back from the last epoch, and returns each day with its mean.
 fn days(rows: &[Epoch]) -> Vec<(Epoch, &[Epoch])> {
     let Some(last) = rows.last() else { return Vec::new() };
     let age_in_days = |row: &Epoch| last.time.duration_since(row.time).as_secs() / DAY.as_secs();
@@ -79,7 +84,8 @@ fn stored_baseline(week: &WeekStatus) -> Option<Epoch> {
     Week::parse(&week.baseline).0.pop()
 }
 
-/// Returns the higher of the stored baseline and this week's level.
+/// Returns the baseline earnings: the higher of the stored baseline and the level in `rows`. A new baseline is stored
+/// in `week` once there are enough days.
 fn update_baseline(week: &mut WeekStatus, rows: &[Epoch], now: Timestamp) -> Option<Epoch> {
     // Rows from earlier releases lack the peers' earnings, and would make a burn look like the miner's own loss for a
     // month.
@@ -101,7 +107,8 @@ fn update_baseline(week: &mut WeekStatus, rows: &[Epoch], now: Timestamp) -> Opt
     Some(level.clone())
 }
 
-/// Lowers the baseline at the end of a fall, so that the next warning needs another halving.
+/// Accepts the lower earnings as the new baseline at the end of a fall, so that they must halve again to cause another
+/// warning.
 ///
 /// Unpaid epochs do not count. An outage must not erase the baseline that reveals a slow decline.
 fn accept(week: &mut WeekStatus, fall: &EarningsFall, rows: &[Epoch], now: Timestamp) {
@@ -111,7 +118,7 @@ fn accept(week: &mut WeekStatus, fall: &EarningsFall, rows: &[Epoch], now: Times
     if fall.is_shared()
         && let Some(old) = stored_baseline(week)
     {
-        // The neuron's own part of the loss has not been reported yet.
+        // Lower the baseline only by the part of the loss that the peers share. The rest has not been reported yet.
         let alpha_per_day = old.alpha_per_day * shared_factor(&old, &level);
         level = Epoch { alpha_per_day, peers_alpha_per_day: level.peers_alpha_per_day, burn: level.burn, ..old };
     }
@@ -136,8 +143,8 @@ fn low_run(rows: &[Epoch], expected: impl Fn(&Epoch) -> f64) -> Option<&[Epoch]>
     Some(&rows[rows.len() - length..])
 }
 
-/// Returns the probability of a run of such low epochs, given the `usual` ones. Each value is a fraction of a daily
-/// mean. Low epochs are normal for a miner that wins only some epochs.
+/// Returns the probability that epochs as low as those in `run` occur in a row by chance, judging by the `usual`
+/// epochs. Each value is a fraction of a daily mean. Low epochs are normal for a miner that wins only some epochs.
 fn chance_of(run: &[f64], usual: &[f64]) -> f64 {
     let highest = run.iter().copied().fold(0.0, f64::max);
     let has_unpaid = run.contains(&0.0);
@@ -196,7 +203,8 @@ pub(crate) fn explain(before: &Epoch, now: &Epoch) -> String {
     shared_cause(before, now).unwrap_or_else(|| own_cause(before, now)).1
 }
 
-/// Returns the cause of a shared fall, or `None` if the neuron's own part of the loss is larger than the shared part.
+/// Returns the cause of a fall in earnings that affects the whole subnet, such as a burn. Returns `None` if the
+/// neuron's own part of the loss is larger than the part that its peers share.
 fn shared_cause(before: &Epoch, now: &Epoch) -> Option<(FallCause, String)> {
     // The change in earnings is the product of a shared factor and the neuron's own factor. The smaller of the two is
     // below the square root of that product.

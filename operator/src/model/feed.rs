@@ -27,14 +27,14 @@ pub(crate) enum Protocol {
 pub(crate) enum Selector {
     Tag(String),
     Versions(VersionReq),
-    /// Selects the digest of this architecture's image in an image index.
+    /// Selects the image for one CPU architecture from a multi-platform image index.
     Platform {
         index: String,
         architecture: String,
     },
 }
 
-/// A repository to check for releases. Workloads with the same feed share their checks.
+/// An image or git repository to check for new releases. Workloads with the same feed share their checks.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Feed {
     pub(crate) registry: String,
@@ -58,7 +58,7 @@ pub(crate) struct Release {
     pub(crate) digest: String,
 }
 
-/// Why a check has no result, as the reason and message of a condition.
+/// Why checking a repository for releases failed, as the reason and message of a condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct FeedProblem {
     pub(crate) reason: &'static str,
@@ -66,8 +66,8 @@ pub(crate) struct FeedProblem {
 }
 
 impl Followed {
-    /// Returns everything that a workload follows, starting with its git repository or else the image of
-    /// `updates.container`. An error names the invalid field and the fix.
+    /// Returns the git repository and the images that a workload checks for releases. The git repository, or else the
+    /// image of `updates.container`, comes first. An error names the invalid field and the fix.
     pub(crate) fn of(spec: &WorkloadSpec) -> Result<Vec<Self>, String> {
         let mut followed = Vec::from_iter(Self::source(spec));
         let Some(updates) = &spec.updates else { return Ok(followed) };
@@ -117,8 +117,8 @@ impl Followed {
     }
 }
 
-/// Returns the template name for `spec.source`. A commit pins this name in the same way that a digest pins an image of
-/// the template.
+/// Returns the name that stands for `spec.source` in an update: `git+REPOSITORY:REF`. A commit pins this name in the
+/// same way that a digest pins an image of the pod template.
 pub(crate) fn source_template(source: &SourceSpec) -> String {
     format!("{SOURCE_PREFIX}{}:{}", source.repository, source.git_ref.as_deref().unwrap_or(HEAD))
 }

@@ -11,7 +11,7 @@ use crate::model::{labels, pod_health};
 /// Images in the form `repository@digest`, by the name of their container.
 pub(crate) type Images = BTreeMap<String, String>;
 
-/// The user's containers, with their status.
+/// Returns the user's containers and init containers, each with its status.
 fn containers(pod: &Pod) -> impl Iterator<Item = (&Container, &ContainerStatus)> {
     let all = pod.spec.iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
     all.filter(|container| ![labels::SIDECAR, crds::v1alpha1::files::CONTAINER].contains(&&*container.name)).filter_map(
@@ -34,7 +34,7 @@ fn running(container: &Container, status: &ContainerStatus) -> Option<String> {
     (is_same && found.digest().is_some()).then(|| id.to_owned())
 }
 
-/// The images of the user's containers, as far as the kubelet has reported their digests.
+/// Returns the `repository@digest` that each of the user's containers runs, as far as the kubelet has reported it.
 pub(crate) fn of(pod: &Pod) -> Images {
     containers(pod)
         .filter_map(|(container, status)| Some((container.name.clone(), running(container, status)?)))
@@ -65,7 +65,7 @@ pub(crate) fn have_moved(known: &Images, pod: &Pod) -> bool {
     })
 }
 
-/// Makes the containers run these images.
+/// Sets the image of each container that is named in `images`.
 pub(crate) fn pin(pod: &mut Pod, images: &Images) {
     let Some(spec) = &mut pod.spec else { return };
     for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {

@@ -33,7 +33,8 @@ pub(crate) struct KubeNode {
     pub(crate) renamed_to: Option<String>,
 }
 
-/// What a kubelet reports about its computer. Each field can be empty.
+/// The IDs that a kubelet reports for its computer, by which a renamed Kubernetes node is recognised. Each field can be
+/// empty.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Identity {
     machine_id: String,
@@ -70,7 +71,8 @@ impl KubeNode {
         Self { name: name.to_owned(), is_off: true, ..Self::default() }
     }
 
-    /// Returns whether the kubelet can neither start nor stop containers.
+    /// Returns whether the Kubernetes node is off or not `Ready`, so that its kubelet can neither start nor stop
+    /// containers.
     pub(crate) fn is_down(&self) -> bool {
         self.is_off || self.silent_since.is_some()
     }

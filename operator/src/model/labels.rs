@@ -47,12 +47,13 @@ pub(crate) const GROUP: &str = "mycelium.network/group";
 pub(crate) const APPLIED: &str = "mycelium.network/applied";
 /// Pod annotation: when the sidecar image was changed in the running pod.
 pub(crate) const SIDECAR_CHANGED: &str = "mycelium.network/sidecar-changed";
-/// Pod annotation: marks a pod that was created from the last working pod, because the spec is invalid or a shared
-/// change is not proven.
+/// Pod annotation: marks a pod that was created from the last working pod, because the spec is invalid or a Network or
+/// sidecar change must not be used yet.
 pub(crate) const RESTORED: &str = "mycelium.network/restored";
 /// Pod annotation: the images with which `spec.updates` has replaced those of the template, as JSON.
 pub(crate) const UPDATE: &str = "mycelium.network/update";
-/// Pod annotation: marks a pod whose git commit crashed with the old packages, and is retried without them.
+/// Pod annotation: marks a pod that retries its git commit in an empty Python environment, because the commit crashed
+/// with the packages of an earlier commit.
 pub(crate) const EMPTY_ENVIRONMENT: &str = "mycelium.network/empty-environment";
 /// Pod annotation: marks a pod whose checkpoints include the data of `spec.source`.
 pub(crate) const CHECKPOINTS_SOURCE: &str = "mycelium.network/checkpoints-source";
@@ -60,7 +61,8 @@ pub(crate) const CHECKPOINTS_SOURCE: &str = "mycelium.network/checkpoints-source
 pub(crate) const AXON_PORT: &str = "mycelium.network/axon-port";
 /// Annotation: name of the signing Lease that the pod may hold.
 pub(crate) const LEASE: &str = "mycelium.network/lease";
-/// Annotation of a signing Lease that an earlier holder has not released. The sidecar also reads and writes it.
+/// Annotation of a signing Lease: the earlier holder that did not release the Lease itself, and may still be setting
+/// weights. The sidecar also reads and writes it.
 pub(crate) const PREDECESSOR: &str = "mycelium.network/predecessor";
 /// Annotation: hash of the Network's configuration file. Changing it makes the kubelet refresh the pod's copy of the
 /// file immediately, instead of within a minute.

@@ -46,7 +46,7 @@ pub(crate) fn all_containers(pod: &Pod) -> impl Iterator<Item = &ContainerStatus
     pod.status.iter().flat_map(|status| status.init_container_statuses.iter().flatten()).chain(main_containers(pod))
 }
 
-/// The init containers of `spec.source`.
+/// Returns the statuses of the init containers that fetch and install `spec.source`.
 fn source_steps(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
     all_containers(pod).filter(|one| [labels::FETCH, labels::INSTALL].contains(&&*one.name))
 }
@@ -75,7 +75,7 @@ pub(crate) fn last_end(container: &ContainerStatus) -> Option<&ContainerStateTer
 /// The termination reason of a container whose process could not be created.
 const START_ERROR: &str = "StartError";
 
-/// The runtime's message, if the container's last start failed before any of its code ran.
+/// Returns the container runtime's message if the container's last start failed before any of its code ran.
 pub(crate) fn start_error(container: &ContainerStatus) -> Option<&str> {
     if container.state.as_ref()?.running.is_some() {
         return None;
@@ -97,13 +97,13 @@ pub(crate) fn last_failure(container: &ContainerStatus) -> Option<String> {
     }
 }
 
-/// How long a run has lasted.
+/// Returns how long a terminated container ran.
 fn duration(end: &ContainerStateTerminated) -> Option<SignedDuration> {
     Some(end.finished_at.as_ref()?.0.duration_since(end.started_at.as_ref()?.0))
 }
 
-/// Returns whether a container cannot start or keeps crashing. This includes the moments in which such a container is
-/// running.
+/// Returns whether a container cannot start or keeps crashing. This stays true while the container briefly runs between
+/// two crashes.
 pub(crate) fn is_in_crash_loop(pod: &Pod, now: Timestamp) -> bool {
     let has_just_restarted = |container: &ContainerStatus| {
         let started = container.state.as_ref().and_then(|state| state.running.as_ref()?.started_at.as_ref());
@@ -189,7 +189,7 @@ pub(crate) fn since(pod: &Pod) -> Option<Timestamp> {
     turned.or(pod.metadata.creation_timestamp.as_ref()).map(|time| time.0)
 }
 
-/// Reason and message for a pod that is not ready; `None` if the pod is ready.
+/// Returns the reason and message that explain why a pod is not ready, or `None` if it is ready.
 pub(crate) fn fault(pod: &Pod) -> Option<(&'static str, String)> {
     if condition(pod, "Ready").is_some_and(|ready| ready.status == "True") {
         return None;

@@ -16,7 +16,8 @@ use kube::ResourceExt as _;
 use crate::model::kube_node::KubeNode;
 use crate::model::labels;
 
-/// Returns the replica numbers in ascending order. The active replica is kept when `count` shrinks.
+/// Returns the numbers of a workload's `count` replicas, in ascending order. They always include `active`, so that
+/// reducing `count` never removes the active replica.
 pub(crate) fn numbers(active: u8, count: u8) -> Vec<u8> {
     let others = (0..).filter(|number| *number != active).take(usize::from(count.saturating_sub(1)));
     let mut numbers: Vec<u8> = others.chain([active]).collect();
@@ -34,7 +35,8 @@ pub(crate) fn base_name(claim: &str) -> &str {
     claim.split_once('.').map_or(claim, |(base, _)| base)
 }
 
-/// Returns the replica and generation of a PVC.
+/// Returns the replica number and the generation in a PVC's name. The generation increases each time that the replica
+/// needs a new PVC.
 fn position(claim: &PersistentVolumeClaim) -> (u8, u32) {
     let name = claim.name_any();
     let mut parts = name.split('.').skip(1);
@@ -47,7 +49,8 @@ pub(crate) fn home_of(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.annotations().get(labels::MACHINE).map(String::as_str)
 }
 
-/// See [`labels::LAST_RUN_ON`].
+/// Returns the Kubernetes node on which the program last ran with a PVC that has since moved. See
+/// [`labels::LAST_RUN_ON`].
 pub(crate) fn last_run_on(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.annotations().get(labels::LAST_RUN_ON).map(String::as_str)
 }
@@ -64,12 +67,12 @@ pub(crate) fn is_left_behind(claim: &PersistentVolumeClaim) -> bool {
 /// Which Kubernetes nodes can mount a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Reach {
-    /// All Kubernetes nodes, or unknown.
+    /// Any Kubernetes node can mount the volume, or no restriction is known.
     #[default]
     Any,
-    /// Some of the available Kubernetes nodes, such as those in one zone.
+    /// Only some of the available Kubernetes nodes can mount the volume, such as those in one zone.
     Some,
-    /// None of the available Kubernetes nodes.
+    /// None of the available Kubernetes nodes can mount the volume.
     Pinned,
 }
 
@@ -78,18 +81,19 @@ pub(crate) enum Reach {
 pub(crate) struct Volume {
     /// The suffix that the PVC name adds to the base name.
     pub(crate) suffix: String,
-    /// `None` until the PVC has been created.
+    /// The volume's PVC, or `None` until it has been created.
     pub(crate) claim: Option<PersistentVolumeClaim>,
     /// The Kubernetes node that last mounted the volume.
     pub(crate) home: Option<KubeNode>,
     /// The Kubernetes node from which the volume has moved. Set until the program has run on the new one.
     pub(crate) moved_from: Option<KubeNode>,
-    /// Only determined while `home` is unavailable.
+    /// Which Kubernetes nodes can mount the volume. Only determined while `home` is unavailable.
     pub(crate) reach: Reach,
-    /// The PVC that was last left behind, if its Kubernetes node is back and the current PVC is still unused. The
-    /// replica can return to it without losing data.
+    /// Name of the PVC that the replica last left behind on an unavailable Kubernetes node. Only set if that Kubernetes
+    /// node is back and the current PVC is still unused, so that the replica can return without losing data.
     pub(crate) returned: Option<String>,
-    /// The PVC that this one replaces, if that PVC contains data and is not yet annotated as left behind.
+    /// Name of the PVC that the replica is switching away from, if that PVC contains data and is not yet annotated as
+    /// left behind.
     pub(crate) superseded: Option<String>,
 }
 
@@ -105,7 +109,8 @@ impl Volume {
         let is_mounted = |claim: &PersistentVolumeClaim| claim.metadata.name.as_deref() == mounted;
         let is_reachable =
             |claim: &PersistentVolumeClaim| home_of(claim).is_some_and(|home| kube_node(home).is_available());
-        // If two PVCs contain data, the user has removed the annotation from the unmounted one in order to get it back.
+        // If two PVCs contain data, the user has removed the left-behind annotation from the unmounted PVC in order to
+        // switch back to it.
         let rank = |claim: &&PersistentVolumeClaim| {
             (
                 is_reachable(claim) && !is_mounted(claim),
@@ -136,7 +141,7 @@ impl Volume {
         }
     }
 
-    /// Returns the volume's home if no pod can start on that Kubernetes node.
+    /// Returns the Kubernetes node that last mounted the volume, if that Kubernetes node is now down or cordoned.
     pub(crate) fn stranded_on(&self) -> Option<&KubeNode> {
         self.home.as_ref().filter(|home| !home.is_available())
     }
@@ -147,7 +152,7 @@ impl Volume {
 pub(crate) struct Replica {
     pub(crate) number: u8,
     pub(crate) sidecar: Volume,
-    /// `None` without `spec.state`.
+    /// The volume for the program's `spec.state` directory, or `None` without that field.
     pub(crate) program: Option<Volume>,
     /// The replica's standby pod. The active replica only has one while it is being promoted.
     pub(crate) standby: Option<Pod>,
@@ -159,7 +164,7 @@ impl Replica {
     }
 }
 
-/// The signing Lease of a pod that may be lost.
+/// The state of a pod's signing Lease, which is read while the pod's Kubernetes node may have failed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct LeaseState {
     /// Name and resource version of the Lease. `None` if the pod has no Lease.
@@ -180,19 +185,20 @@ pub(crate) struct Placement {
     pub(crate) surplus_pods: Vec<Pod>,
     /// Names of the Services of those surplus replicas.
     pub(crate) surplus_services: Vec<String>,
-    /// All of the workload's PVCs that were left behind.
+    /// The workload's PVCs that are no longer used, because they could not follow their replica to another Kubernetes
+    /// node.
     pub(crate) left_behind: Vec<PersistentVolumeClaim>,
     /// The Kubernetes nodes of the workload's pods.
     pub(crate) kube_nodes: Vec<KubeNode>,
     /// Whether there is an available Kubernetes node without a pod of this workload. Only determined while one of the
     /// workload's Kubernetes nodes is unavailable.
     pub(crate) has_spare_kube_node: bool,
-    /// Read only while the active pod may be lost.
+    /// The state of the active pod's signing Lease. Only read while the pod's Kubernetes node may have failed.
     pub(crate) lease: Option<LeaseState>,
 }
 
 impl Placement {
-    /// How often the Lease is read while its pod may be lost.
+    /// Interval between reads of a pod's signing Lease while the pod's Kubernetes node may have failed.
     pub(crate) const LEASE_RECHECK: Duration = Duration::from_secs(2);
 
     pub(crate) fn replicas(&self) -> impl Iterator<Item = &Replica> {

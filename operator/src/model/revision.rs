@@ -53,12 +53,13 @@ impl Revision {
 }
 
 impl SharedRevision {
-    /// The settings and the sidecar's image. Each of them is proven separately.
+    /// Returns the settings hash and the sidecar image, skipping either if it is empty. The rollout tracks separately
+    /// whether each has worked.
     pub(crate) fn parts(&self) -> impl Iterator<Item = &str> {
         [&*self.settings_hash, &*self.sidecar].into_iter().filter(|part| !part.is_empty())
     }
 
-    /// Returns the parts that are not in the `earlier` revision.
+    /// Returns whichever of the settings hash and the sidecar image differ from the `earlier` revision.
     pub(crate) fn changes_since<'a>(&'a self, earlier: Option<&'a Self>) -> impl Iterator<Item = &'a str> {
         self.parts().filter(move |part| !earlier.into_iter().flat_map(Self::parts).any(|known| known == *part))
     }

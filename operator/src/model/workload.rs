@@ -216,11 +216,12 @@ pub(crate) struct Workload {
     pub(crate) uid: String,
     pub(crate) generation: Option<i64>,
     pub(crate) has_finalizer: bool,
-    /// See [`labels::ACTIVE_REPLICA`].
+    /// Number of the replica that runs the program, from the annotation [`labels::ACTIVE_REPLICA`].
     pub(crate) active_replica: Option<u8>,
-    /// See [`labels::PREFERRED_MACHINE`].
+    /// The Kubernetes node that the pod should prefer, from the annotation [`labels::PREFERRED_MACHINE`].
     pub(crate) preferred_kube_node: Option<String>,
-    /// See [`labels::FIRST_START`].
+    /// Whether the spec has instructions for the first start, which are not part of the revision. See
+    /// [`labels::FIRST_START`].
     pub(crate) is_in_first_start: bool,
     pub(crate) spec: WorkloadSpec,
     pub(crate) status: WorkloadStatus,
@@ -259,13 +260,13 @@ pub(crate) trait WorkloadResource:
     /// Returns the spec in the form that is common to both kinds.
     fn workload_spec(&self) -> WorkloadSpec;
 
-    /// The status, if one was written.
+    /// Returns the status, if one has been written.
     fn workload_status(&self) -> Option<&WorkloadStatus>;
 
-    /// Name of the Network.
+    /// Returns the name of the workload's Network.
     fn network(&self) -> &str;
 
-    /// Identity in the cluster.
+    /// Returns the kind, namespace and name that identify the workload in the cluster.
     fn key(&self) -> WorkloadKey {
         WorkloadKey { kind: Self::KIND, namespace: self.namespace().unwrap_or_default(), name: self.name_any() }
     }

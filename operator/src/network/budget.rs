@@ -14,9 +14,11 @@ use crate::probes::chains::ChainState;
 /// Reason: calls are delayed or rejected by the endpoint's rate limit.
 const BUDGET_SHORT: &str = "BudgetShort";
 
-/// A read that takes this long makes the condition false. The gateway's `budget_short` metric uses the same threshold.
+/// Duration of a chain read at which `EndpointSufficient` becomes false. The gateway's `budget_short` metric uses the
+/// same threshold.
 const SLOW: Duration = Duration::from_secs(10);
-/// A read must be this fast to make the condition true again. The gap between the thresholds prevents flapping.
+/// Maximum duration of a chain read for `EndpointSufficient` to become true again. It is well below `SLOW`, which
+/// prevents flapping.
 const FAST: Duration = Duration::from_secs(2);
 
 pub(super) fn endpoint_sufficient(chain: &ChainState, before: &[Condition]) -> Verdict {

@@ -8,7 +8,8 @@ use sidecar_util::access::{Grantee, KeyPrefix, StoreAccess, StoreRole};
 
 use crate::model::conditions::Verdict;
 
-/// The prefixes under which every validator of the subnet can read some keys, without a binding in the Network.
+/// The key prefixes in the store under which every validator of the subnet can read some keys, even if the Network
+/// grants no access.
 const BUILT_IN: [&str; 4] = ["shared/", "miners/", "validators/", "checkpoints/"];
 
 /// Checks that a miner cannot reach denied keys by gaining stake. Returns `None` if the Network has no deny rules.
@@ -42,8 +43,8 @@ fn denied_to(access: &StoreAccess, role: StoreRole) -> Vec<String> {
     rules.flat_map(|rule| &rule.keys).map(KeyPrefix::to_string).collect()
 }
 
-/// Returns whether a key can start with both prefixes. They must be equal until one of them ends, or has a placeholder
-/// that the other lacks.
+/// Returns whether some key in the store can match both prefixes. This is the case if they are equal until one of them
+/// ends, or has a `{…}` placeholder that the other lacks.
 fn can_overlap(one: &str, other: &str) -> bool {
     let difference = one.bytes().zip(other.bytes()).find(|(one, other)| one != other);
     difference.is_none_or(|(one, other)| one == b'{' || other == b'{')

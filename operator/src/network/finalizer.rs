@@ -27,8 +27,8 @@ pub(super) async fn set(ctx: &Context, network: &Network, is_wanted: bool) -> Re
         Err(kube::Error::Api(status)) if status.is_not_found() => Ok(network.clone()),
         patched => {
             let patched = patched.during(|| format!("change the finalizers of Network {name}"))?;
-            // Do not store a deleted Network. It disappears with its last finalizer, and the watch may already have
-            // removed it from the store.
+            // Do not cache a Network that is being deleted. It disappears with its last finalizer, and the watch may
+            // already have removed it from the reflector store.
             if patched.metadata.deletion_timestamp.is_none() {
                 ctx.stores.networks.put(patched.clone());
             }

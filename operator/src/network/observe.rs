@@ -68,8 +68,9 @@ pub(super) fn observe(network: &Network, ctx: &Context, now: jiff::Timestamp) ->
     ObservedNetwork { chain, members, validators: count(validators.len()), miners: count(miners), group }
 }
 
-/// Returns whether it is still unknown if a validator holds its hotkey reservation. The group does not wait for a
-/// validator that is suspended or has an invalid spec.
+/// Returns whether it is still unknown if a validator holds its hotkey reservation, and so whether it will be a group
+/// member. Returns false for a validator that is suspended or has an invalid spec, so that the group does not wait for
+/// it.
 fn undecided(validator: &Validator) -> bool {
     let conditions = validator.status.as_ref().map_or(&[][..], |status| &status.conditions);
     let status = |type_: &str| conditions.iter().find(|condition| condition.type_ == type_).map(|found| &*found.status);

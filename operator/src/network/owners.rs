@@ -12,9 +12,9 @@ use crate::model::conditions::Verdict;
 
 /// Reason: a listed validator is not in the group.
 const NOT_JOINED: &str = "NotJoined";
-/// Reason: `group.join` has changed, and the store of the current group has keys.
+/// Reason: `group.join` has changed, but the validators stay in their current group because its store contains data.
 const STORE_NOT_EMPTY: &str = "StoreNotEmpty";
-/// Reason: a Validator has no address for the other owners.
+/// Reason: `group.addresses` lacks the address at which the group's other owners can reach a Validator.
 const ADDRESS_MISSING: &str = "AddressMissing";
 
 /// Converts listed validators to group members, skipping invalid and duplicate hotkeys.
@@ -28,13 +28,14 @@ pub(super) fn members(validators: &[RemoteValidatorSpec]) -> Vec<Member> {
     members
 }
 
-/// Returns whether `join` lists at least one valid hotkey of the founder. Without one, the sidecars would treat the
-/// group as their own.
+/// Returns whether `join` lists at least one valid hotkey of the founder, the owner who created the group. Otherwise
+/// the sidecars would treat the group as their own.
 pub(super) fn is_usable(join: &JoinSpec) -> bool {
     !members(&join.validators).is_empty()
 }
 
-/// Records the founder's validators in the status. The record is kept while the spec names another group, or none.
+/// Copies the validators in `spec.group.join`, through which this Network joins another owner's group, into the group's
+/// status. The status keeps them while the spec names another group, or none.
 pub(super) fn with_founder(mut group: NetworkGroupStatus, network: &Network) -> NetworkGroupStatus {
     if let Some(join) = network.spec.group.join.as_ref().filter(|join| join.id == group.cluster_id && is_usable(join)) {
         group.joined_through.clone_from(&join.validators);

@@ -13,7 +13,7 @@ use super::owners::members_joined;
 use crate::model::conditions::{Verdict, conditions};
 use crate::probes::chains::ChainState;
 
-/// Reason: the Network has no record of its group, and its validators report two.
+/// Reason: the Network has no record of its group, and its validators report that they belong to different groups.
 const TWO_GROUPS: &str = "TwoGroups";
 /// Reason: there is no validator, so there is no group.
 const NO_VALIDATORS: &str = "NoValidators";

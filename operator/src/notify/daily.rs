@@ -17,11 +17,11 @@ use crate::model::earnings;
 use crate::model::workload::{Kind, WorkloadKey};
 
 const DAY: SignedDuration = SignedDuration::from_hours(24);
-/// A summary that is this late, for example after an outage, is skipped.
+/// Maximum delay of the daily summary. A summary that is later, for example after an outage, is skipped.
 const LATE_MAX: SignedDuration = SignedDuration::from_hours(6);
 /// No summary is sent until a workload has this much history, because a new installation has nothing to report.
 const KNOWN_MIN: SignedDuration = SignedDuration::from_hours(12);
-/// A smaller relative change in a workload's earnings is treated as noise.
+/// Minimum relative change in a workload's earnings that the summary mentions. Smaller changes are treated as noise.
 const CHANGE_MIN: f64 = 0.2;
 
 /// Returns whether the summary that is scheduled for `time` (UTC) is due and has not been sent yet.

@@ -18,20 +18,22 @@ use serde_json::Value;
 use super::sent::{DAILY, Record, Sent};
 use crate::model::workload::WorkloadKey;
 
-/// How long a topic must be pending before it is sent. Even with the time that a sidecar needs to notice a dead server,
-/// a notification arrives within five minutes.
+/// How long a problem, a recovery or the result of a change must last before it causes a notification. Even with the
+/// time that a sidecar needs to notice a dead server, a notification arrives within five minutes.
 const WAIT: SignedDuration = SignedDuration::from_mins(3);
-/// A topic that has been pending for this long is included in a message that is sent for another reason.
+/// How long a problem, a recovery or the result of a change must last to be included in a notification that is being
+/// sent anyway.
 const WAIT_TO_JOIN: SignedDuration = SignedDuration::from_mins(1);
-/// An ongoing failure is reported again after this time. After `REPEAT_TO_JOIN`, the reminder is included in a message
-/// that is sent for another reason.
+/// Interval between reminders of an ongoing failure.
 const REPEAT: SignedDuration = SignedDuration::from_hours(4);
+/// Time after which the reminder of an ongoing failure is included in a notification that is being sent anyway.
 const REPEAT_TO_JOIN: SignedDuration = SignedDuration::from_hours(3);
 /// Updates and rollbacks older than this are not reported, for example when notifications are first enabled.
 const RESULT_MAX: SignedDuration = SignedDuration::from_hours(1);
 /// Maximum number of additional workloads that a paragraph lists by name.
 const NAMES_MAX: usize = 5;
-/// Maximum length of a sentence, which leaves room for other topics in the same message.
+/// Maximum length in characters of the text about one problem or change, which leaves room for others in the same
+/// message.
 const SENTENCE_CHARS_MAX: usize = 500;
 /// The longest run of epochs without emission that can count as normal for a miner. This is a day on most subnets.
 const GAP_EPOCHS_MAX: usize = 20;
@@ -136,13 +138,13 @@ fn change(status: &WorkloadStatus, now: Timestamp) -> Option<Change> {
     Some(Change { revision: entry.revision, result, health, sentence })
 }
 
-/// A topic that differs from what was sent.
+/// A problem, a recovery or the result of a change that the user has not been notified of yet.
 struct Item<'a> {
     topics: &'a Topics,
     /// The topic's key in [`Sent`]. `record` is stored under it once the message is sent, and `None` removes the entry.
     name: String,
     record: Option<Record>,
-    /// When one item in a group is due, the whole group is sent.
+    /// Name shared by related items, such as problems with the same reason. When one of them is due, all are sent.
     group: String,
     health: Health,
     /// The text that follows the workload's name.
@@ -157,8 +159,8 @@ pub(super) struct Message {
 
 pub(super) struct PendingNotifications {
     sent: Sent,
-    /// When each topic became pending. All new problems of a workload share one entry, so the wait does not restart
-    /// when one problem replaces another.
+    /// When each unreported problem, recovery or change was first seen. All new problems of a workload share one entry,
+    /// so the wait does not restart when one problem replaces another.
     waiting: HashMap<String, Timestamp>,
 }
 

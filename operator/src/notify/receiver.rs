@@ -19,10 +19,12 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 const TEXT_UNITS_MAX: usize = 1900;
 /// Upper limit for the retry delay that a receiver requests.
 const RETRY_AFTER_MAX: Duration = Duration::from_hours(1);
-/// How much of a response is read. Error responses are short, but a successful one can echo the message.
+/// Number of bytes after which reading a response stops. Error responses are short, but a successful response can echo
+/// the message.
 const ANSWER_BYTES_MAX: usize = 32 << 10;
 const QUOTE_CHARS_MAX: usize = 200;
-/// Shorter parts of a URL are not redacted. They are not secret, and can occur in ordinary words by chance.
+/// Minimum length of a part of the URL for it to be redacted from error messages. Shorter parts are not secret, and can
+/// occur in ordinary words by chance.
 const SECRET_BYTES_MIN: usize = 5;
 /// Discord's `SUPPRESS_EMBEDS` message flag.
 const NO_PREVIEWS: u8 = 4;

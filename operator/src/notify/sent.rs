@@ -17,7 +17,7 @@ pub(super) const DAILY: &str = "daily";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Record {
-    /// The health of a problem, or the number and result of a revision.
+    /// What was reported: the severity of a problem, such as `Failing`, or the number and result of a revision.
     pub(super) value: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) cause: Option<String>,

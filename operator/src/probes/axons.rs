@@ -15,7 +15,7 @@ use crate::cluster::stores::Stores;
 use crate::cluster::triggers::Triggers;
 use crate::model::workload::WorkloadKey;
 
-/// Time between two connections to an axon.
+/// Interval between reachability checks of each axon.
 const INTERVAL: Duration = Duration::from_mins(1);
 /// Connection timeout. Peers give up after a similar time.
 const DEADLINE: Duration = Duration::from_secs(5);
@@ -63,7 +63,8 @@ impl Axons {
     }
 }
 
-/// The published axons, and whether their Networks allow private addresses.
+/// Returns each workload that has an axon on the chain, with the axon's address and whether the workload's Network
+/// allows private addresses.
 fn published(stores: &Stores) -> Vec<(WorkloadKey, SocketAddr, bool)> {
     let networks = stores.all_networks();
     let allows = |name: &str| {

@@ -18,8 +18,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::model::genesis::{confirmed_registration, expected_genesis};
 
-/// Minimum interval between reads. Block numbers are written to the status at most once per tempo, so reading every
-/// block of a fast chain would be wasteful.
+/// Minimum interval between reads of the metagraph. Block numbers are written to the status at most once per tempo, so
+/// reading every block of a fast chain would be wasteful.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What the operator knows of a chain at one moment.
@@ -53,7 +53,7 @@ pub(crate) struct Problem {
 
 impl ChainState {
     /// Returns whether the chain works, but this operator version cannot decode its metagraph. That can last for weeks,
-    /// so nothing may wait for it to end.
+    /// so callers must not wait for the metagraph to become readable.
     pub(crate) fn is_unreadable(&self) -> bool {
         self.problem.as_ref().is_some_and(|problem| problem.reason == reason::METAGRAPH_UNREADABLE)
     }
@@ -123,7 +123,7 @@ struct Chain {
     source: Source,
     view: watch::Receiver<Arc<ChainView>>,
     querier: Querier,
-    /// Calls [`OnChange`] until the chain is dropped.
+    /// The task that calls [`OnChange`] after each change of the view. Dropping this handle aborts it.
     _notifier: AbortOnDropHandle<()>,
 }
 
@@ -183,7 +183,7 @@ impl Chains {
         self.trials.lock().retain(|name, _| exists(name));
     }
 
-    /// The view of a Network's chain, empty before the first read.
+    /// Returns the latest known state of a Network's chain, which is empty before the first read.
     pub(crate) fn state(&self, network: &Network) -> ChainState {
         let chains = self.by_network.lock();
         chains.get(&network.name_any()).map(|chain| ChainState::from(&**chain.view.borrow())).unwrap_or_default()

@@ -38,8 +38,9 @@ const FILE: &str = "identity.pem";
 /// Annotation on the Secret that stores the key's ID, once a gateway has proved that it holds the key.
 const PROVED: &str = "mycelium.network/proved-id";
 
-/// Time between two reads of the Secret, before and after a gateway has proved its key.
+/// Interval between reads of the gateways' Secret until a gateway has proved that it holds the TLS key.
 const INTERVAL_UNPROVED: Duration = Duration::from_secs(3);
+/// Interval between reads of the gateways' Secret once a gateway has proved that it holds the TLS key.
 const INTERVAL: Duration = Duration::from_secs(30);
 
 /// Handshake timeout. No Network is reconciled until the first handshakes have finished.
@@ -51,9 +52,9 @@ pub(crate) enum GatewayKey {
     /// The Secret has not been read yet. Writing a network file in this state could disable TLS for running sidecars.
     #[default]
     Unknown,
-    /// Only over TLS with this key.
+    /// The gateways are only reached over TLS, and must hold the key with this ID.
     Known(KeyId),
-    /// In plain text. The message explains why, and how to fix it.
+    /// The gateways are reached without TLS. The message explains why, and how to fix it.
     Missing(String),
 }
 
@@ -67,7 +68,8 @@ enum Handshake {
 }
 
 impl GatewayKey {
-    /// Returns the next state after handshakes with a key that no gateway had proved before.
+    /// Returns how to connect to the gateways, given the results of TLS handshakes with the key `id`. Only called until
+    /// a gateway has proved that it holds that key.
     fn next(self, id: KeyId, handshakes: &[Handshake]) -> Self {
         if handshakes.contains(&Handshake::Proved) {
             return Self::Known(id);
@@ -85,12 +87,12 @@ impl GatewayKey {
     }
 }
 
-/// The gateways of the chart, with their key.
+/// The chain gateways that the Helm chart deploys, with the state of their TLS key.
 #[derive(Default)]
 pub(crate) struct Gateways {
     endpoints: Vec<Endpoint>,
     namespace: String,
-    /// `None` if the chart has no gateway.
+    /// Name of the Secret with the gateways' TLS key, or `None` if the chart has no gateway.
     secret: Option<String>,
     key: Mutex<GatewayKey>,
 }
@@ -105,12 +107,14 @@ impl Gateways {
         }
     }
 
-    /// Returns whether the key is still unknown, in which case the result of [`Self::secure`] must not be used yet.
+    /// Returns whether the gateways' TLS key has yet to be read, in which case the result of [`Self::secure`] must not
+    /// be used yet.
     pub(crate) fn is_key_unknown(&self) -> bool {
         self.secret.is_some() && *self.key.lock() == GatewayKey::Unknown
     }
 
-    /// Returns why a gateway is used without TLS, or `None` if the endpoint is not such a gateway.
+    /// Returns why `endpoint` is used without TLS, or `None` if it is not a gateway or the gateways' key is not
+    /// missing.
     pub(crate) fn lack_of_key(&self, endpoint: &Endpoint) -> Option<String> {
         match &*self.key.lock() {
             GatewayKey::Missing(cause) if self.contains(endpoint) => Some(cause.clone()),
@@ -118,7 +122,8 @@ impl Gateways {
         }
     }
 
-    /// Returns the URLs with the key's ID added to those of the gateways, if the key is known.
+    /// Returns `urls` with the ID of the TLS key added to each gateway URL, which makes clients use TLS. The URLs are
+    /// unchanged unless the key is known.
     pub(crate) fn secure(&self, urls: &[String]) -> Vec<String> {
         let GatewayKey::Known(id) = *self.key.lock() else { return urls.to_vec() };
         let secure = |url: &String| {
@@ -157,7 +162,8 @@ impl Gateways {
         }
     }
 
-    /// Reads or creates the Secret, and updates the key. Returns whether a gateway has proved it.
+    /// Reads or creates the Secret, and updates the state of the TLS key. Returns whether a gateway has proved that it
+    /// holds the key.
     async fn round(&self, secrets: &Api<Secret>, name: &str) -> bool {
         let error = match self.check(secrets, name).await {
             Ok(is_proved) => return is_proved,

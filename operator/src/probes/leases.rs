@@ -14,11 +14,11 @@ use crate::model::workload::WorkloadKey;
 
 /// A healthy sidecar renews its Lease at least this often.
 const RENEWED_WITHIN: Duration = Duration::from_secs(20);
-/// At most this much of the time between two reads counts towards expiry. A longer gap may be an API server outage,
+/// Maximum time between two reads of a Lease that counts towards its expiry. A longer gap may be an API server outage,
 /// during which nobody could renew.
 const GAP_MAX: Duration = Duration::from_secs(5);
 
-/// The Leases of pods that may be lost.
+/// Tracks how long the signing Lease has gone unrenewed, for each pod whose Kubernetes node may have failed.
 #[derive(Default)]
 pub(crate) struct Leases(Mutex<HashMap<WorkloadKey, Sighting>>);
 

@@ -33,8 +33,8 @@ use crate::probes::chains::Chains;
 const CHECK_MAX: Duration = Duration::from_mins(1);
 /// Maximum backoff after failed checks, unless the configured interval is longer.
 const BACKOFF_MAX: Duration = Duration::from_hours(1);
-/// A workload that has not asked for a feed for this long no longer follows it. Every workload is reconciled at least
-/// every ten minutes.
+/// How long a workload counts as following a feed (an image or git repository) after it last asked for the newest
+/// release. Every workload is reconciled at least every ten minutes.
 const FOLLOWER_TTL: Duration = Duration::from_mins(15);
 /// Interval between reads of a subnet's version key. Each read costs one call to the chain endpoint.
 const VERSION_KEY_INTERVAL: Duration = Duration::from_mins(1);
@@ -66,7 +66,7 @@ pub(crate) struct Checks {
     pub(crate) version_key: Option<u64>,
 }
 
-/// A workload that follows a feed.
+/// A workload that checks an image or git repository for new releases.
 pub(crate) struct Follower<'a> {
     pub(crate) key: &'a WorkloadKey,
     pub(crate) network: &'a str,
@@ -111,8 +111,8 @@ impl Registries {
         Self { state: Arc::default(), client, check, triggers }
     }
 
-    /// Returns the last result for a feed, and starts a check if one is due. The check triggers all followers when it
-    /// finishes.
+    /// Returns the result of the last check for a feed's newest release, and starts another check if one is due. A
+    /// finished check triggers a reconcile of every workload that follows the feed.
     pub(crate) fn newest(&self, feed: &Feed, secrets: Option<PullSecrets>, follower: &Follower<'_>) -> Checked {
         let (key, now) = ((feed.clone(), secrets), Instant::now());
         let mut state = self.state.lock();
@@ -182,7 +182,8 @@ impl Registries {
         }
     }
 
-    /// Drops feeds without followers, and returns the Networks of the remaining followers.
+    /// Drops the feeds that no workload has asked for recently, and returns the Networks of the workloads that follow
+    /// the remaining feeds.
     fn followed_networks(&self) -> Vec<String> {
         let mut state = self.state.lock();
         state.limited.retain(|_, (until, _)| *until > Instant::now());

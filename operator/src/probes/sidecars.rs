@@ -16,12 +16,12 @@ use crate::model::workload::{Workload, WorkloadKey};
 
 /// Interval between polls, which determines how quickly the operator notices a role change.
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
-/// A sidecar responds from memory, so a slower one counts as unreachable.
+/// Timeout for a status request. It can be short, because a sidecar responds from memory.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Size limit for a status, which is normally a few kilobytes. A workload can choose its sidecar image, and the
 /// operator keeps the last status of every sidecar in memory.
 const STATUS_BYTES_MAX: usize = 256 << 10;
-/// Concurrent polls.
+/// Maximum number of sidecars that are polled at the same time.
 const CONCURRENCY: usize = 32;
 /// A sidecar is unreachable after this many failed polls in a row.
 const FAILURES_MAX: u32 = 2;
@@ -35,7 +35,7 @@ struct Sidecar {
 /// The result of the last poll of a sidecar.
 #[derive(Debug, Clone, Default)]
 pub(crate) enum PollResult {
-    /// The operator or the pod has just started.
+    /// The sidecar has not been polled yet, because the operator or the pod has just started.
     #[default]
     NotPolled,
     /// The sidecar does not respond, or there is none.
@@ -45,7 +45,7 @@ pub(crate) enum PollResult {
 }
 
 impl PollResult {
-    /// The status, if the sidecar responds.
+    /// Returns the sidecar's status, or `None` if the sidecar is unreachable or has not been polled yet.
     pub(crate) fn body(&self) -> Option<&StatusBody> {
         match self {
             Self::Status(body) => Some(body),
@@ -53,8 +53,9 @@ impl PollResult {
         }
     }
 
-    /// Returns the sidecar's verdict on a miner's axon, if it is for the port in the spec. Sidecars and pods from
-    /// earlier releases report no verdict, and a running pod keeps its old port when the spec changes.
+    /// Returns the sidecar's report on whether a miner serves requests, if the report is about the port in the spec.
+    /// Sidecars and pods from earlier releases send no report, and a running pod keeps its old port when the spec
+    /// changes.
     pub(crate) fn serving(&self, workload: &Workload) -> Option<&ServingStatus> {
         let verdict = self.body()?.serving.as_ref()?;
         (workload.serves_axon() && i32::from(verdict.port) == workload.spec.axon.program_port()).then_some(verdict)

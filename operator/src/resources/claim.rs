@@ -27,13 +27,14 @@ use crate::model::replicas::Volume;
 use crate::model::workload::{Kind, Workload, WorkloadKey};
 use crate::model::{labels, quantity};
 
-/// Returns the PVC name for any hotkey other than the workload's first.
+/// Returns the name of the sidecar's PVC for any hotkey other than the first one that the workload used.
 pub(crate) fn later_name(key: &WorkloadKey, hotkey: &Hotkey) -> String {
     let digest = Sha256::digest(hotkey.to_string());
     format!("{}-{}", key.claim_name(), hex::encode(&digest[..5]))
 }
 
-/// Returns the hotkey whose journal a PVC stores. PVCs from earlier releases lack this label.
+/// Returns the hotkey in the label of a sidecar's PVC, whose sent extrinsics the PVC records. PVCs from earlier
+/// releases lack this label.
 pub(crate) fn hotkey(claim: &PersistentVolumeClaim) -> Option<Hotkey> {
     claim.labels().get(labels::HOTKEY)?.parse().ok()
 }

@@ -12,7 +12,7 @@ use kube::{Resource as _, ResourceExt as _};
 use crate::model::labels;
 use crate::model::workload::Kind;
 
-/// Name of a Network's budget.
+/// Returns the name of a Network's `PodDisruptionBudget`.
 pub(crate) fn name(network: &str) -> String {
     format!("mycelium-{network}")
 }

@@ -24,7 +24,8 @@ pub(crate) type Pulls = BTreeMap<String, Pull>;
 pub(crate) enum Pull {
     /// An image, with its pull policy.
     Image(String),
-    /// A git commit, with the paths of which it must change at least one. An empty list accepts every commit.
+    /// A git commit, with the paths in `updates.paths`. The commit is skipped unless it changes at least one of them.
+    /// An empty list accepts every commit.
     Commit(Vec<String>),
 }
 

@@ -7,8 +7,8 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use super::ports::SidecarPorts;
 use crate::model::workload::Workload;
 
-/// Default drain time. Validators that use the SDK wait 12 seconds for a response by default, and longer on many
-/// subnets.
+/// How long a stopping miner may take to finish its requests, unless `axon.drainSeconds` is set. Validators that use
+/// the SDK wait 12 seconds for a response by default, and longer on many subnets.
 const DEFAULT_SECONDS: u32 = 30;
 /// Kubernetes' default termination grace period.
 const GRACE_SECONDS: i64 = 30;

@@ -22,7 +22,8 @@ pub(crate) const COMMAND_ENV: &str = "MYCELIUM_NEWER_COMMAND";
 const SETS_SUB_PATH: &str = ".mycelium-state/files-v1";
 const COVER_VOLUME: &str = "mycelium-files-cover";
 
-/// Which code a pod starts, as passed to `state switch --to`.
+/// Which code a pod starts, relative to the last working pod. It is passed to `state switch --to`, and determines
+/// whether the program's files are copied or restored.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Code {
     New,
@@ -40,12 +41,13 @@ fn is_state(mount: &VolumeMount) -> bool {
     mount.name == DATA_VOLUME && mount.sub_path.is_none()
 }
 
-/// Adds the mounts for the saved file sets, and the init container if it has work to do. `switch` contains the ID of
-/// the copy, and `clean` is the time of a clean-up request.
+/// Adds the mounts for the saved copies of `spec.state`, and the init container if it has work to do. `switch` says
+/// which code starts and contains the ID of the copy, and `clean` is when the user requested a clean installation.
 pub(crate) fn add(workload: &Workload, pod: &mut Pod, switch: Option<(Code, Timestamp)>, clean: Option<Timestamp>) {
     let names: Vec<String> = writers(pod).map(|container| container.name.clone()).collect();
     let Some(spec) = pod.spec.as_mut().filter(|_| !names.is_empty()) else { return };
-    // Hide the saved sets, so that code that searches or empties its state directory can neither find nor delete them.
+    // Hide the saved copies, so that code that searches or empties its state directory can neither find nor delete
+    // them.
     for container in super::pod::named(spec, &names) {
         let mounts = container.volume_mounts.get_or_insert_default();
         let states = mounts.iter().filter(|mount| is_state(mount));
@@ -81,7 +83,7 @@ pub(crate) fn add(workload: &Workload, pod: &mut Pod, switch: Option<(Code, Time
     containers.insert(restore.unwrap_or(0) + 1, container);
 }
 
-/// Passes the settings to all containers that copy the files.
+/// Passes `settings` to the containers that save or restore the files in `spec.state`, in an environment variable.
 pub(crate) fn configure(pod: &mut Pod, settings: &Settings) {
     let containers = pod.spec.iter_mut().flat_map(|spec| spec.init_containers.iter_mut().flatten());
     for container in containers.filter(|container| checkpoint::is_own(container)) {
@@ -89,7 +91,7 @@ pub(crate) fn configure(pod: &mut Pod, settings: &Settings) {
     }
 }
 
-/// Returns the init container's report, once it has finished successfully.
+/// Returns the report of the init container that copies or restores `spec.state`, once it has finished successfully.
 pub(crate) fn result(pod: &Pod) -> Option<String> {
     const TOO_OLD: &str = "the files were neither saved nor restored, because the sidecar image is too old";
     let end = pod_health::end_of(pod, CONTAINER).filter(|end| end.exit_code == 0)?;

@@ -23,8 +23,9 @@ use crate::model::workload::{Workload, WorkloadSpec};
 
 /// A directory that can serve as the home directory of any user.
 pub(super) const HOME_DIR: &str = "/var/run/mycelium-home";
-/// Paths relative to a home directory.
+/// The directory of the Bittensor SDK's files, relative to a home directory.
 const BITTENSOR: &str = ".bittensor";
+/// The directory of the wallets, relative to a home directory.
 pub(super) const WALLETS: &str = ".bittensor/wallets";
 
 /// Name of the home directory's emptyDir, and name prefix of the emptyDirs inside it.
@@ -52,7 +53,7 @@ impl Mount {
         Self { path: path.into(), volume: volume.into(), field }
     }
 
-    /// Whether it is the emptyDir at `~/.bittensor`.
+    /// Returns whether this mounts the emptyDir for `~/.bittensor`.
     fn is_bittensor(&self) -> bool {
         self.volume == home_volume(Path::new(BITTENSOR))
     }
@@ -192,7 +193,7 @@ fn mounts(spec: &WorkloadSpec, container: &Container) -> Vec<Mount> {
     all
 }
 
-/// Name of the emptyDir for a directory in the home directory.
+/// Returns the name of the emptyDir volume for `path`, which is relative to the home directory.
 fn home_volume(path: &Path) -> String {
     if path.as_os_str().is_empty() {
         return HOME_VOLUME.into();

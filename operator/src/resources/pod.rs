@@ -26,7 +26,7 @@ use crate::model::labels;
 use crate::model::revision::Revision;
 use crate::model::workload::{Workload, WorkloadSpec};
 
-/// Where the user's code finds the socket.
+/// The environment variable that gives the user's code the path of the sidecar's socket.
 pub(super) const SOCKET_ENV: &str = "MYCELIUM_SOCKET";
 
 /// The sidecar image to use if neither the workload nor its Network specifies one.
@@ -44,8 +44,8 @@ pub(crate) struct PodContext<'a> {
     /// Sidecar image for Networks that do not specify one.
     pub(crate) default_image: &'a DefaultImage,
     pub(crate) lease: LeaseAccess<'a>,
-    /// Name of the hotkey's shared Lease. It represents the chain and hotkey in the revision hash, whichever Lease the
-    /// pod actually uses.
+    /// Name of the Lease that earlier releases used for this hotkey on all subnets. It represents the chain and hotkey
+    /// in the revision hash, whichever Lease the pod actually uses.
     pub(crate) shared_lease: &'a str,
     /// Name of the sidecar's PVC for this hotkey.
     pub(crate) claim: &'a str,
@@ -54,7 +54,8 @@ pub(crate) struct PodContext<'a> {
     pub(crate) settings: settings::ObservedSettings,
 }
 
-/// Increase this number if running pods must be replaced to receive something that a new operator version adds.
+/// Version of the pod layout, which is part of the settings hash. Increase it if running pods must be replaced to
+/// receive something that a new operator version adds.
 const FORM: u32 = 1;
 
 /// Returns whether a pod created by an earlier release matches the workload's spec. That release left the template's
@@ -290,7 +291,7 @@ pub(crate) fn program_containers(pod: &Pod) -> impl Iterator<Item = &Container> 
     all.filter(|container| container.name != labels::SIDECAR && !checkpoint::is_own(container))
 }
 
-/// The containers and init containers with these names.
+/// Returns the containers and init containers whose names are in `names`.
 pub(crate) fn named<'a>(spec: &'a mut PodSpec, names: &'a [String]) -> impl Iterator<Item = &'a mut Container> {
     let all = spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten());
     all.filter(|container| names.contains(&container.name))

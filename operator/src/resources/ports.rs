@@ -6,8 +6,9 @@ use k8s_openapi::api::core::v1::{ContainerPort, Pod};
 use crate::model::labels;
 use crate::model::workload::WorkloadSpec;
 
-/// Names of the ports, by which Prometheus and network policies find them.
+/// Name of the sidecar's HTTP port, by which Prometheus and network policies find it.
 const HTTP_NAME: &str = "mycelium-http";
+/// Name of the sidecar's port for the validator group, by which network policies find it.
 const PEER_NAME: &str = "mycelium-peer";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,9 +22,9 @@ pub(crate) struct SidecarPorts {
 impl SidecarPorts {
     /// The ports of every validator's Service, and the default for pods without a wallet.
     pub(crate) const STANDARD: Self = Self { http: 9100, peer: 9101 };
-    /// The default for pods with a wallet. Some subnets' code uses port 9100 itself, which users cannot change. These
-    /// ports are below both the Kubernetes NodePort range and Linux's ephemeral range, so they are also free with
-    /// `hostNetwork`.
+    /// The default ports for pods with `spec.wallet`. Some subnets' code uses port 9100 itself, which users cannot
+    /// change. These ports are below both the Kubernetes NodePort range and Linux's ephemeral range, so they are also
+    /// free with `hostNetwork`.
     const WITH_WALLET: Self = Self { http: 28471, peer: 28472 };
 
     pub(crate) fn of_spec(spec: &WorkloadSpec) -> Self {
@@ -57,10 +58,11 @@ impl SidecarPorts {
     }
 }
 
-/// Port of the chain that the Bittensor SDKs call `local`.
+/// Default port on which the sidecar relays connections to the chain. The Bittensor SDKs use it for the network
+/// `local`.
 const LOCAL_CHAIN: u16 = 9944;
-/// Alternative for pods that use that port themselves, or that use `hostNetwork` and so may share it with a subtensor
-/// node.
+/// Port on which the sidecar relays connections to the chain if the pod uses `LOCAL_CHAIN` itself, or uses
+/// `hostNetwork` and so may share that port with a subtensor node.
 const OTHER_CHAIN: u16 = 28473;
 
 /// Returns the port on 127.0.0.1 at which the sidecar relays connections to the chain. There is no relay by default if

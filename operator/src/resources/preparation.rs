@@ -16,7 +16,7 @@ use super::source::{self, ROOT, ROOT_OF_FETCH};
 use crate::model::workload::Workload;
 use crate::model::{labels, pod_health};
 
-/// The result of `prepare` for a commit that changes none of `updates.paths`.
+/// The termination message of the installer's `prepare` command if a git commit changes none of `updates.paths`.
 pub(crate) const UNCHANGED: &str = "unchanged";
 
 /// Returns whether the next pod's commit can be prepared on the running pod's volume. This is skipped for a pod that is

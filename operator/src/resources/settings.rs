@@ -26,7 +26,7 @@ pub(crate) struct ObservedSettings {
     pub(crate) correction: AxonCorrection,
 }
 
-/// Name of the ConfigMap. A pod mounts it even if it does not exist yet.
+/// Returns the name of the ConfigMap with a workload's settings. A pod mounts it even if it does not exist yet.
 pub(crate) fn name(key: &WorkloadKey) -> String {
     format!("{}-settings", key.object_name())
 }

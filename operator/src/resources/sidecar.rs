@@ -58,7 +58,7 @@ const API_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// Lifetime of the service account token, the same as for automatically mounted tokens. The kubelet renews the token
 /// before it expires.
 const TOKEN_SECONDS: i64 = 3607;
-/// `TOKEN_SECONDS` as a duration.
+/// Lifetime of the sidecar's service account token, as a `Duration`.
 pub(crate) const TOKEN_LIFETIME: Duration = Duration::from_secs(TOKEN_SECONDS.unsigned_abs());
 
 /// Returns the sidecar image from the workload, else from the Network, else the operator's default.

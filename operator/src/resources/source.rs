@@ -54,7 +54,7 @@ const FETCHED_VOLUME: &str = "mycelium-fetched";
 const FETCHED_DIR: &str = "/var/run/mycelium-fetched";
 pub(super) const ORIGIN_ENV: &str = "SOURCE_ORIGIN";
 
-/// Whether the Python environment for a commit on trial starts as a copy or empty.
+/// Whether the Python environment for a new git commit starts as a copy of the working environment, or empty.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
     Copy,
@@ -199,12 +199,13 @@ pub(crate) fn pin(pod: &mut Pod, commit: &str) {
     set_in_steps(pod, "SOURCE_RELEASE", commit.rsplit(':').next().unwrap_or_default());
 }
 
-/// Makes the pod keep the git commits of the `others` pods on its volume. This is not part of its revision.
+/// Tells the installer in `pod` to keep the git commits of the `others` pods on the volume. This does not change the
+/// pod's revision.
 pub(crate) fn keep<'a>(pod: &mut Pod, others: impl Iterator<Item = &'a Pod>) {
     set_in_steps(pod, "SOURCE_KEPT", &others.filter_map(commit).collect::<Vec<_>>().join(" "));
 }
 
-/// The hash of a pod's commit.
+/// Returns the hash of the git commit that a pod runs, or `None` if it has none.
 pub(crate) fn commit(pod: &Pod) -> Option<&str> {
     pod.annotations().get(labels::SOURCE)?.rsplit('@').next()
 }

@@ -21,7 +21,8 @@ use crate::model::labels;
 use crate::model::replicas::{self, Replica};
 use crate::model::workload::{Workload, WorkloadKey};
 
-/// Passes the replica number. It is an environment variable, because older sidecars would reject an unknown flag.
+/// The environment variable that passes the replica number to the sidecar. It is not a flag, because older sidecars
+/// would reject an unknown flag.
 const REPLICA_ENV: &str = "MYCELIUM_REPLICA";
 /// Name prefix of the ephemeral containers that pull the user's images.
 const PULL_PREFIX: &str = "mycelium-pull-";
@@ -97,7 +98,7 @@ pub(crate) fn standby(active: &Pod, workload: &Workload, replica: &Replica) -> P
     spec.init_containers = Some(vec![sidecar]);
     spec.readiness_gates = None;
 
-    // The scheduler also applies this rule when it places the active pod.
+    // Keep the replicas on different Kubernetes nodes. The scheduler also applies this rule to the active pod.
     let same_node = [(labels::REPLICA_OF.to_owned(), workload.key.name.clone())];
     let apart = PodAffinityTerm {
         topology_key: "kubernetes.io/hostname".into(),

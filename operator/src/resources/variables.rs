@@ -20,7 +20,8 @@ use super::ports::chain_port;
 use super::wallet::{HOOK_DIR, has_hook};
 use crate::model::workload::Workload;
 
-/// The hook passes this address to the SDK, which would otherwise look up its external IP address on the internet.
+/// The environment variable with the IP address that the Python hook passes to the Bittensor SDK. The SDK would
+/// otherwise look up its external IP address on the internet.
 const EXTERNAL_IP: &str = "MYCELIUM_EXTERNAL_IP";
 
 /// Variables that are set to the chain endpoint: two for bittensor 10, two for bittensor 9 and 11, two for Fiber, and

@@ -15,7 +15,8 @@ const WALLET_DIR: &str = "/var/run/mycelium-wallet";
 /// Directory of the hook in all containers. The sidecar writes this path into a file for `uv`.
 pub(crate) const HOOK_DIR: &str = "/var/run/mycelium-hook";
 
-/// Returns whether the user's code gets the hook. Code that has the hotkey itself does not need it.
+/// Returns whether the user's code gets the Python hook, which forwards signing requests to the sidecar. Code that has
+/// the hotkey itself does not need the hook.
 pub(super) fn has_hook(spec: &WorkloadSpec) -> bool {
     spec.wallet_mode() == Some(WalletMode::Sidecar)
 }

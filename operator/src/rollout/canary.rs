@@ -25,11 +25,11 @@ use crate::model::workload::{Kind, WorkloadKey};
 use crate::rollout::decide::{DisruptionReason, DisruptionRequest, PodState, Policy, WaitReason};
 use crate::rollout::disruptions::{EFFECT_MAX, Report};
 
-/// How long a workload that is not working waits for another workload to become the canary. If it went first, its
-/// existing failure would be blamed on the change.
+/// How long a workload that is not working waits for a healthy workload to try a change first. If the broken workload
+/// went first, its existing failure would be blamed on the change.
 const UNFIT_WAIT: Duration = Duration::from_mins(5);
-/// How long a workload counts as the canary after it was allowed to restart for a shared change, even if it has no pod
-/// to roll back to.
+/// How long a workload counts as trying a Network or sidecar change after it was allowed to restart for that change,
+/// even if it has no pod to roll back to.
 const PERMISSION_MAX: Duration = Duration::from_mins(15);
 const FIX_SHARED: &str = "correct the Network or the sidecar's image";
 const FIX_OF_MINERS: &str = "correct it, wait for the retry, or delete this pod to apply it anyway";
@@ -53,7 +53,8 @@ pub(crate) struct CanaryState {
     pub(crate) proven: Option<(SharedRevision, Proof)>,
     /// The last shared revision that failed on this workload.
     pub(crate) failed: Option<SharedRevision>,
-    /// The proof that a changed pod of this workload must give.
+    /// The evidence that a changed pod of this workload must give to count as working: readiness, a responding axon or
+    /// weights.
     pub(crate) required: Proof,
     /// Whether a trial can reach a result: the operator can read the chain, and the workload is not paused.
     pub(crate) is_judged: bool,
@@ -65,11 +66,12 @@ pub(crate) struct CanaryState {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct MinerChanges {
     pub(crate) wanted: Option<Wanted>,
-    /// The changes that are rolled back.
+    /// Ids of the changes that were rolled back on this miner.
     pub(crate) failed: Vec<String>,
     /// The change that produced the miner's working pod.
     pub(crate) proven: Option<String>,
-    /// Whether the user has asked for the change with `update`.
+    /// Whether the user has asked for the change with `kubectl mycelium update`, so that it does not wait for another
+    /// miner to try it.
     pub(crate) is_urgent: bool,
     /// Whether the miner's trial currently has no deadline, for example because the hotkey is not registered.
     pub(crate) is_hindered: bool,
@@ -91,7 +93,8 @@ pub(crate) struct Participant<'a> {
     pub(crate) request: Option<&'a DisruptionRequest>,
     /// The last disruption request that was granted, with the time of the decision.
     pub(crate) granted: Option<&'a DisruptionRequest>,
-    /// A change that the miner received while it was not serving. Its result does not hold back other miners.
+    /// Id of a change that the miner received while it was not serving. A failure of that change here does not block
+    /// other miners.
     pub(crate) excused: Option<&'a str>,
 }
 
@@ -102,7 +105,8 @@ impl<'a> Participant<'a> {
         self.key.kind == Kind::Miner && wants_own_change && !self.report.is_idle
     }
 
-    /// Returns the changes in the workload's `request` whose results on other workloads can make it wait.
+    /// Returns the changes in `request` that may have to be tried on another workload before this workload receives
+    /// them.
     fn changes_to_check(&self, request: &'a DisruptionRequest) -> Vec<Change<'a>> {
         let state = self.canary_state;
         let mut changes = Vec::new();
@@ -126,7 +130,8 @@ impl<'a> Participant<'a> {
     }
 }
 
-/// Whether all workloads in each scope have reported since the operator started.
+/// Whether all workloads of the cluster, and all workloads of one Network, have reported their state since the operator
+/// started.
 #[derive(Clone, Copy)]
 pub(crate) struct Known {
     pub(crate) cluster: bool,
@@ -149,9 +154,9 @@ enum Change<'a> {
 struct Results<'a> {
     /// Number of workloads on which the change has worked.
     proofs: usize,
-    /// The strongest evidence that any of them gave.
+    /// The strongest evidence from any workload that the change works.
     best_proof: Option<Proof>,
-    /// The workloads on which the change failed. Only the first of them retries a shared change.
+    /// The workloads on which the change failed. Only the first of them retries a Network or sidecar change.
     failed_on: BTreeSet<&'a WorkloadKey>,
     /// The workloads that are trying the change, with the proof that each must give.
     canaries: Vec<(&'a WorkloadKey, Proof)>,
@@ -251,7 +256,8 @@ impl<'a> Canaries<'a> {
         }
     }
 
-    /// Returns the shared changes that are proven well enough for a new pod that must give the `required` proof.
+    /// Returns the settings hashes and sidecar images that have worked on some workload, with evidence that is strong
+    /// enough for a new pod that must give the `required` proof.
     pub(crate) fn cleared_for(&self, required: Proof) -> BTreeSet<String> {
         let needed = needed_proof(required);
         let proven = self.results.iter().filter(|(_, results)| results.is_proven(needed));
@@ -325,8 +331,9 @@ impl<'a> Results<'a> {
         self.best_proof.is_some_and(|best| best >= needed)
     }
 
-    /// Returns the workload that goes first: a canary other than `own`, or else the next waiting miner. Once the change
-    /// has worked anywhere, a canary only counts if its trial can give the `needed` proof.
+    /// Returns the workload that tries the change first: one other than `own` that is already trying it, or else the
+    /// next waiting miner. Once the change has worked anywhere, a workload that is trying it only counts if its trial
+    /// can give the `needed` proof.
     fn first_to_try(&self, own: &WorkloadKey, needed: Proof) -> Option<&'a WorkloadKey> {
         let useful = self.canaries.iter().filter(|(key, proof)| *key != own && (self.proofs == 0 || *proof >= needed));
         if let Some(canary) = useful.map(|(key, _)| *key).min() {
@@ -336,8 +343,8 @@ impl<'a> Results<'a> {
     }
 }
 
-/// Returns the proof that a canary must give before a workload with the `required` proof follows it. A responding axon
-/// says no more about a sidecar than readiness does.
+/// Returns the evidence with which a change must have worked elsewhere before a workload receives it. `required` is the
+/// evidence that the workload's own pods must give. A responding axon says no more about a sidecar than readiness does.
 fn needed_proof(required: Proof) -> Proof {
     if required == Proof::Weights { Proof::Weights } else { Proof::Ready }
 }

@@ -17,7 +17,7 @@ use sidecar_util::Tao;
 use crate::model::revision::SharedRevision;
 use crate::model::workload::{Kind, WorkloadKey};
 
-/// The limits of [`decide`].
+/// The limits within which [`decide`] allows pods to be disrupted.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Policy {
     /// Percentage of the miners that may be down at the same time. At least one miner is always allowed.
@@ -28,11 +28,14 @@ pub(crate) struct Policy {
     pub(crate) paused: bool,
     /// How long a validator must have been ready before the next one restarts.
     pub(crate) settle: Duration,
-    /// The longest time that a user's change to a workload itself waits for other workloads.
+    /// Maximum time that other workloads can delay a disruption that the user's edit, or a fault, makes necessary.
+    /// `DisruptionReason::has_max_delay` says which disruptions this covers.
     pub(crate) max_delay: Duration,
-    /// The longest time that a workload that is down, or a validator that lags behind, delays the others.
+    /// Maximum time for which a workload that is down, or a validator that lags behind the Raft log, delays the
+    /// restarts of other workloads.
     pub(crate) stuck: Duration,
-    /// Replaces `stuck` for a miner that was serving until its change, because it may be loading large models.
+    /// Maximum time for which a miner that was serving until its restart delays other miners. It is longer than
+    /// `stuck`, because the miner may be loading large models.
     pub(crate) loading_max: Duration,
 }
 
@@ -55,7 +58,8 @@ impl Policy {
     }
 }
 
-/// Why a workload needs to be disrupted. Among workloads with the same readiness and vote, earlier variants go first.
+/// Why a workload needs to be disrupted. Among workloads with the same readiness and Raft role, those with an earlier
+/// variant are disrupted first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum DisruptionReason {
     /// The workload is being deleted.
@@ -68,7 +72,7 @@ pub(crate) enum DisruptionReason {
     Rollback,
     /// The rollback did not help, so the newest revision is restored.
     Return,
-    /// A git commit crashed with the old packages, and is retried without them.
+    /// A git commit crashed with the Python packages of an earlier commit, and is retried in an empty environment.
     Reinstall,
     /// The workload has not set weights, or has not served requests, for too long.
     Stalled,
@@ -141,7 +145,8 @@ pub(crate) enum PodState {
     Unwanted,
 }
 
-/// A workload's role in the Raft group. Among workloads with the same readiness, earlier variants go first.
+/// A workload's role in the Raft group. Among workloads with the same readiness, those with an earlier variant are
+/// disrupted first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Vote {
     Outside,
@@ -156,7 +161,7 @@ pub(crate) struct WorkloadView {
     pub(crate) key: WorkloadKey,
     pub(crate) request: Option<DisruptionRequest>,
     pub(crate) pod: PodState,
-    /// When `pod` last changed.
+    /// When the pod entered the state in `pod`.
     pub(crate) since: Timestamp,
     /// Whether this is a miner that is known not to be serving.
     pub(crate) is_idle: bool,
@@ -167,7 +172,8 @@ pub(crate) struct WorkloadView {
     pub(crate) caught_up: bool,
     /// Number of the validator's standbys that are ready and are voters.
     pub(crate) standby_votes: usize,
-    /// Whether the group lets this validator restart now. `None` unless its voters have several owners.
+    /// Whether the Raft group lets this validator restart now. Voters of different owners take turns through the group,
+    /// so this is `None` if all voters have the same owner.
     pub(crate) has_turn: Option<bool>,
     pub(crate) stake: Tao,
     /// Why the request must wait for a canary: a workload, of any Network, that tries the same change first.
@@ -192,7 +198,7 @@ pub(crate) struct Group {
     /// Whether all workloads have reported and every validator's sidecar has been polled. This is false just after the
     /// operator starts.
     pub(crate) known: bool,
-    /// Whether there is a leader.
+    /// Whether the Raft group has a leader.
     pub(crate) led: bool,
     /// Number of all voters, including those whose Validator is gone.
     pub(crate) voters: usize,
@@ -296,12 +302,13 @@ impl Round<'_> {
         self.workloads.iter().filter(|other| other.key != workload.key && other.key.kind == workload.key.kind)
     }
 
-    /// Returns whether the workload has been allowed earlier in this round.
+    /// Returns whether the workload's disruption has already been allowed in this call of `decide`.
     fn is_going(&self, workload: &WorkloadView) -> bool {
         self.going.iter().any(|going| going.key == workload.key)
     }
 
-    /// Returns whether the workload has been allowed in this round, or has been down for less than `limit`.
+    /// Returns whether the workload's disruption has already been allowed in this call of `decide`, or its pod has been
+    /// down for less than `limit`.
     fn is_restarting(&self, workload: &WorkloadView, limit: Duration) -> bool {
         self.is_going(workload) || (workload.pod == PodState::Down && self.age(workload.since) < limit)
     }
@@ -401,8 +408,9 @@ impl Round<'_> {
         workload.votes() && workload.caught_up && self.group.led && self.group.voters >= 3
     }
 
-    /// Makes a validator wait for its turn in a group with several owners. This is checked last, so that a validator
-    /// does not hold the turn while it waits for something else.
+    /// Makes a validator wait until the Raft group lets it restart, if the group's voters have several owners and so
+    /// restart in turns. This is checked last, so that a validator does not block the other owners while it waits for
+    /// something else.
     fn not_its_turn(&self, workload: &WorkloadView, request: &DisruptionRequest) -> Option<WaitReason> {
         let lacks_turn = workload.has_turn == Some(false);
         if !lacks_turn || !self.counts_for_quorum(workload) || request.reason.leaves_group() {

@@ -26,15 +26,16 @@ use crate::rollout::decide::{
     decide,
 };
 
-/// A member that is at most this many log entries behind counts as caught up. Some lag is expected, because sidecars
-/// are polled one after another.
+/// Maximum number of Raft log entries that a group member can be behind and still count as caught up. Some lag is
+/// expected, because sidecars are polled one after another.
 const LAG_MAX: u64 = 1000;
-/// Requeue delay of a waiting workload, which grows with the number of waiting workloads. A workload is woken earlier
-/// if another waiting workload's reconcile finds that it may go.
+/// Base requeue delay of a workload that is waiting for permission to disrupt its pod. The workload is reconciled
+/// earlier if another waiting workload's reconcile finds that it may proceed.
 const RECHECK: Duration = Duration::from_secs(5);
+/// Time that is added to `RECHECK` for each workload that is waiting for permission to disrupt its pod.
 const RECHECK_PER_WORKLOAD: Duration = Duration::from_millis(20);
 
-/// The longest time until a granted disruption is visible in the pod.
+/// Maximum time that a pod is expected to still look ready after its disruption was allowed.
 pub(super) const EFFECT_MAX: Duration = Duration::from_secs(30);
 
 /// What a workload reports in each reconcile.
@@ -70,16 +71,18 @@ struct WorkloadState {
     /// When the pod entered its current state.
     since: Timestamp,
     request: Option<DisruptionRequest>,
-    /// Time of the last [`Decision::Go`], until the pod shows its effect.
+    /// When the last [`Decision::Go`] was given. Cleared once the disruption is visible in the pod, or after
+    /// `EFFECT_MAX`.
     allowed_at: Option<Timestamp>,
-    /// Whether the request is only waiting for the validator's turn in its group.
+    /// Whether the request is only waiting for the Raft group, whose voters have several owners, to let this validator
+    /// restart.
     awaits_turn: bool,
     canary_state: CanaryState,
     /// The last request that was granted, with the time of the decision.
     granted: Option<DisruptionRequest>,
-    /// See [`WorkloadView::is_changing`].
+    /// Whether this is a miner that has yet to recover from its last disruption. See [`WorkloadView::is_changing`].
     is_changing: bool,
-    /// See [`Participant::excused`].
+    /// Id of a change that the miner received while it was not serving. See [`Participant::excused`].
     excused: Option<String>,
 }
 
@@ -146,7 +149,7 @@ impl WorkloadState {
             };
         }
 
-        // Keep the old time for an idle miner, so that one that has been down for long does not delay the others again.
+        // Keep the old time for a miner that is not serving, so that a long outage does not delay the others again.
         if !self.report.is_idle {
             self.since = now;
             self.is_changing = true;
@@ -215,7 +218,8 @@ impl Disruptions {
         true
     }
 
-    /// Stores the canary state of a workload. Does nothing if the workload has not reported yet.
+    /// Stores the workload's state for choosing which workload tries a change first. Does nothing if the workload has
+    /// not reported yet.
     pub(crate) fn set_canary_state(&self, key: &WorkloadKey, canary_state: CanaryState) {
         if let Some(workload) = self.0.lock().get_mut(key) {
             workload.canary_state = canary_state;
@@ -241,7 +245,8 @@ impl Disruptions {
         keys.iter().all(|key| workloads.contains_key(key))
     }
 
-    /// Returns whether the workload's sidecar should queue for a restart turn in its group.
+    /// Returns whether the workload's sidecar should ask its Raft group for permission to restart. Voters of different
+    /// owners use this to restart one at a time.
     pub(crate) fn awaits_turn(&self, key: &WorkloadKey) -> bool {
         self.0.lock().get(key).is_some_and(|workload| workload.awaits_turn && workload.request.is_some())
     }
@@ -258,7 +263,7 @@ impl Disruptions {
         self.0.lock().remove(key);
     }
 
-    /// Returns the requeue delay of a waiting workload.
+    /// Returns the requeue delay of a workload that is waiting for permission to disrupt its pod.
     pub(crate) fn recheck(&self) -> Duration {
         let waiting = self.0.lock().values().filter(|workload| workload.request.is_some()).count();
         RECHECK + RECHECK_PER_WORKLOAD * u32::try_from(waiting).unwrap_or(u32::MAX)
@@ -275,8 +280,8 @@ pub(crate) struct Rollout<'a> {
 }
 
 impl Rollout<'_> {
-    /// Asks whether a workload that has reported may be disrupted now. After [`Decision::Go`], the workload counts as
-    /// down.
+    /// Asks whether a workload may be disrupted now. The workload must have reported its state first. After
+    /// [`Decision::Go`], it counts as down.
     ///
     /// 1. Stores the request. Repeating a request does not reset the time that it has waited.
     /// 2. Decides all requests of the workload's Network together.

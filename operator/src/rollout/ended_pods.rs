@@ -8,11 +8,12 @@ use tokio::time::Instant;
 
 use crate::model::workload::WorkloadKey;
 
-/// A pod that terminates sooner than this counts as a failure of the workload's containers.
+/// Minimum lifetime of a healthy pod. A pod that terminates sooner increases the delay before it is replaced.
 const LIFE_MIN: Duration = Duration::from_mins(10);
-/// Initial and maximum backoff before such a pod is replaced, starting with the second failure. The kubelet uses the
-/// same backoff for containers.
+/// Delay before a terminated pod is replaced, the second time in a row that a workload's pod terminates. It doubles
+/// with each further short-lived pod, like the kubelet's backoff for containers.
 const REPLACE_FIRST: Duration = Duration::from_secs(10);
+/// Maximum delay before a terminated pod is replaced. The kubelet has the same limit for containers.
 const REPLACE_LAST: Duration = Duration::from_mins(5);
 
 /// The most recently terminated pod of each workload.
@@ -26,8 +27,8 @@ struct Ended {
 }
 
 impl EndedPods {
-    /// Returns how long to wait before replacing a pod that terminated after running for `life`. The first such pod is
-    /// replaced immediately.
+    /// Returns how long to wait before replacing a pod that terminated after running for `life`. There is no wait for a
+    /// workload's first terminated pod, or for a pod that ran for at least `LIFE_MIN`.
     pub(crate) fn wait(&self, workload: &WorkloadKey, uid: Option<String>, life: Duration, now: Instant) -> Duration {
         let mut workloads = self.0.lock();
         let previous = workloads.get(workload);

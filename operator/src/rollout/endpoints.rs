@@ -18,7 +18,7 @@ use crate::error::{ApiContext as _, Error};
 use crate::resources::config_map;
 use crate::resources::pod::hash;
 
-/// The same limit as in the Network schema.
+/// Maximum number of chain endpoints in a list, as in the Network schema.
 const ENDPOINTS_MAX: usize = 8;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,7 +66,8 @@ impl Endpoints {
         self.0.lock().remove(network);
     }
 
-    /// Returns the list whose hash is recorded in the status, or `wanted` if that list cannot be found.
+    /// Returns the chain endpoints that a Network's workloads currently use: the list whose hash is recorded in the
+    /// Network's status, or `wanted` if that list cannot be found.
     ///
     /// The list is looked for in this order:
     ///

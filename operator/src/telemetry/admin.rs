@@ -15,7 +15,7 @@ use crate::telemetry::metrics::Metrics;
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Serves until `stop`.
+/// Serves `/healthz`, `/readyz` and `/metrics` on `listen` until `stop` is cancelled.
 pub(crate) async fn serve(
     listen: SocketAddr,
     metrics: Metrics,

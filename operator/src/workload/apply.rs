@@ -46,7 +46,7 @@ pub(crate) struct Outcome {
     pub(crate) behind: Option<(&'static str, String)>,
     /// Condition reason and message that explain why the pod has not left an unavailable Kubernetes node.
     pub(crate) waits_for_kube_node: Option<(&'static str, String)>,
-    /// Whether the workload is waiting for its turn to disrupt its pod, which depends on other workloads.
+    /// Whether the workload is waiting for permission to disrupt its pod, which depends on other workloads.
     pub(crate) waits: bool,
     /// Whether a write has made the observed state stale, so that the workload must be requeued immediately.
     pub(crate) requeue_now: bool,
@@ -107,8 +107,8 @@ pub(crate) async fn apply(
     Ok(outcome)
 }
 
-/// Drops the steps that need a port which is in use, and notes the conflict in `outcome`. If that drops a new pod, its
-/// fallback, the last working pod, is created instead.
+/// Drops the steps that need a port which is in use, and notes the conflict in `outcome`. If the creation of a new pod
+/// is dropped, the last working pod is created instead, provided that the plan has it as a fallback.
 async fn without_port_conflicts(
     ctx: &Context,
     observed: &Observed,
@@ -151,7 +151,7 @@ async fn apply_in_order(
                 if is_written {
                     outcome.messages.extend(transition.event);
                     outcome.requeue_now = true;
-                    // Report `waits`, so that a pending disruption request keeps its place until the next reconcile.
+                    // Set `waits`, so that a pending disruption request is not withdrawn before the next reconcile.
                     outcome.waits = true;
                     return Ok(());
                 }

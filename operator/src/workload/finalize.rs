@@ -30,7 +30,7 @@ use crate::workload::status;
 const POD_GONE_RECHECK: Duration = Duration::from_secs(5);
 /// How often to look for reservations whose workloads no longer exist.
 const ABANDONED_INTERVAL: Duration = Duration::from_mins(10);
-/// Requeue delay while the group still needs the validator.
+/// Requeue delay while a deleted validator's pod must keep running, because the Raft group still needs its vote.
 const LEAVE_RECHECK: Duration = Duration::from_secs(2);
 
 /// Adds the finalizer, which blocks the workload's deletion until [`finalize`] has finished.

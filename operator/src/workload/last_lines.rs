@@ -21,11 +21,13 @@ use crate::resources::owned_meta;
 
 /// The type of the Secret.
 const TYPE: &str = "mycelium.network/last-lines";
-/// Number of lines to save, which is enough for a traceback. The Secret keeps them for each revision in the status.
+/// Maximum number of log lines to save, which is enough for a traceback. The Secret keeps them for each revision in the
+/// status.
 const LINES: i64 = 50;
-/// Most bytes to save for one revision.
+/// Maximum size in bytes of the log that is saved for one revision.
 const BYTES_MAX: usize = 8192;
-/// The API server's byte limit cuts off the end of the log, which is the useful part, so more is read than saved.
+/// Maximum number of log bytes to read. This is more than is saved, because the API server's byte limit cuts off the
+/// end of the log, which is the useful part.
 const READ_BYTES_MAX: i64 = 1 << 20;
 /// Timeout for saving the log, and so the longest that a rollback is delayed by a busy or frozen Kubernetes node.
 const TIME_MAX: Duration = Duration::from_secs(20);

@@ -56,8 +56,8 @@ pub(crate) struct Observed {
     pub(crate) reservation: Reservation,
     /// An owner reference to the reservation of the pod's hotkey, if this workload holds it.
     pub(crate) reservation_owner: Option<OwnerReference>,
-    /// Who holds the shared reservation, with which an earlier release let a single workload sign with the hotkey
-    /// across all subnets.
+    /// The state of the hotkey's reservation for all subnets, which only earlier releases create. While it exists, only
+    /// its holder may sign with the hotkey.
     pub(crate) shared_reservation: Reservation,
     /// This workload's reservations of other hotkeys, which neither the spec nor the pod needs any more.
     pub(crate) outdated: Vec<Reserved>,
@@ -74,7 +74,8 @@ pub(crate) struct Observed {
     pub(crate) placement: Placement,
     /// Whether there is a ConfigMap with settings that the sidecar applies while it runs.
     pub(crate) has_settings: bool,
-    /// Whether the validator is waiting for its turn to restart. `None` unless its group has several owners.
+    /// Whether the validator is waiting for its Raft group to let it restart. `None` unless the group has several
+    /// owners, whose validators restart in turns.
     pub(crate) restart: Option<bool>,
     pub(crate) pod: Option<Pod>,
     /// The axon address for the sidecar to publish, or why there is none yet. `None` if publishing is disabled.
@@ -248,7 +249,8 @@ fn cached_hotkey(ctx: &Context, workload: &Workload) -> Option<FoundHotkey> {
     Some(cached)
 }
 
-/// Returns whether a validator is waiting for its turn to restart, or `None` unless its group has several owners.
+/// Returns whether a validator is waiting for its Raft group to let it restart. Returns `None` unless the group has
+/// several owners, whose validators restart in turns.
 fn awaits_restart_turn(ctx: &Context, workload: &Workload, network: Option<&Network>) -> Option<bool> {
     if workload.key.kind == Kind::Validator && network.is_some_and(Network::shares_group) {
         return Some(ctx.disruptions.awaits_turn(&workload.key));

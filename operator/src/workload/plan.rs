@@ -35,7 +35,7 @@ mod standbys;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Plan {
     /// A PVC and the hotkey to label it with, before any step runs. The status is about to name a different hotkey,
-    /// after which nothing else would record whose journal the volume contains.
+    /// after which nothing else would record which hotkey the volume belongs to.
     pub(crate) label_claim: Option<(String, Hotkey)>,
     /// The changes that bring the workload closer to its spec. Empty if there is nothing to do.
     pub(crate) steps: Vec<Step>,
@@ -110,8 +110,8 @@ fn plan_only(steps: Vec<Step>, facts: &Facts<'_>, observed: &Observed) -> Plan {
     Plan { steps, lifecycle: Box::new(report), ..Plan::default() }
 }
 
-/// Plans for a workload whose spec cannot be applied. Depending on the reason, its pod is stopped, kept running from
-/// the last working pod, or left alone.
+/// Plans for a workload whose spec cannot be applied. Depending on the reason, its pod is stopped, left alone, or
+/// recreated from the last working pod when needed.
 fn plan_blocked(
     blocked: &BlockedReason,
     facts: &Facts<'_>,

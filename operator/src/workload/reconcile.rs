@@ -29,8 +29,9 @@ use crate::workload::{finalize, status};
 const RESYNC: Duration = Duration::from_mins(10);
 /// Random variation of `RESYNC`, as a fraction, which spreads out the resyncs of different workloads.
 const RESYNC_JITTER: f64 = 0.1;
-/// Bounds of the requeue delay while a workload waits for an object that is not watched, such as a Secret.
+/// Minimum requeue delay while a workload waits for an object that is not watched, such as a Secret.
 const RECHECK_MIN: Duration = Duration::from_secs(5);
+/// Maximum requeue delay while a workload waits for an object that is not watched, such as a Secret.
 const RECHECK_MAX: Duration = Duration::from_mins(1);
 
 /// Reconciles one workload, and returns the requeue delay.
@@ -108,7 +109,8 @@ async fn reconcile_workload<N: StoredWorkload>(workload: &Workload, ctx: &Contex
     Ok(requeue_delay(ctx, blocked.as_ref(), &outcome, &status, now))
 }
 
-/// Returns the shortest delay that anything is waiting for, or the resync interval if that is shorter.
+/// Returns the delay until the workload's next reconcile: the shortest of the delays that its plan and status ask for,
+/// but at most about `RESYNC`.
 fn requeue_delay(
     ctx: &Context,
     blocked: Option<&BlockedReason>,

@@ -90,8 +90,8 @@ impl<'a> SigningLeases<'a> {
         None
     }
 
-    /// Returns the Lease that the running pod's annotation names, if it is one of this hotkey's Leases. Otherwise,
-    /// anyone who can edit the pod could gain access to an arbitrary Lease.
+    /// Returns the Lease that the running pod's annotation names, if it is one of this hotkey's Leases. Without this
+    /// check, anyone who can edit the pod could gain access to an arbitrary Lease.
     fn annotated(&self) -> Option<&str> {
         let name = self.observed.pod.as_ref()?.annotations().get(labels::LEASE)?;
         let is_own = *name == self.of_subnet || *name == self.shared;
@@ -114,7 +114,8 @@ impl<'a> SigningLeases<'a> {
         Some(holder)
     }
 
-    /// Returns the next step towards releasing the shared reservation, if this workload holds it.
+    /// Returns the next step towards releasing the reservation that an earlier release made for the hotkey on all
+    /// subnets, if this workload holds that reservation.
     pub(super) fn upgrade_step(&self, default_image: &DefaultImage) -> Option<Step> {
         if self.observed.shared_reservation != Reservation::Held || self.observed.old_hotkey.is_some() {
             return None;

@@ -220,7 +220,7 @@ fn privilege_problem(container: &Container) -> Option<String> {
     ))
 }
 
-/// The second fix that messages offer for a conflict with one of the sidecar's ports.
+/// The alternative fix that error messages suggest when a port conflicts with one of the sidecar's ports.
 const MOVE_SIDECAR: &str = "or change sidecar.httpPort and sidecar.peerPort";
 
 /// Returns a problem if ports conflict within the pod, whose containers share one network namespace.

@@ -234,7 +234,7 @@ fn keep_what_is_not_known_yet(verdicts: &mut [(&'static str, Verdict)], workload
     ];
     const OF_SIDECAR: [&str; 5] = [c::VOTER, c::SNAPSHOTS_WRITTEN, c::STATE_COPIED, c::WALLET_HOOK, c::SERVING];
 
-    // The operator knows without asking the sidecar that a workload waits for another one with the same hotkey.
+    // If the workload is waiting for another workload with the same hotkey, `Signing` does not depend on the sidecar.
     let is_signing_of_sidecar = hotkey_shared(workload, observed).is_none();
     for (type_, verdict) in verdicts {
         let needs_chain = OF_CHAIN.contains(type_);

@@ -14,23 +14,25 @@ use crate::rollout::decide::DisruptionReason;
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Step {
     /// Deletes a reservation that is abandoned, or that this workload no longer needs.
-    Release {
-        name: String,
-        uid: Option<String>,
-    },
+    Release { name: String, uid: Option<String> },
     /// Reserves the hotkey for this workload.
     Reserve(Box<HotkeyReservation>),
-    /// Creates or updates the ServiceAccount. The variants up to `Variables` do the same for their objects.
+    /// Creates or updates the workload's ServiceAccount.
     ServiceAccount(Box<ServiceAccount>),
+    /// Creates or updates the Role that grants access to the signing Lease.
     Role(Box<Role>),
+    /// Creates or updates the binding of the workload's Role to the pods' service accounts.
     RoleBinding(Box<RoleBinding>),
-    /// The signing Lease. Fields that a sidecar has written are preserved.
+    /// Creates or updates the signing Lease. Fields that a sidecar has written are preserved.
     Lease(Box<Lease>),
+    /// Creates or updates a Service.
     Service(Box<Service>),
+    /// Creates or updates a PVC.
     Claim(Box<PersistentVolumeClaim>),
-    /// Settings that the sidecar applies while it runs.
+    /// Creates or updates the ConfigMap with the settings that the sidecar applies while it runs.
     Settings(Box<ConfigMap>),
-    /// Environment variables for the user's containers.
+    /// Creates or updates a ConfigMap for the user's containers: their environment variables, or the installer of
+    /// `spec.source`.
     Variables(Box<ConfigMap>),
     /// The last working pod, which is created instead if the API server rejects the pod of the next step.
     Fallback(Box<Pod>),
@@ -50,14 +52,12 @@ pub(crate) enum Step {
     /// Records which replica is active, and so runs the user's code.
     Activate(u8),
     /// Deletes a pod that is not signing. With `force`, the deletion does not wait for the kubelet.
-    RemovePod {
-        pod: Box<Pod>,
-        force: bool,
-        why: &'static str,
-    },
-    /// Patches the named pod. The next two variants also take an object name and a patch.
+    RemovePod { pod: Box<Pod>, force: bool, why: &'static str },
+    /// Patches the pod with this name, such as a standby.
     PatchNamedPod(String, Value),
+    /// Patches the named standby pod with ephemeral containers that pull the user's images in advance.
     PullImages(String, Value),
+    /// Patches the PVC with this name.
     PatchClaim(String, Value),
     /// Disrupts a pod as soon as the Network's other workloads allow it.
     Disrupt(Box<Disruption>),
@@ -82,7 +82,7 @@ pub(crate) enum ApplyPhase {
 }
 
 impl Step {
-    /// Creates a disruption step that does not roll out a shared change.
+    /// Creates a step that disrupts a pod without giving it new Network settings or a new sidecar image.
     pub(crate) fn disrupt(reason: DisruptionReason, method: DisruptionMethod) -> Self {
         Self::Disrupt(Box::new(Disruption { reason, revision: SharedRevision::default(), method }))
     }
@@ -106,7 +106,7 @@ impl Step {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Disruption {
     pub(crate) reason: DisruptionReason,
-    /// The part of the next revision that is shared with the pods of other workloads.
+    /// The Network settings and sidecar image that the pod is allowed to have after the disruption.
     pub(crate) revision: SharedRevision,
     pub(crate) method: DisruptionMethod,
 }

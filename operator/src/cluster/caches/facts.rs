@@ -117,7 +117,8 @@ impl Cached for ConfigMap {
 }
 
 impl Cached for Service {
-    /// Only axon Services are stored, because they contain the address that peers connect to.
+    /// Only axon Services are stored, because they contain the address that peers connect to. `None` for other
+    /// Services.
     type Facts = Option<Json<Self>>;
 
     fn facts(&self) -> Self::Facts {

@@ -7,7 +7,7 @@ use kube::{Resource, ResourceExt as _};
 use serde::Serialize;
 use serde_json::Value;
 
-/// The field hashes of a live object.
+/// Hashes of an object's fields as they are on the API server, for comparison with the desired object.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Live {
     /// Kind and name of the object's controller.

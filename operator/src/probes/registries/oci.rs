@@ -23,7 +23,7 @@ use super::Answer;
 use super::body::{self, Body};
 use crate::model::feed::{Feed, FeedProblem, Protocol, Release, Selector, version};
 
-/// Tags per request. A registry can send fewer.
+/// Number of tags to request per page. A registry can send fewer.
 const PAGE: usize = 1000;
 /// Maximum number of tag pages that are requested for one repository.
 const PAGES_MAX: usize = 100;
@@ -31,9 +31,9 @@ const PAGES_MAX: usize = 100;
 const PAGE_MIB_MAX: usize = 16;
 /// Size limit for tokens, manifests and indexes, which are normally a few kilobytes.
 const OTHER_MIB_MAX: usize = 1;
-/// Length limits for tags and digests. The tag limit comes from the OCI specification, and real digests are shorter
-/// than their limit.
+/// Maximum length of a tag, from the OCI specification.
 const NAME_BYTES_MAX: usize = 128;
+/// Maximum length of a digest in an image index. Real digests are shorter.
 const DIGEST_BYTES_MAX: usize = 256;
 /// Maximum number of images for one architecture in an index.
 const VARIANTS_MAX: usize = 16;
@@ -107,7 +107,7 @@ impl<'a> PageSummary<'a> {
 
 #[derive(Deserialize)]
 struct Index {
-    /// Empty for the manifest of a single image.
+    /// The images that the index lists. Empty if the response is the manifest of a single image.
     #[serde(default)]
     manifests: Vec<IndexEntry>,
 }

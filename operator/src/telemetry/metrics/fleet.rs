@@ -59,7 +59,8 @@ struct NetworkLabels {
 struct WorkloadFacts<'a> {
     kind: Kind,
     status: &'a WorkloadStatus,
-    /// `None` until the chain was read. The neuron is `None` if the hotkey is not registered.
+    /// The metagraph and the workload's neuron, or `None` until the chain has been read. The neuron is `None` if the
+    /// hotkey is not registered.
     chain: Option<(&'a Metagraph, Option<&'a Neuron>)>,
     /// The last response of the sidecar, if it responds.
     sidecar: Option<&'a StatusBody>,

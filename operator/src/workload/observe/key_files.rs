@@ -53,7 +53,7 @@ impl FileProblem {
 pub(crate) enum FileCause {
     /// The Secret or ConfigMap does not exist.
     Missing,
-    /// The object does not contain the key. Lists the keys that it does contain.
+    /// The Secret or ConfigMap has no entry with the name in the spec. The value lists the names of its entries.
     KeyMissing(Vec<String>),
     /// The content is not a usable wallet file.
     Malformed(String),

@@ -87,7 +87,7 @@ pub(super) async fn placement(
     Ok(placement)
 }
 
-/// Reads the Lease of the active pod if the pod may be lost.
+/// Reads the active pod's signing Lease if the pod's Kubernetes node may have failed. Otherwise returns `None`.
 async fn lease(
     ctx: &Context,
     workload: &Workload,

@@ -15,8 +15,9 @@ use crate::probes::sidecars::PollResult;
 /// come from another process.
 const LAST_WEIGHTS_MAX: Duration = Duration::from_mins(3);
 
-/// Returns the poll result without the warning if the previous pod's Kubernetes node is ready again, unless weights
-/// were still seen more than `LAST_WEIGHTS_MAX` after its return.
+/// Returns `poll` without the sidecar's warning that a previous pod is still setting weights, if that pod's Kubernetes
+/// node is ready again. The warning stays if weights were seen more than `LAST_WEIGHTS_MAX` after the Kubernetes node
+/// returned.
 pub(super) fn without_ended(mut poll: PollResult, kube_node: impl Fn(&str) -> KubeNode) -> PollResult {
     let Some(signer) = poll.body().and_then(|body| body.signer.as_ref()) else { return poll };
     let Some(previous) = &signer.previous_pod else { return poll };

@@ -35,8 +35,8 @@ pub(super) const WAIT_MIN: Duration = Duration::from_mins(10);
 /// Requeue delay while a pod waits for its Kubernetes node. Polling is needed because only the Kubernetes nodes of
 /// scheduled pods trigger a reconcile.
 pub(super) const RECHECK: Duration = Duration::from_secs(10);
-/// How long a pod that has moved with its volumes may fail to start before it is deleted so that it can return. The
-/// scheduler may place the next pod on the same Kubernetes node again.
+/// How long a pod that has moved to another Kubernetes node with its volumes may fail to start. It is then deleted, so
+/// that it can return to the old Kubernetes node, although the scheduler may choose the new one again.
 const RETURN_AFTER: Duration = Duration::from_mins(5);
 
 /// The failover actions for the active pod. The default is to do nothing.
@@ -52,7 +52,7 @@ pub(super) struct Failover {
 }
 
 impl Failover {
-    /// Takes these steps. If there are any, the rest of the plan leaves the pod alone.
+    /// Returns a failover that takes `steps`. If there are any, the rest of the plan leaves the pod alone.
     fn act(steps: Vec<Step>) -> Self {
         Self { holds_pod: !steps.is_empty(), steps, waits: None, recheck: Some(RECHECK) }
     }
@@ -82,8 +82,8 @@ impl Failover {
         Self { waits, recheck: Some(RECHECK), ..Self::default() }
     }
 
-    /// Holds the pod and reports the wait if the Kubernetes node is down. Does nothing if only the sidecar is
-    /// unreachable.
+    /// Returns a failover that leaves the pod unchanged and reports that it is waiting for `kube_node`, if that
+    /// Kubernetes node is down. Does nothing if only the sidecar is unreachable.
     fn hold_if_down(kube_node: &KubeNode, detail: &str) -> Self {
         if kube_node.is_down() { Self { holds_pod: true, ..Self::wait(kube_node, detail) } } else { Self::default() }
     }
@@ -103,7 +103,8 @@ pub(super) fn plan(workload: &Workload, observed: &Observed, now: Timestamp) -> 
     Failover { steps, ..failover }
 }
 
-/// Chooses the case that applies to the pod. `are_claims_current` says that the PVCs' annotations need no update.
+/// Plans the failover according to the pod's state: possibly lost, started, or not yet started. `are_claims_current`
+/// says that the PVCs' annotations need no update.
 fn plan_pod(workload: &Workload, observed: &Observed, are_claims_current: bool, now: Timestamp) -> Failover {
     let placement = &observed.placement;
     if let Some(pod) = &observed.pod {
@@ -218,7 +219,8 @@ fn annotate(claim: String, name: &str, value: Value) -> Step {
     Step::PatchClaim(claim, json!({ "metadata": { "annotations": annotations } }))
 }
 
-/// Returns the steps that mark the PVCs of these volumes as left behind, so that the replica gets new ones.
+/// Returns the steps that annotate the PVCs of these volumes as left behind (no longer used), so that the replica gets
+/// new PVCs.
 pub(super) fn leave_behind<'a>(volumes: impl IntoIterator<Item = &'a Volume>, now: Timestamp) -> Vec<Step> {
     let claims = volumes.into_iter().filter_map(|volume| volume.claim.as_ref());
     claims.map(|claim| annotate(claim.name_any(), labels::LEFT_BEHIND, json!(now))).collect()
@@ -322,7 +324,8 @@ fn plan_stranded(workload: &Workload, observed: &Observed, now: Timestamp) -> Fa
 
 /// Returns the volumes that prevent the active replica from starting anywhere but on the unavailable `home`.
 ///
-/// Volumes that no available Kubernetes node can mount come first. The others are only given up once `is_wait_over`.
+/// These are the volumes that no available Kubernetes node can mount, if there are any. Other volumes are only given up
+/// once `is_wait_over` is true.
 fn volumes_to_leave<'a>(
     active: &'a Replica,
     pod: Option<&Pod>,
@@ -438,8 +441,8 @@ fn has_waited(workload: &Workload, observed: &Observed, since: Timestamp, now: T
     metagraph.block.saturating_sub(neuron.last_weights_block) >= metagraph.weights_age_limit()
 }
 
-/// Returns when a pod started to wait for a Kubernetes node. Nothing records the time of a drain, so the pod that was
-/// created after the drain supplies the time.
+/// Returns when a pod started to wait for an unavailable Kubernetes node. Nothing records the time of a drain, so in
+/// that case the time is taken from the pod that was created after the drain.
 pub(super) fn lost_since(kube_node: &KubeNode, pod: Option<&Pod>, now: Timestamp) -> Timestamp {
     if let Some(since) = kube_node.silent_since {
         return since;

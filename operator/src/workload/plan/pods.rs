@@ -12,8 +12,8 @@ use crate::model::replicas::Placement;
 use crate::workload::observe::pod_ip;
 use crate::workload::step::Step;
 
-/// Returns the step that deletes a pod that is not signing. The deletion is forced if its Kubernetes node is down.
-/// Otherwise, returns `None` if the pod is already terminating.
+/// Returns the step that deletes a pod that is not signing. The deletion is forced if the pod's Kubernetes node is
+/// down. Returns `None` if the pod is already terminating on a working Kubernetes node.
 pub(super) fn remove(placement: &Placement, pod: &Pod, why: &'static str) -> Option<Step> {
     let force = placement.kube_node_of(pod).is_some_and(KubeNode::is_down);
     if !force && pod.metadata.deletion_timestamp.is_some() {

@@ -11,24 +11,26 @@ use sidecar_util::http::{self, request_result as result};
 
 use crate::model::conditions::whole_seconds;
 
-/// Minimum time between updates, so that a busy miner does not cause a status write for every request.
+/// Minimum time between updates of the request counts in the status, so that a busy miner does not cause a status write
+/// for every request.
 pub(super) const STEP: SignedDuration = SignedDuration::from_mins(2);
 const HOUR: SignedDuration = SignedDuration::from_hours(1);
 const DAY: SignedDuration = SignedDuration::from_hours(24);
 const WEEK: SignedDuration = SignedDuration::from_hours(7 * 24);
 
-/// Number of consecutive samples that must be bad before a loss is reported. A sample consists of whole periods, so a
-/// short fault spoils at most two.
+/// Number of consecutive samples of requests that must have too few answers before a loss is reported. A sample never
+/// splits the requests between two status updates, so a short fault spoils at most two samples.
 const SAMPLES: usize = 3;
 /// Minimum number of requests in a sample.
 const SAMPLE_REQUESTS: u32 = 10;
 /// Minimum number of requests that is needed to establish the usual share of answers.
 const USUAL_REQUESTS_MIN: u32 = 20;
-/// A sample is bad if its share of answers is `WORSE` below the usual share. After a loss, it is good again once it is
-/// within `RECOVERED` of the usual share.
+/// How far the share of answered requests (from 0 to 1) must fall below the usual share for a sample to count as bad.
 const WORSE: f64 = 0.3;
+/// How close the share of answered requests must come to the usual share again for a reported loss to end.
 const RECOVERED: f64 = 0.15;
-/// A miner that has answered within this time does not count as silent, however few requests it receives.
+/// Minimum time since a miner's last answer before it can be reported as no longer answering, however few requests it
+/// receives.
 const SILENT_AFTER: SignedDuration = SignedDuration::from_hours(6);
 
 /// Adds a period with the requests that the sidecar has counted since the last one. Returns whether a period was added.
@@ -69,15 +71,16 @@ pub(crate) fn count(status: &mut RequestsStatus, seen: &http::RequestsStatus, no
     true
 }
 
-/// Clears the loss if the miner has not received a verified request for a day.
+/// Clears the warning that a miner answers too few requests, if the miner has not received a verified request for a
+/// day.
 pub(super) fn expire(status: &mut RequestsStatus, now: Timestamp) {
     if status.loss.is_some() && verified(&status.since(now - DAY)) == 0 {
         status.loss = None;
     }
 }
 
-/// Merges periods older than an hour into hours, and those older than a day into days. Drops periods older than a week,
-/// which leaves at most 64.
+/// Merges request counts older than an hour into one period per hour, and those older than a day into one per day.
+/// Drops counts older than a week, which leaves at most 64 periods.
 fn merged(periods: Vec<Period>, now: Timestamp) -> Vec<Period> {
     let mut kept: Vec<Period> = Vec::new();
     for period in periods.into_iter().filter(|period| period.time > now - WEEK) {
@@ -114,7 +117,8 @@ fn verified(counts: &Counts) -> u32 {
     counts.answered().total.saturating_add(counts.get(result::BLACKLIST).try_into().unwrap_or(u32::MAX))
 }
 
-/// Splits the periods into the latest samples, newest first, and the periods that precede them.
+/// Groups the newest periods into up to `SAMPLES` samples of at least `SAMPLE_REQUESTS` requests each. Returns the
+/// samples, newest first, and the older periods that were not used.
 fn samples(mut periods: &[Period]) -> (Vec<Counts>, &[Period]) {
     let mut samples = Vec::new();
     let mut next = Counts::default();
@@ -130,8 +134,8 @@ fn samples(mut periods: &[Period]) -> (Vec<Counts>, &[Period]) {
     (samples, periods)
 }
 
-/// Returns the usual share of answers: the best cumulative share from the first period up to any later one. Taking the
-/// best ensures that a loss that began before the samples does not become the norm.
+/// Returns the share of requests that the miner usually answers: the best cumulative share from the first period up to
+/// any later period. Taking the best prevents a drop that has already begun from becoming the norm.
 fn usual_share(periods: &[Period]) -> Option<Share> {
     let mut cumulative = Counts::default();
     let mut shares = Vec::new();
@@ -145,7 +149,7 @@ fn usual_share(periods: &[Period]) -> Option<Share> {
     shares.into_iter().max_by(|one, other| lower_bound(*one).total_cmp(&lower_bound(*other)))
 }
 
-/// Returns the lowest ratio that chance can explain for a share. The fewer the requests, the lower it is.
+/// Returns the lower end of the confidence interval of a share. The fewer the requests, the lower it is.
 fn lower_bound(share: Share) -> f64 {
     share.bounds().0
 }
@@ -168,13 +172,13 @@ fn unanswered(periods: &[Period], now: Timestamp) -> Option<Counts> {
     Some(sum(with_requests))
 }
 
-/// Returns whether a sample is bad enough to start a loss: it has no answers, or far fewer than usual.
+/// Returns whether a sample of requests is bad enough to start a warning: it has no answers, or far fewer than usual.
 fn is_bad(sample: &Counts, usual: Option<Share>) -> bool {
     let answered = sample.answered();
     answered.part == 0 || usual.is_some_and(|usual| answered.ratio() < lower_bound(usual) - WORSE)
 }
 
-/// Returns whether a sample is bad enough to continue a loss.
+/// Returns whether a sample of requests still has too few answers for an existing warning to end.
 fn is_still_bad(sample: &Counts, usual: Option<Share>) -> bool {
     is_bad(sample, usual) || usual.is_some_and(|usual| sample.answered().ratio() < usual.ratio() - RECOVERED)
 }

@@ -19,8 +19,8 @@ use crate::workload::observe::Observed;
 /// administrator acknowledges this.
 const FOREIGN_SIGNER: &str = "ForeignSigner";
 
-/// How long a workload may be unable to sign before it is no longer ready. Apart from a foreign signer, the causes
-/// usually resolve themselves, such as an API server restart.
+/// How long a workload may be unable to sign before it is no longer ready. The causes usually resolve themselves, such
+/// as an API server restart. This delay does not apply if another process signs with the hotkey.
 const UNSIGNED_MAX: Duration = Duration::from_mins(10);
 
 /// Conditions that must be true for a workload to do its job, in the order in which a user would fix them.

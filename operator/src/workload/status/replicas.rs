@@ -173,7 +173,8 @@ fn content(workload: &Workload, observed: &Observed, claim: &PersistentVolumeCla
     }
 }
 
-/// Returns whether a sidecar's PVC belongs to a Raft group that has stored keys, a single member and no leader.
+/// Returns whether a sidecar's PVC holds the only copy of the store: it belongs to a Raft group that has data, a single
+/// member and no leader.
 fn has_only_copy_of_store(observed: &Observed, claim: &PersistentVolumeClaim) -> bool {
     let group = observed.network.as_ref().and_then(|network| network.status.as_ref()?.group.as_ref());
     let Some(group) = group else { return false };

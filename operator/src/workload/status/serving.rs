@@ -132,8 +132,8 @@ fn add_report(status: &mut RequestsStatus, seen: &http::RequestsStatus, is_worki
     advance(&mut status.last_too_large_time, seen.last_too_large_s);
 }
 
-/// Moves a time in the status forward to the Unix time `seen_s`. Steps shorter than [`losses::STEP`] are ignored, so
-/// that a busy miner does not cause a status write for every request.
+/// Moves a time in the status forward to the Unix time `seen_s`. Differences of less than [`losses::STEP`] are ignored,
+/// so that a busy miner does not cause a status write for every request.
 fn advance(known: &mut Option<Time>, seen_s: Option<u64>) {
     if let Some(seen) = seen_s.and_then(|seconds| Timestamp::from_second(seconds.try_into().ok()?).ok())
         && known.as_ref().is_none_or(|known| seen >= known.0 + losses::STEP)

@@ -23,17 +23,20 @@ use crate::workload::observe::Observed;
 
 /// How long the user's code has after startup to import its signing library.
 const HOOK_GRACE: SignedDuration = SignedDuration::from_mins(2);
-/// How long a refusal counts as recent. This is longer than a 72-minute epoch, so that weights that are refused in
-/// every epoch appear as one continuous problem.
+/// How long a refused signing request counts as recent. This is longer than a 72-minute epoch, so that weights that are
+/// refused in every epoch appear as one continuous problem.
 const REFUSAL_RECENT: SignedDuration = SignedDuration::from_mins(90);
-/// Minimum time between two reported refusals, because each one causes an Event and a status update.
+/// Minimum time between two reports of refused signing requests, because each report causes an Event and a status
+/// update.
 const REFUSAL_INTERVAL: SignedDuration = SignedDuration::from_mins(1);
-/// Requeue delay while a condition is waiting for one of these durations to pass.
+/// Requeue delay while a wallet condition is waiting for `HOOK_GRACE` or `REFUSAL_RECENT` to pass.
 const RECHECK: Duration = Duration::from_secs(15);
 
-/// Limits on text that the user's code controls. An Event message can hold at most 1024 bytes.
+/// Maximum number of signing libraries in the status. The list is limited because the user's code controls it.
 const LIBRARIES_MAX: usize = 32;
+/// Maximum length of a name, version or reason that the user's code controls.
 const NAME_BYTES_MAX: usize = 64;
+/// Maximum length of a message that the user's code controls. An Event message can hold at most 1024 bytes.
 const MESSAGE_BYTES_MAX: usize = 768;
 
 /// Returns the wallet status of the running pod or, if there is no pod, of the next one.

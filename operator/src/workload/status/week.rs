@@ -21,19 +21,21 @@ use crate::workload::observe::{Observed, neuron};
 const HOUR: SignedDuration = SignedDuration::from_hours(1);
 const DAY: SignedDuration = SignedDuration::from_hours(24);
 const WEEK: SignedDuration = SignedDuration::from_hours(7 * 24);
-/// Maximum number of rows. A week has 140 epochs of the usual length. If epochs are shorter, the older rows are merged
-/// into hours, and the newest stay separate.
+/// Maximum number of rows in the week's history of epochs. A week has 140 epochs of the usual length. If epochs are
+/// shorter, the older rows are merged into hours, and the newest stay separate.
 const ROWS_MAX: usize = 180;
 
 /// Low vtrust remains a problem until it reaches this fraction of the other validators' vtrust.
 const VTRUST_RECOVERED: f64 = 0.9;
 
-/// Disk usage thresholds, in per cent. At `DISK_FULL`, k3s evicts pods.
+/// Disk usage in per cent below which an existing disk warning ends, unless usage is growing quickly.
 const DISK_RECOVERED: f64 = 88.0;
+/// Disk usage in per cent at which a disk warning starts.
 const DISK_HIGH: f64 = 90.0;
+/// Disk usage in per cent at which k3s evicts pods.
 const DISK_FULL: f64 = 95.0;
-/// Disk usage must grow over two consecutive windows of this length, so that a single download is not taken for a
-/// trend.
+/// Length of the windows in which the growth of disk usage is measured. Usage must grow in two consecutive windows, so
+/// that a single download is not taken for a trend.
 const DISK_TREND: SignedDuration = SignedDuration::from_hours(3);
 
 /// Computes `status.week`. `status` is the workload's new status, in which only the week is still missing.
