@@ -27,7 +27,8 @@ use crate::telemetry::metrics::Metrics;
 use crate::wallet::Wallet;
 use gauges::Gauges;
 
-/// The handles of all parts. The HTTP API reads them. Other modules take only the handles that they need.
+/// The handles of all of the sidecar's components. The HTTP API uses the whole set, while other modules take only the
+/// handles that they need.
 pub(crate) struct App {
     pub(crate) subnet: Arc<Subnet>,
     /// The error of the network file, if its current version is invalid.
@@ -36,19 +37,20 @@ pub(crate) struct App {
     /// Signs and verifies requests between peers. Set at startup.
     pub(crate) requests: OnceLock<Arc<Requests>>,
     pub(crate) reads: Arc<dyn ChainReads>,
-    /// Memory for the bodies of all requests and responses.
+    /// The memory budget that all HTTP request and response bodies share.
     pub(crate) bodies: Arc<Budget>,
     /// Set at startup.
     pub(crate) signer: OnceLock<Arc<Signer>>,
-    /// Set at startup, if the program has a wallet.
+    /// Set at startup, if the sidecar provides a wallet for the subnet's code.
     pub(crate) wallet: OnceLock<Arc<Wallet>>,
-    /// Set at startup, if the program is a miner with an axon.
+    /// Set at startup, if the sidecar serves a miner and knows the port that the miner listens on.
     pub(crate) serving: OnceLock<Arc<Serving>>,
     /// Set at startup.
     pub(crate) disk: OnceLock<Arc<Disk>>,
     /// Kept current by [`crate::chain::node_status::run`].
     pub(crate) node: watch::Sender<NodeStatus>,
-    /// Whether `state save` has sent a report, but has not reported its last checkpoint yet. Shutdown waits for that.
+    /// Whether `state save` is running: it has sent a report, but has not yet reported its final checkpoint. Shutdown
+    /// waits briefly for that final report.
     pub(crate) is_saving: watch::Sender<bool>,
 }
 
@@ -90,7 +92,8 @@ impl App {
         }
     }
 
-    /// The reason why this sidecar is not ready: the chain has not been read yet, or the configuration is wrong.
+    /// Returns the reason why this sidecar is not ready, if any: the chain has not been read yet, or the configuration
+    /// is wrong.
     ///
     /// A later failure of the chain does not make the sidecar unready. The last metagraph is still served, and an
     /// outage of the chain must not take all sidecars of a Network out of service. The group does not count either,

@@ -37,7 +37,7 @@ mod sqlite;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Version of [`Checkpoint`] and of its parts.
+/// Format version of [`Checkpoint`] and of its parts.
 pub(crate) const VERSION: u32 = 1;
 
 /// A copy of the program's directory.
@@ -97,12 +97,12 @@ pub(crate) struct PartRequest {
     pub(crate) data: String,
 }
 
-/// Milliseconds since 1970.
+/// Returns the current time in milliseconds since 1970.
 pub(crate) fn now_ms() -> u64 {
     u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or_default()
 }
 
-/// A size for messages.
+/// Formats a size for messages, such as `1.5 MiB`, rounding up.
 pub(crate) fn mebibytes(bytes: u64) -> String {
     let tenths = bytes.saturating_mul(10).div_ceil(1 << 20);
     format!("{}.{} MiB", tenths / 10, tenths % 10)

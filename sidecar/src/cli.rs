@@ -46,10 +46,10 @@ pub(crate) struct Cli {
 }
 
 impl Cli {
-    /// Parses the command line. `run` is the command if there is none.
+    /// Parses the command line, defaulting to `run` if it names no command.
     ///
     /// # Errors
-    /// The help, or an invalid argument.
+    /// An argument is invalid, or the user asked for the help or the version, which clap also returns as errors.
     pub(crate) fn of(arguments: impl IntoIterator<Item: Into<OsString>>) -> Result<Self, clap::Error> {
         const GENERAL: [&str; 4] = ["-h", "--help", "-V", "--version"];
         let mut arguments: Vec<OsString> = arguments.into_iter().map(Into::into).collect();

@@ -25,10 +25,11 @@ use crate::signer::{LeaseLocation, RemoteConfig};
 use crate::wallet::WalletConfig;
 use crate::wallet::files::check_name;
 
-/// Maximum of `--request-age-max-s`. Slow uploads need minutes, and the sidecar stores all nonces for this time.
+/// Maximum value of `--request-age-max-s`. Slow uploads need minutes, but the sidecar must remember every request nonce
+/// for this long.
 const REQUEST_AGE_MAX_S: u64 = 600;
 
-/// `verification_ttl_s` without a network file: the default of a Network.
+/// The value of `verification_ttl_s` if there is no network file. It matches the default of a Network.
 const VERIFICATION_TTL_S: u64 = 60;
 
 /// Checked values of [`RunArgs`], which documents the fields.
@@ -50,11 +51,11 @@ pub struct Config {
     /// `--socket` first, then `--container-sockets`.
     pub sockets: Vec<PathBuf>,
     pub axon: Option<AxonConfig>,
-    /// Only for a miner.
+    /// The address that the miner listens on. Always `None` for a validator.
     pub axon_program: Option<ProgramAddress>,
     pub receiver: ReceiverRules,
     pub probe_interval: Option<Duration>,
-    /// `None` uses the file for this hotkey and machine.
+    /// Where the signing lease is stored. `None` selects this machine's default lock file for the hotkey.
     pub(crate) lease: Option<LeaseLocation>,
     pub signer_policy: Option<PathBuf>,
     pub settings: Option<PathBuf>,
@@ -84,7 +85,7 @@ impl TryFrom<&RunArgs> for Config {
             let expected = "needs a group: set --kind validator and --config, or remove the flag";
             return Err(ValueError::new("--standby", true, expected));
         }
-        // A standby has the flags of the active replica, and no program.
+        // A standby is given the same flags as the active replica, but does not run the subnet's code.
         let is_active = !args.standby;
         Ok(Self {
             kind: args.kind.into(),

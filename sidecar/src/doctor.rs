@@ -29,22 +29,24 @@ pub(crate) use report::{Outcome, Report};
 
 use crate::signer::Policy;
 
-/// Calls that may exceed the rate: those that open a connection. The present validator needs the rest of the endpoint's burst.
+/// Number of calls that may exceed the rate limit at once: just enough to open a connection. The validator that is
+/// already running needs the rest of the endpoint's burst allowance.
 const BURST: u32 = 5;
 
-/// What to check.
+/// The inputs of the checks: the subnet, the key and the options of the `doctor` command.
 pub(crate) struct Doctor {
     pub(crate) kind: NodeKind,
     pub(crate) network: NetworkConfig,
-    /// The key, or why it cannot be read. The chain is checked in both cases.
+    /// The signing key, or the error from loading it. The chain is checked in both cases.
     pub(crate) signatory: anyhow::Result<Signatory>,
     pub(crate) policy: Policy,
     pub(crate) python: Option<Python>,
-    /// Maximum number of calls a second.
+    /// Maximum number of calls per second to the chain endpoint.
     pub(crate) rate: f64,
 }
 
-/// A registered hotkey on a chain that can be read.
+/// The context for the validator checks. It only exists once the chain has been read and the hotkey is known to be
+/// registered.
 struct Subject<'a> {
     doctor: &'a Doctor,
     gateway: &'a Endpoint,

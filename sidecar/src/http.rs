@@ -73,12 +73,13 @@ use reject::Problem;
 use routes::{ROUTER, Route};
 use watch::Watchers;
 
-/// The description of the API.
+/// Returns the `OpenAPI` description of the API, as JSON.
 pub(crate) fn description() -> &'static str {
     &openapi::DOCUMENT
 }
 
-/// Limits of the TCP port and of the unix socket. One address gets enough connections for all clients that reuse theirs.
+/// Connection limits of the TCP port and of the Unix socket. The limit per address is enough for clients that reuse
+/// their connections.
 const LIMITS: Limits = Limits { connections_max: 1024, of_address_max: 256, patience: Duration::from_secs(10) };
 
 /// Maximum length of a path with its query: a list of 500 UIDs or of 128 hotkeys fits.
@@ -87,7 +88,7 @@ const URI_BYTES_MAX: usize = 8 * 1024;
 /// Maximum number of headers. Browsers and proxies send two dozen.
 const HEADERS_MAX: usize = 64;
 
-/// Maximum size of all names and values of headers.
+/// Maximum total size of a request's header names and values.
 const HEADER_BYTES_MAX: usize = 8 * 1024;
 
 /// Bytes of each body that are exempt from the memory budget: enough for a large group's status and most responses.
@@ -102,7 +103,7 @@ pub(crate) struct Api {
     watchers: Watchers,
     recent: Recent,
     pages: cursor::Pages,
-    /// By route label.
+    /// The metrics of each route, by its label.
     metrics: HashMap<&'static str, RouteMetrics>,
 }
 
@@ -119,7 +120,7 @@ impl Api {
         })
     }
 
-    /// Ends the streams of all watchers, which would delay the shutdown.
+    /// Ends all `/v1/watch` streams, which would otherwise delay the shutdown.
     pub(crate) fn close_watchers(&self) {
         self.watchers.close();
     }
@@ -141,7 +142,7 @@ pub(crate) async fn serve<S: ClientStream + AsyncRead + AsyncWrite + Unpin>(
     connections::accept(incoming, LIMITS, &stop, refused, serve).await;
 }
 
-/// Handles one request of a client, with its metrics and its span.
+/// Handles one request, and records its metrics and its tracing span.
 async fn answer<B>(api: Arc<Api>, client: Client, mut request: Request<B>) -> Response
 where
     B: hyper::body::Body + Send + Sync + 'static,
@@ -178,7 +179,7 @@ where
     response
 }
 
-/// All routes, with a response for each rejection.
+/// The warp filter that serves all routes, and turns each rejection into a response.
 static FILTER: LazyLock<BoxedFilter<(Response,)>> = LazyLock::new(|| {
     let routed = ROUTER.filter.clone().map(Ok).or_else(|rejection| ready(Ok::<_, Infallible>((Err(rejection),))));
     let respond = |exchange: Arc<Exchange>, routed: Result<Response, Rejection>| {
@@ -196,7 +197,7 @@ pub(crate) struct Call {
     body: Bytes,
 }
 
-/// A request on its way through the filters.
+/// The state of one HTTP request while it passes through the warp filters.
 struct Exchange {
     api: Arc<Api>,
     client: Client,
@@ -204,7 +205,7 @@ struct Exchange {
     uri: Uri,
     /// [`Route::path`] of the route whose path has matched.
     path: OnceLock<&'static str>,
-    /// The sender, if the route has admitted it.
+    /// The sender of the request. Set once the request has passed the route's checks.
     principal: OnceLock<Principal>,
 }
 
@@ -213,7 +214,7 @@ impl Exchange {
         warp::ext::get()
     }
 
-    /// The response to a request that all routes have rejected.
+    /// Builds the response to a request that all routes have rejected.
     fn recover(&self, rejection: &Rejection) -> Response {
         match (rejection.find::<Problem>(), self.path.get()) {
             (Some(problem), _) => problem.clone().into_response(),
@@ -294,14 +295,15 @@ fn check_head<B>(request: &Request<B>) -> Result<(), Problem> {
     if headers.len() > HEADERS_MAX || bytes() > HEADER_BYTES_MAX {
         return Err(Problem::HeadersTooLarge { count_max: HEADERS_MAX, bytes_max: HEADER_BYTES_MAX });
     }
-    // warp ignores a slash at the end. A route must have one spelling, or a wallet could sign a request for another one.
+    // warp ignores a trailing slash. Each route must have a single spelling, or the subnet's code could get an
+    // owner-only request signed by spelling its path differently.
     if request.uri().path().ends_with('/') {
         return Err(Problem::NotFound);
     }
     Ok(())
 }
 
-/// Accepts JSON in UTF-8.
+/// Checks that the request's content type is JSON in UTF-8.
 fn check_type(headers: &HeaderMap) -> Result<(), Problem> {
     let Some(value) = headers.get(header::CONTENT_TYPE) else {
         return Err(Problem::UnsupportedMediaType { found: "none".to_owned() });
@@ -327,7 +329,7 @@ fn options(allow: &str) -> Response {
     response
 }
 
-/// The head of a response, with the length of its body.
+/// Removes a response's body but keeps its length in `Content-Length`, to answer a HEAD request.
 fn without_body(mut response: Response) -> Response {
     if let Some(length) = response.body().size_hint().exact() {
         response.headers_mut().insert(header::CONTENT_LENGTH, length.into());
@@ -350,7 +352,8 @@ fn typed(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>)
 }
 
 impl Call {
-    /// A response that the client can keep. If the client already has the version of this tag, there is no body.
+    /// Builds a cacheable response with the given `ETag`. If the client already has that version, returns 304 Not
+    /// Modified instead of calling `response`.
     fn tagged(&self, etag: &str, response: impl FnOnce() -> Response) -> Response {
         let mut response = if self.has_version(etag) {
             let mut response = Response::default();
@@ -379,13 +382,13 @@ impl Call {
     }
 }
 
-/// The metagraph, or the reason why there is none.
+/// Returns the metagraph that is in memory, or the reason why there is none.
 fn held(app: &App) -> Result<Arc<Metagraph>, Problem> {
     let view = app.subnet.chain.view();
     view.metagraph.clone().ok_or_else(|| unread(view.problem.as_ref()))
 }
 
-/// The chain has not been read yet.
+/// Builds the error for a request that needs chain data before the sidecar has read any.
 fn unread(problem: Option<&ChainProblem>) -> Problem {
     let problem = problem.cloned().unwrap_or(ChainProblem::Connecting);
     Problem::Chain { reason: problem.reason(), detail: problem.to_string() }

@@ -14,7 +14,7 @@ use crate::watched_file::{FileContent, WatchedFile};
 /// Valid numbers of voters. An even number tolerates no more failures than the next lower odd number.
 const VOTERS: [u8; 3] = [3, 5, 7];
 
-/// Where the description of the Network comes from.
+/// Where the Network's configuration comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NetworkSource {
     /// `--config`.
@@ -23,7 +23,7 @@ pub enum NetworkSource {
     Flags(Box<NetworkConfig>),
 }
 
-/// The active version of the network file, and the error of the current version.
+/// The last valid content of the network file, and the error if its current content is invalid.
 #[derive(Debug, Clone)]
 pub(crate) struct NetworkFile {
     /// The last valid version.
@@ -33,7 +33,7 @@ pub(crate) struct NetworkFile {
 }
 
 impl NetworkFile {
-    /// Reads the description for the first time. The future follows its changes.
+    /// Loads the Network's configuration. Also returns a future that applies later changes to the file.
     ///
     /// # Errors
     /// The file is missing or invalid.
@@ -46,7 +46,7 @@ impl NetworkFile {
             NetworkSource::Flags(network) => {
                 let (sender, network) = watch::channel(Arc::new((**network).clone()));
                 let file = Self { network, error: watch::Sender::default().subscribe() };
-                // Parts of the sidecar take a dropped sender for the end of the process.
+                // Keep the sender alive, because some components treat a dropped sender as a shutdown.
                 Ok((file, Box::pin(async move { sender.closed().await })))
             }
         }

@@ -36,7 +36,8 @@ fn arguments() -> Vec<OsString> {
     arguments
 }
 
-/// A core dump would contain the hotkey. On Linux, other processes of the same user cannot read the memory either.
+/// Disables core dumps, because they would contain the hotkey. On Linux, this also stops other processes of the same
+/// user from reading this process's memory.
 fn forbid_core_dumps() {
     // Both can only fail on systems that have no core dumps.
     let _ = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) });

@@ -41,8 +41,9 @@ use crate::wallet::axon::ProgramAxon;
 use crate::wallet::files::{self, ColdkeyFile};
 use crate::watched_file::{FileContent, open_optional};
 
-/// If the program ignores SIGTERM, `state save` and the sidecar get that signal together, two seconds before they are killed. The rest of
-/// that time is for the release of the lease.
+/// Maximum time to wait at shutdown for `state save` to finish its final checkpoint. If the subnet's code ignores
+/// SIGTERM, `state save` and the sidecar both get the signal only two seconds before they are killed, and the rest of
+/// that time is needed to release the signing lease.
 const LAST_CHECKPOINT_WAIT: Duration = Duration::from_millis(1200);
 
 /// Runs the sidecar until a signal, or until an error that only a restart can fix.
@@ -53,7 +54,7 @@ pub(crate) async fn run(config: Config, keys: Keys) -> anyhow::Result<()> {
     Sidecar::start(config, keys).await?.until_stopped().await
 }
 
-/// All running parts, in the order of their shutdown.
+/// The sidecar's running components, in the order in which they shut down.
 struct Sidecar {
     /// Listeners and probes.
     serving: Vec<JoinHandle<()>>,
@@ -63,7 +64,7 @@ struct Sidecar {
     /// because the group may take seconds and the next signer is waiting for the lease.
     core: Vec<JoinHandle<()>>,
     querier: Querier,
-    /// Minimum time between two metagraphs.
+    /// Minimum interval between two reads of the metagraph.
     refresh_interval: Duration,
     file_watches: Vec<JoinHandle<()>>,
     api: Arc<http::Api>,
@@ -71,13 +72,14 @@ struct Sidecar {
     stop_serving: CancellationToken,
     stop_group: CancellationToken,
     stop_core: CancellationToken,
-    /// Cancelled when any task ends, also by a panic. The sidecar never runs with a part missing.
+    /// Cancelled when any task ends or panics, so that the sidecar never keeps running with a component missing.
     ended_early: CancellationToken,
     signalled: CancellationToken,
     sockets: Vec<PathBuf>,
 }
 
-/// Names the Raft files of release 77bb755. They contain no keys of users, and the group now has its own directory.
+/// Logs a warning if the data directory still has the Raft files of release 77bb755. They can be deleted, because they
+/// contain no user data and the group uses its own directory.
 fn report_unused_files(data_dir: &std::path::Path) {
     let paths: Vec<PathBuf> =
         ["log", "snapshot"].into_iter().map(|name| data_dir.join(name)).filter(|path| path.exists()).collect();
@@ -191,7 +193,7 @@ impl Sidecar {
         })
     }
 
-    /// Runs until a signal or the end of a part, then stops all parts.
+    /// Runs until a signal arrives or any task ends, and then stops all components.
     async fn until_stopped(mut self) -> anyhow::Result<()> {
         let mut outcome = loop {
             tokio::select! {
@@ -232,14 +234,15 @@ impl Sidecar {
 
 fn start_querier(config: &Config, chain: ChainConfig, subnet_file: &SubnetFile) -> Querier {
     let querier = Querier::resume(chain, Arc::new(SubxtConnect), subnet_file.registration);
-    // A program with a wallet reads the chain itself. The axon gate judges each request by the registry.
+    // Code with a wallet reads the chain itself, so the sidecar may skip blocks, unless the axon gate needs a current
+    // registry to verify requests.
     if config.wallet.is_some() && config.axon.is_none() {
         querier.allow_idle();
     }
     querier
 }
 
-/// The task that checks the port of a miner's program.
+/// Returns the task that checks whether the miner is listening on its port, or `None` if no port is configured.
 fn check_program(config: &Config, app: &App, stop: CancellationToken) -> Option<impl Future<Output = ()> + use<>> {
     let has_gate = config.axon.as_ref().is_some_and(|axon| axon.upstream.is_some());
     let serving = Serving::new(config.axon_program.clone()?, has_gate);
@@ -298,7 +301,8 @@ async fn run_group(
     tokio::try_join!(group::run(subnet, parts, stop), remote).map(drop)
 }
 
-/// Sets up the wallet of the program, if it has one. The files exist before the sidecar answers the kubelet's first probe.
+/// Sets up the wallet for the subnet's code, if a wallet is configured, and returns the tasks that keep it up to date.
+/// The wallet's files exist before the sidecar answers the kubelet's first probe.
 async fn start_wallet(
     config: &Config,
     keys: &Keys,
@@ -311,7 +315,7 @@ async fn start_wallet(
     let (correction, correction_watch) = open_optional(path.as_ref(), parse_settings).await?;
     let mut tasks = Vec::from_iter(correction_watch.map(|file| file.run().boxed()));
     let axon = ProgramAxon::new(settings.clone(), correction.content);
-    // In a pod, the directory of the socket lasts as long as the program.
+    // Cache the hook's report beside the socket, because in a pod that directory lasts as long as the subnet's code.
     let cache = config.sockets[0].with_extension("hook.json");
     let state = Wallet::new(wallet, relay, cache, axon, app.subnet.metrics.wallet());
     let status = app.wallet.get_or_init(|| Arc::new(state)).status();
@@ -323,7 +327,8 @@ async fn start_wallet(
     Ok(tasks)
 }
 
-/// Prefers the error of a task over the fact that a task has ended.
+/// Returns the task's error if it failed, and `outcome` otherwise. The task's error names the cause, while `outcome`
+/// may only say that some task has ended.
 fn prefer_cause(outcome: anyhow::Result<()>, task: anyhow::Result<()>) -> anyhow::Result<()> {
     match task {
         Err(error) => {
@@ -399,7 +404,7 @@ impl Listeners {
     }
 }
 
-/// Cancels `ended` when the task ends, also by a panic.
+/// Wraps a task so that `ended` is cancelled when the task ends or panics.
 fn guarded<F: Future>(ended: &CancellationToken, part: F) -> impl Future<Output = F::Output> + use<F> {
     let guard = ended.clone().drop_guard();
     async move {
@@ -420,7 +425,7 @@ fn chain_config(network: &NetworkConfig, hotkey: Hotkey, min_interval: Duration)
     }
 }
 
-/// Creates the socket of the sidecar, and those of single containers.
+/// Binds the sidecar's main Unix socket, and the additional sockets for individual containers.
 fn bind_sockets(sockets: &[PathBuf]) -> anyhow::Result<Vec<UnixListener>> {
     let flags = std::iter::once("--socket").chain(std::iter::repeat("--container-sockets"));
     flags.zip(sockets).map(|(flag, socket)| bind_socket(flag, socket)).collect()

@@ -3,7 +3,8 @@
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-/// A token that SIGTERM or SIGINT cancels. Call this early: the first process of a container gets only the signals that it handles.
+/// Returns a token that is cancelled on SIGTERM or SIGINT. Call this early, because the first process of a container
+/// only receives signals that it has a handler for.
 pub(crate) fn stop_token() -> std::io::Result<CancellationToken> {
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let token = CancellationToken::new();

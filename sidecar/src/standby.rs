@@ -16,17 +16,18 @@ use tracing::{debug, info};
 use crate::chain::node_status::NodeStatus;
 use crate::group::GroupMember;
 
-/// Time between two metagraphs of a standby that does not lead.
+/// Interval between metagraph reads on a standby that is not the Raft leader.
 pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_mins(30);
 
-/// The same for a leader. A new miner gets its rights in the store this much later.
+/// Interval between metagraph reads on a standby that is the Raft leader. A new miner may wait this long for its
+/// permissions in the store.
 const LEADER_REFRESH_INTERVAL: Duration = Duration::from_mins(1);
 
-/// Maximum number of blocks between two metagraphs, which shortens the interval on a fast chain. A leader assumes that
-/// the chain has restarted if its metagraph is 720 blocks behind the log.
+/// Maximum number of blocks between two metagraph reads, which shortens the interval on a fast chain. A leader assumes
+/// that the chain has restarted if its metagraph is 720 blocks behind the block recorded in the Raft log.
 const BLOCKS_BEHIND_MAX: u64 = 300;
 
-/// Time between two checks of the role. The group announces no change of it.
+/// Interval between checks of whether this standby is the Raft leader. The group does not announce role changes.
 const ROLE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Pause after a failed request to the leader.
@@ -43,8 +44,9 @@ pub(crate) async fn run(
     stop.run_until_cancelled(following).await;
 }
 
-/// A member that has caught up stays so until it starts again. An election must not make it unready, because a standby is needed
-/// most when the leader has failed.
+/// Waits until this standby has caught up with the group, and records that in the status. It then counts as caught up
+/// until its group member restarts. An election must not make it unready, because a standby is needed most when the
+/// leader has failed.
 async fn catch_up(mut group: watch::Receiver<GroupMember>, node: &watch::Sender<NodeStatus>) {
     loop {
         node.send_modify(|node| node.standby = Some(false));

@@ -19,7 +19,7 @@ use sidecar_util::ValueError;
 pub(crate) enum StoreAddress {
     /// Unix socket.
     Socket(PathBuf),
-    /// Loopback address: the connection is neither encrypted nor authenticated.
+    /// TCP address. It must be a loopback address, because the connection is neither encrypted nor authenticated.
     Tcp(SocketAddr),
 }
 
@@ -48,7 +48,7 @@ impl FromStr for StoreAddress {
 }
 
 impl fmt::Display for StoreAddress {
-    /// The URL for clients.
+    /// Formats the address as the URL that clients connect to.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Socket(path) => write!(f, "unix://{}", path.display()),

@@ -15,7 +15,8 @@ use tracing::{debug, info};
 
 use crate::telemetry::metrics::Metrics;
 
-/// This node, the chain, and the registry of the other nodes.
+/// The state that the sidecar's components share: the identity of this validator or miner, access to the chain, and the
+/// registry of the subnet's validators and miners.
 pub(crate) struct Subnet {
     pub(crate) kind: NodeKind,
     pub(crate) hotkey: Hotkey,
@@ -27,14 +28,14 @@ pub(crate) struct Subnet {
 }
 
 impl Subnet {
-    /// Records that an authenticated message of a hotkey arrived. It shows that the hotkey is alive for `alive_for`.
+    /// Records that an authenticated message has arrived from `hotkey`, which then counts as alive for `alive_for`.
     pub(crate) fn heard_from(&self, hotkey: &Hotkey, alive_for: Duration) {
         if let Some(change) = self.registry.heard_from(hotkey, Some(Instant::now() + alive_for)) {
             self.announce(&change);
         }
     }
 
-    /// Marks the hotkeys as inactive that sent no message in time.
+    /// Marks hotkeys as inactive in the registry if their next message is overdue.
     pub(crate) fn mark_silent(&self) {
         for change in self.registry.mark_silent(Instant::now()) {
             self.announce(&change);

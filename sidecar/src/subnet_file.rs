@@ -20,7 +20,7 @@ struct Stored {
     registered_at: u64,
 }
 
-/// The file and its content.
+/// The `subnet.json` file, and the subnet registration that it records.
 pub(crate) struct SubnetFile {
     path: PathBuf,
     pub(crate) registration: Option<Registration>,
@@ -47,8 +47,8 @@ impl SubnetFile {
         Ok(Self { path, registration: Some(Registration { genesis_hash, netuid, block: registered_at }) })
     }
 
-    /// Writes each new registration that the querier follows, until the querier ends. A failed write is repeated after the next
-    /// refresh.
+    /// Updates the file whenever the querier follows a different subnet registration, until the querier stops. A failed
+    /// write is retried after the next metagraph refresh.
     pub(crate) async fn follow(mut self, chain: QuerierHandle) {
         let (mut views, mut has_warned) = (chain.watch(), false);
         loop {

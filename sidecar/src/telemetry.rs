@@ -25,7 +25,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer};
 
-/// Time to send a batch of spans to the collector, also when the process stops.
+/// Timeout for sending a batch of spans to the collector, including the final batch at shutdown.
 const EXPORT_DEADLINE: Duration = Duration::from_secs(5);
 
 /// Whether a collector is configured. Without one, requests create no spans.

@@ -15,11 +15,11 @@ use tokio::sync::{Notify, watch};
 use tokio::time::MissedTickBehavior;
 use tracing::{error, info, warn};
 
-/// Time between two reads if the directory cannot be watched. The kubelet itself needs up to a minute to update the
+/// Polling interval if the file's directory cannot be watched. The kubelet itself needs up to a minute to update the
 /// file.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Time between two reads if the directory is watched.
+/// Polling interval while the file's directory is watched, in case the file system sends no events.
 const DISTRUST_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The last valid version of a file, and the error of the current version.
@@ -36,10 +36,10 @@ impl<T: Default> Default for FileContent<T> {
     }
 }
 
-/// Reads a file for the first time, if there is one.
+/// Opens a watched file if `path` is set. Otherwise, returns default content that never changes.
 ///
 /// # Errors
-/// Those of `parse`.
+/// Returns the error of `parse`, which also handles a failure to read the file.
 pub(crate) async fn open_optional<T: PartialEq + Default>(
     path: Option<&PathBuf>,
     parse: fn(&Path, FileRead) -> anyhow::Result<T>,
@@ -52,7 +52,7 @@ pub(crate) async fn open_optional<T: PartialEq + Default>(
 /// Result of reading a file.
 pub(crate) type FileRead = std::io::Result<Vec<u8>>;
 
-/// Follows a file until all receivers of its content are dropped.
+/// Reloads a file whenever it changes, until all receivers of its content are dropped.
 pub(crate) struct WatchedFile<T> {
     path: PathBuf,
     parse: fn(&Path, FileRead) -> anyhow::Result<T>,
@@ -65,10 +65,10 @@ pub(crate) struct WatchedFile<T> {
 }
 
 impl<T: PartialEq> WatchedFile<T> {
-    /// Reads the file for the first time. `parse` gets the path for its errors.
+    /// Reads and parses the file for the first time. `parse` is given the path to use in its error messages.
     ///
     /// # Errors
-    /// Those of `parse`.
+    /// Returns the error of `parse`, which also handles a failure to read the file.
     pub(crate) async fn open(path: PathBuf, parse: fn(&Path, FileRead) -> anyhow::Result<T>) -> anyhow::Result<Self> {
         let read = tokio::fs::read(&path).await;
         let seen = read.as_ref().ok().cloned();
@@ -76,7 +76,7 @@ impl<T: PartialEq> WatchedFile<T> {
         Ok(Self { path, parse, seen, content, error: watch::Sender::new(None) })
     }
 
-    /// Reads a file that may arrive later. Until a valid version does, the content is the default.
+    /// Opens a file that may not exist yet. The content is `T::default()` until a valid version appears.
     pub(crate) async fn awaiting(path: PathBuf, parse: fn(&Path, FileRead) -> anyhow::Result<T>) -> Self
     where
         T: Default,

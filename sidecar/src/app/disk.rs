@@ -16,7 +16,7 @@ pub(crate) struct Disk {
 
 struct State {
     last: Option<DiskStatus>,
-    /// `None` while a measurement runs.
+    /// When the next measurement is due. `None` while a measurement is running.
     due: Option<Instant>,
 }
 

@@ -78,7 +78,7 @@ impl Gauges {
         endpoints(&view.endpoints, encoder)
     }
 
-    /// Number of calls to the chain and their waiting time, by purpose.
+    /// Encodes the number of calls to the chain and the time that they waited for rate limits, by purpose.
     fn calls(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let usage = self.chain.request_limiters().usage();
         let kind = ConstCounter::new(0_u64).metric_type();
@@ -94,7 +94,7 @@ impl Gauges {
         Ok(())
     }
 
-    /// The neuron of this hotkey, and its limits.
+    /// Encodes the gauges for this hotkey's neuron, and for the chain's limits on its weights and fees.
     fn neuron(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let view = self.chain.view();
         let metagraph = view.metagraph.as_deref();
@@ -294,7 +294,8 @@ fn by_mechanism<N: EncodeGaugeValue>(
     Ok(())
 }
 
-/// Endpoints are labelled with their position in the configuration, because URLs of paid endpoints contain a key.
+/// Encodes the state, score and latency of each chain endpoint. Endpoints are labelled with their position in the
+/// configuration, because the URLs of paid endpoints contain an API key.
 fn endpoints(endpoints: &[EndpointHealth], encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
     let kind = ConstGauge::new(0_u64).metric_type();
     let help =

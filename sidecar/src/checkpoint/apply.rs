@@ -40,7 +40,8 @@ pub(crate) fn apply(directory: &Directory, snapshot: &Snapshot, settings: &Setti
     Ok(())
 }
 
-/// The code on the volume is replaced too, because it can be edited or belong to another commit.
+/// Returns the scope that restoring a checkpoint replaces. It includes the code on the volume, which may have been
+/// edited or may belong to another commit.
 fn restored_scope(files: &Files, settings: &Settings) -> Scope {
     let mut scope = files.scope.clone();
     scope.omitted.retain(|class| *class != Class::Code);
@@ -55,7 +56,7 @@ fn stage(files: &Files, scope: &Scope, volume: &Tree, layout: Layout, staging: &
     let marker = Attributes { mode: 0o644, ..checkout.attributes() };
     staging.add(&layout.locate(Path::new(NEEDS_CODE)), marker, Item::File(io::empty()))?;
 
-    // The commits that this volume already has may let the installer work without the git server.
+    // Keep the volume's git repository, because its commits may let the installer work without the git server.
     let path = Area::Checkout.path().join(".git");
     if let Some(repository) = Entry::in_tree(volume, &path)? {
         let mut copy = |entry: &Entry| staging.copy(entry, layout).map(|()| true).map_err(|cause| entry.error(cause));

@@ -28,20 +28,20 @@ use super::staging::{Attributes, Item, Staging};
 
 const EXTENSION_VERSION: u32 = 1;
 
-/// Minimum, average and maximum size of a part. A checkpoint of 16 MiB has about 200 keys, and a changed page of a database costs
-/// one part.
+/// Minimum, average and maximum size of a part, before compression. With these sizes, a 16 MiB checkpoint needs about
+/// 200 keys in the store, and changing a database page rewrites only one part.
 const PART_BYTES: [u32; 3] = [16 << 10, 64 << 10, 256 << 10];
 
-/// A file, a directory or a link. Stored checkpoints contain the fields by position.
+/// A file, directory or symlink in a checkpoint. The fields are serialised by position, so their order must not change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Entry {
-    /// Relative to `state.path`, or below `/code`.
+    /// The entry's path: either relative to `state.path`, or an absolute path below `/code`.
     #[serde(with = "serde_bytes")]
     pub(super) path: Vec<u8>,
     pub(super) mode: u32,
     pub(super) uid: u32,
     pub(super) gid: u32,
-    /// Seconds since 1970, and nanoseconds.
+    /// Modification time, as seconds since 1970 and nanoseconds.
     pub(super) modified: (i64, i64),
     pub(super) content: Content,
 }
@@ -50,7 +50,7 @@ pub(crate) struct Entry {
 pub(super) enum Content {
     Directory,
     File(#[serde(with = "serde_bytes")] Vec<u8>),
-    /// Contains the target.
+    /// A symlink, with its target path.
     Link(#[serde(with = "serde_bytes")] Vec<u8>),
 }
 
@@ -60,7 +60,7 @@ impl Entry {
         Self { path: path.as_os_str().as_bytes().to_vec(), mode, uid, gid, modified, content }
     }
 
-    /// A link has no attributes that matter.
+    /// Creates an entry for a symlink. Its mode, owner and time do not matter, so they are zero.
     pub(super) fn link(path: &Path, target: Vec<u8>) -> Self {
         let path = path.as_os_str().as_bytes().to_vec();
         Self { path, mode: 0, uid: 0, gid: 0, modified: (0, 0), content: Content::Link(target) }
@@ -70,8 +70,8 @@ impl Entry {
         as_path(&self.path)
     }
 
-    /// Returns whether this entry is `path`, is below it, or is a journal of the database at `path`. Both must be in
-    /// the same area.
+    /// Returns whether this entry is `path`, is below it, or is a journal of the database at `path`. Always false if
+    /// the entry and `path` are in different areas of the volume.
     pub(super) fn belongs_to(&self, path: &Path) -> bool {
         (self.path().starts_with(path) || database_file(self.path()) == path) && Area::of(self.path()) == Area::of(path)
     }
@@ -89,7 +89,7 @@ impl Entry {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Files {
     pub(super) scope: Scope,
-    /// Each directory comes before its content.
+    /// The entries, ordered so that each directory comes before its content.
     pub(super) entries: Vec<Entry>,
 }
 
@@ -119,13 +119,14 @@ impl Files {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Snapshot {
     pub(super) files: Files,
-    /// The id of the update whose code has written the files.
+    /// The ID of the update whose new code wrote `files`.
     pub(super) update: Option<String>,
-    /// The revision and the files from before that update.
+    /// The copy for a rollback: the revision that ran before the update, and that revision's files.
     pub(super) copy: Option<(Option<String>, Files)>,
 }
 
-/// The start of the extension, as JSON. Two lists follow: the entries below `/code`, and those of the copy.
+/// The JSON header of the extension, which stores everything except the files in `state.path`. Two lists follow the
+/// header: the entries below `/code`, and the entries of the copy for a rollback.
 #[derive(Serialize, Deserialize)]
 struct Extension {
     version: u32,
@@ -158,12 +159,12 @@ pub(super) fn as_path(bytes: &[u8]) -> &Path {
     Path::new(OsStr::from_bytes(bytes))
 }
 
-/// Whether a path stays below the directory in which it starts.
+/// Returns whether a path is relative and contains no `..`, so that it stays below its starting directory.
 pub(super) fn leads_down(path: &Path) -> bool {
     path.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir))
 }
 
-/// The encoded entries, with the ids of their parts.
+/// An encoded checkpoint, split into parts that are identified by their hashes.
 pub(crate) struct Archive {
     bytes: Vec<u8>,
     pub(crate) parts: Vec<String>,
@@ -179,7 +180,7 @@ impl Archive {
         Self { parts: places.iter().map(|(id, _)| id.clone()).collect(), places: places.into_iter().collect(), bytes }
     }
 
-    /// The content of a part, as the store has it.
+    /// Returns the compressed content of the part `id`, ready for upload.
     pub(crate) fn compress(&self, id: &str) -> Option<Vec<u8>> {
         let mut encoder = DeflateEncoder::new(Vec::new(), Compression::fast());
         encoder.write_all(&self.bytes[self.places.get(id)?.clone()]).ok()?;
@@ -191,10 +192,10 @@ fn id_of(part: &[u8]) -> String {
     hex::encode(&Sha256::digest(part)[..16])
 }
 
-/// Appends a part to the bytes of an archive.
+/// Decompresses a part, and appends it to the bytes of an archive.
 ///
 /// # Errors
-/// The part does not have this id.
+/// The part cannot be decompressed, or its hash does not match `id`.
 pub(crate) fn append_part(bytes: &mut Vec<u8>, id: &str, compressed: &[u8]) -> anyhow::Result<()> {
     let (start, [.., max]) = (bytes.len(), PART_BYTES);
     let read = DeflateDecoder::new(compressed).take(max.into()).read_to_end(bytes);
@@ -202,10 +203,11 @@ pub(crate) fn append_part(bytes: &mut Vec<u8>, id: &str, compressed: &[u8]) -> a
     Ok(())
 }
 
-/// Decodes an archive. The program can publish any bytes, so this checks that all entries stay inside the directory.
+/// Decodes an archive. The subnet's code can publish arbitrary bytes as a checkpoint, so this checks that all entries
+/// stay inside the data directory.
 ///
 /// # Errors
-/// The bytes are no archive, or an entry is outside of the directory.
+/// The bytes are not a valid archive, or an entry is outside the data directory.
 pub(crate) fn decode(bytes: &[u8]) -> anyhow::Result<Snapshot> {
     const DAMAGED: &str = "cannot decode the list of files";
     let (mut entries, rest) = postcard::take_from_bytes::<Vec<Entry>>(bytes).context(DAMAGED)?;
@@ -226,7 +228,7 @@ pub(crate) fn decode(bytes: &[u8]) -> anyhow::Result<Snapshot> {
     Ok(Snapshot { files, update, copy: copy.map(|(revision, scope)| (revision, Files { scope, entries: of_copy })) })
 }
 
-/// Checks that all entries stay inside the directory, and follow their parent.
+/// Checks that all entries stay inside the data directory, and that each entry is listed after its parent.
 fn check(entries: &[Entry]) -> anyhow::Result<()> {
     let (mut directories, mut paths) = (BTreeSet::from([Path::new("")]), BTreeSet::new());
     for entry in entries {

@@ -15,7 +15,7 @@ use super::scan::QUIET;
 
 const BLOCK_BYTES: u64 = 64 << 10;
 
-/// Changes whenever the content of a file does.
+/// A fingerprint of a file's metadata, which changes whenever the file's content changes.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Stamp {
     inode: u64,
@@ -33,7 +33,7 @@ impl Stamp {
         Self { inode: metadata.ino(), bytes: metadata.len(), changed }
     }
 
-    /// Whether the validator may be in the middle of writing the file.
+    /// Returns whether the file changed so recently that the validator may still be writing it.
     pub(super) fn is_fresh(self) -> bool {
         UNIX_EPOCH.elapsed().is_ok_and(|now| now.abs_diff(self.changed) < QUIET)
     }
@@ -43,7 +43,7 @@ impl Stamp {
 pub(super) struct BusyFile {
     pub(super) file: File,
     last: Stamp,
-    /// Its last bytes at that time. They stay the same if the validator only appends.
+    /// The final bytes of the file when `last` was taken. They stay the same if the validator only appends.
     tail: Vec<u8>,
     has_only_grown: bool,
 }
@@ -65,7 +65,8 @@ impl BusyFile {
         Ok(!now.is_fresh())
     }
 
-    /// The size of the file's complete lines, if lines have only been appended to it since it was opened.
+    /// Returns the size of the file up to its last newline, or `None` unless it is a text file that has only been
+    /// appended to since it was opened.
     pub(super) fn appended_lines(&self) -> io::Result<Option<u64>> {
         if !self.has_only_grown || self.tail.contains(&0) {
             return Ok(None);
@@ -87,7 +88,8 @@ impl BusyFile {
     }
 }
 
-/// The CRC-32 of the start of a file. Returns `None` if the file is shorter, or is binary because it has a null byte.
+/// Returns the CRC-32 of a file's first `bytes` bytes, or `None` if the file is shorter or those bytes contain a null
+/// byte, which indicates a binary file.
 pub(super) fn text_checksum(file: &File, bytes: u64) -> io::Result<Option<u32>> {
     let (mut checksum, mut start) = (Crc::new(), 0);
     while start < bytes {
@@ -105,7 +107,7 @@ fn read_tail(file: &File, stamp: Stamp) -> io::Result<Vec<u8>> {
     read_block(file, stamp.bytes.saturating_sub(BLOCK_BYTES), stamp.bytes)
 }
 
-/// Returns fewer bytes if the file ends earlier.
+/// Reads the bytes from `start` to `end`. Returns fewer bytes if the file ends earlier.
 fn read_block(file: &File, start: u64, end: u64) -> io::Result<Vec<u8>> {
     let mut block = vec![0; usize::try_from(end - start).map_err(io::Error::other)?];
     let count = file.read_at(&mut block, start)?;

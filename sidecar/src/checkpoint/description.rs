@@ -14,9 +14,10 @@ use super::files::{read_record, write_record};
 const VERSION: u32 = 2;
 const FILE: &str = "set.json";
 
-/// What rollbacks, checkpoints and backups all leave out.
+/// The classes of files that rollback copies, checkpoints and backups all leave out.
 pub(super) const NEVER_COPIED: [Class; 4] = [Class::Environment, Class::Cache, Class::Log, Class::Special];
-/// The areas of a set of version 1. A copy for a rollback is never made without them.
+/// The areas of the volume that a copy for a rollback must always include. Version 1 file sets contain exactly these
+/// areas.
 pub(super) const CORE_AREAS: [Area; 4] = [Area::State, Area::Checkout, Area::Replaced, Area::Bittensor];
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,7 +32,7 @@ impl Description {
         Self { version: VERSION, revision: revision.map(String::from), scope }
     }
 
-    /// The path of the file in a set.
+    /// Returns the path of `set.json`, relative to the root of a saved file set.
     pub(super) fn path(layout: Layout) -> PathBuf {
         match layout {
             Layout::Set => FILE.into(),

@@ -27,18 +27,20 @@ use super::now_ms;
 use super::sets::Sets;
 use super::staging::Staging;
 
-/// The files that the last replacement has moved away.
+/// Name of the directory that keeps the old files after the data directory's content has been replaced.
 pub(super) const PREVIOUS: &str = "previous";
 
-/// File with the run of the content, and the version of that file.
+/// Name of the file that records which run (start of the validator) wrote the data directory.
 const RUN_FILE: &str = "run.json";
+/// Format version of `run.json`.
 const RUN_VERSION: u32 = 1;
 const RUN_BYTES_MAX: u64 = 4096;
 
-/// An empty file on a volume that has received a checkpoint. It tells a backup that a takeover has lost no data.
+/// Name of an empty marker file on a volume that was restored from a checkpoint. It tells a backup that a standby took
+/// over without losing data.
 const CHECKPOINT_MARKER: &str = "from-checkpoint";
 
-/// The program's directory.
+/// The data directory of the validator or miner.
 #[derive(Debug, Clone)]
 pub(crate) struct Directory {
     pub(crate) root: PathBuf,
@@ -49,7 +51,8 @@ impl Directory {
         self.root.join(OWN).join(name)
     }
 
-    /// The run that has written the content. `None` if the directory never had one.
+    /// Returns the number of the run (start of the validator) that wrote the directory, or `None` if no run is
+    /// recorded.
     ///
     /// # Errors
     /// The directory cannot be read, or a newer release has written the file.
@@ -65,7 +68,7 @@ impl Directory {
         Ok(serde_json::from_slice::<Value>(&json).unwrap_or_default()["run"].as_u64())
     }
 
-    /// Records the run, without following a link.
+    /// Records which run (start of the validator) writes the directory. Does not follow symlinks.
     pub(crate) fn set_run(&self, run: u64) -> io::Result<()> {
         let root = File::open(&self.root)?;
         match mkdirat(&root, OWN, Mode::from_raw_mode(0o777)) {
@@ -88,7 +91,7 @@ impl Directory {
         Ok(now_ms().max(self.run()?.unwrap_or_default().saturating_add(1)))
     }
 
-    /// The validator must not run.
+    /// Marks the volume as restored from a checkpoint. The validator must not be running.
     pub(super) fn record_checkpoint(&self) -> io::Result<()> {
         write_record(&self.own(CHECKPOINT_MARKER), &[])
     }
@@ -110,8 +113,8 @@ impl Directory {
         Tree::volume(self.own(PREVIOUS))
     }
 
-    /// Replaces the files in the scope that `fill` returns. The program must not be running. `revision` is the revision
-    /// that wrote the current files.
+    /// Replaces the validator's files with those that `fill` writes, within the scope that `fill` returns. The
+    /// validator must not be running. `revision` is the revision that wrote the current files.
     pub(crate) fn replace(
         &self,
         revision: Option<&str>,
@@ -137,13 +140,15 @@ impl Directory {
         self.finish().with_context(|| self.unwritable())
     }
 
-    /// Whether the program's files are incomplete until [`Self::finish`] runs.
+    /// Returns whether an interrupted restore or rollback has left the validator's files incomplete. [`Self::finish`]
+    /// completes them.
     pub(super) fn is_unfinished(&self) -> bool {
         let sets = Sets { root: self.root.clone() };
         sets.is_unfinished() || ["whole", "moving"].iter().any(|name| is_directory(&self.own(name)))
     }
 
-    /// Completes or discards a replacement or an exchange of sets that was interrupted.
+    /// Completes or discards an interrupted replacement of the directory's content, or an interrupted swap with a saved
+    /// file set.
     pub(crate) fn finish(&self) -> anyhow::Result<()> {
         if !is_directory(&self.root.join(OWN)) {
             return Ok(remove(&self.root.join(OWN))?);
@@ -161,7 +166,7 @@ impl Directory {
         if is_directory(&moving.root) {
             exchange(&moving)?.move_in(&moving)?;
             discard(&moving.root)?;
-            // An empty set would only clutter the list.
+            // Drop `previous` if it has no data, because it would only clutter the list of saved sets.
             if !self.has_previous_files() {
                 discard(&self.own(PREVIOUS))?;
             }
@@ -173,7 +178,8 @@ impl Directory {
         Selection::replaced_by(&self.previous(), Scope::new(Area::ALL.into(), &[], &[])).is_ok_and(|all| all.has_data())
     }
 
-    /// Removes Mycelium's directory if it has no files of the user. A database can refuse to start beside it.
+    /// Removes `.mycelium-state`, unless it contains files of the user. A database server may refuse to start if its
+    /// directory contains unknown entries.
     pub(crate) fn remove_records(&self) {
         let _ = remove(&self.own(RUN_FILE)).and_then(|()| fs::remove_dir(self.root.join(OWN)));
     }

@@ -14,14 +14,14 @@ use super::staging::Attributes;
 
 pub(super) struct Exchange {
     pub(super) volume: Tree,
-    /// Receives the files that the validator has now.
+    /// The directory that the validator's current files are moved to.
     pub(super) outgoing: Tree,
     /// The scope of the incoming copy.
     pub(super) scope: Scope,
 }
 
 impl Exchange {
-    /// The first step: moves the validator's files out of the way.
+    /// Moves the validator's current files to `outgoing`. This is the first step of the swap.
     pub(super) fn move_out(&self, incoming: &Tree) -> anyhow::Result<()> {
         let replaced = Selection::replaced_by(&self.volume, self.scope.clone())?;
         for area in &self.scope.areas {
@@ -38,8 +38,8 @@ impl Exchange {
         Ok(sync(&self.volume.root)?)
     }
 
-    /// The second step: moves the copy in, and moves back the files that were only moved out along with their
-    /// directory.
+    /// Moves the incoming copy onto the volume, which is the second step of the swap. Then moves back the files that
+    /// the copy does not replace, and that were only moved out along with their directory.
     pub(super) fn move_in(&self, incoming: &Tree) -> anyhow::Result<()> {
         for area in &self.scope.areas {
             let is_real = |tree: &Tree| tree.directory(area.path()).is_some();
@@ -96,7 +96,8 @@ impl Exchange {
     }
 }
 
-/// Creates a directory and its parents, unless they exist, with the owners and modes that they have in another tree.
+/// Creates the directory `path` in `tree`, including any missing parents. New directories take their owner and mode
+/// from the same path in `model`.
 pub(super) fn provide(tree: &Tree, path: &Path, model: &Tree) -> io::Result<PathBuf> {
     let directory = tree.directory(path).ok_or(ErrorKind::NotADirectory)?;
     if !exists(&directory) {

@@ -29,21 +29,23 @@ use super::{mebibytes, packages, sqlite};
 
 /// Minimum number of repeated passes while files keep changing. One pass over many files can outlast [`PATIENCE`].
 const PASSES_MIN: u32 = 4;
-/// How often one file may be in the archive.
+/// Maximum number of copies of a changing file that the passes append to the archive.
 const COPIES_MAX: u32 = 4;
-/// Size above which a database is buffered on disk, and any other file is only copied again if its copy may be damaged.
+/// Size above which a file counts as large. A large database is buffered on disk instead of in memory, and any other
+/// large file is only copied again if its earlier copy may be damaged.
 const SMALL_BYTES: u32 = 16 << 20;
-/// Buffering a database must leave this much free, because the kubelet evicts pods when its disk runs low.
+/// Minimum disk space that must remain free after buffering a database, because the kubelet evicts pods when its disk
+/// runs low.
 const FREE_BYTES_MIN: u64 = 4 << 30;
-/// How many busy files are open at the same time.
+/// Maximum number of constantly changing files that are kept open at once, while waiting for their writes to pause.
 const OPEN_FILES_MAX: usize = 256;
 
-/// How much an archive contains.
+/// Selects how much of the validator's data an archive contains.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Extent {
     /// All of `state.path` except logs, and as much other data as fits into this many bytes.
     Limited(u64),
-    /// All data, without wallets. The files of a database server only if it is stopped.
+    /// All data except wallets. The files of a database server are only included if `is_stopped` is true.
     All { is_stopped: bool },
 }
 
@@ -52,7 +54,7 @@ impl Extent {
         let is_stopped = matches!(self, Self::All { is_stopped: true });
         match entry.class {
             _ if matches!(self, Self::Limited(_)) && Area::of(&entry.path) == Area::State => Need::Required,
-            // With its commit, the data can be restored even if the owner has deleted the repository.
+            // Include the code, so that the data can be restored even if the owner has deleted the git repository.
             Class::Code => Need::Uncounted,
             Class::Key => Need::Impossible(Reason::Key),
             _ if entry.database == Some(Database::Server) && !is_stopped => Need::Impossible(Reason::InUse),
@@ -109,20 +111,23 @@ pub(crate) fn export(
     export.finish(busy)
 }
 
-/// The last copy of a path in the archive.
+/// What is known about the most recent copy of a path in the archive.
 #[derive(Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 struct Copied {
     stamp: Stamp,
-    /// Whether the copied bytes were unchanged for [`QUIET`] around the copy.
+    /// Whether the copy is known to be complete, because the copied bytes did not change for [`QUIET`] around the time
+    /// of the copy.
     is_whole: bool,
-    /// Whether it is only usable with the other files of its database from the same moment.
+    /// Whether the file belongs to a database, and so is only usable if the database's other files were copied at the
+    /// same moment.
     is_in_database: bool,
     is_data: bool,
-    /// Whether the first pass has found the path. A newer file that is still being written can wait for the next backup.
+    /// Whether the path already existed during the first pass. A file that was created later and is still being written
+    /// can wait for the next backup.
     is_from_start: bool,
     copies: u32,
-    /// The last pass that has found the path.
+    /// The number of the last pass that found the path.
     pass: u32,
 }
 
@@ -130,15 +135,16 @@ struct Export<W: Write> {
     archive: Writer<W>,
     pass: u32,
     copied: BTreeMap<PathBuf, Copied>,
-    /// The SQLite databases that the passes leave out.
+    /// The SQLite databases, which the passes skip because they are copied afterwards under a lock.
     databases: BTreeSet<PathBuf>,
-    /// Those that could not be locked, and are copied like other files.
+    /// The SQLite databases that could not be copied under a lock. They are copied like ordinary files.
     unlocked: BTreeSet<PathBuf>,
     report: ExportReport,
 }
 
 impl<W: Write> Export<W> {
-    /// Repeats passes until nothing changes. If that does not happen, returns the changed files of databases.
+    /// Copies changed files repeatedly until a pass finds no changes. If the files do not settle in time, returns the
+    /// database files that were still changing.
     fn settle(&mut self, selection: &Selection) -> anyhow::Result<Vec<Skipped>> {
         let mut changed = self.pass(selection, true)?;
         let (deadline, last_pass) = (Instant::now() + PATIENCE, self.pass + PASSES_MIN);
@@ -150,7 +156,7 @@ impl<W: Write> Export<W> {
         Ok(changed.iter().map(|path| Skipped::new(path, self.copied[path].stamp.bytes, Reason::Busy)).collect())
     }
 
-    /// Returns the paths that are new, changed or gone.
+    /// Walks the selected files once, and copies those that need it. Returns the paths that are new, changed or gone.
     fn pass(&mut self, selection: &Selection, is_first: bool) -> anyhow::Result<Vec<PathBuf>> {
         self.pass += 1;
         let mut changed = Vec::new();
@@ -232,7 +238,8 @@ impl<W: Write> Export<W> {
         Ok(())
     }
 
-    /// Copies the files of which no pass has a usable copy. Returns those that still have none.
+    /// Tries again to copy the files that changed too often for any pass to get a usable copy. Returns the files whose
+    /// copy may still be damaged.
     fn add_busy_files(&mut self, volume: &Tree) -> anyhow::Result<Vec<Skipped>> {
         let mut paths = Vec::new();
         for (path, copied) in &self.copied {
@@ -248,7 +255,7 @@ impl<W: Write> Export<W> {
         Ok(paths.iter().map(|path| Skipped::new(path, self.copied[path].stamp.bytes, Reason::Busy)).collect())
     }
 
-    /// Keeps some files open, and copies each as soon as it pauses, or else after [`PATIENCE`].
+    /// Opens the files at `paths`, and copies each file as soon as its writes pause, or otherwise after [`PATIENCE`].
     fn add_open_files(&mut self, volume: &Tree, paths: &[PathBuf]) -> anyhow::Result<()> {
         let failed = |path: &Path| format!("cannot copy `{}`", path.display());
         let mut waiting = Vec::new();
@@ -285,7 +292,8 @@ impl<W: Write> Export<W> {
         Ok(())
     }
 
-    /// A file that only the last pass has missed may just have been rewritten.
+    /// Returns whether a file was deleted during the export. It must be missing from the last two passes, because a
+    /// file that is missing only once may just have been rewritten.
     fn is_removed(&self, copied: &Copied) -> bool {
         copied.pass + 1 < self.pass
     }
@@ -333,7 +341,8 @@ fn open_busy(volume: &Tree, path: &Path) -> io::Result<BusyFile> {
     BusyFile::new(entry.ok_or(ErrorKind::NotFound)?.open()?)
 }
 
-/// Copies a locked file at the speed of the disk. The validator must not wait for a slow connection.
+/// Copies a locked database file to a temporary buffer, so that the validator only waits for the disk and never for a
+/// slow connection.
 fn buffer(mut file: &File, deadline: Option<Instant>) -> io::Result<SpooledTempFile> {
     let bytes = file.metadata()?.len();
     if bytes > SMALL_BYTES.into() {

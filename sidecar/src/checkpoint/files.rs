@@ -9,10 +9,10 @@ use rustix::fs::{Access, access};
 use sidecar_data::{Entry, Tree};
 use sidecar_util::rename_durably;
 
-/// The size limit of the files in which Mycelium describes a copy.
+/// Maximum size of Mycelium's own metadata files, such as the description of a copy.
 pub(super) const RECORD_BYTES_MAX: u64 = 8 << 20;
 
-/// The attributes of a file, and then its first bytes.
+/// Returns a file's metadata and up to `bytes_max` bytes from its start. The metadata is read first.
 pub(super) fn read(mut file: &File, bytes_max: u64) -> io::Result<(Metadata, Vec<u8>)> {
     let metadata = file.metadata()?;
     let mut bytes = Vec::with_capacity(usize::try_from(metadata.len().min(bytes_max)).unwrap_or_default());
@@ -27,7 +27,7 @@ pub(super) fn read_record(root: &Path, path: impl AsRef<Path>) -> io::Result<Opt
     found.map(|entry| Ok(read(&entry.open()?, RECORD_BYTES_MAX)?.1)).transpose()
 }
 
-/// Replaces a small file as a whole. The validator must not run.
+/// Replaces a small file atomically. The validator must not be running.
 pub(super) fn write_record(path: &Path, content: &[u8]) -> io::Result<()> {
     let draft = path.with_extension("draft");
     remove(&draft)?;
@@ -66,7 +66,8 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes as much of a directory as this user can. What only root can delete is renamed, so that it blocks no later step.
+/// Removes as much of a directory as this user can. The directory is renamed first, so that files that only root can
+/// delete do not block later steps.
 pub(super) fn discard(path: &Path) -> io::Result<()> {
     fn remove_most(path: &Path) {
         if remove(path).is_err() && is_directory(path) {
@@ -84,7 +85,7 @@ pub(super) fn discard(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Lets the owner change a directory. Without this right, only root can move or empty it.
+/// Gives the owner full permissions on a directory. Without them, only root can move or empty it.
 fn unlock(directory: &Path) -> io::Result<()> {
     let mode = fs::symlink_metadata(directory)?.permissions().mode();
     if mode & 0o700 == 0o700 { Ok(()) } else { fs::set_permissions(directory, Permissions::from_mode(mode | 0o700)) }
@@ -112,7 +113,7 @@ pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::set_permissions(to, metadata.permissions())
 }
 
-/// Waits until the volume has all files on its disk.
+/// Flushes the whole file system that contains `path` to disk.
 #[cfg(target_os = "linux")]
 pub(super) fn sync(path: &Path) -> io::Result<()> {
     Ok(rustix::fs::syncfs(File::open(path)?)?)

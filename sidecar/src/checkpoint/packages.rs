@@ -9,10 +9,11 @@ use super::files::read_record;
 use super::staging::Attributes;
 
 const ENVIRONMENT: &str = "/code/subnet/.venv";
-/// The installer writes `COMMIT-HASH` to this file of a complete environment.
+/// Name of the file that marks a virtual environment as complete. The installer writes `COMMIT-HASH` to it.
 const MARK: &str = "mycelium-v1";
 
-/// The content of [`PACKAGES`]: a comment with the commit, and then one `NAME==VERSION` on each line.
+/// Returns the attributes and content of the [`PACKAGES`] file: a comment with the commit, followed by one
+/// `NAME==VERSION` per line.
 pub(super) fn list(volume: &Tree) -> Option<(Attributes, Vec<u8>)> {
     let checkout = fs::metadata(volume.directory(Area::Checkout.path())?).ok()?;
     // A validator that was restored but has not started yet still has the list of its backup.
@@ -25,7 +26,8 @@ fn installed(volume: &Tree) -> Option<Vec<u8>> {
     let content = |directory: PathBuf| fs::read_dir(directory).into_iter().flatten().flatten().map(|it| it.path());
     let pin = |package: PathBuf| {
         let (name, version) = package.file_name()?.to_str()?.strip_suffix(".dist-info")?.rsplit_once('-')?;
-        // The package index could have a stranger's package under the name of one from a path or a URL.
+        // Skip packages installed from a path or URL, because the index could have a stranger's package of the same
+        // name.
         (!package.join("direct_url.json").exists()).then(|| format!("{name}=={version}\n"))
     };
     let pythons = content(volume.directory(Path::new(ENVIRONMENT))?.join("lib"));

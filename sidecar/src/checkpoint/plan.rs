@@ -13,12 +13,13 @@ use super::description::Description;
 use super::scan::{self, NAMES_MAX, ScanError};
 use super::sets::{COPY, Sets};
 
-/// Sockets are listed, so that those in `state.path` can be reported.
+/// The classes of files that checkpoints leave out. Special files such as sockets are not in this list, so that the
+/// scan finds and reports those in `state.path`.
 const OMITTED: [Class; 4] = [Class::Code, Class::Environment, Class::Cache, Class::Log];
-/// How long data counts as being written after its last change. Some validators score only once a day.
+/// How long after its last change data still counts as actively written. Some validators score only once a day.
 const RECENT_SECONDS: i64 = 36 * 3600;
 
-/// A checkpoint, with the reason and the message for the status if it lacks something.
+/// The content of the next checkpoint. If it lacks any data, `problem` holds the reason and the message for the status.
 pub(super) struct Plan {
     pub(super) snapshot: Snapshot,
     pub(super) problem: Option<(&'static str, String)>,
@@ -30,11 +31,12 @@ pub(super) struct Planner {
     limit: Size,
     /// The files of the last published checkpoint.
     pub(super) published: Files,
-    /// The number of the current interval, from 1.
+    /// The number of the current periodic save, starting at 1.
     pub(super) round: u64,
-    /// The last change of each skipped path, and whether it was more than a download.
+    /// For each skipped path: its last modification time, and whether the validator keeps writing it, as opposed to
+    /// having downloaded it once.
     changes: BTreeMap<String, ((i64, i64), bool)>,
-    /// The first round in which new data was skipped.
+    /// The first round in which newly created data was skipped. Data that appears in that round counts as a download.
     download_round: Option<u64>,
 }
 
@@ -61,7 +63,8 @@ impl Planner {
         self.settings.has_source || self.settings.update.is_some()
     }
 
-    /// Reads the files. The last checkpoint of a pod has no time to measure the skipped data again.
+    /// Reads the files for the next checkpoint. `is_last` marks the final checkpoint of a stopping pod, which has no
+    /// time to measure oversized data again.
     pub(super) fn plan(&mut self, is_only_state: bool, is_last: bool) -> Result<Plan, ScanError> {
         let mut selection = Selection::new(&self.volume, self.scope())?;
         let state = selection.fit(&[Area::State], self.limit, &need)?;
@@ -113,7 +116,8 @@ impl Planner {
         Ok(Plan { snapshot: Snapshot { files, update: self.settings.update.clone(), copy }, problem })
     }
 
-    /// The skipped data that the validator keeps writing. Files that appear once and then stay the same are a download.
+    /// Returns the skipped data that the validator keeps writing. Files that appear once and then stay the same count
+    /// as a download, and are not returned.
     fn written(&mut self, skipped: &[Skipped]) -> Vec<Skipped> {
         let now = jiff::Timestamp::now().as_second();
         let mut written = Vec::new();
@@ -152,7 +156,8 @@ impl Planner {
         }
     }
 
-    /// The files from before the update that this pod tries, if they fit beside the present ones.
+    /// Returns the revision and the files from before the update that this pod is trying, if they fit into the
+    /// checkpoint alongside the current files.
     fn rollback_copy(&self, present: &Files) -> Option<(Option<String>, Files)> {
         let sets = Sets { root: self.volume.root.clone() };
         if !sets.has(COPY, self.settings.update.as_ref()?) {

@@ -21,22 +21,24 @@ use crate::checkpoint::plan::{Plan, Planner};
 use crate::checkpoint::scan::ScanError;
 use crate::checkpoint::{Checkpoint, PartRequest, PublishBody, PublishRequest, VERSION, now_ms};
 
-/// Longest pause after the store or the sidecar was not available.
+/// Maximum delay before the next attempt after a temporary failure, such as an unavailable store or sidecar.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// Time for the last checkpoint. A pod has 30 seconds to stop, and the sidecar must release its lease afterwards.
+/// Timeout for the final checkpoint at shutdown. A pod has 30 seconds to stop, and the sidecar must still release its
+/// signing lease afterwards.
 const LAST_DEADLINE: Duration = Duration::from_secs(10);
 
-/// Time for a report, which the sidecar answers from memory.
+/// Timeout for reporting a result to the sidecar, which answers from memory.
 const REPORT_DEADLINE: Duration = Duration::from_secs(1);
 
-/// Number of parts that are sent at the same time. They share log entries, and so flushes.
+/// Maximum number of checkpoint parts that are uploaded concurrently. Concurrent parts share Raft log entries, and
+/// therefore disk flushes.
 const UPLOADS_MAX: usize = 8;
 
-/// Reason of a problem that has no other one.
+/// The reason that is reported for a failure without a more specific reason.
 const UNAVAILABLE: &str = "StoreUnavailable";
 
-/// Reason why an attempt has published nothing.
+/// Why an attempt to publish a checkpoint failed.
 struct Failure {
     reason: String,
     problem: String,
@@ -77,13 +79,13 @@ struct Saver {
     planner: Planner,
     has_source: bool,
     run: u64,
-    /// Whether the directory had a file since the start of this process.
+    /// Whether the data directory has contained any file since this process started.
     had_files: bool,
-    /// The last problem in the log.
+    /// The problem of the previous report, so that the same warning is not logged repeatedly.
     logged: Option<String>,
 }
 
-/// Saves checkpoints until `stop`, and then a last one.
+/// Saves a checkpoint every `interval` until `stop` is cancelled, and then saves a final checkpoint.
 pub(crate) async fn run(
     directory: Directory,
     client: Client,
@@ -117,8 +119,8 @@ impl Saver {
         give_up: impl Future<Output = ()>,
         is_last: bool,
     ) -> Option<Result<CheckpointStatus, Failure>> {
-        // Restore the run marker if the program has emptied its directory. `state restore` never replaces unmarked
-        // files.
+        // Write `run.json` again if the validator has emptied its directory. Without that file, `state restore` never
+        // replaces existing files.
         if matches!(self.directory.run(), Ok(None))
             && let Err(error) = self.directory.set_run(self.run)
         {
@@ -150,7 +152,7 @@ impl Saver {
         let (archive, bytes) = (Archive::new(&snapshot), snapshot.files.bytes());
         self.had_files |=
             !snapshot.files.is_empty() || snapshot.copy.as_ref().is_some_and(|(_, copy)| !copy.is_empty());
-        // A program that started without its checkpoint must not overwrite that checkpoint with an empty one.
+        // A validator that started without its data must not overwrite the stored checkpoint with an empty one.
         if self.had_files {
             let checkpoint =
                 Checkpoint { version: VERSION, run: self.run, time_ms, bytes, parts: archive.parts.clone() };

@@ -20,19 +20,20 @@ use super::archive::{Content, Entry, Files, leads_down};
 use super::files::read;
 use super::{mebibytes, sqlite};
 
-/// Time for which the files must stay the same. It delays the last checkpoint, and so a planned move.
+/// How long the files must remain unchanged for a copy to count as consistent. This delays a pod's final checkpoint,
+/// and therefore every planned move to another replica.
 pub(super) const QUIET: Duration = Duration::from_millis(200);
 
-/// Time to find such a pause.
+/// Maximum time to wait for the validator to pause its writes, so that a consistent copy can be taken.
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 
 /// The shorter wait that applies once `state.path` has stopped changing. Other data that still changes is then skipped.
 const SHORT_PATIENCE: Duration = Duration::from_secs(2);
 
-/// Maximum number of files and directories.
+/// Maximum number of files and directories in a checkpoint.
 pub(super) const NAMES_MAX: u64 = 10_000;
 
-/// Reason why there is no copy.
+/// Why the data directory could not be copied.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ScanError {
     #[error(
@@ -67,15 +68,16 @@ impl ScanError {
     }
 }
 
-/// Whether a file that grows is usable up to its last whole line.
+/// Returns whether the file is in JSON Lines format, and so is usable up to its last complete line while it grows.
 fn has_lines(path: &Path) -> bool {
     path.extension().is_some_and(|ending| ending == "jsonl" || ending == "ndjson")
 }
 
-/// Reads the files, and describes those of `state.path` that no checkpoint can contain. Blocks for at least [`QUIET`].
+/// Reads a consistent copy of the selected files. Also returns a message if `state.path` has files that a checkpoint
+/// cannot contain, such as sockets. Blocks for at least [`QUIET`].
 ///
 /// # Errors
-/// There is no whole and consistent copy of `state.path`.
+/// No complete and consistent copy of `state.path` could be taken.
 pub(super) fn capture(selection: &mut Selection, bytes_max: u64) -> Result<(Files, Option<String>), ScanError> {
     let begun = Instant::now();
     let mut first = Scan::of(selection, bytes_max)?;
@@ -106,7 +108,7 @@ pub(super) fn capture(selection: &mut Selection, bytes_max: u64) -> Result<(File
     }
 }
 
-/// Reads files that nothing writes.
+/// Reads the selected files in a single pass. No process may be writing to them.
 pub(super) fn read_unused(selection: &Selection, bytes_max: u64) -> Result<Files, ScanError> {
     Ok(Scan::of(selection, bytes_max)?.into_files(selection))
 }
@@ -115,15 +117,15 @@ pub(super) fn read_unused(selection: &Selection, bytes_max: u64) -> Result<Files
 #[derive(Default)]
 struct Scan {
     bytes_max: u64,
-    /// In this order, a directory comes before its content.
+    /// The entries found so far. Sorting by path puts each directory before its content.
     entries: BTreeMap<PathBuf, Entry>,
-    /// The SQLite databases that were read with a lock, and so need no pause.
+    /// The SQLite databases that were read under a lock, and so are consistent even if they keep changing.
     locked: BTreeSet<PathBuf>,
     /// The SQLite databases that are not read yet.
     databases: BTreeMap<PathBuf, sidecar_data::Entry>,
-    /// The directories of other databases.
+    /// The directories of databases other than SQLite, outside `state.path`.
     database_directories: Vec<PathBuf>,
-    /// Directories of the commit, which are only needed if they contain data.
+    /// Directories that belong to the git commit. They are only kept in the copy if they contain data.
     code_directories: Vec<PathBuf>,
     unsupported: Vec<(PathBuf, &'static str)>,
     names: u64,
@@ -174,7 +176,7 @@ impl Scan {
             }
         } else if kind.is_symlink() {
             let target = found.link()?;
-            // Earlier releases refuse a checkpoint with such a link in `state.path`.
+            // Earlier releases refuse a checkpoint if a link in `state.path` is absolute or contains `..`.
             if is_state && !leads_down(&target) {
                 self.unsupported.push((path, "a link whose target starts with `/` or contains `..`"));
             } else {
@@ -223,7 +225,8 @@ impl Scan {
         Ok(())
     }
 
-    /// Checks this scan against a later one, and cuts files of lines that have grown to whole lines. Returns the changed paths.
+    /// Compares this scan with a later scan, and returns the paths that changed. A JSON Lines file that has only grown
+    /// counts as unchanged, and its copy is truncated to the last complete line.
     fn confirm(&mut self, later: &Self) -> Vec<PathBuf> {
         let mut changed: Vec<_> =
             later.entries.keys().filter(|path| !self.entries.contains_key(*path)).cloned().collect();
@@ -233,7 +236,7 @@ impl Scan {
                 continue;
             }
             match (&mut entry.content, later.map(|later| &later.content)) {
-                // Logs and journals change the time of their directory.
+                // Ignore a directory's metadata, because logs and journals change its modification time.
                 (Content::Directory, Some(Content::Directory)) => {}
                 (Content::File(bytes), Some(Content::File(grown)))
                     if has_lines(path) && grown.len() > bytes.len() && grown.starts_with(bytes) =>
@@ -247,7 +250,8 @@ impl Scan {
         changed
     }
 
-    /// Drops a file that has changed, with the rest of its database. A new file can wait for the next checkpoint.
+    /// Removes a changing file from the copy, together with the rest of its database, and records it as skipped. A file
+    /// that was created after this scan is not recorded, because it can wait for the next checkpoint.
     fn skip_busy(&mut self, path: &Path, selection: &mut Selection) {
         let database = self.database_directories.iter().find(|directory| path.starts_with(directory));
         let unit = database.map_or(database_file(path), |directory| directory);

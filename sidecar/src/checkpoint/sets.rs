@@ -37,15 +37,18 @@ pub(crate) const ASIDE: &str = "aside";
 pub(crate) const BEFORE_RESTORE: &str = "before-restore";
 const PARTIAL: &str = "partial";
 const ID: &str = "id";
-/// An empty set inside `copy` that will receive the newer files, so that a rollback needs no free space.
+/// Name of an empty file set that is prepared inside `copy`. A rollback moves the newer files into it, and so needs no
+/// free space.
 const SPARE: &str = "spare";
-/// Contains the id of an update whose code has started without a copy. A later copy would contain its converted files.
+/// Name of the file that holds the ID of an update whose code started before the files could be copied. A later copy
+/// would be useless for a rollback, because the new code may have converted the files.
 const NO_COPY: &str = "no-copy";
 const SETS: &str = ".mycelium-state/files-v1";
-/// Contains the name of the last directory of `--clean`, which the user may delete.
+/// Path of the file that holds the name of the directory that `--clean` last created. The directory itself cannot serve
+/// as the record, because the user may delete it.
 const CLEANED: &str = ".mycelium-state/cleaned";
 
-/// The program's volume.
+/// The saved file sets on a validator's or miner's volume.
 pub(crate) struct Sets {
     pub(crate) root: PathBuf,
 }
@@ -63,7 +66,7 @@ impl Sets {
         read_record(&self.root, record).is_ok_and(|found| found.as_deref() == Some(text.as_bytes()))
     }
 
-    /// Creates the directory of the sets.
+    /// Creates the directory that contains the saved file sets.
     pub(crate) fn create(&self) -> io::Result<()> {
         let directory = self.root.join(SETS);
         if !is_directory(&directory) {
@@ -81,7 +84,7 @@ impl Sets {
         if is_directory(&self.own(set)) { remove(&self.own(set).join(ID)) } else { Ok(()) }
     }
 
-    /// Whether the code of an update has already run without a copy.
+    /// Returns whether the code of the update `id` has already run without a copy of the earlier files being saved.
     pub(crate) fn has_missed_copy(&self, id: &str) -> bool {
         self.contains(Path::new(SETS).join(NO_COPY), id)
     }
@@ -90,7 +93,8 @@ impl Sets {
         write_record(&self.own(NO_COPY), id.as_bytes())
     }
 
-    /// Saves a copy of the program's files. Returns its size, and the data that it lacks.
+    /// Saves a copy of the validator's files as the set named `set`. Returns the copy's size, and the data that was
+    /// skipped.
     pub(crate) fn copy(
         &self,
         set: &str,
@@ -135,7 +139,8 @@ impl Sets {
         write().inspect_err(|_| drop(discard(&partial.root)))
     }
 
-    /// Writes everything that an exchange for the set `from` needs. `revision` is the one that writes the present files.
+    /// Prepares to restore the set `from` by creating the empty set that will receive the current files. `revision` is
+    /// the revision that writes the current files.
     pub(crate) fn prepare_exchange(&self, from: &str, id: &str, revision: Option<&str>) -> anyhow::Result<()> {
         let (scope, spare) = (Description::read(&self.tree(from))?.scope, Tree::set(self.own(from).join(SPARE)));
         Exclusions::new(&scope.exclude)?;
@@ -150,7 +155,7 @@ impl Sets {
         Ok(sync(&spare.root)?)
     }
 
-    /// Commits to an exchange in which the program receives the set `from`, and its current files become the set `to`.
+    /// Commits to a swap in which the validator receives the set `from`, and its current files become the set `to`.
     /// [`Self::finish`] moves the files.
     pub(crate) fn begin_exchange(&self, from: &str, to: &str, id: &str, revision: Option<&str>) -> anyhow::Result<()> {
         Exclusions::new(&Description::read(&self.tree(from))?.scope.exclude)?;
@@ -160,20 +165,21 @@ impl Sets {
         }
         self.shelve(to)?;
         rename_durably(&self.own(&spare), &leaving)?;
-        // The time of this file is the time of the set.
+        // A set's timestamp is the modification time of its `set.json`.
         if let Ok(Some(file)) = sidecar_data::open(&File::open(&leaving)?, Description::path(Layout::Set)) {
             let _ = file.set_modified(SystemTime::now());
         }
         Ok(rename_durably(&self.own(from), &self.own("whole"))?)
     }
 
-    /// Whether the program's files are incomplete until [`Self::finish`] runs.
+    /// Returns whether a pending swap with a saved set has left the validator's files incomplete. [`Self::finish`]
+    /// completes them.
     pub(super) fn is_unfinished(&self) -> bool {
         ["whole", "moving"].iter().any(|name| is_directory(&self.own(name)))
     }
 
-    /// Completes a pending exchange, and removes incomplete sets. If the program's files cannot be moved out, leaves
-    /// them in place and returns the cause.
+    /// Completes a pending swap with a saved set, and removes incomplete sets. If the validator's files cannot be moved
+    /// out, leaves them in place and returns the cause.
     pub(crate) fn finish(&self) -> anyhow::Result<Option<anyhow::Error>> {
         if !is_directory(&self.root.join(SETS)) {
             return Ok(None);
@@ -205,7 +211,8 @@ impl Sets {
         Ok(None)
     }
 
-    /// The files of a set that the user has named, if the volume has room to restore them.
+    /// Returns the files of the saved set `name`. Fails if the set does not exist, or if the volume has no room to
+    /// restore it.
     pub(crate) fn select(&self, name: &str) -> anyhow::Result<Selection> {
         let mut saved = self.all();
         let set = saved.remove(name).with_context(|| {
@@ -222,8 +229,8 @@ impl Sets {
         Ok(Selection::new(&set, Description::read(&set)?.scope)?)
     }
 
-    /// Restores a set by copying it, because a trial may still need the original. The program's current files become
-    /// [`BEFORE_RESTORE`].
+    /// Restores a saved set by copying it, because the rollback of an ongoing update may still need the original. The
+    /// validator's current files become the set [`BEFORE_RESTORE`].
     pub(crate) fn restore(&self, set: &Selection, revision: Option<&str>) -> anyhow::Result<()> {
         self.create()?;
         self.stage("", &Description::new(None, set.scope().clone()), |staging| copy_all(set, staging))?;
@@ -233,7 +240,8 @@ impl Sets {
         Ok(())
     }
 
-    /// Moves all files of `spec.source` to a directory beside the sets, once for each name.
+    /// Moves all files of `spec.source` to the directory `name`, beside the saved sets. Repeating the call with the
+    /// same name does nothing.
     pub(crate) fn put_source_aside(&self, name: &str) -> io::Result<()> {
         if self.contains(CLEANED, name) {
             return Ok(());

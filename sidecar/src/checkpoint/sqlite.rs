@@ -21,17 +21,21 @@ use sidecar_data::{SQLITE_SUFFIXES, open};
 
 use super::files::read;
 
-/// First bytes of a database.
+/// The bytes that every `SQLite` database file starts with.
 const MAGIC: &[u8] = b"SQLite format 3\0";
 
-/// Endings of the files that belong to a database. The index of the log is not copied, because `SQLite` builds it again.
+/// File name suffix of a database's rollback journal.
 const JOURNAL: &str = SQLITE_SUFFIXES[0];
+/// File name suffix of a database's write-ahead log (WAL).
 const WAL: &str = SQLITE_SUFFIXES[1];
+/// File name suffix of the WAL index. The index is not copied, because `SQLite` rebuilds it.
 const WAL_INDEX: &str = SQLITE_SUFFIXES[2];
 
-/// Bytes of the database that a writer locks during its transaction, and that readers lock.
+/// Offset of the byte in the database file that a writer locks during its transaction.
 const RESERVED_BYTE: u64 = 0x4000_0001;
+/// Start of the byte range in the database file that readers lock.
 const SHARED_FIRST: usize = 0x4000_0002;
+/// Length of the byte range that readers lock.
 const SHARED_BYTES: usize = 510;
 
 /// Byte of the WAL index whose lock stops SQLite from moving pages into the database. Without the lock, a busy WAL
@@ -40,14 +44,15 @@ const READ_LOCK_0: usize = 123;
 
 const WAL_HEADER_BYTES: u64 = 32;
 
-/// Time to get between two commits, and the pause between two attempts.
+/// Maximum time to keep trying to copy a database between two of the writer's commits.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// Delay between two attempts to copy a database.
 const PAUSE: Duration = Duration::from_micros(100);
 
-/// How long a commit may wait for the copy. Python's `sqlite3` gives up after 5 seconds.
+/// Maximum time for which the copy may block the validator's commit. Python's `sqlite3` gives up after 5 seconds.
 const LOCK_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Name, attributes and content of each file.
+/// The name, metadata and content of each copied file of a database.
 type Files<T> = Vec<(OsString, Metadata, T)>;
 
 pub(super) fn is_database(file: &File) -> io::Result<bool> {
@@ -58,8 +63,8 @@ pub(super) fn with_ending(name: &OsStr, ending: &str) -> OsString {
     [name, ending.as_ref()].into_iter().collect()
 }
 
-/// Reads a database with its journal or log, or returns `None` if a writer keeps its lock. `load` copies one file, and gets a
-/// deadline if writers wait for it.
+/// Copies a database with its journal or write-ahead log. Returns `None` if a writer prevents a consistent copy for too
+/// long. `load` copies a single file, and is given a deadline if the copy blocks writers.
 pub(super) fn copy<T>(
     directory: &File,
     name: &OsStr,

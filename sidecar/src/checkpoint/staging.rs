@@ -20,7 +20,7 @@ pub(super) struct Attributes {
     pub(super) mode: u32,
     pub(super) uid: u32,
     pub(super) gid: u32,
-    /// Seconds since 1970, and nanoseconds.
+    /// Modification time, as seconds since 1970 and nanoseconds.
     pub(super) modified: (i64, i64),
 }
 
@@ -34,7 +34,7 @@ impl Attributes {
         let time = Timespec { tv_sec: self.modified.0, tv_nsec: self.modified.1 };
         futimens(file, &Timestamps { last_access: time, last_modification: time })?;
         file.set_permissions(Permissions::from_mode(self.mode))?;
-        // Only root may give a file away, and other users can choose among their groups.
+        // Only root may change a file's owner. Other users can still set the group to one of their own.
         let _ = fchown(file, Some(self.uid), Some(self.gid)).or_else(|_| fchown(file, None, Some(self.gid)));
         Ok(())
     }
@@ -44,15 +44,16 @@ impl Attributes {
 pub(super) enum Item<R> {
     Directory,
     File(R),
-    /// Contains the target.
+    /// A symlink, with its target path.
     Link(PathBuf),
 }
 
-/// The default only checks the names, and writes nothing.
+/// Writes entries into a new directory. The `Default` value is a dry run, which validates the paths and writes nothing.
 #[derive(Default)]
 pub(crate) struct Staging {
     root: Option<PathBuf>,
-    /// Their attributes are set last, because a new file changes the time of its directory.
+    /// The directories added so far. Their attributes are applied last, because creating a file changes its directory's
+    /// modification time.
     directories: BTreeMap<PathBuf, Option<Attributes>>,
     links: BTreeSet<PathBuf>,
 }
@@ -94,7 +95,7 @@ impl Staging {
             Item::File(mut content) => {
                 let mut file = File::create_new(local)?;
                 io::copy(&mut content, &mut file)?;
-                // No file gets the right to run as its owner.
+                // Drop the setuid, setgid and sticky bits, so that no file can run as its owner.
                 Attributes { mode: attributes.mode & 0o777, ..attributes }.apply(&file)
             }
         }
@@ -141,7 +142,7 @@ impl Staging {
         Err(io::Error::new(ErrorKind::InvalidData, "the path leads outside the directory, or through a symlink"))
     }
 
-    /// Completes the directories, and waits for the disk.
+    /// Applies the attributes of all directories, and flushes everything to disk.
     pub(super) fn finish(self) -> io::Result<()> {
         let Some(root) = self.root else { return Ok(()) };
         for (path, attributes) in self.directories.into_iter().rev() {

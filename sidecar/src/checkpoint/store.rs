@@ -25,10 +25,12 @@ use tokio::time::timeout;
 use super::{Checkpoint, NewestCheckpointBody, PublishRequest, VERSION, mebibytes};
 use crate::signer::{Cipher, NotHeld, Signer};
 
-/// Time to wait for a majority. An election in one region takes less than two seconds.
+/// Maximum time to wait for a majority of the group to confirm a read. An election within one region takes less than
+/// two seconds.
 const MAJORITY_WAIT: Duration = Duration::from_secs(3);
 
-/// Upper bound for what a part costs in the store beside its data: name, encryption, overhead of a key, and its id in `newest`.
+/// Upper bound on the store space that a checkpoint part needs in addition to its data: the key name, the encryption,
+/// the store's overhead per key, and the part's ID in `newest`.
 const PART_OVERHEAD_BYTES: u64 = 512;
 
 /// Reason why a checkpoint cannot be read or published.
@@ -76,7 +78,7 @@ impl CheckpointError {
     }
 }
 
-/// The checkpoint of this sidecar's hotkey.
+/// Reads and publishes the checkpoint of this sidecar's hotkey in the group's store.
 pub(crate) struct CheckpointStore<'a> {
     pub(crate) member: ConsensusManager,
     pub(crate) writer: Writer,
@@ -97,7 +99,8 @@ impl CheckpointStore<'_> {
         self.key(&format!("parts/{}", self.cipher().name(&self.context(id))))
     }
 
-    /// The programs of one hotkey on different subnets must not read each other's files.
+    /// Returns the encryption context for `name`. It includes the netuid, because validators that share a hotkey on
+    /// different subnets must not read each other's files.
     fn context(&self, name: &str) -> String {
         format!("checkpoint {} {name}", self.netuid)
     }
@@ -121,21 +124,23 @@ impl CheckpointStore<'_> {
         Operation::Put(Put { key: key.into(), value, ..Put::default() })
     }
 
-    /// A part in the copy of this member, at a revision or with 0 at the current one.
+    /// Reads and decrypts a checkpoint part from this member's copy of the store, at `revision` (0 for the current
+    /// revision).
     pub(crate) fn part(&self, id: &str, revision: i64) -> Option<Vec<u8>> {
         self.decrypted(&self.part_key(id), revision)
     }
 
-    /// The parts that are absent or damaged.
+    /// Returns the IDs of the checkpoint's parts that are missing or damaged in the store.
     fn missing(&self, checkpoint: &Checkpoint, revision: i64) -> Vec<String> {
         let ids: BTreeSet<&String> = checkpoint.parts.iter().collect();
         ids.into_iter().filter(|id| self.part(id, revision).is_none()).cloned().collect()
     }
 
-    /// The last published checkpoint in the copy of this member, at a revision or with 0 at the current one.
+    /// Reads the last published checkpoint from this member's copy of the store, at `revision` (0 for the current
+    /// revision).
     ///
     /// # Errors
-    /// It has another version.
+    /// The checkpoint has a format version that this release does not support.
     pub(crate) fn published(&self, revision: i64) -> Result<Option<Checkpoint>, CheckpointError> {
         let Some(json) = self.decrypted(&self.key("newest"), revision) else { return Ok(None) };
         let value: serde_json::Value = serde_json::from_slice(&json).unwrap_or_default();
@@ -150,10 +155,11 @@ impl CheckpointStore<'_> {
         confirmed.unwrap_or(Err(RequestError::NoLeader)).map_err(CheckpointError::Unavailable)
     }
 
-    /// The newest whole checkpoint of the group, or without a majority that of this member.
+    /// Returns the group's newest complete checkpoint. If no majority responds, uses this member's copy of the store
+    /// and adds a warning.
     ///
     /// # Errors
-    /// It has another version.
+    /// The checkpoint has a format version that this release does not support.
     pub(crate) async fn newest(&self) -> Result<NewestCheckpointBody, CheckpointError> {
         let mut warning = self.catch_up().await.err().map(|error| format!("using the local copy, because {error}"));
         // The next checkpoint can replace this one at any time, but the history keeps its parts for a while.
@@ -173,24 +179,24 @@ impl CheckpointStore<'_> {
     /// Stores a part of the next checkpoint.
     ///
     /// # Errors
-    /// This sidecar is not the active one, or the store refuses the part.
+    /// This sidecar does not hold the signing lease, or the store refuses the part.
     pub(crate) async fn add_part(&self, id: &str, data: Vec<u8>) -> Result<(), CheckpointError> {
         self.signer.check_active().map_err(CheckpointError::NotHolder)?;
         self.execute(self.put(self.part_key(id), data).into()).await.map(drop)
     }
 
-    /// Makes a checkpoint the newest one, if the store has all of its parts. Returns those that it lacks. Removes all parts that
-    /// neither this checkpoint nor the newest one needs.
+    /// Publishes a checkpoint as the newest if the store has all of its parts, and otherwise returns the IDs of the
+    /// missing parts. Also removes the parts that neither this checkpoint nor the newest checkpoint uses.
     ///
     /// # Errors
-    /// This sidecar may not publish it, or the store has no room for the missing parts.
+    /// This sidecar may not publish the checkpoint, or the store has no room for the missing parts.
     pub(crate) async fn publish(&self, request: PublishRequest) -> Result<Vec<String>, CheckpointError> {
         let PublishRequest { checkpoint, upload_bytes } = request;
         if checkpoint.version != VERSION {
             return Err(CheckpointError::OtherVersion(checkpoint.version.into()));
         }
         self.catch_up().await?;
-        // The guard is read first, so it covers everything that follows.
+        // Read the guard key's revision first, so that the transaction fails if any later read has become stale.
         let mut guard = self.get(&self.key("guard")).map_or(0, |guard| guard.mod_revision);
         self.signer.check_active().map_err(CheckpointError::NotHolder)?;
         let newest = self.published(0)?;
@@ -261,7 +267,8 @@ impl CheckpointStore<'_> {
         decision.fix.map_or(Ok(()), |fix| Err(CheckpointError::Denied(format!("{}: {fix}", decision.standing))))
     }
 
-    /// Checks the limits before the upload. Parts that cannot become a checkpoint would take the room of the program's own keys.
+    /// Checks that the store's size limit and the hotkey's quotas leave room for an upload. Otherwise, the parts of a
+    /// checkpoint that can never be completed would take up space that the validator needs for its own keys.
     fn check_room(&self, parts: u64, bytes: u64) -> Result<(), CheckpointError> {
         let (caller, bytes) = (self.writer.caller(), bytes.saturating_add((parts + 2) * PART_OVERHEAD_BYTES));
         let field = self.member.replica().read_state(|state| {

@@ -41,7 +41,8 @@ struct Manifest {
     removed: Option<Vec<PathBuf>>,
 }
 
-/// Compresses into a series of gzip members. It is `None` after an error at the end of a member.
+/// A writer that compresses into a series of concatenated gzip streams (members). The inner value is `None` if
+/// finishing a member has failed.
 struct Members<W: Write>(Option<BufWriter<GzEncoder<W>>>);
 
 impl<W: Write> Members<W> {
@@ -73,7 +74,7 @@ impl<W: Write> Write for Members<W> {
 pub(super) struct Writer<W: Write> {
     tar: tar::Builder<Members<W>>,
     scope: Scope,
-    /// Whether version 1 cannot express the content.
+    /// Whether the archive needs a manifest, because format version 1 cannot describe its content.
     needs_manifest: bool,
 }
 
@@ -87,7 +88,8 @@ impl<W: Write> Writer<W> {
         Ok(writer)
     }
 
-    /// A file that has shrunk below `bytes` is filled up, because its header comes first.
+    /// Appends an entry to the archive. A file that has shrunk below `bytes` is padded with zeros, because its size is
+    /// written to the header before its content is read.
     pub(super) fn add(
         &mut self,
         path: &Path,
@@ -147,11 +149,11 @@ impl<W: Write> Writer<W> {
     }
 }
 
-/// Reads a whole archive, and returns its scope. `bytes_max` limits the files of `state.path`. With a limit, an archive
-/// without files is refused too.
+/// Extracts a whole archive into `staging`, and returns its scope. `bytes_max` limits the total size of the files in
+/// `state.path`. If that limit is set, an archive without files is also refused.
 ///
 /// # Errors
-/// The file is damaged, too large or of a newer release, or an entry would be outside of the directory.
+/// The archive is damaged, too large or from a newer release, or an entry would be outside the directory.
 pub(crate) fn read(input: impl Read, bytes_max: Option<u64>, staging: &mut Staging) -> anyhow::Result<Scope> {
     let (mut manifest, mut outward_link, mut has_files) = (None::<Manifest>, None, false);
     let (mut sizes, mut bytes) = (BTreeMap::new(), 0_u64);
@@ -180,13 +182,13 @@ pub(crate) fn read(input: impl Read, bytes_max: Option<u64>, staging: &mut Stagi
         has_files |= !found.header().entry_type().is_dir();
         unpack(&path, found, staging).with_context(|| format!("`{}`", path.display()))
     })?;
-    // The checksum is at the end.
+    // Read to the end, so that the gzip checksum is verified.
     io::copy(&mut rest, &mut io::sink())?;
     ensure!(has_files || bytes_max.is_none(), "the archive has no files");
 
     match (manifest, outward_link) {
         (None, None) => Ok(Scope::plain()),
-        // Its target is on the machine where the archive was packed, and may have the scores.
+        // The link's target stayed on the machine where the archive was packed, and may contain the scores.
         (None, Some(link)) => bail!("link `{}` leads outside: pack the files with `tar --dereference`", link.display()),
         (Some(Manifest { scope, removed, .. }), _) => {
             Exclusions::new(&scope.exclude)?;

@@ -17,7 +17,7 @@ use super::output::{NONE, list};
 /// Exit code of `author` if there is no valid proof.
 const NOT_PROVEN: u8 = 2;
 
-/// Length after which a value is cut.
+/// Maximum number of characters of a value to display.
 const VALUE_CHARS: usize = 80;
 
 /// Arguments of `author`.

@@ -10,7 +10,7 @@ use sidecar_util::http::StatusBody;
 use super::client::{ClientArgs, Output, Query, connect, get, read, show, show_json};
 use super::output::yes_no;
 
-/// Exit code of `can-i` if the hotkey does not have the right.
+/// Exit code of `can-i` if access is denied.
 const NOT_ALLOWED: u8 = 2;
 
 /// Arguments of `can-i`.
@@ -48,7 +48,8 @@ pub(super) async fn run(args: &CanIArgs) -> anyhow::Result<ExitCode> {
     Ok(if decision.allowed { ExitCode::SUCCESS } else { ExitCode::from(NOT_ALLOWED) })
 }
 
-/// Only a sidecar that has a copy of the store knows how much a hotkey stores.
+/// Formats an access decision. The hotkey's storage usage is only shown if `has_copy` is true, because a sidecar
+/// without a copy of the store does not know it.
 fn render(decision: &Decision, has_copy: bool) -> String {
     let Decision { allowed, caller, role, standing, rule, fix, .. } = decision;
     let mut text = format!("{}\n\n", yes_no(*allowed));

@@ -16,7 +16,7 @@ use sidecar_util::ValueError;
 
 use crate::args::DEFAULTS;
 
-/// Time for a whole response: longer than the sidecar itself waits for the chain.
+/// Timeout for a complete response from the sidecar. It is longer than the sidecar's own timeout for the chain.
 const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Connection to a running sidecar, and format of the output.
@@ -56,7 +56,8 @@ pub(super) fn connect(args: &ClientArgs) -> anyhow::Result<Client> {
     Ok(Client::new(address, TIMEOUT))
 }
 
-/// Returns a response as JSON, because `--output json` prints all members, also those of a newer sidecar.
+/// Sends a GET request, and returns the response as untyped JSON, so that `--output json` also prints fields that a
+/// newer sidecar has added.
 pub(super) async fn get(client: &Client, path: &str, query: &Query<'_>) -> anyhow::Result<Value> {
     Ok(client.decode(&client.get(path, query).await?.bytes)?)
 }

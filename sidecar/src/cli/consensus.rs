@@ -53,7 +53,8 @@ fn since(election: &Election) -> String {
     or_none(time)
 }
 
-/// Why the leadership has changed, from the election before.
+/// Describes why the leader changed in `election`. `previous` is the preceding election, which identifies the old
+/// leader.
 fn cause(election: &Election, previous: Option<&Election>) -> String {
     let previous = previous.map_or_else(|| "the previous leader".to_owned(), |previous| previous.leader.to_string());
     match election.reason {

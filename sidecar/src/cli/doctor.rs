@@ -92,7 +92,7 @@ pub(super) async fn run(args: &DoctorArgs) -> anyhow::Result<ExitCode> {
     if std::io::stderr().is_terminal() {
         eprintln!("checking, which can take a minute");
     }
-    // A signal also ends Python, and removes the temporary files.
+    // Cancelling on a signal also kills the Python process, and removes the temporary files.
     let report = stop_token()?.run_until_cancelled(Box::pin(doctor.run())).await.context("interrupted")??;
     match args.output {
         Format::Table => show(&text(&report))?,

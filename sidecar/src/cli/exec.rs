@@ -25,12 +25,14 @@ use tokio::time::{Instant, sleep};
 use crate::args::DEFAULTS;
 use crate::wallet::files::{self, check_name};
 
-/// Time for one response, and between two requests while the sidecar starts.
+/// Timeout for each status request to the sidecar.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// Delay between status requests while the sidecar is starting.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// Exit codes of shells for a command that does not exist, and for one that cannot run.
+/// Exit code if the command does not exist, as in a shell.
 const NOT_FOUND: u8 = 127;
+/// Exit code if the command exists but cannot be run, as in a shell.
 const NOT_EXECUTABLE: u8 = 126;
 
 /// Arguments of `exec`.
@@ -57,14 +59,14 @@ pub(crate) struct ExecArgs {
     command: Vec<OsString>,
 }
 
-/// Waits for the sidecar, writes the files, and returns the command with its variables.
+/// Waits for the sidecar, writes the wallet and the hook, and returns the command with its environment variables set.
 ///
 /// # Errors
 /// The sidecar does not respond or has no public wallet, or the files cannot be written.
 pub(super) async fn prepare(args: &ExecArgs) -> anyhow::Result<Command> {
     let wallet_name = check_name("--wallet-name", &args.wallet_name)?;
     let hotkey_name = check_name("--wallet-hotkey", &args.wallet_hotkey)?;
-    // The command can change its directory.
+    // Use an absolute path, because the command may change its working directory.
     let socket = std::path::absolute(&args.socket).context("--socket")?;
     let status = wait_for_sidecar(&socket, Duration::from_secs(args.wait_s)).await?;
     let crypto = status.hotkey_scheme.as_deref().and_then(CryptoType::parse).unwrap_or_default();
@@ -114,7 +116,8 @@ pub(super) fn replace(mut command: Command) -> ExitCode {
     ExitCode::from(if error.kind() == ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE })
 }
 
-/// Returns the first status with a metagraph. A process manager starts sidecar and program at the same time.
+/// Polls the sidecar until it has read the metagraph, and returns its status. The wait is needed because a process
+/// manager starts the sidecar and the validator at the same time.
 async fn wait_for_sidecar(socket: &Path, limit: Duration) -> anyhow::Result<StatusBody> {
     let client = Client::new(Address::Socket(socket.to_owned()), TIMEOUT);
     let started = Instant::now();
@@ -140,7 +143,8 @@ async fn wait_for_sidecar(socket: &Path, limit: Duration) -> anyhow::Result<Stat
     }
 }
 
-/// The directory for the files of a hotkey. Python runs code from it, so no other user may write there.
+/// Creates and returns the directory for a hotkey's wallet and hook. Python runs code from it, so no other user may
+/// write there.
 fn own_directory(hotkey: Hotkey) -> anyhow::Result<PathBuf> {
     let state = env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
     let state = state.or_else(|| env::home_dir().map(|home| home.join(".local/state")));
@@ -149,7 +153,8 @@ fn own_directory(hotkey: Hotkey) -> anyhow::Result<PathBuf> {
     {
         return Ok(directory);
     }
-    // Users of services often have no writable home. Another user could prepare a directory with a known name.
+    // Service accounts often have no writable home. Use a random name, because another user could create a directory
+    // with a predictable name first.
     let directory = env::temp_dir().join(format!("mycelium-{:032x}", random::value::<u128>()));
     let created = DirBuilder::new().mode(0o755).create(&directory);
     created.context("cannot create a directory for the wallet: set XDG_STATE_HOME to a writable directory")?;
@@ -164,7 +169,7 @@ fn hook_name(socket: &Path) -> String {
     format!("hook-{}", hex::encode(&hash.finalize()[..6]))
 }
 
-/// pm2 and systemd pass `~` on as it is.
+/// Expands a leading `~` to the home directory, because pm2 and systemd do not.
 fn expand_home(path: &Path) -> PathBuf {
     match (path.strip_prefix("~"), env::home_dir()) {
         (Ok(rest), Some(home)) => home.join(rest),

@@ -66,7 +66,7 @@ pub(super) fn run(args: &GatewayArgs) -> anyhow::Result<()> {
     })
 }
 
-/// Runs a gateway for each version of the file with endpoints.
+/// Runs the gateway, and restarts it whenever the endpoints file changes.
 async fn serve(args: &GatewayArgs) -> anyhow::Result<Infallible> {
     let (file, watch) =
         open_optional(args.endpoints_file.as_ref(), |path, read| Ok(parse_endpoints(path, read)?)).await?;

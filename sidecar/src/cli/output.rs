@@ -26,7 +26,7 @@ pub(super) fn table(heads: &[&str], rows: impl IntoIterator<Item = Vec<String>>)
     text
 }
 
-/// The serde name of a unit variant.
+/// Returns the serialised name of a unit enum variant.
 pub(super) fn word<T: serde::Serialize>(value: T) -> String {
     match serde_json::to_value(value) {
         Ok(serde_json::Value::String(word)) => word,
@@ -46,7 +46,7 @@ pub(super) fn share(score: Score) -> String {
     format!("{:.4}", score.as_f64())
 }
 
-/// Shows up to 4 of the 9 decimals.
+/// Formats an amount of TAO or alpha. A fractional amount is rounded to 4 of its 9 decimals.
 pub(super) fn amount(tao: Tao) -> String {
     if tao.rao.is_multiple_of(RAO_PER_TAO) { tao.to_string() } else { format!("{:.4}", tao.as_f64()) }
 }
@@ -55,7 +55,7 @@ pub(super) fn state_of(signer: &SignerStatus) -> String {
     word(signer.state) + &signer.detail.as_ref().map(|detail| format!(": {detail}")).unwrap_or_default()
 }
 
-/// One line per value, with aligned values.
+/// Formats names and values as a list with one pair per line, and aligns the values.
 pub(super) fn list(rows: &[(&str, String)]) -> String {
     let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or_default();
     rows.iter().fold(String::new(), |mut text, (name, value)| {

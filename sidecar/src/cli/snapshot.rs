@@ -60,7 +60,8 @@ async fn restore(args: &RestoreArgs) -> anyhow::Result<()> {
     show(&format!("restored revision {revision}\n"))
 }
 
-/// Refuses a damaged file before any of it enters the log. Only the store can check a stream, at its end.
+/// Rejects a damaged snapshot file before any of it is written to the Raft log. A stream such as standard input is not
+/// checked here: the store checks it once it has received all of it.
 fn check_file(path: &Path) -> anyhow::Result<()> {
     let is_input = path.as_os_str() == "-";
     let Some(file) = path.metadata().ok().filter(|file| file.is_file() && !is_input) else { return Ok(()) };

@@ -20,7 +20,7 @@ use crate::args::DEFAULTS;
 use crate::checkpoint::directory::Directory;
 use crate::telemetry::{self, LogFormat};
 
-/// Time for one response: longer than the sidecar waits for the group.
+/// Timeout for each request to the sidecar. It is longer than the sidecar's own timeout for the Raft group.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Commands for the program's directory.
@@ -100,7 +100,7 @@ pub(crate) struct StateArgs {
 }
 
 impl StateArgs {
-    /// Starts the log.
+    /// Starts logging, and returns the data directory and a client for the sidecar.
     fn open(&self) -> anyhow::Result<(Directory, Client)> {
         telemetry::start(self.log_format, DEFAULTS.log, None)?;
         Ok((self.volume.open()?, Client::new(Address::Socket(self.socket.clone()), TIMEOUT)))
@@ -119,6 +119,6 @@ pub(super) async fn run(command: StateCommand) -> anyhow::Result<()> {
         StateCommand::Sets(args) => sets::list(&args),
         StateCommand::RestoreSet(args) => sets::restore(&args),
     };
-    // Errors quote file names, which the validator or the author of an archive has chosen.
+    // Escape the error, because it can quote file names that the validator or an archive's author has chosen.
     result.map_err(|error| anyhow::anyhow!(escape::line(&format!("{error:#}"))))
 }

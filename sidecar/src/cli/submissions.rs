@@ -71,7 +71,7 @@ fn render_one(body: &SubmissionBody) -> String {
     list(&rows)
 }
 
-/// The reveal block, and the result of the commit.
+/// Formats the block at which committed weights are revealed, followed by the state of the reveal.
 fn reveal(body: &SubmissionBody) -> String {
     let state = body.reveal_state.map(|state| format!(" ({})", word(state))).unwrap_or_default();
     or_none(body.reveal_block) + &state

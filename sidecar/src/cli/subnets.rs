@@ -53,7 +53,7 @@ pub(super) async fn run(args: &SubnetsArgs) -> anyhow::Result<ExitCode> {
         Some(address) => address.parse().map_err(|error: ValueError| error.of_field("--hotkey"))?,
         None => Keys::open(&hotkey_location(keys)?, None)?.signatory.hotkey,
     };
-    // Scripts that pass a key rely on the plain list.
+    // Scripts that pass a key file or a signer rely on the plain list of subnets, without the health report.
     let has_key = keys.hotkey.is_none() || keys.remote_signer.is_some() || keys.delegate_key_file.is_some();
     let shows_health = args.check || !has_key;
 

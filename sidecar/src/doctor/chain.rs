@@ -14,12 +14,14 @@ use super::report::{Check, Checked, Found, NotPassed, Report};
 use super::{Doctor, Subject};
 use crate::signer::{BALANCE_MAX, funds_warning};
 
-/// Maximum distance between the best and the final block: five minutes. Two or three blocks are usual.
+/// Maximum number of blocks by which the finalised block may lag behind the best block: five minutes. Two or three
+/// blocks are usual.
 const FINALITY_LAG_MAX: u64 = 25;
 
-/// Runs the checks until one does not pass.
+/// Runs the checks in order, and returns the context for the validator checks. Stops and returns `None` if any check
+/// before the funds check does not pass.
 pub(super) async fn check<'a>(doctor: &'a Doctor, gateway: &'a Endpoint, report: &mut Report) -> Option<Subject<'a>> {
-    // An endpoint that gives no answer blocks other checks, but fails its own.
+    // If the endpoint does not answer, report this check as failed. Other checks report that as blocked.
     let reached = endpoint(gateway).await.map_err(|problem| NotPassed::failed(problem.detail));
     let (connection, dry_run) = report.add_found(Check::Endpoint, reached)?;
     report.add_found(Check::Runtime, runtime(&connection, doctor.network.netuid).await)?;
@@ -32,7 +34,7 @@ pub(super) async fn check<'a>(doctor: &'a Doctor, gateway: &'a Endpoint, report:
 async fn endpoint(gateway: &Endpoint) -> Found<(ChainConnection, DryRun)> {
     let connection = match ChainConnection::open(gateway, Arc::default()).await {
         Ok(connection) => connection,
-        // A new gateway waits longer for an endpoint that hangs than its first call waits for the gateway.
+        // Retry once: the first call can time out while the new gateway is still waiting for an endpoint that hangs.
         Err(_) => ChainConnection::open(gateway, Arc::default()).await?,
     };
     let best = first(connection.heads().await?).await?.number;

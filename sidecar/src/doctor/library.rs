@@ -30,15 +30,16 @@ use crate::wallet::files;
 
 const PROBE: &str = include_str!("../../hook/probe.py");
 
-/// Time for the import of an SDK on a busy machine, and for its calls behind a rate limit.
+/// Timeout for the Python probe. It allows for importing an SDK on a busy machine, and for rate-limited chain calls.
 const DEADLINE: Duration = Duration::from_mins(5);
 
-/// Where the probe runs.
+/// Where the Python script that sets the test weights runs.
 pub(crate) enum Python {
     /// In a child process with this interpreter.
     Child(PathBuf),
-    /// In another container of the pod, which has the hook and shares this directory. The caller reads Python's arguments from the
-    /// standard output, and writes Python's errors to the standard input.
+    /// In another container of the pod, which has the hook and shares this directory. The process that started `doctor`
+    /// runs Python: it reads the arguments from `doctor`'s standard output, and writes Python's errors to `doctor`'s
+    /// standard input.
     OfCaller(PathBuf),
 }
 
@@ -65,8 +66,8 @@ pub(super) async fn check(subject: &Subject<'_>, unanswered_reads: &AtomicU64) -
     let bytes = BASE64_STANDARD.decode(request.call).map_err(NotPassed::failed)?;
     let call = dry_run.decode(&bytes).map_err(NotPassed::failed)?;
     doctor.policy.wallet_call(&call, &[doctor.network.netuid]).map_err(NotPassed::failed)?;
-    // Weight limits reject every encrypted call, so check them under commit-reveal. For other calls, they would only
-    // judge this test's own weights.
+    // The policy's weight limits reject every encrypted call, so check them under commit-reveal. For other calls, they
+    // would only judge this test's own weights.
     if subject.test.commit_reveal() {
         doctor.policy.wallet_weights(&call).map_err(NotPassed::failed)?;
     }

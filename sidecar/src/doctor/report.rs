@@ -45,16 +45,16 @@ pub(crate) enum Outcome {
     Skipped,
 }
 
-/// Why a check has not passed, with the fix.
+/// The outcome of a check that did not pass, with a message that gives the cause and the fix.
 pub(super) struct NotPassed {
     outcome: Outcome,
     pub(super) detail: String,
 }
 
-/// The text of a check that has passed.
+/// The result of a check. `Ok` contains the message to show for a check that passed.
 pub(super) type Checked = Result<String, NotPassed>;
 
-/// The same, with a value that later checks need.
+/// The result of a check. `Ok` contains the message to show, and a value that later checks need.
 pub(super) type Found<T> = Result<(String, T), NotPassed>;
 
 impl NotPassed {
@@ -84,7 +84,7 @@ impl From<ChainError> for NotPassed {
             ChainError::Decode { .. } | ChainError::Argument(_) => {
                 Self::failed(format!("{}: upgrade Mycelium", error.chain()))
             }
-            // The error itself would name the doctor's gateway.
+            // Replace the message, which would name the doctor's internal gateway instead of the user's endpoint.
             ChainError::Behind { .. } => Self::failed(
                 "the subtensor node's latest block is minutes old: use another endpoint, or correct this machine's clock",
             ),
@@ -139,7 +139,7 @@ impl Report {
         self.add_found(check, checked.map(|detail| (detail, ())));
     }
 
-    /// Records a result, and returns the value of a check that has passed.
+    /// Records the result of a check. If the check passed, returns the value that it produced for later checks.
     pub(super) fn add_found<T>(&mut self, check: Check, found: Found<T>) -> Option<T> {
         let (result, detail, value) = match found {
             Ok((detail, value)) => (Outcome::Passed, detail, Some(value)),

@@ -19,10 +19,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::net::connections::{HTTP1, Limits, RequestBody, accept, serve_http};
 
-/// The one client has a few threads.
+/// Connection limits of the stand-in socket. Its only client is the hook, which uses a few threads.
 const LIMITS: Limits = Limits { connections_max: 16, of_address_max: 16, patience: Duration::from_mins(5) };
 
-/// Room for the largest call in base64.
+/// Maximum size of a request body, which is enough for the largest chain call in base64.
 const BODY_BYTES_MAX: usize = 256 << 10;
 
 /// What the hook has sent.

@@ -5,14 +5,15 @@ use sidecar_metagraph::extrinsics::{Authority, Beacon, DryRunVerdict, Encryption
 use super::Subject;
 use super::report::{Checked, NotPassed};
 
-/// Maximum delay of the chain's beacon: five minutes.
+/// Maximum number of rounds by which the chain's drand beacon may be late: five minutes.
 const ROUNDS_LATE_MAX: u64 = 100;
 
-/// Minimum number of commits that must all disagree with Mycelium's drand round before that round is considered wrong.
-/// A single program can be wrong itself.
+/// Minimum number of pending weight commits that must all disagree with Mycelium's drand round before that round is
+/// considered wrong. A single validator could be wrong itself.
 const DISAGREEING_COMMITS_MIN: usize = 3;
 
-/// The chain checks the permit of a commit only at its reveal, so the dry run does not cover it.
+/// Checks that the hotkey has a validator permit and enough stake. The dry run does not cover this, because the chain
+/// only checks the permit for committed weights when it reveals them.
 pub(super) async fn permit(Subject { dry_run, neuron, test, .. }: &Subject<'_>) -> Checked {
     if !test.needs_permit() {
         return Ok("the subnet owner's hotkey does not need a validator permit".to_owned());

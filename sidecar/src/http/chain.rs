@@ -10,7 +10,7 @@ use crate::chain::reads::{
     BalanceBody, HyperparametersBody, IdentitiesBody, Matrix, MatrixBody, MatrixQuery, ReadFailure,
 };
 
-/// Coldkeys of one request: each is a call to the chain.
+/// Maximum number of coldkeys in one request, because each coldkey needs a call to the chain.
 const COLDKEYS_MAX: usize = 16;
 
 /// Parameters of `GET /v1/weights` and `/v1/bonds`.

@@ -18,11 +18,12 @@ use crate::checkpoint::store::{CheckpointError, CheckpointStore};
 use crate::checkpoint::{NewestCheckpointBody, PartRequest, PublishBody, PublishRequest};
 use crate::group::GroupMember;
 
-/// Time for this member to read its disk after a start of the sidecar.
+/// Maximum time to wait for this group member to load the store from disk after the sidecar starts.
 const START_WAIT: Duration = Duration::from_secs(5);
 
-/// Maximum number of characters in the reason and in the problem of a report. The status of a resource repeats them.
+/// Maximum number of characters in the `reason` of a checkpoint report, which is copied to the resource's status.
 const REASON_CHARS_MAX: usize = 64;
+/// Maximum number of characters in the `problem` of a checkpoint report, which is copied to the resource's status.
 const PROBLEM_CHARS_MAX: usize = 1024;
 
 /// Errors of the routes that write.
@@ -48,7 +49,8 @@ pub(crate) struct StoredPartBody {
     id: String,
 }
 
-/// An id in a path. Any text is valid, because the name of the key is a hash of it.
+/// The ID of a checkpoint part in a URL path. Any text is valid, because the part's key in the store is a hash of the
+/// ID.
 pub(crate) struct PartId(String);
 
 impl std::str::FromStr for PartId {

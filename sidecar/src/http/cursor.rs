@@ -9,10 +9,10 @@ use sha2::{Digest as _, Sha256};
 use super::Problem;
 use super::recent::NodeListing;
 
-/// Number of listings that cursors can refer to. Each of them keeps a metagraph in memory.
+/// Maximum number of node listings that are kept for cursors to refer to. Each listing keeps a metagraph in memory.
 const LISTINGS_MAX: usize = 8;
 
-/// Hex digits of each of the two hashes in a cursor.
+/// Length of each of the two hashes in a cursor, in hex digits.
 const HASH_DIGITS: usize = 48;
 
 /// The start of a page. As text, a cursor has 112 hex digits.
@@ -39,7 +39,7 @@ pub(super) fn hash(text: &str) -> String {
     hex::encode(&Sha256::digest(text)[..HASH_DIGITS / 2])
 }
 
-/// The last listings for which a client got a cursor.
+/// The most recent node listings for which a client was given a pagination cursor.
 #[derive(Default)]
 pub(super) struct Pages(Mutex<VecDeque<(String, Arc<NodeListing>)>>);
 

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use crate::subnet::Subnet;
 
-/// Routes that serve the metagraph or decide by it, with those below them.
+/// The routes below `/v1/` that serve or depend on the metagraph. Each name also covers its subpaths.
 const READERS: [&str; 14] = [
     "axon",
     "balances",
@@ -25,13 +25,15 @@ const READERS: [&str; 14] = [
     "weights",
 ];
 
-/// After this time, a reader gets the last metagraph, as it does behind any busy endpoint.
+/// Maximum time that a request waits for a refresh. It is then served the last known metagraph, as it would be if the
+/// endpoint were busy.
 const WAIT_MAX: Duration = Duration::from_secs(4);
 
-/// Operators of earlier releases give up after two seconds.
+/// Maximum time that `/v1/status` waits for a refresh. It is shorter because earlier releases of the operator give up
+/// after two seconds.
 const STATUS_WAIT_MAX: Duration = Duration::from_millis(1500);
 
-/// Catches up with the chain before a request that needs it.
+/// Refreshes the metagraph of an idle sidecar, if the request for `uri` needs it.
 pub(super) async fn catch_up(subnet: &Subnet, uri: &Uri) {
     let is_reader = uri.path().split('/').nth(2).is_some_and(|route| READERS.contains(&route));
     if !is_reader || uri.path() == "/v1/requests/sign" || uri.query() == Some("refresh=false") {

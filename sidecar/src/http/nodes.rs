@@ -23,7 +23,7 @@ const LIMIT_MAX: usize = 4096;
 /// Maximum number of hotkeys in one request: as many as fit within the URI length limit.
 const HOTKEYS_MAX: usize = 128;
 
-/// Uids of one request.
+/// Maximum number of UIDs in one request.
 const UIDS_MAX: usize = 512;
 
 /// Sort key of a list of nodes.
@@ -127,7 +127,7 @@ struct NodeFilter {
     updated_within: Option<u64>,
 }
 
-/// Inclusive range. `None` is no limit.
+/// An inclusive range. A bound of `None` means no limit.
 #[derive(Debug, Default)]
 struct Range<T> {
     min: Option<T>,
@@ -139,7 +139,7 @@ impl<T: Copy + Ord> Range<T> {
         self.min.is_none_or(|min| min <= value) && self.max.is_none_or(|max| value <= max)
     }
 
-    /// Rejects an empty range.
+    /// Records an error in `query` if the minimum is greater than the maximum.
     fn check(&self, name: &str, query: &mut Query) {
         if let (Some(min), Some(max)) = (self.min, self.max)
             && min > max
@@ -238,7 +238,7 @@ impl Selection {
     }
 }
 
-/// Parses a share. Rejects `nan` and `inf`, which Rust accepts as floats.
+/// Parses a number from 0 to 1. Rejects `nan` and `inf`, which Rust accepts as floats.
 fn parse_share(text: &str) -> Option<Score> {
     let share: f64 = text.parse().ok()?;
     let plain = text.bytes().all(|byte| byte.is_ascii_digit() || matches!(byte, b'.' | b'e' | b'E' | b'-' | b'+'));
@@ -309,7 +309,7 @@ pub(crate) fn one(id: Segment<NodeId>, call: Call) -> Result<Response, Problem> 
     Ok(call.tagged(&listing.etag(), || json(&NodeListing::body(node))))
 }
 
-/// Name of a node in a path.
+/// Identifies a validator or miner in a URL path, by UID or by hotkey.
 pub(crate) enum NodeId {
     Uid(Uid),
     Hotkey(Hotkey),

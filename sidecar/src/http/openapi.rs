@@ -74,18 +74,18 @@ use super::{
 )]
 struct Description;
 
-/// The description as it is served and committed.
+/// The `OpenAPI` document as JSON, exactly as it is served and as it is committed in `openapi.json`.
 pub(crate) static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
     let mut text = serde_json::to_string_pretty(&document()).expect("a JSON value always serializes");
     text.push('\n');
     text
 });
 
-/// Errors of all routes.
+/// The problem types that every route can return.
 const EVERYWHERE: [&str; 6] =
     ["uri-too-long", "headers-too-large", "invalid-signature", "rate-limited", "memory-in-use", "internal"];
 
-/// Error of routes that require the role [`Role::Owner`].
+/// The additional problem type of routes that require the role [`Role::Owner`].
 const OWNER_ONLY: &str = "hotkey-required";
 
 fn document() -> Value {

@@ -25,7 +25,7 @@ pub(super) fn check_message(message: &[u8], own: &Hotkey) -> Result<(), ValueErr
 
 /// Rejects a request that is addressed to this sidecar's own hotkey, if only the owner may use its route.
 pub(super) fn check_request(field: &str, method: &str, target: &str) -> Result<(), ValueError> {
-    // The server also accepts a slash at the end.
+    // Ignore a trailing slash, as warp's path filters do.
     let path = target.split('?').next().unwrap_or_default().trim_end_matches('/');
     match ROUTER.routes.iter().find(|route| route.serves(method, path)) {
         Some(route) if route.role == Role::Owner => {

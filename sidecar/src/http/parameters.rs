@@ -18,7 +18,8 @@ use super::Problem;
 /// Maximum number of parameters in a query.
 const PAIRS_MAX: usize = 64;
 
-/// A parameter of a path. An invalid value matches the route too.
+/// A parsed path parameter. An invalid value still matches the route, so that the handler can report the error instead
+/// of a 404.
 pub(crate) struct Segment<T>(Result<T, ValueError>);
 
 impl<T> Segment<T> {
@@ -69,7 +70,7 @@ fn decode(text: &str) -> Result<String, &'static str> {
 
 /// The parameters of a query. A handler reads each of them, and then calls [`Self::finish`].
 ///
-/// The error of a function `parse` ends the sentence "`value` ...".
+/// The error of a `parse` function must complete a sentence that starts with the value, such as "is not a number".
 #[derive(Debug)]
 pub(crate) struct Query {
     pairs: Vec<(String, String)>,
@@ -90,7 +91,7 @@ impl Query {
         }
     }
 
-    /// Like [`Self::one`], but no hint suggests this parameter.
+    /// Reads a deprecated parameter. Works like [`Self::one`], but error messages never suggest this parameter.
     pub(crate) fn deprecated<T>(&mut self, name: &'static str, parse: impl Fn(&str) -> Result<T, String>) -> Option<T> {
         let value = self.one(name, parse);
         self.known.pop();
@@ -98,14 +99,15 @@ impl Query {
         value
     }
 
-    /// Replaces a deprecated value of a parameter.
+    /// Replaces the value `deprecated` of the parameter `name` with `current`.
     pub(crate) fn alias(&mut self, name: &str, deprecated: &str, current: &str) {
         for (_, value) in self.pairs.iter_mut().filter(|(found, value)| found == name && value == deprecated) {
             current.clone_into(value);
         }
     }
 
-    /// A parameter that can be given once.
+    /// Parses a parameter that may appear at most once. Returns `None` if it is absent, and also records an error if it
+    /// is invalid or repeated.
     pub(crate) fn one<T>(&mut self, name: &'static str, parse: impl Fn(&str) -> Result<T, String>) -> Option<T> {
         self.known.push(name);
         let (value, expected) = match &self.values(name)[..] {
@@ -120,13 +122,13 @@ impl Query {
         None
     }
 
-    /// The parameter `mechanism`, or 0.
+    /// Parses the `mechanism` parameter, which defaults to 0.
     pub(crate) fn mechanism(&mut self) -> u8 {
         self.one("mechanism", |value| value.parse().map_err(|_| "is not a whole number from 0 to 255".to_owned()))
             .unwrap_or(0)
     }
 
-    /// One of a few words.
+    /// Parses a parameter whose value must be one of `words`, and returns the value paired with that word.
     pub(crate) fn word<T: Copy>(&mut self, name: &'static str, words: &[(&str, T)]) -> Option<T> {
         self.one(name, |value| {
             let known = || words.iter().map(|(word, _)| *word).collect::<Vec<_>>().join(", ");
@@ -135,7 +137,7 @@ impl Query {
         })
     }
 
-    /// Values that are separated by commas, or given several times.
+    /// Parses a list parameter, whose values are separated by commas or given by repeating the parameter.
     pub(crate) fn list<T>(&mut self, name: &'static str, count_max: usize) -> Option<BTreeSet<T>>
     where
         T: Ord + FromStr<Err = ValueError>,
@@ -157,13 +159,14 @@ impl Query {
         Some(parsed.collect())
     }
 
-    /// Like [`Self::finish`], for a route that has always ignored unknown parameters. Only a misspelt one is an error.
+    /// Works like [`Self::finish`], but ignores unknown parameters unless they look like a misspelling of a known
+    /// parameter. This is for routes whose clients rely on unknown parameters being ignored.
     pub(crate) fn finish_tolerantly(mut self) -> Result<(), Problem> {
         self.pairs.retain(|(name, _)| self.known.iter().any(|known| is_near(name, known)));
         self.finish()
     }
 
-    /// Returns all errors, also those of unknown parameters.
+    /// Fails with all recorded errors, plus an error for each parameter that the handler did not read.
     pub(crate) fn finish(mut self) -> Result<(), Problem> {
         for (name, value) in self.pairs.iter().filter(|(name, _)| !self.known.contains(&name.as_str())) {
             let hint = match self.known.iter().find(|known| is_near(name, known)) {

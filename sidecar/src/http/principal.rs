@@ -21,7 +21,7 @@ use crate::net::client::{Caller, Origin};
 /// What a principal may do. Each role includes the permissions of the roles before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Role {
-    /// Clients without a proof. They get data from memory only.
+    /// Unauthenticated clients. They only get data that is already in memory.
     Anonymous,
     /// Registered neurons of the subnet.
     Neuron,
@@ -32,7 +32,7 @@ pub(crate) enum Role {
 /// How a principal proved its hotkey.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Proof {
-    /// Not at all. The address is for limits only.
+    /// The client is not authenticated. Its IP address is only used to apply limits.
     None(IpAddr),
     /// A connection to the unix socket, which is possible inside the pod only.
     Socket(Caller),
@@ -54,17 +54,18 @@ impl Principal {
         Self { hotkey: None, role: Role::Anonymous, proof: Proof::None(address) }
     }
 
-    /// A container of the pod.
+    /// Returns the principal for a container of this pod, which has the owner's permissions.
     pub(crate) fn pod(hotkey: Hotkey, caller: Caller) -> Self {
         Self { hotkey: Some(hotkey), role: Role::Owner, proof: Proof::Socket(caller) }
     }
 
-    /// The caller that the signer counts and logs.
+    /// Returns the caller to which the signer attributes this principal's requests in its counts and logs.
     pub(crate) fn caller(&self) -> Caller {
         if let Proof::Socket(caller) = self.proof { caller } else { Caller::default() }
     }
 
-    /// Everything that a limit counts for this principal.
+    /// Returns the groups that this principal's usage is charged to in a shared budget, such as all clients, its
+    /// address or its hotkey.
     pub(crate) fn origins(&self) -> Vec<Origin> {
         match (self.proof, self.hotkey) {
             (Proof::Socket(caller), _) => vec![Origin::All, Origin::Container(caller.container)],
@@ -79,7 +80,7 @@ impl Principal {
 pub(crate) struct SignedClaim<'a> {
     requests: &'a Requests,
     claim: Claim,
-    /// Role of the hotkey, if the signature is valid.
+    /// The role that the sender will have if the signature proves valid.
     pub(crate) role: Role,
 }
 

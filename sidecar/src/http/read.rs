@@ -126,7 +126,7 @@ pub(crate) async fn metagraph(call: Call, mut query: Query) -> Result<Response, 
 )]
 pub(crate) fn validators(call: Call) -> Result<Response, Problem> {
     let app = &call.app;
-    // This is read before the entries. If an entry changes in between, the next response has another tag.
+    // Read the sequence number before the entries. If an entry changes in between, the next response has a new `ETag`.
     let sequence = app.subnet.registry.seq();
     let (block, entries) = app.subnet.registry.list(NodeKind::Validator);
     let block = block.ok_or_else(|| unread(app.subnet.chain.view().problem.as_ref()))?;

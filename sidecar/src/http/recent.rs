@@ -16,7 +16,7 @@ use utoipa::ToSchema;
 
 use crate::app::App;
 
-/// The last shared data. The first request after a change creates it again.
+/// A cache of the data that several responses share. The first request after a change rebuilds it.
 #[derive(Default)]
 pub(crate) struct Recent {
     encoded: Mutex<BTreeMap<u8, Encoded>>,
@@ -37,11 +37,11 @@ pub(crate) struct MetagraphBody {
 
 /// The neurons of a metagraph, with their state in the registry at one time.
 pub(crate) struct NodeListing {
-    /// Number of the last change of the registry that is contained.
+    /// Sequence number of the last registry change that this listing includes.
     pub(crate) sequence: u64,
-    /// The subnet.
+    /// The metagraph that contains the neurons.
     pub(crate) metagraph: Arc<Metagraph>,
-    /// State of the neuron with the same index.
+    /// The registry state of each neuron, in the same order as in the metagraph.
     states: Vec<NodeState>,
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct NodeState {
 }
 
 impl Recent {
-    /// The metagraph of an existing mechanism as JSON.
+    /// Returns a mechanism's metagraph as JSON, encoding it at most once per block. The mechanism must exist.
     pub(crate) async fn encoded(&self, metagraph: &Arc<Metagraph>, mechanism: u8) -> Result<Bytes, String> {
         let encoded = {
             let mut held = self.encoded.lock();
@@ -82,7 +82,8 @@ impl Recent {
         encoded.get_or_try_init(encode).await.cloned()
     }
 
-    /// The current listing.
+    /// Returns the neurons with their current registry state. The cached listing is reused unless the block or the
+    /// registry has changed.
     pub(crate) fn listing(&self, app: &App, metagraph: &Arc<Metagraph>) -> Arc<NodeListing> {
         let sequence = app.subnet.registry.seq();
         let mut held = self.listing.lock();
@@ -92,7 +93,7 @@ impl Recent {
         {
             return listing.clone();
         }
-        // The snapshot can contain later changes than `sequence`. Its own number includes them.
+        // The snapshot can be newer than `sequence`, so use the snapshot's own sequence number.
         let Snapshot { seq, entries, .. } = app.subnet.registry.snapshot();
         let entry = |hotkey: &Hotkey| entries.binary_search_by_key(hotkey, |entry| entry.hotkey).ok();
         let node = |neuron: &Neuron| NodeState::of(neuron, entry(&neuron.hotkey).map(|index| &entries[index]));

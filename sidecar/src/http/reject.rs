@@ -36,21 +36,21 @@ pub(crate) enum Problem {
     Chain { reason: &'static str, detail: String },
     /// Not ready to serve.
     NotReady(ChainProblem),
-    /// A standby is no member of the group, or lacks data.
+    /// This standby has not joined the group, or has not caught up with its data.
     NotCaughtUp,
     /// Nothing is served under this path.
     NotFound,
-    /// No such node.
+    /// No validator or miner with this UID or hotkey is registered.
     UnknownNode(String),
-    /// No submission has this key.
+    /// No submission has this idempotency key.
     UnknownSubmission(String),
-    /// The list of a cursor is no longer in memory.
+    /// The listing that a pagination cursor refers to is no longer in memory.
     CursorExpired,
-    /// Nothing of the kind is on the chain.
+    /// The requested block or data does not exist on the chain.
     Absent(String),
     /// The store has no such key.
     UnknownKey(String),
-    /// The hotkey must not read the key. Contains the reason.
+    /// The hotkey is not allowed to read this key of the store. Contains the reason.
     KeyDenied(String),
     /// There is no group of validators, or this sidecar cannot take part in it.
     NoGroup,
@@ -58,7 +58,7 @@ pub(crate) enum Problem {
     Checkpoint(CheckpointError),
     /// The path exists, but does not support this method.
     MethodNotAllowed { allow: String },
-    /// The sender has not proved the sidecar's hotkey.
+    /// The route is only for the owner, and the sender has not proved that it holds the sidecar's hotkey.
     Forbidden,
     /// The signature of the request is rejected.
     Signature(AuthError),
@@ -74,9 +74,9 @@ pub(crate) enum Problem {
     UriTooLong { bytes_max: usize },
     /// The headers are too many or too long.
     HeadersTooLarge { count_max: usize, bytes_max: usize },
-    /// The memory for bodies is in use.
+    /// The memory budget for request and response bodies is exhausted.
     NoMemory,
-    /// The client has too many watchers.
+    /// The client has too many open `/v1/watch` streams.
     TooManyWatchers,
     /// A problem that is specific to the signer.
     Signer(Box<SignerProblem>),
@@ -220,7 +220,7 @@ impl Problem {
         }
     }
 
-    /// The reason why a body was not read.
+    /// Converts a failure to read a request body into a problem.
     pub(crate) fn of_body(problem: BodyProblem, bytes_max: usize) -> Self {
         match problem {
             BodyProblem::TooLarge => Self::BodyTooLarge { bytes_max },
@@ -230,7 +230,7 @@ impl Problem {
         }
     }
 
-    /// Status and body.
+    /// Converts the problem into an HTTP status and a response body.
     fn into_body(self) -> (StatusCode, ProblemBody) {
         let (status, kind, title) = self.kind();
         let errors = match &self {
@@ -279,7 +279,7 @@ impl Problem {
     }
 }
 
-/// One of each kind, for the description of the API and its tests.
+/// Returns every kind of problem, for the `OpenAPI` description and its tests.
 pub(crate) fn every_kind() -> Vec<Kind> {
     let value = || ValueError::new("field", "value", "is an example");
     [
@@ -318,16 +318,16 @@ pub(crate) fn every_kind() -> Vec<Kind> {
 /// Problems that only requests to the signer can have.
 #[derive(Debug, Clone)]
 pub(crate) enum SignerProblem {
-    /// The signer is not there yet.
+    /// The sidecar is still starting, and has not created its signer yet.
     Starting,
-    /// The signer rejects the request. Submissions have a key.
+    /// The signer rejected the request. For a submission, `key` is its idempotency key.
     Refused { refusal: Refusal, key: Option<String> },
 }
 
 /// Seconds after which a client may retry a request that was refused because the lease is not held.
 const LEASE_RETRY_S: u64 = 5;
 
-/// Block time of mainnet, for clients that count in seconds.
+/// Block time of mainnet, used to convert a wait in blocks into the seconds of `Retry-After`.
 const BLOCK_S: u64 = 12;
 
 const NOT_HELD: Kind = (StatusCode::SERVICE_UNAVAILABLE, "signer-unavailable", "Signer unavailable");
@@ -338,7 +338,7 @@ const KEY_REUSED: Kind = (StatusCode::UNPROCESSABLE_ENTITY, "idempotency-key-reu
 const OUTCOME_PENDING: Kind = (StatusCode::GATEWAY_TIMEOUT, "outcome-pending", "Result not known yet");
 const CHAIN_REFUSED: Kind = (StatusCode::CONFLICT, "rejected-by-chain", "Rejected by the chain");
 
-/// All of them.
+/// All kinds of problem that are specific to the signer.
 const OF_SIGNER: [Kind; 7] =
     [NOT_HELD, POLICY_DENIED, RATE_LIMITED, FOREIGN_SIGNER, KEY_REUSED, OUTCOME_PENDING, CHAIN_REFUSED];
 

@@ -19,10 +19,10 @@ use crate::app::App;
 use crate::axon::requests::{FORMER_SCHEME, Requests, Senders, read_claim};
 use crate::signer::Refusal;
 
-/// Longest target of a request.
+/// Maximum length of the target (path and query) of a request to sign or verify.
 const TARGET_BYTES_MAX: usize = 8 * 1024;
 
-/// Text in base64. It is large, so it stays where it is in the JSON body if it has no escaped characters.
+/// A base64 string. It can be large, so it is borrowed from the JSON body unless it contains escaped characters.
 #[derive(Debug, Deserialize)]
 #[serde(transparent)]
 struct Encoded<'a>(#[serde(borrow)] Cow<'a, str>);
@@ -132,7 +132,8 @@ fn requests(app: &App) -> Result<&Arc<Requests>, Problem> {
     app.requests.get().ok_or_else(|| Problem::Internal("the hotkey is not loaded".to_owned()))
 }
 
-/// The hash of the body, given or computed; `None` where there is no body.
+/// Returns the body's hash, either as given or computed from `body`, and the decoded body if it was given. There is no
+/// computed hash for an absent or empty body.
 fn hash(body: Option<&Encoded<'_>>, hash: Option<&String>) -> Result<(Option<String>, Option<Vec<u8>>), ValueError> {
     if let Some(given) = hash {
         if body.is_some() {
@@ -149,7 +150,7 @@ fn hash(body: Option<&Encoded<'_>>, hash: Option<&String>) -> Result<(Option<Str
     Ok(((!bytes.is_empty()).then(|| body_hash(&bytes)), Some(bytes)))
 }
 
-/// The target of a request, also from the deprecated fields `path` and `query`.
+/// Returns a request's path and query, from either `target` or the deprecated fields `path` and `query`.
 fn target(target: Option<String>, path: Option<String>, query: Option<String>) -> Result<String, Problem> {
     match (target, path, query.filter(|query| !query.is_empty())) {
         (Some(target), None, None) | (None, Some(target), None) => Ok(target),

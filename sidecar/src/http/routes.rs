@@ -37,7 +37,7 @@ type NodeSegment = Segment<nodes::NodeId>;
 type PartSegment = Segment<checkpoint::PartId>;
 type KeySegment = Segment<sign::IdempotencyKey>;
 
-/// A method of a path.
+/// One route of the API: a method and a path, with the requirements for its requests.
 #[derive(Debug, Clone)]
 pub(crate) struct Route {
     pub(crate) method: Method,
@@ -119,7 +119,8 @@ fn router() -> Router {
 }
 
 impl Route {
-    /// Follows the filter of the path. Checks the method and the role, and reads the body.
+    /// Returns the filter to apply after the path has matched. It checks the method and the sender's role, and reads
+    /// the body.
     fn filter(self) -> BoxedFilter<(Call,)> {
         let path = self.path;
         let matched = Exchange::filter().map(move |exchange: Arc<Exchange>| {
@@ -138,7 +139,8 @@ impl Route {
         matched.and(method).and(warp::header::headers_cloned()).and(warp::body::stream()).and_then(admit).boxed()
     }
 
-    /// Whether this route would serve a request. A handler cannot run the filters for that, because warp does not nest them.
+    /// Returns whether this route matches a method and a path. A handler cannot find that out by running the filters,
+    /// because warp does not support nested requests.
     pub(crate) fn serves(&self, method: &str, path: &str) -> bool {
         let (own, other) = (self.path.split('/'), path.split('/'));
         (self.method == method || (self.method == Method::GET && method == "HEAD"))
@@ -148,7 +150,7 @@ impl Route {
 }
 
 impl Router {
-    /// Value of the header `Allow` for the path of a route.
+    /// Returns the value of the `Allow` header for a route's path.
     pub(crate) fn allow(&self, path: &str) -> String {
         let routes = self.routes.iter().filter(|route| route.path == path);
         let mut methods: Vec<&str> = routes.map(|route| route.method.as_str()).collect();
@@ -160,7 +162,7 @@ impl Router {
     }
 }
 
-/// A route with its handler.
+/// A warp filter that matches a route and runs its handler.
 trait Handler<T>: Filter<Extract = (Result<T, Problem>,), Error = Rejection> + Send + Sync + 'static {}
 
 impl<T, F> Handler<T> for F where F: Filter<Extract = (Result<T, Problem>,), Error = Rejection> + Send + Sync + 'static {}

@@ -16,7 +16,7 @@ use super::{Call, Problem, own_api};
 use crate::app::App;
 use crate::signer::{Refusal, Signer};
 
-/// Longest idempotency key: a UUID is 36 characters.
+/// Maximum length of an idempotency key. A UUID has 36 characters.
 const KEY_BYTES_MAX: usize = 128;
 
 pub(super) type Outcome<T> = Result<T, Problem>;
@@ -110,7 +110,7 @@ pub(crate) fn acknowledge(call: Call) -> Outcome<SignerStatus> {
     Ok(signer.status())
 }
 
-/// Bytes that are given either in base64 or as text.
+/// Decodes bytes that a request provides either in base64 or as text. Exactly one of the two must be present.
 pub(super) fn bytes_of(field: &str, base64: Option<&str>, text: Option<String>) -> Outcome<Vec<u8>> {
     match (base64, text) {
         (Some(encoded), None) => BASE64.decode(encoded).map_err(|error| {
@@ -133,7 +133,7 @@ impl Call {
     }
 }
 
-/// The request's idempotency key.
+/// Returns the validated `Idempotency-Key` header, if the request has it.
 pub(super) fn key(headers: &HeaderMap) -> Outcome<Option<String>> {
     let Some(value) = headers.get("idempotency-key") else { return Ok(None) };
     let text = String::from_utf8_lossy(value.as_bytes());

@@ -184,7 +184,7 @@ pub(crate) async fn commitment(call: Call) -> Outcome<SubmissionBody> {
 async fn submit(call: &Call, key: String, wanted: SubmissionRequest, wait: Wait) -> Outcome<SubmissionBody> {
     match held(&call.app)?.submit(call.principal.caller(), &key, wanted, wait).await {
         Ok(submission) => Ok(body_of(call, submission)),
-        // With the key, the client can find the result later, also if it did not choose the key.
+        // Return the idempotency key, so that the client can look up the result later even if the key was generated.
         Err(refusal) => Err(SignerProblem::Refused { refusal, key: Some(key) }.into()),
     }
 }
@@ -214,7 +214,7 @@ pub(super) fn body_of(Call { app, .. }: &Call, submission: Submission) -> Submis
     body
 }
 
-/// The deprecated field `method` of a submission.
+/// Returns the value of a submission's deprecated `method` field.
 pub(super) fn method_of(call: &str, state: SubmissionState) -> &'static str {
     let has = |word| call.contains(word);
     match call {
@@ -228,7 +228,8 @@ pub(super) fn method_of(call: &str, state: SubmissionState) -> &'static str {
     }
 }
 
-/// The status code also shows whether a block contains the extrinsic.
+/// Builds the response for a submission. The status is 202 if the extrinsic was sent but is not in a block yet, and 200
+/// otherwise.
 pub(crate) fn respond(body: &SubmissionBody) -> Response {
     let mut response = json(body);
     if body.state == SubmissionState::Sent {

@@ -122,7 +122,7 @@ pub(crate) fn report(call: Call) -> Outcome<WalletStatus> {
     Ok(wallet.status())
 }
 
-/// The wallet, if the hook signs for it.
+/// Returns the wallet, or an error unless the sidecar runs with `--wallet-mode sidecar` and so signs for the hook.
 fn hooked(app: &App) -> Outcome<&Arc<Wallet>> {
     let wallet = app.wallet.get();
     wallet.filter(|wallet| wallet.mode == WalletMode::Sidecar).ok_or_else(|| {
@@ -134,7 +134,8 @@ fn hooked(app: &App) -> Outcome<&Arc<Wallet>> {
 }
 
 fn record(wallet: &Wallet, kind: Refused, refusal: &Refusal) {
-    // A program that holds its own key would get these results too, and the submission metrics already count them.
+    // Skip chain errors and pending results: code that holds its own key would get them too, and the submission metrics
+    // already count them.
     let is_of_chain = matches!(refusal, Refusal::Submission(error)
         if error.chain_error().is_some() || matches!(**error, SubmitError::Pending { .. }));
     if !is_of_chain {
@@ -142,7 +143,8 @@ fn record(wallet: &Wallet, kind: Refused, refusal: &Refusal) {
     }
 }
 
-/// Records a message of the hook that was refused before its handler got it.
+/// Records a refusal in the wallet's status if the hook's request to sign a message was rejected before it reached its
+/// handler, because the body was too large or no memory was available.
 pub(super) fn record_unread(app: &App, path: &str, problem: &Problem) {
     let (Some(wallet), "/v1/wallet/sign") = (app.wallet.get(), path) else { return };
     let (reason, detail) = match problem {
@@ -153,7 +155,8 @@ pub(super) fn record_unread(app: &App, path: &str, problem: &Problem) {
     wallet.refuse(Refused::Message, reason, detail);
 }
 
-/// The response to a call that needs no extrinsic of the program.
+/// Builds the response to a call that publishes the axon, for when the sidecar publishes the axon itself instead of
+/// submitting the call.
 fn unchanged(key: &str, call: &DecodedCall) -> SubmissionBody {
     SubmissionBody {
         idempotency_key: key.to_owned(),

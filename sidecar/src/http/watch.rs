@@ -20,14 +20,14 @@ use super::{Call, Problem};
 use crate::net::budget::{Budget, Reserved};
 use crate::net::client::Origin;
 
-/// Maximum number of watchers. A [`Budget`] gives a part to each client.
+/// Maximum number of open `/v1/watch` streams. A [`Budget`] limits each client to a share of them.
 const WATCHERS_MAX: usize = 128;
 
 /// Idle time after which an SSE comment is sent. It keeps the stream open through proxies, which close it after a
 /// minute of silence, and detects clients that have disappeared.
 const HEARTBEAT: Duration = Duration::from_secs(15);
 
-/// All watchers.
+/// Limits the number of open `/v1/watch` streams, and ends them at shutdown.
 pub(crate) struct Watchers {
     places: Arc<Budget>,
     closed: CancellationToken,
@@ -45,7 +45,8 @@ impl Watchers {
         self.closed.cancel();
     }
 
-    /// Creates a watcher that continues after the event `seen`. Returns `None` if the client has too many.
+    /// Creates a watcher that continues after the event `seen`. Returns `None` if the client has reached its limit of
+    /// open streams.
     fn admit(&self, registry: &Arc<Registry>, origins: Vec<Origin>, seen: Option<u64>) -> Option<Watcher> {
         let place = self.places.reserve(origins, 1)?;
         Some(Watcher { watch: registry.watch(seen), closed: self.closed.clone(), _place: place })
@@ -60,7 +61,7 @@ struct Watcher {
 }
 
 impl Watcher {
-    /// What is to be sent next; `None` at the end.
+    /// Waits for the next event to send, and returns it encoded. Returns `None` at shutdown.
     ///
     /// # Cancel safety
     /// Nothing is lost when the future is dropped.
@@ -135,7 +136,7 @@ pub(crate) fn watch(call: Call) -> Result<Response, Problem> {
     let Some(watcher) = call.api.watchers.admit(&call.app.subnet.registry, call.principal.origins(), seen) else {
         return Err(Problem::TooManyWatchers);
     };
-    // Heartbeats count too, so the metagraph stays current while the stream is open.
+    // Every event and heartbeat marks the metagraph as used, so it stays current while the stream is open.
     let chain = call.app.subnet.chain.clone();
     let events = events(watcher).inspect(move |_| chain.mark_used());
     let mut response = warp::reply::stream(events).into_response();

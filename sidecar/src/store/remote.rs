@@ -23,13 +23,14 @@ use crate::group::rpc::channel;
 use crate::group::store_socket::StoreSocket;
 use crate::group::tls::PeerTls;
 
-/// Pause after a fault, before the socket is opened again.
+/// Delay before the store's socket is opened again after an error.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// Selects the store of another process for the containers of this pod.
+/// A function that returns the remote store that this pod's containers should use, if the Network has one.
 type Choice = fn(&NetworkConfig) -> Option<RemoteStore>;
 
-/// Offers the chosen store to the containers of this pod until `stop`. Waits while the Network has none.
+/// Proxies the remote store that `choose` selects to this pod's containers until `stop`. Waits while the Network has no
+/// remote store.
 pub(crate) async fn run(
     mut networks: watch::Receiver<Arc<NetworkConfig>>,
     choose: Choice,
@@ -53,7 +54,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Offers one store until `stop`, or until the network file contains another one.
+/// Proxies one group's store until `stop`, or until the network file no longer selects that group.
 async fn offer(
     store: RemoteStore,
     networks: &mut watch::Receiver<Arc<NetworkConfig>>,
@@ -64,7 +65,7 @@ async fn offer(
 ) -> anyhow::Result<()> {
     let (group, stop) = (store.group.clone(), stop.child_token());
     let (known, followed) = watch::channel(store);
-    // Without a hotkey there is no socket.
+    // Create the certificate first, so that the socket only exists once the hotkey is able to sign.
     let Some(tls) = stop.run_until_cancelled(certify(key, &followed)).await else { return Ok(()) };
     let tls = tls?;
     let Some(claimed) = stop.run_until_cancelled(socket.bind()).await else { return Ok(()) };
@@ -86,7 +87,7 @@ async fn offer(
     }
 }
 
-/// Creates the certificate for a group.
+/// Creates the TLS identity for connecting to a group's validators, with a certificate that the hotkey signs.
 pub(crate) async fn certify(key: &Arc<dyn Sign>, store: &watch::Receiver<RemoteStore>) -> anyhow::Result<PeerTls> {
     let (group, listed) = (store.borrow().group.clone(), store.clone());
     let is_validator =
@@ -94,7 +95,7 @@ pub(crate) async fn certify(key: &Arc<dyn Sign>, store: &watch::Receiver<RemoteS
     identity(key, &group, Arc::new(is_validator)).await.context("cannot create a TLS identity")
 }
 
-/// Offers a store to the clients of a listener until `stop`.
+/// Forwards the etcd requests of `incoming` connections to the group's validators until `stop`.
 pub(crate) async fn connect<S>(
     (key, tls): (Arc<dyn Sign>, PeerTls),
     mut store: watch::Receiver<RemoteStore>,

@@ -25,10 +25,10 @@ use tracing::{info, warn};
 use crate::chain::node_status::NodeStatus;
 use crate::group::{GroupMember, RESERVE_BYTES};
 
-/// Pause after a failure, or while there is nothing to write.
+/// Maximum delay before the next attempt if a snapshot was due but none was written, for example after a failure.
 const RETRY: Duration = Duration::from_mins(5);
 
-/// Start and end of the names of all files. The folder can contain others.
+/// Prefix and suffix of the snapshots' file names, which distinguish them from other files in the directory.
 const NAME: (&str, &str) = ("store-", ".db");
 
 /// Writes snapshots until `stop`.
@@ -63,8 +63,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Writes a snapshot if one is due. Returns the time until the next attempt. A validator that is not part of the group reports this
-/// elsewhere in its status.
+/// Writes a snapshot if one is due, and returns the status and the time until the next attempt. Not being part of the
+/// group is not reported as a problem here, because the group's status already shows it.
 async fn follow(
     folder: &Path,
     SnapshotSchedule { interval_s, keep }: SnapshotSchedule,
@@ -95,7 +95,8 @@ async fn follow(
     (status, pause)
 }
 
-/// Writes a snapshot, unless the store is empty. Otherwise the snapshots of a lost store would be deleted one after the other.
+/// Writes a snapshot, unless the store is empty. After a store has lost its data, empty snapshots would otherwise
+/// gradually replace the useful snapshots.
 async fn write(folder: &Path, keep: u32, consensus: &ConsensusManager) -> anyhow::Result<()> {
     consensus.confirm_read().await.context("cannot read the store")?;
     if consensus.replica().read(|keys| keys.count() == 0) {
@@ -106,7 +107,8 @@ async fn write(folder: &Path, keep: u32, consensus: &ConsensusManager) -> anyhow
     tokio::task::spawn_blocking(move || save(&folder, file.revision, &file, keep)).await?
 }
 
-/// `parts` can be as large as the store, so only one of them is in memory at a time.
+/// Writes `parts` to a snapshot file, and deletes all but the newest `keep` snapshots. The snapshot can be as large as
+/// the store, so only one part is in memory at a time.
 fn save<P>(folder: &Path, revision: i64, parts: &P, keep: u32) -> anyhow::Result<()>
 where
     P: Iterator<Item = Result<Vec<u8>, KeyspaceError>> + Clone,
@@ -125,7 +127,7 @@ where
         return File::open(last).and_then(|last| last.set_modified(SystemTime::now())).with_context(context);
     }
     let free = free_space(folder).with_context(context)?;
-    // Without this space, the group would refuse new data soon.
+    // Leave spare room on the volume, or the group would soon refuse new data.
     let needed = size + 2 * RESERVE_BYTES.max(3 * size);
     ensure!(
         free >= needed,
@@ -149,7 +151,7 @@ where
     files.into_iter().take(old).try_for_each(|(path, _)| std::fs::remove_file(path)).with_context(context)
 }
 
-/// Whether a file has this size, and the same digest at its end.
+/// Returns whether a snapshot file has the given size, and ends with the same digest as `end`.
 fn is_same(file: &Path, size: u64, end: &[u8]) -> std::io::Result<bool> {
     let (file, mut digest) = (File::open(file)?, [0; 32]);
     if file.metadata()?.len() != size {

@@ -51,7 +51,7 @@ fn read_users(path: &Path) -> anyhow::Result<Users> {
     Users::new(rules).with_context(context)
 }
 
-/// Creates the store, which stops after a signal.
+/// Creates the in-memory store, and stops it when `stop` is cancelled.
 fn start(quota_mib: u64, address: &StoreAddress, clients: Clients, stop: CancellationToken) -> Arc<Member> {
     let member = Arc::new(Member::new(Settings {
         name: "store".to_owned(),

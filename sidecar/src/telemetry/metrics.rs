@@ -126,7 +126,7 @@ struct ProbeLabels {
 }
 
 impl Metrics {
-    /// Registers all metrics. `gauges` has those that are computed for each scrape.
+    /// Registers all metrics. `gauges` collects the metrics that are computed at each scrape.
     pub(crate) fn new(kind: NodeKind, gauges: impl Collector) -> Self {
         let mut registry = MetricRegistry::with_prefix("mycelium_sidecar");
         let requests = Family::default();
@@ -199,12 +199,12 @@ impl Metrics {
         self.signer.clone()
     }
 
-    /// The metrics of the program's wallet.
+    /// Returns the metrics of the wallet that the subnet's code uses.
     pub(crate) fn wallet(&self) -> WalletMetrics {
         self.wallet.clone()
     }
 
-    /// The metrics of one route. The caller keeps them, so that a request needs no lookup.
+    /// Returns the metrics of one route. The caller keeps them, so that recording a request needs no lookup.
     pub(crate) fn route(&self, route: &'static str) -> RouteMetrics {
         RouteMetrics {
             route,
@@ -252,7 +252,7 @@ impl Metrics {
         self.axon_requests.get_or_create(&AxonLabels { scheme, result }).inc();
     }
 
-    /// Records the time until the returned value is dropped, as the duration of a request to the axon gate.
+    /// Starts timing a request to the axon gate. The duration is recorded when the returned value is dropped.
     pub(crate) fn time_axon_request(&self) -> impl Drop + use<> {
         AxonTimer(self.axon_durations.clone(), Instant::now())
     }
@@ -339,7 +339,7 @@ pub(crate) fn counter<N: EncodeCounterValue>(
     value.map_or(Ok(()), |value| ConstCounter::new(value).encode(descriptor))
 }
 
-/// As [`gauge`], for numbers with a fraction.
+/// Encodes a floating-point gauge with an optional unit. Otherwise works like [`gauge`].
 pub(crate) fn measure(
     encoder: &mut DescriptorEncoder<'_>,
     name: &str,

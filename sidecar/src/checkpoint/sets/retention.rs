@@ -18,22 +18,24 @@ use crate::checkpoint::directory::{Directory, PREVIOUS};
 use crate::checkpoint::files::{discard, exists, is_directory, is_foreign};
 use crate::checkpoint::mebibytes;
 
-/// Size limit of a copy, because the program is down while it is made. It also limits all earlier sets together.
+/// Maximum size of a new file set, because the validator is down while it is copied. The byte limit also applies to the
+/// total of all earlier sets, which have a time in their name.
 const LIMIT: Size = Size { bytes: 2 << 30, entries: 100_000 };
 const EARLIER_SETS_MAX: usize = 5;
-/// On a fuller volume, a copy may still use the free space divided by this number. Local volumes share the disk of
-/// their Kubernetes node.
+/// A copy should leave half of the volume free, but may always use the free space divided by this number. Local volumes
+/// share the disk of their Kubernetes node, so they can be more than half full anyway.
 const SMALL_SHARE: u64 = 20;
 const KINDS: [&str; 3] = [COPY, ASIDE, BEFORE_RESTORE];
 
-/// For an earlier set, the name that it had at first.
+/// Returns the original name of a set that was renamed to `NAME-TIME`, or `None` for any other name.
 fn former_name(name: &str) -> Option<&'static str> {
     let is_time = |rest: &str| rest.starts_with('-') && rest.bytes().all(|byte| byte == b'-' || byte.is_ascii_digit());
     KINDS.into_iter().find(|kind| name.strip_prefix(kind).is_some_and(is_time))
 }
 
 impl Sets {
-    /// All sets by name, with the files that the last archive or checkpoint has replaced.
+    /// Returns all saved sets by name, including `previous`: the files that the last restored archive or checkpoint
+    /// replaced.
     pub(super) fn all(&self) -> BTreeMap<String, Tree> {
         let mut all = BTreeMap::from([(PREVIOUS.into(), Directory { root: self.root.clone() }.previous())]);
         for found in fs::read_dir(self.root.join(SETS)).into_iter().flatten().flatten() {
@@ -51,7 +53,7 @@ impl Sets {
         summarize(self.all().into_iter())
     }
 
-    /// The sets that may be deleted, in that order.
+    /// Returns the earlier sets, which have a time in their name, in the order in which they may be deleted.
     fn earlier(&self) -> Vec<SetSummary> {
         let mut earlier = summarize(self.all().into_iter().filter(|(name, _)| former_name(name).is_some()));
         earlier.sort_by_key(|set| former_name(&set.name) != Some(COPY));
@@ -74,7 +76,7 @@ impl Sets {
         rename_durably(&set.root, &self.own(&new_name))
     }
 
-    /// Deletes the earlier sets that exceed their number or their size.
+    /// Deletes earlier sets, which have a time in their name, until their number and total size are within the limits.
     pub(crate) fn trim(&self) {
         let (mut count, mut bytes) = (0, 0);
         for set in self.earlier().into_iter().rev() {
@@ -93,7 +95,8 @@ impl Sets {
         Ok((volume.f_bavail * volume.f_frsize, volume.f_blocks * volume.f_frsize))
     }
 
-    /// Selects the files for a new copy, and deletes earlier sets that are in its way. Also returns the size of the copy.
+    /// Selects the files for a new copy, and deletes earlier sets if the copy needs their space. Also returns the
+    /// copy's size.
     pub(super) fn make_room(&self, exclude: &[String]) -> anyhow::Result<(Selection, u64)> {
         let select = |bytes: u64| {
             let volume = Tree::volume(&self.root);
@@ -125,7 +128,8 @@ impl Sets {
     }
 }
 
-/// The home directory and `.cache` often contain models, which must not prevent a copy of the rest.
+/// Decides whether a copy for a rollback must include an entry. The home directory and `.cache` are optional, because
+/// they often contain large models, which must not prevent a copy of the rest.
 fn need(entry: &Entry) -> Need {
     let is_in_cache = entry.class != Class::Code && entry.path.iter().any(|part| part == ".cache");
     if entry.metadata.is_dir() && is_foreign(&entry.local) {
@@ -137,7 +141,7 @@ fn need(entry: &Entry) -> Need {
     }
 }
 
-/// How large a copy may be.
+/// Returns the maximum size of a copy in bytes, given the volume's free and total space.
 fn room(free: u64, total: u64) -> u64 {
     free.saturating_sub(total / 2).max(free / SMALL_SHARE).min(LIMIT.bytes)
 }
@@ -161,7 +165,7 @@ fn time(set: &Tree) -> Timestamp {
     paths.iter().find_map(|path| fs::symlink_metadata(path).ok()?.modified().ok()?.try_into().ok()).unwrap_or_default()
 }
 
-/// The size of a set, as far as it can be read.
+/// Returns the size of a saved set in bytes, counting only what can be read.
 pub(super) fn size(set: &Tree) -> u64 {
     let mut bytes = 0;
     if let Ok(everything) = Selection::replaced_by(set, Scope::new(Area::ALL.into(), &[], &[])) {

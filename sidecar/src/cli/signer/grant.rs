@@ -40,7 +40,7 @@ pub(crate) struct GrantArgs {
     revoke: bool,
 }
 
-/// Submits the permission, and returns a line for the user.
+/// Submits the call that grants or revokes the delegate's permission, and returns a confirmation message.
 ///
 /// # Errors
 /// A flag is invalid, or the chain rejects the call.

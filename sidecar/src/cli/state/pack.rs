@@ -71,8 +71,9 @@ fn compare<W: Write>(args: &PackArgs, request: &PackRequest, output: W) -> anyho
     })
 }
 
-/// Returns whether a data file may have been renamed after `since`. A rename changes only the ctime. So does the
-/// kubelet when it changes the group, so other classes are ignored, or all models would be packed again.
+/// Returns whether a data file may have been renamed after `since`, judging by its ctime. The kubelet also updates the
+/// ctime when it changes a file's group, so only data files are considered. Otherwise, all models would be packed
+/// again.
 fn may_be_renamed(entry: &Entry, since: i64) -> bool {
     entry.class == Class::Data && entry.metadata.is_file() && entry.metadata.ctime() > since
 }

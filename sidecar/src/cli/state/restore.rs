@@ -15,8 +15,9 @@ use crate::checkpoint::directory::Directory;
 use crate::checkpoint::{Checkpoint, NewestCheckpointBody, now_ms};
 use crate::signals::stop_token;
 
-/// Time to wait for the sidecar, which starts just before this command, and the pause between two attempts.
+/// Maximum time to wait for the sidecar, which starts just before this command.
 const SIDECAR_WAIT: Duration = Duration::from_secs(30);
+/// Delay between two attempts to download the checkpoint.
 const RETRY: Duration = Duration::from_millis(50);
 
 pub(super) async fn run(args: &StateArgs) -> anyhow::Result<()> {
@@ -33,13 +34,13 @@ async fn restore(directory: &Directory, client: &Client, settings: &Settings) ->
     directory.finish().with_context(unwritable)?;
     let own_run = directory.run()?;
     let has_files = directory.has_data(if settings.has_source { &Area::ALL } else { &[Area::State] });
-    // Files without a run were there before the first checkpoint, and have no other copy.
+    // Never replace files without a run number: they predate the first checkpoint, so no other copy exists.
     let is_newer = |checkpoint: &Checkpoint| !has_files || own_run.is_some_and(|run| run < checkpoint.run);
 
     let deadline = Instant::now() + SIDECAR_WAIT;
     let (checkpoint, archive) = loop {
         match download(client, is_newer).await {
-            // A part is unknown if the history no longer has the revision of the checkpoint.
+            // A part returns 404 if the store has compacted the checkpoint's revision, so fetch the checkpoint again.
             Err(error) if (error.is_unavailable() || is_unknown(&error)) && Instant::now() < deadline => {
                 sleep(RETRY).await;
             }
@@ -64,7 +65,7 @@ fn is_unknown(error: &ClientError) -> bool {
     matches!(error, ClientError::Problem(problem) if problem.status == 404)
 }
 
-/// The newest checkpoint, and its bytes if it is wanted.
+/// Fetches the newest checkpoint, and also downloads its content if `is_wanted` returns true for it.
 async fn download(
     client: &Client,
     is_wanted: impl Fn(&Checkpoint) -> bool,

@@ -12,7 +12,7 @@ use crate::checkpoint::mebibytes;
 use crate::checkpoint::sets::{ASIDE, COPY, Sets};
 use crate::cli::client::show;
 
-/// Where the operator mounts the sets in the program's containers.
+/// The path at which the operator mounts the saved file sets in the user's containers.
 const SHOWN: &str = "/var/run/mycelium-files";
 
 /// Flags of `state switch`.
@@ -54,7 +54,9 @@ pub(super) fn run(args: &SwitchArgs) -> anyhow::Result<()> {
     show(&format!("{result}\n"))
 }
 
-/// Fails only if the program would get a part of a set, or unclean files. A copy that fails does not stop an update.
+/// Saves or restores the files, and returns a message that describes the result. Fails only if the validator would
+/// start with a partly restored set, or with files that `--clean` should have moved aside. A failed copy does not stop
+/// an update.
 fn switch(args: &SwitchArgs) -> anyhow::Result<String> {
     let directory = args.volume.open()?;
     let unfinished =
@@ -83,7 +85,8 @@ fn not_exchanged(error: &anyhow::Error) -> String {
     format!("the container starts with the current files, because they cannot be exchanged: {error:#}")
 }
 
-/// Each step can be repeated, as after a reboot.
+/// Saves a copy of the files or begins a swap with a saved set, depending on which code starts next, and returns a
+/// message that describes the result. It is safe to repeat, for example after a reboot.
 fn begin(sets: &Sets, code: Code, id: &str, settings: &Settings) -> String {
     // The revision that has written the files of a set.
     let revision = |set: &str| if set == COPY { &settings.old_revision } else { &settings.new_revision }.as_deref();

@@ -68,7 +68,7 @@ pub(crate) struct ImportArgs {
 pub(super) fn export(args: &ExportArgs) -> anyhow::Result<()> {
     let volume = &args.transfer.volume;
     let extent = args.transfer.bytes_max().map_or(Extent::All { is_stopped: args.stopped }, Extent::Limited);
-    // `Stdout` would search the stream for line ends.
+    // Bypass `Stdout`, whose line buffering would search the whole archive for newlines.
     let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
     let report = export::export(&volume.open()?, &volume.settings.exclude, extent, output)?;
     let busy = report.skipped.iter().find(|one| one.reason == Reason::Busy && one.area() == Area::State);

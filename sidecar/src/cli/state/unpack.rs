@@ -24,7 +24,7 @@ pub(super) fn run(args: &UnpackArgs) -> anyhow::Result<()> {
     File::open(&args.dir)
         .with_context(|| format!("--dir: cannot open `{}`: create or mount it", args.dir.display()))?;
     unpack(io::stdin().lock(), &args.dir)?;
-    // The directory can have several file systems.
+    // Flush all file systems, because the directory can contain several mounts.
     rustix::fs::sync();
     Ok(())
 }
@@ -33,14 +33,15 @@ fn unpack(input: impl Read, root: &Path) -> anyhow::Result<()> {
     let mut archive = tar::Archive::new(GzDecoder::new(input));
     let is_root = rustix::process::geteuid().is_root();
     archive.set_preserve_ownerships(is_root);
-    // Files from a pm2 app arrive as root's. If the image has another user, that user has created the checkout.
+    // Files from a pm2 app arrive owned by root. If the image runs as another user, give them to that user, who owns
+    // the git checkout.
     let checkout = root.join("code/subnet/.git").symlink_metadata().ok();
     let image_user = checkout.map(|found| found.uid()).filter(|uid| is_root && *uid != 0);
     for entry in archive.entries()? {
         let mut entry = entry.context(INCOMPLETE)?;
         let (path, kind) = (entry.path()?.into_owned(), entry.header().entry_type());
         let local = root.join(&path);
-        // The library does not replace a hard link of an earlier attempt.
+        // The `tar` crate does not replace a hard link that an earlier attempt has created.
         if kind.is_hard_link() && local.canonicalize().is_ok_and(|real| real.starts_with(root) && real == local) {
             std::fs::remove_file(&local)?;
         }

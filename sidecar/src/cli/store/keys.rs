@@ -24,7 +24,7 @@ use crate::args::DEFAULTS;
 use crate::cli::client::show;
 use crate::cli::output::or_none;
 
-/// Time limit of a request for an author. The sidecar answers it from its memory.
+/// Timeout for asking the sidecar who wrote a key. The sidecar answers from memory.
 const AUTHOR_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Where the store and its sidecar are.
@@ -132,7 +132,8 @@ impl Location {
     }
 }
 
-/// The store's socket is beside the sidecar's main socket. The sockets of further containers are one directory below.
+/// Returns the path of the store's socket, which is beside the sidecar's main socket. `socket` may also be an
+/// additional container's socket, in the `containers` subdirectory.
 fn store_socket(socket: &Path) -> PathBuf {
     match socket.parent() {
         Some(directory) if directory.ends_with("containers") => directory.with_file_name("store.sock"),
@@ -140,7 +141,8 @@ fn store_socket(socket: &Path) -> PathBuf {
     }
 }
 
-/// Asks the sidecar who has written each value, for as long as the sidecar can tell.
+/// Asks the sidecar who wrote each value. The client becomes `None` once an error shows that the sidecar cannot provide
+/// any authors.
 struct Authors(Option<Client>);
 
 impl Authors {
@@ -170,7 +172,8 @@ impl Authors {
     }
 }
 
-/// Whether an error applies to all keys. A standalone store has no sidecar, and a miner's sidecar has no proofs.
+/// Returns whether an error means that no key's author can be looked up. A standalone store has no sidecar, and a
+/// miner's sidecar has no proofs of authorship.
 fn has_no_authors(error: &ClientError) -> bool {
     match error {
         ClientError::Connect { .. } | ClientError::Timeout { .. } => true,
@@ -190,7 +193,8 @@ fn confirm(question: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Converts the store's error. The metadata of a denial names the rule.
+/// Converts the store's gRPC error into a message. If access was denied, adds the reason from the metadata, which names
+/// the rule.
 #[expect(clippy::needless_pass_by_value, reason = "it is the argument of `map_err`")]
 fn refused(status: Status) -> anyhow::Error {
     let message = status.message().trim_start_matches("etcdserver: ");
@@ -216,7 +220,8 @@ fn no_keys(prefix: &[u8]) -> String {
     }
 }
 
-/// Makes a key safe for a terminal. Any hotkey with write access chooses its keys, and they need not be UTF-8.
+/// Escapes a store key for display in a terminal. Any hotkey with write access can choose key names, and they need not
+/// be UTF-8.
 fn escaped(key: &[u8]) -> String {
     let mut text = String::new();
     for chunk in key.utf8_chunks() {

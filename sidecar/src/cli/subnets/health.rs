@@ -22,13 +22,13 @@ pub(super) struct Row {
     figures: Figures,
 }
 
-/// All are absent if the hotkey is not registered.
+/// A hotkey's figures on one subnet. All fields are `None` if the hotkey is not registered there.
 #[derive(Default, Serialize)]
 struct Figures {
     uid: Option<u16>,
     role: Option<&'static str>,
     weights_age_s: Option<u64>,
-    /// Zero once the weights have expired.
+    /// Seconds until the weights expire, or zero if they have expired.
     weights_expire_s: Option<u64>,
     vtrust: Option<f64>,
     others_vtrust: Option<f64>,

@@ -14,32 +14,35 @@ use sidecar_transport::budget::Budget;
 use sidecar_util::{Endpoint, Hotkey, Metagraph, NetUid};
 use tokio::time::{Instant, sleep};
 
-/// How many subnets are read at once. The user's validators may share the endpoint's limit, so this stays small.
+/// Maximum number of subnets that are read concurrently. It is small because the user's validators may share the
+/// endpoint's rate limit.
 const PARALLEL: usize = 2;
-/// Calls a second after the first refusal. This is the strictest reading of the public limit.
+/// Maximum calls per second once the endpoint has rate-limited a call. This is the strictest interpretation of the
+/// public endpoints' limit.
 const LIMITED_RATE: f64 = 1.0;
-/// The scan gives up after this many failures without a further subnet.
+/// Number of consecutive failures after which the scan gives up. Reading a subnet resets the count.
 const FAILURES_MAX: u32 = 5;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
-/// The longest pause that an endpoint can demand. A check from cron must end before the next one starts.
+/// Maximum delay to accept when a rate-limited endpoint asks for a pause. A check from cron must end before the next
+/// check starts.
 const PAUSE_MAX: Duration = Duration::from_mins(10);
 
 pub(super) struct Request<'a> {
     pub(super) endpoint: &'a Endpoint,
     pub(super) hotkey: Hotkey,
-    /// Empty for all subnets on which the hotkey is registered.
+    /// The subnets to read. If empty, all subnets on which the hotkey is registered are read.
     pub(super) netuids: &'a [u16],
-    /// A subtensor node that has stopped would show old weights as fresh ones.
+    /// Whether to fail if the subtensor node is behind the chain. A stalled node would make old weights look fresh.
     pub(super) rejects_stale_node: bool,
 }
 
 pub(super) struct Scan {
     pub(super) head: Head,
-    /// `None` for a subnet that does not exist.
+    /// The metagraphs by netuid. The value is `None` for a subnet that does not exist.
     pub(super) subnets: BTreeMap<u16, Option<Metagraph>>,
 }
 
-/// What earlier attempts have achieved.
+/// The state of a scan, which is kept between attempts so that a retry continues where the last attempt stopped.
 #[derive(Default)]
 struct Progress {
     limiter: Arc<RequestLimiter>,
@@ -133,7 +136,8 @@ async fn find_subnets(request: &Request<'_>, connection: &ChainConnection) -> an
     Ok((Head { number: entries.block, hash: entries.block_hash }, netuids))
 }
 
-/// Replaces the current line of a terminal. Elsewhere this prints nothing, because cron mails all output.
+/// Shows a progress message by overwriting the terminal's current line. Prints nothing without a terminal, because cron
+/// emails all output.
 fn show_progress(text: &str) {
     if stderr().is_terminal() {
         eprint!("\r\x1b[K{text}");
