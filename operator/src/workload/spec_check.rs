@@ -213,7 +213,8 @@ fn privilege_problem(container: &Container) -> Option<String> {
     }
 
     let mut added = security.capabilities.iter().flat_map(|capabilities| capabilities.add.iter().flatten());
-    let added = added.find(|added| CAPABILITIES.contains(&added.trim_start_matches("CAP_")))?;
+    // Container runtimes accept capabilities in any case.
+    let added = added.find(|added| CAPABILITIES.contains(&added.to_uppercase().trim_start_matches("CAP_")))?;
     Some(format!(
         "template.spec: the capability `{added}` lets the container `{name}` read the hotkey: \
          remove the capability from securityContext.capabilities.add"

@@ -340,6 +340,9 @@ fn access_to_the_host_needs_the_field_that_the_refusal_names() {
         (json!({ "hostPID": true }), json!({})),
         (json!({}), json!({ "privileged": true })),
         (json!({}), json!({ "capabilities": { "add": ["SYS_ADMIN"] } })),
+        (json!({}), json!({ "capabilities": { "add": ["sys_ptrace"] } })),
+        (json!({}), json!({ "capabilities": { "add": ["Cap_Bpf"] } })),
+        (json!({}), json!({ "capabilities": { "add": ["all"] } })),
     ] {
         let container = json!({ "securityContext": security });
         let workload =
