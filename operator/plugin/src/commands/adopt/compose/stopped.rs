@@ -128,7 +128,7 @@ impl Stopped {
         // An updater may be replacing the container.
         let Some(now) = self.find()? else { return Ok(Run::Restarting) };
         let state = &now.0["State"];
-        let has_crashed = !events.contains("kill ") && state["ExitCode"] != 0;
+        let has_crashed = !was_stopped(&events, &self.name) && state["ExitCode"] != 0;
         Ok(match text(&state["Status"]) {
             "running" => Run::Since(text(&state["StartedAt"]).parse()?),
             "exited" | "dead" if has_crashed => Run::Failed,
@@ -190,6 +190,12 @@ impl Stopped {
 /// Returns the digest of an image reference, or the whole reference if it has none.
 fn digest(image: &str) -> &str {
     image.rsplit('@').next().unwrap_or_default()
+}
+
+/// Returns whether the events show that this container, and not one with a longer name, was stopped on purpose.
+fn was_stopped(events: &str, name: &str) -> bool {
+    let kill = format!("kill {name} ");
+    events.lines().any(|event| event.starts_with(&kill))
 }
 
 /// Returns whether the events show an exit with code 0 that was not caused by `docker stop`. The name is compared again
@@ -285,6 +291,12 @@ mod tests {
         let events =
             ["die a 0", "die a 1", "die a-2 0", "kill a <no value>\ndie a 0", "kill a <no value>\ndie a 0\ndie a 0"];
         assert_eq!(events.map(|events| has_completed(events, "a")), [true, false, false, false, true]);
+    }
+
+    #[test]
+    fn stopping_another_container_does_not_hide_a_crash() {
+        let events = ["kill a <no value>\ndie a 1", "kill a-2 <no value>\ndie a 1", "die a 1"];
+        assert_eq!(events.map(|events| was_stopped(events, "a")), [true, false, false]);
     }
 
     #[test]
