@@ -52,6 +52,7 @@ pub(crate) use self::copied::obstacle as copy_obstacle;
 pub(crate) use self::git::{root as clone_of, split_login};
 use self::guard::Guard;
 pub(crate) use self::host_services::CHAIN_PORTS;
+pub(crate) use self::ports::OpenedPort;
 use self::resources::Output;
 pub(crate) use self::running::{Imported, ImportedSpec, Running};
 use self::service::Service;

@@ -313,7 +313,7 @@ fn describe_endpoint(imported: &Imported, chain: &Chain, summary: &mut PlanSumma
 /// auto-updates until the first pod works.
 fn describe_pod(imported: &mut Imported, summary: &mut PlanSummary) {
     for port in &imported.ports {
-        summary.row("opens", port);
+        summary.row("opens", &port.description);
     }
     imported.resource.metadata.annotations.get_or_insert_default().insert(FIRST_START.into(), "true".into());
 

@@ -168,16 +168,45 @@ pub(super) fn entry(port: &Port) -> Value {
     json!({ "containerPort": port.target, "hostPort": port.published, "hostIP": address, "protocol": protocol })
 }
 
-/// Describes each port that is published on the Kubernetes node.
-pub(super) fn opened(services: &[Service]) -> Vec<String> {
+/// A port that the pod publishes on its Kubernetes node.
+pub(crate) struct OpenedPort {
+    pub(crate) description: String,
+    /// The host address to which the port is limited, or `None` for all addresses.
+    address: Option<IpAddr>,
+}
+
+impl OpenedPort {
+    /// Returns whether other machines can connect to the port.
+    pub(crate) fn is_public(&self) -> bool {
+        !self.address.is_some_and(|address| address.is_loopback())
+    }
+}
+
+/// Lists the ports that are published on the Kubernetes node.
+pub(super) fn opened(services: &[Service]) -> Vec<OpenedPort> {
     let mut all = Vec::new();
     for service in services {
         for port in &service.ports {
             let Some(number) = port.published else { continue };
             let address = port.address.map_or("all addresses".into(), |address| address.to_string());
             let protocol = if port.is_udp { "udp" } else { "tcp" };
-            all.push(format!("{number}/{protocol} on {address}, to port {} of `{}`", port.target, service.name));
+            let description =
+                format!("{number}/{protocol} on {address}, to port {} of `{}`", port.target, service.name);
+            all.push(OpenedPort { description, address: port.address });
         }
     }
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn port_on_any_loopback_address_is_not_public() {
+        let is_public =
+            |address: &str| OpenedPort { description: String::new(), address: address.parse().ok() }.is_public();
+        assert_eq!(["127.0.0.1", "127.0.0.2", "::1"].map(is_public), [false; 3]);
+        assert_eq!(["", "0.0.0.0", "192.0.2.1"].map(is_public), [true; 3]);
+    }
 }

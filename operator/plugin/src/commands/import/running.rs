@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::guard::Guard;
+use super::ports::OpenedPort;
 use super::service::Service;
 use super::source::{Level, Place, Report, on_disk};
 use super::summary::ImportSummary;
@@ -78,7 +79,7 @@ pub(crate) struct Imported {
     pub(crate) hotkey_file: Option<PathBuf>,
     /// The other Secrets to create from files, each with its `--from-file` value.
     pub(crate) files: Vec<(String, String)>,
-    pub(crate) ports: Vec<String>,
+    pub(crate) ports: Vec<OpenedPort>,
     pub(crate) transfers: Vec<Transfer>,
     pub(crate) warnings: Vec<String>,
     /// The failed checks. The objects must not be applied unless this is empty.

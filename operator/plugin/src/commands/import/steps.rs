@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crds::v1alpha1::source::WORK_TREE;
 
+use super::ports::OpenedPort;
 use super::selection::Selection;
 use super::service::Service;
 use super::volumes::{CACHE, Origin, SCORES, Volumes};
@@ -83,7 +84,7 @@ pub(super) struct Steps {
     pub(super) hotkey: (String, Option<PathBuf>),
     /// The other Secrets, each with the key and path for `--from-file`.
     pub(super) files: BTreeMap<String, (&'static str, PathBuf)>,
-    pub(super) ports: Vec<String>,
+    pub(super) ports: Vec<OpenedPort>,
     pub(super) data: Vec<(Origin, String)>,
     pub(super) state: Option<Origin>,
     pub(super) old: OldProgram,
@@ -114,8 +115,11 @@ type Step = (&'static str, Vec<String>);
 
 /// Formats the steps for all workloads as one list, with indented commands.
 pub(super) fn lines(workloads: &[Steps], kubectl: &Kubectl, args: &Args) -> Vec<String> {
-    let mut lines: Vec<_> =
-        workloads.iter().flat_map(|workload| &workload.ports).map(|port| format!("opens: {port}")).collect();
+    let mut lines: Vec<_> = workloads
+        .iter()
+        .flat_map(|workload| &workload.ports)
+        .map(|port| format!("opens: {}", port.description))
+        .collect();
     if !args.with_data && !args.wait_for_state {
         lines.push(
             "The pod will start without the old files. If they include scores or other data, \

@@ -9,7 +9,7 @@ use super::{Container, Moved, Service, Stopped, files, hook, inspect, items, tex
 use crate::commands::adopt::plan::PlanSummary;
 use crate::commands::adopt::scripts::{self, Mentions};
 use crate::commands::adopt::{Check, pm2};
-use crate::commands::import::{CHAIN_PORTS, Imported, slug};
+use crate::commands::import::{CHAIN_PORTS, Imported, OpenedPort, slug};
 use crate::commands::install::Loader;
 use crate::host::processes::Sockets;
 use crate::output::flag;
@@ -39,8 +39,7 @@ impl Service {
         moved.sort_by_key(|(container, _)| std::cmp::Reverse(depth(container, &project, project.len())));
         let in_pod: Vec<&Container> = moved.iter().map(|(container, _)| *container).collect();
 
-        let is_public = |port: &String| !port.contains("127.0.0.1");
-        summary.serves = imported.ports.iter().any(is_public);
+        summary.serves = imported.ports.iter().any(OpenedPort::is_public);
 
         files::check_program(self.own(), imported, summary)?;
         for supporting in in_pod.iter().filter(|one| one.runs() && one.name() != self.own().name()) {
