@@ -262,6 +262,19 @@ mod tests {
     }
 
     #[test]
+    fn silent_pod_with_a_mounted_hotkey_is_no_success() {
+        let weights = Shares::from([(1, 1.0)]);
+        let subject = Subject { network: String::new(), netuid: 7, hotkey: String::new(), is_validator: true };
+        let time = jiff::Timestamp::now();
+        let baseline = Baseline { subject, time, block: 100, weights: vec![weights.clone(); 2], deadline: None };
+        // Only the other program has set weights, and the sidecar cannot say which mechanisms are the pod's.
+        let set_at = |block| Mechanism { last_update: Some(block), weights: weights.clone(), ..Mechanism::default() };
+        let hotkey_state = HotkeyState { mechanisms: vec![set_at(90), set_at(120)], ..HotkeyState::default() };
+        let watchdog = WatchdogStatus { mechanisms: None, ..WatchdogStatus::default() };
+        assert!(!compare(&hotkey_state, Some(&baseline), &watchdog).is_success());
+    }
+
+    #[test]
     fn weights_differ_only_if_they_are_far_from_both_references() {
         let cases: [(&str, [&[f64]; 3], Verdict); 8] = [
             ("noise", [&[0.3, 0.3, 0.4], &[0.4, 0.3, 0.3], &[]], Verdict::Works),
