@@ -179,6 +179,19 @@ fn back_up_with_host_path(subnet: &Subnet, directory: &str) -> Result<()> {
     set_template(&original).map(drop)
 }
 
+/// Stops the validator while a backup has suspended it. The backup must not start it again.
+fn stop_during_backup(subnet: &Subnet, backup: &[&str]) -> Result<()> {
+    let mut child = mycelium(&subnet.world, subnet.name(), backup)?.stderr(Stdio::piped()).spawn()?;
+    let mut lines = BufReader::new(child.stderr.take().context("no output")?).lines().map_while(Result::ok);
+    ensure!(lines.any(|line| line.contains("the pod is stopping")), "the backup has not suspended the validator");
+    succeeds(subnet, &["stop", NODES[1], "--wait=false"])?;
+    let rest: Vec<String> = lines.collect();
+    ensure!(child.wait()?.success() && rest.iter().any(|line| line.contains("stays suspended")), "{rest:?}");
+    ensure!(subnet.get(NODES[1])?["spec"]["suspend"] == true, "the backup has started a stopped validator");
+    succeeds(subnet, &["start", NODES[1]])?;
+    sql(subnet, "SELECT 1").map(drop)
+}
+
 fn back_up(subnet: &Subnet, directory: &str) -> Result<()> {
     let uid = || anyhow::Ok(subnet.get("pod/validator-validator")?["metadata"]["uid"].take());
     let (before, stopping) = (uid()?, ["backup", "all", directory, "--stop"]);
@@ -192,6 +205,7 @@ fn back_up(subnet: &Subnet, directory: &str) -> Result<()> {
         Ok(())
     })?;
     sql(subnet, "SELECT 1")?;
+    stop_during_backup(subnet, &stopping)?;
     back_up_with_host_path(subnet, directory)?;
     let summary = succeeds(subnet, &stopping)?;
     ensure!(summary.contains(&subnet.hotkey("second")?) && summary.contains("no registry") && uid()? == before);
@@ -258,6 +272,7 @@ fn restore(subnet: &Subnet, directory: &str, wallets: &Path) -> Result<()> {
     for node in NODES {
         ensure!(subnet.get(node)?["spec"]["suspend"] == true, "a practice restore has started {node}");
     }
+    fails(subnet, &["start", NODES[1]], &["--old-server-is-off"])?;
     succeeds(subnet, &flags)?;
     fails(subnet, &[practice, &["second", "--incomplete"]].concat(), &["already exists", "--replace"])
 }

@@ -10,6 +10,7 @@ pub(crate) mod sidecar;
 pub(crate) mod space;
 pub(crate) mod state_gate;
 pub(crate) mod storage;
+pub(crate) mod suspension;
 pub(crate) mod target;
 pub(crate) mod transfer;
 pub(crate) mod volume_pod;

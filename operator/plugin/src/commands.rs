@@ -25,6 +25,7 @@ mod restore;
 mod retry;
 mod start;
 mod status;
+mod stop;
 mod undo;
 mod update;
 mod why;
@@ -49,7 +50,10 @@ pub(crate) enum Command {
     Notify(notify::Args),
     Prepare(prepare::Args),
     Copy(copy::Args),
+    #[command(alias = "resume")]
     Start(start::Args),
+    #[command(alias = "suspend")]
+    Stop(stop::Args),
     Restart(restart::Args),
     Move(r#move::Args),
     Update(update::Args),
@@ -78,6 +82,7 @@ pub(crate) fn run(kubectl: &Kubectl, command: &Command) -> Result<ExitCode> {
         Command::Prepare(args) => succeeded(prepare::run(kubectl, args)),
         Command::Copy(args) => succeeded(copy::run(kubectl, args)),
         Command::Start(args) => succeeded(start::run(kubectl, args)),
+        Command::Stop(args) => succeeded(stop::run(kubectl, args)),
         Command::Restart(args) => succeeded(restart::run(kubectl, args)),
         Command::Move(args) => succeeded(r#move::run(kubectl, args)),
         Command::Update(args) => succeeded(update::run(kubectl, args)),

@@ -21,11 +21,11 @@ pub(crate) mod heading {
 /// The title and the subcommands of each group, in display order.
 const GROUPS: &[(&str, &[&str])] = &[
     ("Setup", &["install", "notify"]),
-    ("Migration", &["adopt", "import", "prepare", "copy", "start"]),
+    ("Migration", &["adopt", "import", "prepare", "copy"]),
     ("Monitoring", &["status", "logs", "dashboard"]),
     ("Troubleshooting", &["why", "doctor", "acknowledge", "report"]),
     ("Update", &["update", "approve", "history", "undo", "retry"]),
-    ("Maintenance", &["restart", "move", "backup", "restore"]),
+    ("Maintenance", &["stop", "start", "restart", "move", "backup", "restore"]),
 ];
 
 /// Returns `root` with a help template that lists its subcommands in groups.

@@ -88,6 +88,41 @@ fn restart_replaces_the_pod_and_refused_commands_do_not() -> Result<()> {
 
 #[test]
 #[ignore = "needs a cluster"]
+fn start_resumes_only_what_stop_has_suspended() -> Result<()> {
+    let subnet = Subnet::start("stop")?;
+    deploy(&subnet, spec())?;
+    python(&subnet, "open('/data/scores', 'w').write('kept')")?;
+    let set_suspend = |value: bool| {
+        subnet.run(&[
+            "patch",
+            VALIDATOR,
+            "--type=merge",
+            &format!("--patch={}", json!({ "spec": { "suspend": value } })),
+        ])
+    };
+
+    ensure!(succeeds(&subnet, &["stop", "validator"])? == "validator/validator stopped\n" && pod(&subnet).is_err());
+    ensure!(succeeds(&subnet, &["status", "validator"])?.contains("Suspended"));
+    fails(&subnet, &["status", "another"], "is not in this namespace")?;
+    fails(&subnet, &["restart", "validator"], "kubectl mycelium start validator/validator")?;
+    subnet.run(&["patch", VALIDATOR, "--type=merge", r#"--patch={"spec":{"watchdog":{"retries":false}}}"#])?;
+    ensure!(succeeds(&subnet, &["start", "validator"])? == "validator/validator started\n");
+    ensure!(python(&subnet, "print(open('/data/scores').read())")? == "kept");
+
+    // The annotation of `stop` is still there, but the last suspension is somebody else's.
+    succeeds(&subnet, &["stop", "validator", "--wait=false"])?;
+    set_suspend(false)?;
+    set_suspend(true)?;
+    ensure!(succeeds(&subnet, &["stop", "validator"])?.contains("already stopped"));
+    fails(&subnet, &["start", "validator"], "another copy may be running")?;
+    ensure!(subnet.get(VALIDATOR)?["spec"]["suspend"] == true);
+    succeeds(&subnet, &["resume", "validator", "--force"])?;
+    ensure!(python(&subnet, "print(open('/data/scores').read())")? == "kept");
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs a cluster"]
 fn state_returns_from_a_backup() -> Result<()> {
     let subnet = Subnet::start("state")?;
     subnet.run(&["label", "namespace", subnet.name(), "pod-security.kubernetes.io/enforce=restricted"])?;

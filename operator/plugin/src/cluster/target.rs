@@ -52,11 +52,18 @@ impl Target {
         Ok(target)
     }
 
-    pub(crate) fn check_managed(&self) -> Result<()> {
+    /// Fails if the operator would ignore a change to the workload's spec.
+    pub(crate) fn check_not_paused(&self) -> Result<()> {
         let name = self.workload.reference();
         ensure!(self.workload.metadata.deletion_timestamp.is_none(), "{name} is being deleted");
         ensure!(self.workload.spec["paused"] != true, "{name} is paused: set spec.paused to false");
-        ensure!(self.workload.spec["suspend"] != true, "{name} is suspended: set spec.suspend to false");
+        Ok(())
+    }
+
+    pub(crate) fn check_managed(&self) -> Result<()> {
+        let name = self.workload.reference();
+        self.check_not_paused()?;
+        ensure!(!self.workload.is_suspended(), "{name} is suspended: run `kubectl mycelium start {name}` first");
         match self.current(INVALID_SPEC).filter(|invalid| invalid.status == "True") {
             Some(invalid) => bail!("the spec of {name} is invalid: {}", invalid.message),
             None => Ok(()),

@@ -46,8 +46,6 @@ const RESTORED_FROM: &str = "mycelium.network/restored-from";
 /// The value of `RESTORED_FROM` while a restore is writing to a PVC or a store. It lets a repeated command overwrite
 /// the partly restored data.
 const IN_PROGRESS: &str = "in-progress";
-/// Annotation on a restored workload that is suspended only until the user confirms that the old server is off.
-const AWAITS_START: &str = "mycelium.network/awaits-start";
 
 #[derive(clap::Args, Default, PartialEq)]
 #[command(next_help_heading = "Options for `all`")]

@@ -160,7 +160,7 @@ fn state(target: &Target, origin: Origin<'_>, args: &Args) -> Result<()> {
 
     let name = target.workload.reference();
     if target.workload.is_suspended() {
-        output::note(&format!("{name} stays suspended until you set spec.suspend to false"));
+        output::note(&format!("{name} stays suspended until you run `kubectl mycelium start {name}`"));
         return replace();
     }
     output::note(&format!("suspending {name}. If you interrupt this command, set spec.suspend to false again"));

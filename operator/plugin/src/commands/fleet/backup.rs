@@ -17,6 +17,7 @@ use super::{BackupFlags, Failures, host_paths, objects, pause, say};
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::space::{Reserve, Space};
 use crate::cluster::storage;
+use crate::cluster::suspension::PAUSED;
 use crate::cluster::target::Target;
 use crate::cluster::transfer::Download;
 use crate::cluster::wait::Timeout;
@@ -53,7 +54,7 @@ pub(in crate::commands) fn back_up(
         timeout,
     };
     for (name, workload) in &workloads {
-        if workload.annotation(pause::PAUSED).is_some() {
+        if workload.annotation(PAUSED).is_some() {
             failures.check(name, pause::resume(&Target::of(kubectl, workload.clone())));
         }
         failures.check(name, workload_saver.keys.add(kubectl, workload));

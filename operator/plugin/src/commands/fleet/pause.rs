@@ -1,7 +1,8 @@
 //! `--stop`: suspends a workload while its data is copied, and resumes it no matter how the copy ends.
 //!
 //! After Ctrl-C, a signal handler resumes the workload. After SIGKILL, a guard process resumes it. After a power
-//! failure, an annotation tells the next backup to resume it.
+//! failure, an annotation tells the next backup to resume it. `kubectl mycelium stop` removes that annotation, and the
+//! workload then stays suspended.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
@@ -15,14 +16,13 @@ use jiff::Timestamp;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::cluster::suspension::{PAUSED, STOPPED};
 use crate::cluster::target::Target;
 use crate::cluster::wait::{Progress, Timeout};
 use crate::commands::prepare;
 use crate::output;
 use crate::output::own_errors;
 
-/// Workload annotation with the time at which a backup suspended the workload.
-pub(super) const PAUSED: &str = "mycelium.network/stopped-for-backup";
 /// How long to keep trying to resume a workload while the API server is down.
 const RESUME_TIMEOUT: Timeout = Timeout::new(Duration::from_mins(30));
 const EXIT_INTERRUPTED: i32 = 130;
@@ -51,7 +51,7 @@ pub(super) fn handle_signals() -> Result<()> {
         let paused = paused();
         if let Some(target) = &*paused {
             match resume(target) {
-                Ok(()) => drop(prepare::remove_pod(target)),
+                Ok(_) => drop(prepare::remove_pod(target)),
                 Err(error) => output::note(&format!("error: {error:#}")),
             }
         }
@@ -72,9 +72,14 @@ pub(super) fn while_stopped<T>(
         let mut paused = paused();
         *paused = Some(target.clone());
         output::note(&format!("stopping {} for its copy", target.workload.reference()));
-        target.patch_workload(
-            &json!({ "metadata": { "annotations": { PAUSED: Timestamp::now() } }, "spec": { "suspend": true } }),
-        )?;
+        let current = target.now()?;
+        ensure!(!current.workload.is_suspended(), "it was stopped during the backup: try again");
+        // Unlike a merge patch, this fails if the user stops the workload at the same moment.
+        current.rewrite(|spec, annotations| {
+            spec["suspend"] = json!(true);
+            annotations.insert(PAUSED.into(), Timestamp::now().to_string());
+            annotations.remove(STOPPED);
+        })?;
         drop(paused);
         target.until_stopped(timeout)?;
         let generation = target.now()?.workload.metadata.generation;
@@ -93,7 +98,12 @@ pub(super) fn while_stopped<T>(
     }
     *paused = None;
     drop(paused);
-    (copied, resumed.and_then(|()| target.until_ready(timeout, READY, |_, _| Ok(true)).map(drop)))
+    let restarted = match resumed {
+        Ok(Resumed::Yes) => target.until_ready(timeout, READY, |_, _| Ok(true)).map(drop),
+        Ok(Resumed::NotOurs) => Ok(()),
+        Err(error) => Err(error),
+    };
+    (copied, restarted)
 }
 
 /// Starts a shell that resumes the workload when its standard input closes, which happens however this process exits.
@@ -105,21 +115,45 @@ fn start_guard(target: &Target) -> Result<Child> {
     shell.process_group(0).spawn().context("cannot run /bin/sh")
 }
 
+/// Builds the command that resumes the workload. It fails without a change if the backup's annotation is gone.
 fn resume_command(target: &Target) -> Command {
-    let patch = json!({ "metadata": { "annotations": { PAUSED: null } }, "spec": { "suspend": null } });
+    let patch = json!([
+        { "op": "remove", "path": format!("/metadata/annotations/{}", PAUSED.replace('/', "~1")) },
+        // Removing a field fails if it is missing, as it is after a GitOps tool has reset it.
+        { "op": "add", "path": "/spec/suspend", "value": false },
+        { "op": "remove", "path": "/spec/suspend" },
+    ]);
     let patch = format!("--patch={patch}");
-    target.kubectl.command(&["patch", &target.resource(), "--type=merge", "--field-manager=mycelium-plugin", &patch])
+    target.kubectl.command(&["patch", &target.resource(), "--type=json", "--field-manager=mycelium-plugin", &patch])
 }
 
-pub(super) fn resume(target: &Target) -> Result<()> {
+pub(super) enum Resumed {
+    Yes,
+    /// The workload was left as it is, because the user has stopped or started it in the meantime.
+    NotOurs,
+}
+
+/// Resumes a workload that a backup has suspended.
+pub(super) fn resume(target: &Target) -> Result<Resumed> {
     let name = target.workload.reference();
-    output::note(&format!("starting {name} again"));
     let resumed = RESUME_TIMEOUT.until(|| {
         // In its own process group, kubectl survives a second Ctrl-C.
         let output = resume_command(target).process_group(0).output()?;
+        if output.status.success() {
+            output::note(&format!("starting {name} again"));
+            return Ok(Progress::Done(Resumed::Yes));
+        }
         let error = own_errors(&output.stderr);
         ensure!(!error.contains("(NotFound)") && !error.contains("(Forbidden)"), error);
-        Ok(if output.status.success() { Progress::Done(()) } else { Progress::Pending(error) })
+        if let Ok(now) = target.now()
+            && now.workload.annotation(PAUSED).is_none()
+        {
+            if now.workload.is_suspended() {
+                output::note(&format!("{name} stays suspended, because it was stopped during the backup"));
+            }
+            return Ok(Progress::Done(Resumed::NotOurs));
+        }
+        Ok(Progress::Pending(error))
     });
-    resumed.with_context(|| format!("{name} may still be suspended: set spec.suspend to false"))
+    resumed.with_context(|| format!("{name} may still be suspended: run `kubectl mycelium start {name} --force`"))
 }

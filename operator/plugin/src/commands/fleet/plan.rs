@@ -9,9 +9,10 @@ use super::directory::Directory;
 use super::hotkeys::{self, KeySource};
 use super::index::{Backups, OmittedKey, Saved};
 use super::objects::{CLAIM, Object};
-use super::{AWAITS_START, IN_PROGRESS, RESTORED_FROM, Request, chart, say};
+use super::{IN_PROGRESS, RESTORED_FROM, Request, chart, say};
 use crate::cluster::kubectl::{Kubectl, List};
 use crate::cluster::storage;
+use crate::cluster::suspension::AWAITS_START;
 use crate::cluster::target::Target;
 use crate::{host, output};
 

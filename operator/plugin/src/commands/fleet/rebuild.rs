@@ -16,9 +16,10 @@ use super::directory::Directory;
 use super::index::Cause;
 use super::objects::{CLAIM, MANAGED_BY, Object, SECRET};
 use super::plan::{Step, WorkloadPlan};
-use super::{AWAITS_START, IN_PROGRESS, RESTORED_FROM, Request, hotkeys, placement, save, say};
+use super::{IN_PROGRESS, RESTORED_FROM, Request, hotkeys, placement, save, say};
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::storage;
+use crate::cluster::suspension::{AWAITS_START, STOPPED};
 use crate::cluster::target::Target;
 use crate::cluster::transfer::upload;
 use crate::cluster::volume_pod::{self, VolumePod};
@@ -60,7 +61,7 @@ pub(super) fn run(
         let pod = start_writer(&target, plan, &claims, request)?;
         if plan.exists() {
             say(&format!("{}: stopping it. It stays suspended if this command is interrupted", plan.name));
-            let annotations = json!({ RESTORED_FROM: null, AWAITS_START: null });
+            let annotations = json!({ RESTORED_FROM: null, AWAITS_START: null, STOPPED: null });
             target.patch_workload(
                 &json!({ "metadata": { "annotations": annotations }, "spec": { "suspend": true, "paused": null } }),
             )?;
@@ -230,6 +231,7 @@ fn write_workload(plan: &WorkloadPlan, mut resource: Object) -> Result<()> {
     plan.target.now()?.rewrite(|spec, annotations| {
         *spec = resource.spec_mut().take();
         annotations.remove(FIRST_START);
+        annotations.remove(STOPPED);
         annotations.extend(resource.metadata.annotations.unwrap_or_default());
     })
 }

@@ -74,9 +74,7 @@ pub(super) fn command(kubectl: &Kubectl, workload: &Workload, evidence: &Evidenc
             format!("btcli wallet transfer --wallet-name WALLET --dest {}", evidence.payer().unwrap_or("ACCOUNT"))
         }
         (problems::FOREIGN_SIGNER | reason::PREVIOUS_POD_ACTIVE, _) => with_flags(&["mycelium", "acknowledge", &name]),
-        (reason::SUSPENDED, _) => {
-            with_flags(&["patch", &name, "--type=merge", "--patch", r#"{"spec":{"suspend":false}}"#])
-        }
+        (reason::SUSPENDED, _) => with_flags(&["mycelium", "start", &name]),
         // A new release usually fixes these problems.
         (reason::AWAITING_APPROVAL | PROGRAM_OUTDATED | reason::COMMIT_LOST, _)
             if has(c::IMAGE_CURRENT, reason::AWAITING_APPROVAL) =>

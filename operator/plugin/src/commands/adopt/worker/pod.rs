@@ -13,6 +13,7 @@ use serde_json::json;
 use super::crashes::{self, Crashes};
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::state_gate;
+use crate::cluster::suspension::{REVERTED, STOPPED};
 use crate::cluster::target::{Target, keeps_failing, statuses, unready_reason};
 use crate::cluster::wait::{Progress, Timeout};
 use crate::cluster::workload::Workload;
@@ -31,8 +32,6 @@ const START: Duration = Duration::from_mins(10);
 const OPERATOR_DELAY: Duration = Duration::from_secs(30);
 /// Time limit for each group of API requests, so that a frozen API server cannot block a revert that does not need it.
 const REQUESTS: Duration = Duration::from_secs(30);
-/// Annotation that distinguishes a suspension by `adopt` from one by the user or by a backup.
-const REVERTED: &str = "mycelium.network/migration-reverted";
 
 pub(super) struct Pod {
     kubectl: Kubectl,
@@ -247,7 +246,7 @@ impl Pod {
     fn suspend(&self, is_on: bool) -> Result<()> {
         // In a merge patch, `null` removes the annotation.
         let marker = if is_on { Some("true") } else { None };
-        let annotations = json!({ REVERTED: marker });
+        let annotations = json!({ REVERTED: marker, STOPPED: null });
         let patch =
             format!("--patch={}", json!({ "metadata": { "annotations": annotations }, "spec": { "suspend": is_on } }));
         self.kubectl()
