@@ -39,6 +39,7 @@ use crate::cluster::kubectl::Kubectl;
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
     Install(Box<install::Args>),
+    #[command(alias = "migrate")]
     Adopt(Box<adopt::Args>),
     Import(Box<import::Args>),
     Status(status::Args),
@@ -57,6 +58,7 @@ pub(crate) enum Command {
     Restart(restart::Args),
     Move(r#move::Args),
     Update(update::Args),
+    #[command(alias = "rollback")]
     Undo(undo::Args),
     Retry(retry::Args),
     Approve(approve::Args),

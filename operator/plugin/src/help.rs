@@ -83,6 +83,20 @@ mod tests {
     }
 
     #[test]
+    fn words_that_users_guess_are_understood() {
+        let parse = |line: &str| Args::command().try_get_matches_from(format!("plugin {line}").split(' ')).unwrap();
+        for (guess, command) in [
+            ("rollback sn7", "undo sn7"),
+            ("migrate sn7 --revert", "adopt sn7 --back"),
+            ("install --dry-run", "install --check"),
+            ("suspend sn7", "stop sn7"),
+            ("resume sn7", "start sn7"),
+        ] {
+            assert_eq!(parse(guess), parse(command), "{guess}");
+        }
+    }
+
+    #[test]
     fn mistyped_subcommand_gets_a_suggestion() {
         let text = message_for("statsu");
         assert!(text.contains("'status'"), "{text}");

@@ -107,7 +107,7 @@ pub(crate) struct Args {
     #[arg(short, long)]
     yes: bool,
     /// Revert the migration: stop the pod, copy the files that it wrote back to the host, and restart the old process.
-    #[arg(long, help_heading = heading::MIGRATION)]
+    #[arg(long, alias = "revert", help_heading = heading::MIGRATION)]
     back: bool,
     /// Also stop this pm2 app or container, such as an auto-updater. --back restarts it.
     #[arg(long, value_name = "NAME", help_heading = heading::MIGRATION)]

@@ -51,7 +51,7 @@ const SCRATCH_BYTES: u64 = disk::GIB;
   kubectl mycelium install --endpoint wss://my-node.example --yes")]
 pub(crate) struct Args {
     /// Run the preflight checks and show the plan without changing anything.
-    #[arg(long)]
+    #[arg(long, alias = "dry-run")]
     check: bool,
     /// Do not ask for confirmation.
     #[arg(short, long)]

@@ -23,12 +23,18 @@ use crate::view::summary::Summary;
   # Show validators and miners in all namespaces
   kubectl mycelium status -A
 
+  # Show one validator
+  kubectl mycelium status val-1
+
   # Show all columns
   kubectl mycelium status -o wide
 
   # Print JSON for a script
   kubectl mycelium status -o json")]
 pub(crate) struct Args {
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME. Default: all of them.
+    #[arg(conflicts_with = "all_namespaces")]
+    name: Option<String>,
     /// Show validators and miners in all namespaces.
     #[arg(short = 'A', long)]
     all_namespaces: bool,
@@ -45,7 +51,10 @@ enum Output {
 }
 
 pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
-    let workloads = Workload::list(kubectl, args.all_namespaces)?;
+    let workloads = match &args.name {
+        Some(name) => vec![Workload::find(kubectl, name)?],
+        None => Workload::list(kubectl, args.all_namespaces)?,
+    };
     if let Some(outage) = operator::outage(kubectl) {
         output::note(&format!("warning: {outage}"));
     }
@@ -67,6 +76,10 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
             let tables = [&validators, &miners].into_iter().filter(|rows| !rows.is_empty());
             let tables: Vec<_> = tables.map(|rows| table::text(rows, width, args.all_namespaces)).collect();
             output::print(&tables.join("\n"))?;
+            if args.name.is_some() {
+                output::note(&format!("For details, run `kubectl mycelium why {}`.", workloads[0].reference()));
+                return Ok(ExitCode::SUCCESS);
+            }
             if let Some(total) = total(&validators) {
                 output::note(&format!(
                     "Validator dividends a day, before they are shared with delegators and parents: {total}"
