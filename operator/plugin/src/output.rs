@@ -138,12 +138,31 @@ pub(crate) fn without_colours(line: &str) -> String {
 pub(crate) fn own_errors(stderr: &[u8]) -> String {
     let message = String::from_utf8_lossy(stderr);
     let own = message.split("\ncommand terminated with exit code").next().unwrap_or_default();
-    own.trim().trim_start_matches("error: ").to_owned()
+    let lines: Vec<&str> = own.lines().filter(|line| !is_kubectl_log(line)).collect();
+    let useful = if lines.is_empty() { own.to_owned() } else { lines.join("\n") };
+    useful.trim().trim_start_matches("error: ").to_owned()
+}
+
+/// Returns whether a line is from kubectl's own log, which it prints for each retry before the actual error. Such a
+/// line starts with the level, date and time, as in `E0104 18:53:57.123456`.
+fn is_kubectl_log(line: &str) -> bool {
+    let Some(rest) = line.strip_prefix(['I', 'W', 'E']) else { return false };
+    let shape: String = rest.chars().take(14).map(|one| if one.is_ascii_digit() { '0' } else { one }).collect();
+    shape == "0000 00:00:00."
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn error_leaves_out_the_log_of_kubectl() {
+        let retry = "E0104 18:53:57.123456    4242 memcache.go:265] \"Unhandled Error\" err=\"connection refused\"";
+        let refused = "The connection to the server 127.0.0.1:6443 was refused";
+        assert_eq!(own_errors(format!("{retry}\n{retry}\n{refused}\n").as_bytes()), refused);
+        assert_eq!(own_errors(retry.as_bytes()), retry);
+        assert_eq!(own_errors(b"Error from server (NotFound): no pod"), "Error from server (NotFound): no pod");
+    }
 
     #[test]
     fn printed_flag_reaches_a_program_unchanged() {

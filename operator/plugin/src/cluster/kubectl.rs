@@ -4,7 +4,7 @@
 //! `kubectl exec` anyway.
 
 use std::io::{Seek as _, Write as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::Instant;
 
@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::cluster::launch;
+use crate::host;
 use crate::output::own_errors;
 
 /// The flags that select cluster, user and namespace. They are passed on to kubectl.
@@ -92,8 +93,19 @@ impl Kubectl {
             Some(deadline) => output_until(command, deadline)?,
         };
         let output = output.context("cannot run kubectl: install it, and add its directory to PATH")?;
-        ensure!(output.status.success(), "{}", own_errors(&output.stderr));
+        ensure!(output.status.success(), "{}", self.with_kubeconfig_hint(own_errors(&output.stderr)));
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+
+    /// Points to the kubeconfig that `install` has saved, if kubectl has not found a usable one. The kubectl of k3s
+    /// falls back to a file that only root can read, and any other kubectl to `localhost:8080`.
+    fn with_kubeconfig_hint(&self, error: String) -> String {
+        let lacks_config = error.contains("error loading config file") || error.contains("server localhost:8080");
+        let has_copy = k3s_kubeconfig().is_ok_and(|path| path.is_file());
+        if lacks_config && has_copy && !self.names_cluster() {
+            return format!("{error}\nTo use this machine's k3s, run: export KUBECONFIG=~/.kube/k3s.yaml");
+        }
+        error
     }
 
     /// Runs `kubectl get` and parses the result. Pagination is disabled, so a list of any length takes one request.
@@ -127,6 +139,11 @@ impl Kubectl {
         let pod = format!("pod/{pod}");
         self.run(&[&["exec", &pod, "--container=sidecar", "--", "mycelium-sidecar"], args].concat())
     }
+}
+
+/// Returns the path at which `install` saves the user's copy of the k3s kubeconfig.
+pub(crate) fn k3s_kubeconfig() -> Result<PathBuf> {
+    Ok(host::home()?.join(".kube/k3s.yaml"))
 }
 
 fn output_until(command: Command, deadline: Instant) -> Result<std::io::Result<Output>> {

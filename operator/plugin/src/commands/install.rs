@@ -26,7 +26,7 @@ use self::k3s::PodNetwork;
 use self::server::Server;
 use self::values::Values;
 use crate::cluster::disk;
-use crate::cluster::kubectl::Kubectl;
+use crate::cluster::kubectl::{Kubectl, k3s_kubeconfig};
 use crate::cluster::wait::Timeout;
 use crate::{host, output};
 
@@ -197,7 +197,7 @@ impl Plan {
     fn steps(&self) -> Result<Vec<String>> {
         let mut steps: Vec<String> = self.new_k3s.iter().flat_map(k3s::Installation::steps).collect();
         if self.new_k3s.is_some() || self.cluster.as_ref().is_some_and(Cluster::lacks_kubeconfig) {
-            steps.push(format!("Copy the kubeconfig to {}, with mode 0600", k3s::copy_of_kubeconfig()?.display()));
+            steps.push(format!("Copy the kubeconfig to {}, with mode 0600", k3s_kubeconfig()?.display()));
         }
         if let Some(path) = self.helm.destination(self.keeps_helm_as_root()) {
             steps.push(format!("Save Helm {} as {}", helm::VERSION, path.display()));
@@ -257,8 +257,7 @@ impl Plan {
 
         output::print(&format!("The operator is running in namespace {}.\n", self.main.namespace))?;
         if cluster.is_without_context && !host::is_root() {
-            let export =
-                format!("export KUBECONFIG={}", output::shell([&*k3s::copy_of_kubeconfig()?.to_string_lossy()]));
+            let export = format!("export KUBECONFIG={}", output::shell([&*k3s_kubeconfig()?.to_string_lossy()]));
             output::print(&format!("To use kubectl, run this line and add it to ~/.bashrc:\n  {export}\n"))?;
         }
         Ok(())

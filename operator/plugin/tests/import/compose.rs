@@ -193,6 +193,12 @@ fn wallet_is_found_in_each_form_of_mount() {
 }
 
 #[test]
+fn name_of_a_chain_as_the_network_gets_a_warning() {
+    let warns = |flag| Project::validator("").import(&["compose.yaml", flag]).notes.contains("the name of a chain");
+    assert!(warns("--network=finney") && !warns("--network=default"));
+}
+
+#[test]
 fn existing_network_replaces_the_new_one() {
     let imported = Project::validator("").import(&["compose.yaml", "--network=default"]);
     assert_eq!((imported.objects.len(), &imported.spec()["networkRef"]["name"]), (1, &json!("default")));

@@ -39,6 +39,7 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
         let message = format!("{} does not name the subnet: pass --netuid", context.input());
         context.report.errors.push(services[0].place.error(message));
     }
+    warn_of_chain_name(&services[0], context);
     let network = network.unwrap_or_default();
     let endpoints = endpoints(&services[0], context);
     let wallet = wallet::find(&mut services[0], args)?;
@@ -260,4 +261,18 @@ fn watchdog(role: Role, has_database: bool) -> Value {
         watchdog["restoreFiles"] = json!(false);
     }
     watchdog
+}
+
+/// Warns if `--network` is the name of a chain, which is what that flag means in `btcli`.
+fn warn_of_chain_name(service: &Service, context: &mut Context) {
+    const CHAINS: [&str; 6] = ["finney", "test", "testnet", "mainnet", "local", "archive"];
+    if let Some(name) = context.args.network.as_deref()
+        && CHAINS.contains(&name)
+    {
+        let message = format!(
+            "--network={name} looks like the name of a chain, but it selects an existing Network resource: \
+             unless you have created a Network with that name, remove the flag"
+        );
+        context.report.warn(&service.place, message);
+    }
 }

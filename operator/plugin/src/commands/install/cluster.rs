@@ -13,7 +13,7 @@ use super::check::Check;
 use super::helm::Release;
 use super::k3s;
 use crate::cluster::disk::{Disk, GIB};
-use crate::cluster::kubectl::{Kubectl, List};
+use crate::cluster::kubectl::{Kubectl, List, k3s_kubeconfig};
 use crate::cluster::wait::{Progress, Timeout};
 use crate::host;
 
@@ -88,7 +88,7 @@ impl Cluster {
     }
 
     pub(super) fn lacks_kubeconfig(&self) -> bool {
-        self.is_without_context && k3s::copy_of_kubeconfig().is_ok_and(|path| !path.exists())
+        self.is_without_context && k3s_kubeconfig().is_ok_and(|path| !path.exists())
     }
 
     pub(super) fn is_k3s(&self) -> bool {

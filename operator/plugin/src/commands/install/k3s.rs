@@ -25,6 +25,7 @@ use super::check::Check;
 use super::release;
 use super::server::Server;
 use crate::cluster::disk::Disk;
+use crate::cluster::kubectl::k3s_kubeconfig;
 use crate::{host, output};
 
 /// The k3s version to install, from the stable channel. The local test cluster runs an older Kubernetes version.
@@ -119,14 +120,10 @@ pub(super) fn kubeconfig() -> Result<Option<String>> {
     Ok(None)
 }
 
-pub(super) fn copy_of_kubeconfig() -> Result<PathBuf> {
-    Ok(host::home()?.join(".kube/k3s.yaml"))
-}
-
 /// Copies the k3s kubeconfig to `~/.kube/k3s.yaml`. A different file at that path is renamed rather than overwritten,
 /// because it may be the only way to access another cluster.
 pub(super) fn copy_kubeconfig() -> Result<()> {
-    let (path, text) = (copy_of_kubeconfig()?, kubeconfig()?.context("k3s did not write a kubeconfig")?);
+    let (path, text) = (k3s_kubeconfig()?, kubeconfig()?.context("k3s did not write a kubeconfig")?);
     let directory = path.parent().context("the kubeconfig has no directory")?;
     let write = || -> Result<()> {
         fs::create_dir_all(directory)?;
