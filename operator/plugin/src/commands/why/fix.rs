@@ -134,7 +134,9 @@ pub(super) fn command(kubectl: &Kubectl, workload: &Workload, evidence: &Evidenc
             Some(pod),
         ) => log(pod),
         (problems::WEIGHTS_LATE, _) if workload.status.phase == Some(Phase::OnTrial) => {
-            format!("{} # unless the log shows that it is still warming up", with_flags(&["mycelium", "undo", &name]))
+            // Without the old files, the old code would run on scores that the new code may have converted.
+            let undo = with_flags(&["mycelium", "undo", &name, "--restore-files"]);
+            format!("{undo} # unless the log shows that it is still warming up")
         }
         (_, Some(pod)) if problem.is_symptom() => log(pod),
         _ => with_flags(&["describe", &name]),
@@ -214,7 +216,9 @@ mod tests {
             workload.status.phase = Some(phase);
             let late = crds::v1alpha1::problems::rank(&workload.status, true, NOW).remove(0);
             let fix = command(&Kubectl::default(), &workload, &Evidence::default(), &late);
-            assert_eq!([late.message.contains("undo"), fix.contains("undo")], [names_undo; 2], "{late:?}");
+            for word in ["undo", "--restore-files"] {
+                assert_eq!([late.message.contains(word), fix.contains(word)], [names_undo; 2], "{word}: {late:?}");
+            }
         }
     }
 
