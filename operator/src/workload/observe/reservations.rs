@@ -15,6 +15,7 @@ use crate::cluster::hotkeys::FoundHotkey;
 use crate::context::Context;
 use crate::error::{ApiContext as _, Error};
 use crate::model::genesis::{confirmed_genesis, genesis};
+use crate::model::replicas::base_name;
 use crate::model::workload::{Kind, Workload, WorkloadKey, WorkloadResource};
 use crate::resources::{claim, reservation};
 
@@ -50,7 +51,7 @@ pub(super) async fn outdated(
     let is_other = |held: &Reserved| held.spec.holder.uid == workload.uid && held.spec.hotkey != wanted;
     let mut others = ctx.caches.reservations.select(is_other);
 
-    let mounted = pod.and_then(claim::mounted);
+    let mounted = pod.and_then(claim::mounted).map(base_name);
     let is_used_by_pod = |hotkey: Hotkey| {
         let (claim_name, _) = claim_of(ctx, workload, &hotkey);
         mounted == Some(claim_name.as_str())

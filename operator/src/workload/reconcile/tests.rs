@@ -805,6 +805,25 @@ async fn another_hotkey_has_a_volume_of_its_own_and_the_old_one_finds_its_volume
 }
 
 #[tokio::test]
+async fn old_hotkey_stays_reserved_while_a_pod_runs_on_another_replica() {
+    let world = World::new().with_secret();
+    world
+        .server
+        .put(VALIDATOR, written(|value| value["metadata"]["annotations"] = json!({ labels::ACTIVE_REPLICA: "1" })));
+    world.settle().await;
+    world.set_ready(POD);
+    world.settle().await;
+    assert_ne!(world.mounted(), "state-validator-v1");
+
+    world.ask_for(2);
+    world.reconcile(&world.stored()).await;
+    assert!(world.server.get(POD).is_some());
+    assert!(world.reserved("validator-uid").contains(&hotkey(1).to_string()));
+    world.settle().await;
+    assert_eq!(world.reserved("validator-uid"), [hotkey(2).to_string()]);
+}
+
+#[tokio::test]
 async fn a_new_validator_of_the_same_name_gets_no_volume_of_another_hotkey() {
     let world = World::new().with_secret().with_running_validator().await;
     let workload = deleted(&world, |_| {});
