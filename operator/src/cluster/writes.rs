@@ -136,8 +136,8 @@ impl ObjectWriter<'_> {
         ignore_missing(deleted).during(|| format!("delete Pod {namespace}/{name}"))
     }
 
-    /// Applies an object, unless the live object contains all its fields and was last applied from the same desired
-    /// object. Returns whether it wrote anything.
+    /// Writes `desired` with server-side apply, and returns whether a write was needed. The write is skipped if the
+    /// operator last applied the same content, and nobody has changed those fields since.
     pub(crate) async fn apply_if_needed<K>(&self, namespace: &str, desired: K) -> Result<bool, Error>
     where
         K: Cached + Resource<DynamicType = (), Scope = NamespaceResourceScope>,

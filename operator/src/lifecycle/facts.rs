@@ -48,8 +48,8 @@ pub(crate) struct Facts<'a> {
     /// Numbers of the history entries that the user wants retried. These requests are made by editing or deleting a
     /// history ConfigMap, as in release 328bdb4.
     pub(crate) retried: &'a [u32],
-    /// The changes to the Network or the sidecar image that the next pod may have, because they have worked on another
-    /// workload. Only known while there is no pod.
+    /// The new Network settings and sidecar images that the next pod is allowed to use, because they have worked on
+    /// another workload. `None` while a pod exists, because this only matters when one is created.
     pub(crate) cleared_changes: Option<&'a BTreeSet<String>>,
 }
 

@@ -64,7 +64,7 @@ pub(super) struct Following {
     pub(super) state: ReleaseState,
     /// The release that is still waiting to be installed, which becomes `History::waiting`.
     pub(super) waiting: Option<Waiting>,
-    /// The release to install now that its wait has ended, which becomes `History::updates`.
+    /// The release to install now, because it no longer waits for anything. The next history stores it as `updates`.
     pub(super) install: Option<Vec<Update>>,
     /// The images to download.
     pub(super) images: Pulls,

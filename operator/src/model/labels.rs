@@ -50,7 +50,7 @@ pub(crate) const SIDECAR_CHANGED: &str = "mycelium.network/sidecar-changed";
 /// Pod annotation: marks a pod that was created from the last working pod, because the spec is invalid or a Network or
 /// sidecar change must not be used yet.
 pub(crate) const RESTORED: &str = "mycelium.network/restored";
-/// Pod annotation: the images with which `spec.updates` has replaced those of the template, as JSON.
+/// Pod annotation that lists, as JSON, the newer images that the pod runs instead of its template's images.
 pub(crate) const UPDATE: &str = "mycelium.network/update";
 /// Pod annotation: marks a pod that retries its git commit in an empty Python environment, because the commit crashed
 /// with the packages of an earlier commit.

@@ -6,8 +6,8 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 pub(super) const FILE: &str = "sent.v2.json";
-/// The file that release b397633 wrote. Its values are plain strings, and it records only a workload's first problem:
-/// `"WORKLOAD problem": "REASON HEALTH"`.
+/// Name of the file in which release b397633 recorded the notifications that it had sent. It has one string for each
+/// workload, with the reason and health of that workload's first problem: `"WORKLOAD problem": "REASON HEALTH"`.
 const FILE_V1: &str = "sent.v1.json";
 
 /// The last record sent for each topic. The keys are `WORKLOAD problem REASON`, `WORKLOAD change` and [`DAILY`].

@@ -56,7 +56,7 @@ pub(crate) struct Checked {
     pub(crate) next_in: Option<Duration>,
 }
 
-/// The check results for all feeds of a workload.
+/// The latest answers from the registries and the git server in which a workload looks for new releases.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Checks {
     /// Results by container name.

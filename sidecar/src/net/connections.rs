@@ -282,8 +282,8 @@ impl Connections {
         Arc::new(Self { limits, open: Mutex::default() })
     }
 
-    /// Admits a new connection from `origin`. If a limit has been reached, closes a connection that is waiting for its
-    /// client to make room, or else refuses the new one.
+    /// Admits a new connection from `origin`. If a limit has been reached, makes room by closing a connection that is
+    /// only waiting for its client. If there is no such connection, refuses the new one.
     fn admit(self: &Arc<Self>, origin: Option<Origin>) -> Result<Place, Refusal> {
         let mut open = self.open.lock();
         let of_origin = origin.and_then(|origin| open.of_origin.get(&origin)).copied().unwrap_or_default();

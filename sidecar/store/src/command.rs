@@ -22,10 +22,11 @@ use crate::{ApplyError, Maintenance, RestorePart, WeightTable};
 /// A change of the replicated state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Replaces the election weights. The leader computes them with [`crate::election_weights::next`], once per epoch.
+    /// Replaces the election weights: each member's tier and stake, which decide who should lead. The leader computes
+    /// them with [`crate::election_weights::next`], once per epoch.
     ///
-    /// The log contains the result instead of the inputs, because replicas must agree even if their versions compute
-    /// bands differently.
+    /// The log contains the result instead of the inputs, because replicas must agree even if their versions rank the
+    /// members differently.
     ReplaceWeights(WeightTable),
     /// Binds a hotkey to the Raft node on its current disk, and retires the previous node id of the hotkey forever.
     RecordMember(MemberRecord),

@@ -82,8 +82,8 @@ impl Failover {
         Self { waits, recheck: Some(RECHECK), ..Self::default() }
     }
 
-    /// Returns a failover that leaves the pod unchanged and reports that it is waiting for `kube_node`, if that
-    /// Kubernetes node is down. Does nothing if only the sidecar is unreachable.
+    /// If `kube_node` is down, returns a plan that blocks all changes to the pod and reports the wait. If only the
+    /// sidecar is unreachable, returns an empty plan, so that the reconcile continues as usual.
     fn hold_if_down(kube_node: &KubeNode, detail: &str) -> Self {
         if kube_node.is_down() { Self { holds_pod: true, ..Self::wait(kube_node, detail) } } else { Self::default() }
     }

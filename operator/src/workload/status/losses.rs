@@ -18,8 +18,8 @@ const HOUR: SignedDuration = SignedDuration::from_hours(1);
 const DAY: SignedDuration = SignedDuration::from_hours(24);
 const WEEK: SignedDuration = SignedDuration::from_hours(7 * 24);
 
-/// Number of consecutive samples of requests that must have too few answers before a loss is reported. A sample never
-/// splits the requests between two status updates, so a short fault spoils at most two samples.
+/// How many consecutive samples must have too few answers before a loss is reported. A sample is a batch of a miner's
+/// requests, and only ends at a status update, so a short fault spoils at most two samples.
 const SAMPLES: usize = 3;
 /// Minimum number of requests in a sample.
 const SAMPLE_REQUESTS: u32 = 10;

@@ -59,7 +59,8 @@ pub(crate) fn with_due(neuron: NeuronStatus, metagraph: &Metagraph, watchdog: Op
     NeuronStatus { weights_due_block: Some(due), weights_due_time, ..neuron }
 }
 
-/// Returns the latest lost weight commit of each mechanism for which the chain has not applied newer weights.
+/// Returns the weight commits that the chain will never apply: at most one for each mechanism, the newest. A commit is
+/// left out once the chain has applied newer weights in its mechanism.
 ///
 /// A restarted sidecar cannot always rediscover an earlier loss, because subtensor nodes prune the state of old blocks.
 /// A loss therefore stays in the status until the sidecar reports newer weights.

@@ -9,8 +9,8 @@ use crate::rpc::wire::{WireError, decode, encode};
 /// Maximum number of commands, comparisons and operations in an envelope: 256 transactions with two full branches.
 const STEPS_MAX: usize = 256 * 257;
 
-/// Maximum size of a request that is not an envelope, in bytes. The limit is needed because the lists in other commands
-/// are decoded without a length limit.
+/// Maximum size in bytes of any request other than a signed batch of store changes (an envelope). Such requests can
+/// contain lists that are decoded without a length limit.
 const OTHER_BYTES_MAX: usize = 4096;
 
 /// The two bytes that follow the version byte in a request with an envelope: the variant indexes of

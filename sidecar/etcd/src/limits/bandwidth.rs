@@ -141,7 +141,8 @@ impl Bandwidth {
         }
     }
 
-    /// Time until a caller may continue, if the number of callers with a debt stays the same.
+    /// Returns how long a caller that has exceeded its bandwidth must wait. The rate is shared between all such
+    /// callers, so this assumes that their number stays the same.
     fn delay(&self, caller: &str) -> Option<Duration> {
         let mut debts = self.debts.lock();
         debts.pay(self.rate);

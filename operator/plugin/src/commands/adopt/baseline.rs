@@ -91,8 +91,8 @@ impl Subject {
 }
 
 impl Mechanism {
-    /// Extracts the state of the neuron `own` from a mechanism's weights. Weights only count if `is_recent` accepts
-    /// the block of their last update.
+    /// Collects the weights of the validator `own` in one mechanism, and the consensus of the other validators. A
+    /// validator is ignored if `is_recent` rejects the block of its last weights.
     fn of(own: &Neuron, mechanism: &MechanismWeights, is_recent: impl Fn(u64) -> bool) -> Self {
         let mut weights = Shares::new();
         let mut votes = Vec::new();

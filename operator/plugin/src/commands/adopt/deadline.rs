@@ -104,8 +104,8 @@ fn has_pending_commit(baseline: &Baseline, now: &HotkeyState, status: &WorkloadS
     has_committed && !is_rejected
 }
 
-/// Tracks whether the pod is overdue. The chain is only read after the deadline, unless the migration lacks a
-/// [`Baseline`], the chain state from before the old validator stopped.
+/// Tracks whether the pod has missed its deadline for setting weights or serving requests. To save calls, the chain is
+/// only read after the deadline. The exception is a migration without a [`Baseline`], which is read at once.
 #[derive(Default)]
 pub(super) struct Watch {
     last_read: Option<Instant>,

@@ -145,7 +145,8 @@ pub(super) fn walk(
     walker.walk(&root, &mut |entry| visit(entry, entry.local.strip_prefix(from)?))
 }
 
-/// Returns whether entries of this class are copied. Caches and logs are included, but the pod installs its own code.
+/// Returns whether a file or directory is copied to the pod. Data, caches and logs are copied. Code is not, because the
+/// pod installs it again.
 pub(super) fn is_portable(class: Class, path: &Path, is_directory: bool) -> bool {
     match class {
         Class::Data | Class::Cache | Class::Log => true,

@@ -12,12 +12,13 @@ use tempfile::NamedTempFile;
 use super::archive::{Archive, Entry, below};
 use super::changes::{Changes, Comparison, Existing};
 
-/// Applies the changes to `root`. Before changing anything, saves every file that it replaces or removes in `aside`.
+/// Copies the pod's files from `archive` into the host directory `root`. Before changing anything, saves every file
+/// that it replaces or removes in `aside`.
 ///
 /// 1. Decides which changes to make.
 /// 2. Saves the affected files.
 /// 3. Removes paths, with the contents of a directory before the directory itself.
-/// 4. Truncates the SQLite journals that the pod does not have.
+/// 4. Empties the host's leftover SQLite journals, which would corrupt the databases from the pod.
 /// 5. Writes the pod's files.
 pub(super) fn put(archive: &Archive, comparison: &Comparison, root: &Path, aside: &Path) -> Result<Changes> {
     let existing = |path: &Path| match fs::symlink_metadata(below(root, path)) {

@@ -35,7 +35,7 @@ pub(super) struct Server {
     /// Whether the pod was resumed after a failed revert, and its weights have not been compared since.
     has_resumed: bool,
     has_worked: bool,
-    /// Whether the last attempt to start the old validator or the pod left neither running.
+    /// Whether a start has failed, so that neither the old validator nor the pod is running.
     is_down: bool,
     /// The files that the old validator is missing. Only checked when the pod is failing or overdue.
     missing: Vec<String>,
