@@ -323,7 +323,9 @@ fn suspended(workload: &Workload) -> Verdict {
         Verdict {
             status: "True",
             reason: reason::SUSPENDED.into(),
-            message: "the resource is suspended: set spec.suspend to false to start the pod".into(),
+            message:
+                "the resource is suspended: `kubectl mycelium start` resumes it, as does setting spec.suspend to false"
+                    .into(),
         }
     } else {
         Verdict::no(reason::AS_EXPECTED, "the resource is not suspended")

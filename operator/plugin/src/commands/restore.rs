@@ -160,10 +160,12 @@ fn state(target: &Target, origin: Origin<'_>, args: &Args) -> Result<()> {
 
     let name = target.workload.reference();
     if target.workload.is_suspended() {
-        output::note(&format!("{name} stays suspended until you run `kubectl mycelium start {name}`"));
+        output::note(&format!("{name} stays suspended: `kubectl mycelium start {name}` resumes it"));
         return replace();
     }
-    output::note(&format!("suspending {name}. If you interrupt this command, set spec.suspend to false again"));
+    output::note(&format!(
+        "suspending {name}. If you interrupt this command, run `kubectl mycelium start {name} --force`"
+    ));
     target.patch_workload(&json!({ "spec": { "suspend": true } }))?;
     let mut imported = replace();
     if is_first && imported.is_ok() {
@@ -171,7 +173,7 @@ fn state(target: &Target, origin: Origin<'_>, args: &Args) -> Result<()> {
     }
     let resumed = target.patch_workload(&json!({ "spec": { "suspend": null } }));
     drop(volume);
-    resumed.with_context(|| format!("{name} is still suspended: set spec.suspend to false"))?;
+    resumed.with_context(|| format!("{name} is still suspended: run `kubectl mycelium start {name} --force`"))?;
     imported?;
     output::note("the files are restored");
     let pod = target.until_ready(timeout, UP_TO_DATE, |_, pod| Ok(target.is_other(pod)))?;

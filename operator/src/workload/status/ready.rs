@@ -61,7 +61,10 @@ pub(super) fn ready(
         return not_ready_because(up_to_date);
     }
     if workload.spec.suspend {
-        return Verdict::no(reason::SUSPENDED, "the resource is suspended: set spec.suspend to false to start the pod");
+        return Verdict::no(
+            reason::SUSPENDED,
+            "the resource is suspended: `kubectl mycelium start` resumes it, as does setting spec.suspend to false",
+        );
     }
 
     let needed = if observed.chain.is_unreadable() { &[c::HOTKEY_RESERVED][..] } else { &NEEDED };
