@@ -36,7 +36,7 @@ pub(crate) enum CallFailure {
     Parameters(&'static str, serde_json::Error),
     #[error("block_hash: `{0}` is not a block hash: use 64 hex digits with 0x")]
     BlockHash(String),
-    #[error("the node at `{endpoint}` rejected `{method}`: {message}")]
+    #[error("the subtensor node at `{endpoint}` rejected `{method}`: {message}")]
     Refused { endpoint: Endpoint, method: String, message: String },
 }
 

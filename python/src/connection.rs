@@ -41,7 +41,7 @@ pub(crate) enum ConnectionFailure {
     Lost(ChainError),
     #[error("no response within {} s: check the endpoint, or use a longer `timeout`", .0.as_secs_f64())]
     Timeout(Duration),
-    #[error("`{endpoint}` does not respond like a node of Bittensor ({cause}): check the address")]
+    #[error("`{endpoint}` does not respond like a subtensor node ({cause}): check the address")]
     NoNode { endpoint: Endpoint, cause: String },
     #[error("`{0}` belongs to another chain than the other endpoints: remove it")]
     OtherChain(Endpoint),

@@ -81,7 +81,7 @@ impl SecretKey {
         pair.map(Into::into).map_err(|failure| {
             let text = match &failure {
                 KeyError::File { source, .. } if matches!(**source, KeyError::Encrypted) => format!(
-                    "key file `{shown}` is encrypted: pass its `password`, or set the variable {}",
+                    "key file `{shown}` is encrypted: pass its `password`, or set the environment variable {}",
                     Password::variable_of(shown.as_ref())
                 ),
                 KeyError::File { source, .. } => format!("key file `{shown}`: {source}"),

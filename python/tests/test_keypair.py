@@ -215,7 +215,9 @@ def test_hotkey_files_of_all_kinds_are_read(name: str, password: str | None, add
 
 def test_errors_of_wallets_name_the_file_and_the_fix(wallets: Path) -> None:
     path = wallets / "alice" / "hotkeys" / "hotkey-ansible"
-    with pytest.raises(WalletError, match="is encrypted: pass its `password`, or set the variable BT_PW_") as raised:
+    with pytest.raises(
+        WalletError, match="is encrypted: pass its `password`, or set the environment variable BT_PW_"
+    ) as raised:
         load_hotkey_keypair("alice", path.name)
     assert raised.value.path == str(path)
     with pytest.raises(ValueError, match="wrong password"):

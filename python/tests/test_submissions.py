@@ -194,7 +194,7 @@ def test_call_ends_if_the_chain_stops(running: Devchain, fault: str, wait: tuple
     patient = SubstrateInterface(running.url)
     extrinsic = patient.create_signed_extrinsic(patient.compose_call("System", "remark", {"remark": b""}), SIGNER)
     running.inject(fault)
-    with pytest.raises(OutcomeUnknownError, match=r"the node has had no new (final )?block for"):
+    with pytest.raises(OutcomeUnknownError, match=r"the subtensor node has had no new (final )?block for"):
         SubstrateInterface(running.url, timeout=3).submit_extrinsic(extrinsic, *wait)
 
 

@@ -40,12 +40,12 @@ use utoipa::ToSchema;
 /// Format version of [`Checkpoint`] and of its parts.
 pub(crate) const VERSION: u32 = 1;
 
-/// A copy of the program's directory.
+/// A checkpoint: a copy of the validator's files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub(crate) struct Checkpoint {
     /// Version of the format.
     pub(crate) version: u32,
-    /// Start of the program that has written the files. A later start has a higher number.
+    /// Identifies the run of the validator that wrote the files. A later run has a higher number.
     pub(crate) run: u64,
     /// Time of the copy, in milliseconds since 1970.
     pub(crate) time_ms: u64,
@@ -60,9 +60,9 @@ pub(crate) struct Checkpoint {
 pub(crate) struct NewestCheckpointBody {
     /// The newest whole checkpoint; null if there is none.
     pub(crate) checkpoint: Option<Checkpoint>,
-    /// Revision of the store that has its parts.
+    /// Store revision that contains the checkpoint's parts.
     pub(crate) revision: i64,
-    /// Why the group may have a newer one; null if it has none.
+    /// Why the group may have a newer checkpoint than this one; null if there is no newer checkpoint.
     pub(crate) warning: Option<String>,
 }
 

@@ -168,7 +168,7 @@ pub struct AxonGateSpec {
 }
 
 impl AxonGateSpec {
-    /// Next to the ports that the sidecar uses.
+    /// The default port is next to the sidecar's other ports.
     fn default_port() -> i32 {
         9103
     }

@@ -28,7 +28,7 @@ pub fn logs_secret(pod: &str) -> String {
     format!("{pod}-last-lines")
 }
 
-/// The key of a revision in that Secret.
+/// The key of a revision in the Secret that holds the logs of removed pods.
 pub fn logs_key(revision: u32) -> String {
     format!("revision-{revision}")
 }

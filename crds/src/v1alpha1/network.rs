@@ -84,7 +84,7 @@ pub struct NetworkSpec {
 }
 
 impl Network {
-    /// Whether the group has validators of other owners, or is to get them.
+    /// Returns whether the group is configured to include validators run by other owners.
     pub fn shares_group(&self) -> bool {
         let group = self.status.as_ref().and_then(|status| status.group.as_ref());
         !self.spec.group.external.is_empty() || group.is_some_and(|group| !group.joined_through.is_empty())

@@ -22,7 +22,7 @@ pub const BLOCK_SECONDS: u64 = 12;
 /// How long a pod may take to start before it counts as failed. Subnet images are gigabytes in size.
 pub const START: SignedDuration = SignedDuration::from_mins(15);
 
-/// Reason of a sidecar that has found another signer of its hotkey.
+/// The sidecar has detected another process signing with its hotkey.
 pub const FOREIGN_SIGNER: &str = "ForeignSigner";
 /// The operator has written no status.
 pub const NO_STATUS: &str = "NoStatus";
@@ -99,7 +99,7 @@ impl Problem {
         Self { cause: Some(cause.into()), ..self }
     }
 
-    /// What follows the name of a node with this health, in `why` and in a notification.
+    /// Returns the text that follows the workload's name in `why` and in notifications.
     pub fn sentence(&self, health: Health) -> String {
         let state = match health {
             Health::Failing => "is failing",
@@ -109,43 +109,45 @@ impl Problem {
         format!("{state} ({}): {}", self.reason, self.message)
     }
 
-    /// Whether all peers have this loss of earnings too, so that the owner has nothing to fix.
+    /// Returns whether this drop in earnings affects all peers, so that the owner has nothing to fix.
     pub fn is_shared_loss(&self) -> bool {
         self.has_cause(FallCause::Burn) || self.has_cause(FallCause::SubnetEmission)
     }
 
-    /// Whether this is a loss of earnings with that cause.
+    /// Returns whether this problem is a drop in earnings with the given cause.
     pub fn has_cause(&self, cause: FallCause) -> bool {
         self.cause.as_deref() == Some(cause.name())
     }
 
-    /// Whether this says only that weights are missing, and not why.
+    /// Returns whether this problem only reports missing weights, without their cause.
     pub fn is_symptom(&self) -> bool {
         [reason::WEIGHTS_STALE, reason::WEIGHTS_NEVER_SET, WEIGHTS_LATE, NO_OWN_WEIGHTS].contains(&self.reason.as_str())
     }
 }
 
-/// Seconds since the last weights, and their age in blocks. The operator writes the age only once in an epoch.
+/// Returns the age of the last weights in seconds and in blocks. The operator updates the age in the status only once
+/// per epoch, so the elapsed time is also taken into account.
 pub fn weights_age(neuron: &NeuronStatus, now: Timestamp) -> Option<(u64, u64)> {
     let seconds = u64::try_from(now.as_second() - neuron.last_weights_time.as_ref()?.0.as_second()).unwrap_or(0);
     Some((seconds, neuron.weights_age_blocks?.max(seconds / BLOCK_SECONDS)))
 }
 
 impl NeuronStatus {
-    /// The age above which the weights are late for any validator. An earlier operator has only written the cutoff.
+    /// The age above which the weights are late for any validator. Earlier operator releases wrote only the activity
+    /// cutoff.
     pub fn weights_age_limit(&self) -> Option<u64> {
         self.weights_age_limit_blocks.or(self.activity_cutoff_blocks.map(|cutoff| cutoff / 2))
     }
 }
 
 impl WorkloadStatus {
-    /// The condition of a type.
+    /// Returns the condition with the given type.
     pub fn condition(&self, type_: &str) -> Option<&Condition> {
         self.conditions.iter().find(|condition| condition.type_ == type_)
     }
 }
 
-/// All problems of a node. The first one is the one to fix.
+/// Returns all problems of a workload, starting with the one to fix first.
 pub fn rank(workload: &WorkloadStatus, is_validator: bool, now: Timestamp) -> Vec<Problem> {
     use Health::{Failing, Suspended, Warning};
 
@@ -251,12 +253,12 @@ pub fn rank(workload: &WorkloadStatus, is_validator: bool, now: Timestamp) -> Ve
     problems
 }
 
-/// The health of a node with these problems.
+/// Returns the overall health of a workload with these problems.
 pub fn health(problems: &[Problem]) -> Health {
     problems.iter().map(|problem| problem.health).min().unwrap_or(Health::Ok)
 }
 
-/// A node that has not worked since a rollback. The faults of its pod are only the result.
+/// Reports a workload that has not worked since a rollback. The faults of its pod are only symptoms.
 pub fn rollback(workload: &WorkloadStatus) -> Option<Problem> {
     let (health, reasons) = match workload.phase? {
         Phase::Kept => (Health::Failing, &[reason::ROLLBACK_FAILED][..]),
@@ -267,7 +269,7 @@ pub fn rollback(workload: &WorkloadStatus) -> Option<Problem> {
     Some(Problem::new(health, &condition.reason, &condition.message))
 }
 
-/// The messages have no age, so that they stay the same from block to block.
+/// Reports overdue weights. The message omits their age, so that it does not change with every block.
 fn late_weights(workload: &WorkloadStatus, now: Timestamp) -> Option<Problem> {
     workload.condition(c::WEIGHTS_CURRENT).filter(|current| current.status == "True")?;
     let neuron = workload.neuron.as_ref()?;
@@ -297,7 +299,7 @@ fn late_at_age(neuron: &NeuronStatus, age: u64) -> Option<Problem> {
 
 fn no_own_weights(workload: &WorkloadStatus) -> Option<Problem> {
     workload.condition(c::WEIGHTS_CURRENT).filter(|current| current.status == "True")?;
-    // An operator of an earlier release writes no phase, and does not record the node's own weights.
+    // An operator of an earlier release writes no phase, and does not record the validator's own weights.
     workload.phase?;
     let message = "the chain has not applied any weights from this validator yet, \
         and those set before it started do not count: if this takes longer than its warm-up plus a reveal, \
@@ -306,7 +308,8 @@ fn no_own_weights(workload: &WorkloadStatus) -> Option<Problem> {
     (!has_own).then(|| Problem::new(Health::Warning, NO_OWN_WEIGHTS, message))
 }
 
-/// Kubernetes does not tell a pod that starts from one whose probe fails. Its weights do.
+/// Reports a pod that sets weights but is not ready. Kubernetes does not distinguish a starting pod from one whose
+/// probe is failing, but new weights show that the pod has started.
 fn failing_probe(workload: &WorkloadStatus) -> Option<Problem> {
     let ready = workload.condition(c::READY).filter(|ready| ready.reason == reason::POD_STARTING)?;
     let watchdog = workload.watchdog.as_ref()?;

@@ -99,12 +99,12 @@ pub struct Share {
 }
 
 impl Share {
-    /// From 0 to 1.
+    /// Returns the share as a fraction from 0 to 1.
     pub fn ratio(self) -> f64 {
         f64::from(self.part) / f64::from(self.total.max(1))
     }
 
-    /// The ratios that chance can explain: Wilson's interval for two standard deviations.
+    /// Returns the confidence interval of the ratio: the Wilson score interval for two standard deviations.
     pub fn bounds(self) -> (f64, f64) {
         let (part, total) = (f64::from(self.part), f64::from(self.total));
         let centre = (part + 2.0) / (total + 4.0);
@@ -113,17 +113,17 @@ impl Share {
     }
 }
 
-/// Who has decided the result of a request.
+/// The category of a request's result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Fate {
-    /// The program has sent a whole answer.
+    /// The miner sent a complete, successful response.
     Answered,
-    /// A server error, or no whole response.
+    /// The request ended in a server error, or without a complete response.
     Failed,
-    /// The program has refused it.
+    /// The miner refused the request.
     RefusedByProgram,
-    /// The gate has refused it. Its sender can be anybody.
+    /// The axon gate refused the request, which anyone could have sent.
     RefusedByGate,
 }
 
@@ -138,7 +138,7 @@ impl Fate {
     }
 }
 
-/// A result in words.
+/// Returns a human-readable explanation of a request's result.
 pub fn explain_result(name: &str) -> String {
     match name {
         result::CLOSED => "the miner closes the connection".into(),
@@ -176,12 +176,12 @@ impl Counts {
         }
     }
 
-    /// Whether it has no request.
+    /// Returns whether no requests have been counted.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Number of requests with a result.
+    /// Returns the number of requests with the given result.
     pub fn get(&self, name: &str) -> u64 {
         self.0.get(name).copied().unwrap_or(0)
     }
@@ -195,38 +195,39 @@ impl Counts {
         self.0.iter().filter(|(name, _)| is_meant(name)).max_by_key(|(_, count)| **count).map(|(name, _)| &**name)
     }
 
-    /// Number of requests with a fate.
+    /// Returns the number of requests whose result is in the given category.
     pub fn with_fate(&self, fate: Fate) -> u32 {
         self.sum(|name| Fate::of(name) == fate)
     }
 
-    /// The most frequent result among them.
+    /// Returns the most frequent result in the given category.
     pub fn main_result(&self, fate: Fate) -> Option<&str> {
         self.most_frequent(|name| Fate::of(name) == fate)
     }
 
-    /// The answers among the requests by which a miner is judged.
+    /// Returns the share of answered requests among those that the miner is judged on.
     pub fn answered(&self) -> Share {
         Share { part: self.with_fate(Fate::Answered), total: self.sum(is_judged) }
     }
 
-    /// The most frequent result of the other ones.
+    /// Returns the most frequent result among the unanswered requests that the miner is judged on.
     pub fn main_loss(&self) -> Option<&str> {
         self.most_frequent(|name| is_judged(name) && name != result::ANSWERED)
     }
 }
 
-/// Strangers can cause refusals of the gate, a blacklist is on purpose, and the condition `Serving` reports a closed port.
+/// Returns whether the miner is judged on requests with this result. Anyone can cause a refusal at the axon gate,
+/// blacklisting is deliberate, and the `Serving` condition already reports a closed port.
 fn is_judged(name: &str) -> bool {
     Fate::of(name) != Fate::RefusedByGate && ![result::BLACKLIST, result::NOT_LISTENING].contains(&name)
 }
 
-/// The requests up to a time.
+/// The request counts for one period of time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Period {
     /// End of the period.
     pub time: Timestamp,
-    /// Its requests.
+    /// Requests in the period, by result.
     pub counts: Counts,
 }
 
@@ -245,7 +246,7 @@ impl Period {
         text.split_terminator(';').filter_map(parse).collect()
     }
 
-    /// Writes that format.
+    /// Writes the format of [`RequestsStatus::results`].
     pub fn print_all(periods: &[Self]) -> String {
         let mut text = String::new();
         for period in periods {
@@ -260,7 +261,7 @@ impl Period {
 }
 
 impl RequestsStatus {
-    /// The requests of the periods that have ended after a time.
+    /// Returns the combined counts of the periods that ended after `time`.
     pub fn since(&self, time: Timestamp) -> Counts {
         let mut counts = Counts::default();
         for period in Period::parse_all(&self.results).iter().filter(|period| period.time > time) {

@@ -10,13 +10,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{Change, Outcome};
 
-/// The key of [`Revisions`] in that ConfigMap.
+/// The key of [`Revisions`] in the history ConfigMap.
 pub const REVISIONS: &str = "restored.v1.json";
-/// The key of the history in that ConfigMap.
+/// The key of the operator's revision history in the history ConfigMap.
 pub const HISTORY: &str = "history.v2.json";
-/// The key of a history of version 1.
+/// The key of a revision history in version 1 of the format.
 pub const HISTORY_V1: &str = "history.v1.json";
-/// Suffix of that ConfigMap's name, which is `POD-last-good`.
+/// Suffix of the history ConfigMap's name, which is `POD-last-good`.
 pub const HISTORY_SUFFIX: &str = "last-good";
 
 /// The exact image or git commit that replaces a reference in the spec.

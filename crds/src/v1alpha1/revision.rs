@@ -4,28 +4,28 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Where a pod is in its life.
+/// The lifecycle phase of a workload's pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
     /// There is no pod.
     Absent,
     /// The pod is terminating, or has ended.
     Stopping,
-    /// Its machine is not available. That is no fault of the revision.
+    /// The pod's Kubernetes node is unavailable, which does not count as a failure of the revision.
     Lost,
-    /// No pod has worked yet, so there is nothing to go back to.
+    /// No pod has worked yet, so there is no revision to roll back to.
     Starting,
-    /// It differs from the last working pod, and has yet to show that it works.
+    /// The pod runs a new revision, which has yet to prove that it works.
     OnTrial,
-    /// It is the last working pod.
+    /// The pod runs the last known working revision.
     Working,
-    /// It has failed or was undone, and is about to be replaced.
+    /// The revision failed or was undone, and the pod is about to be replaced.
     RollingBack,
-    /// The last working pod has returned, and has yet to show that it still works.
+    /// The pod was rolled back to the last working revision, which has yet to prove that it still works.
     RollbackOnTrial,
-    /// It has failed its trial, and stays because a rollback does not help.
+    /// The revision failed its trial, but remains deployed because rolling back does not help.
     Kept,
-    /// A value of a newer release.
+    /// A value written by a newer Mycelium release.
     #[serde(other)]
     Unknown,
 }
@@ -47,24 +47,24 @@ pub enum Change {
     Edit,
     /// `spec.updates` has found a new image or commit.
     Release,
-    /// Both at once.
+    /// The user has changed the spec, and `spec.updates` has also found a new image or git commit.
     EditAndRelease,
-    /// Only the settings of the Network, or the sidecar.
+    /// Only the Network's settings or the sidecar changed.
     Shared,
-    /// Only the image behind a tag.
+    /// Only the image that a tag points to changed.
     Tag,
-    /// A value of a newer release.
+    /// A value written by a newer Mycelium release.
     #[serde(other)]
     Unknown,
 }
 
 impl Change {
-    /// Whether it has a new image or commit of `spec.updates`.
+    /// Returns whether the change includes a new image or git commit from `spec.updates`.
     pub fn has_release(self) -> bool {
         matches!(self, Self::Release | Self::EditAndRelease)
     }
 
-    /// Whether it has a change of the spec.
+    /// Returns whether the change includes an edit of the spec.
     pub fn has_edit(self) -> bool {
         matches!(self, Self::Edit | Self::EditAndRelease)
     }
@@ -73,30 +73,30 @@ impl Change {
 /// The result of a revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Outcome {
-    /// It is on trial, or is about to be again.
+    /// The revision is on trial, or is about to be retried.
     #[default]
     Trial,
-    /// It has failed, and the older revision has yet to work again.
+    /// The revision failed, and the older revision has yet to work again.
     RollingBack,
-    /// It has failed, and waits for its next try while the older revision works.
+    /// The revision failed and is waiting for a retry, while the older revision works.
     RolledBack,
-    /// Only a person brings it back.
+    /// The revision is not retried unless the user requests it.
     Final,
-    /// It has failed, and runs because a rollback does not help.
+    /// The revision failed, but remains deployed because rolling back does not help.
     Kept,
-    /// It has worked.
+    /// The revision has worked.
     Proven,
-    /// A newer revision has ended its trial.
+    /// A newer revision replaced this one during its trial.
     Replaced,
-    /// It has failed, and a newer revision has followed.
+    /// The revision failed, and a newer revision has replaced it.
     Failed,
-    /// A value of a newer release.
+    /// A value written by a newer Mycelium release.
     #[serde(other)]
     Unknown,
 }
 
 impl Outcome {
-    /// Whether it still has an effect on what runs.
+    /// Returns whether this outcome still affects which revision runs.
     pub fn is_open(self) -> bool {
         self.is_barred() || matches!(self, Self::Trial | Self::Kept)
     }

@@ -3,17 +3,17 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The work tree of `spec.source` in the program's containers.
+/// Path of the git checkout of `spec.source` in the user's containers.
 pub const WORK_TREE: &str = "/code/subnet";
-/// Their permanent home directory.
+/// Persistent home directory of the containers that run `spec.source`.
 pub const HOME: &str = "/code/home";
-/// Name of the init container that fetches the commit.
+/// Name of the init container that fetches the git commit.
 pub const FETCH: &str = "mycelium-fetch";
-/// Name of the init container that installs it.
+/// Name of the init container that installs the git commit.
 pub const INSTALL: &str = "mycelium-install";
-/// The limit of `source.initialRequirements`.
+/// Maximum number of entries in `source.initialRequirements`.
 pub const MAX_REQUIREMENTS: usize = 1000;
-/// The length limit for each of its entries.
+/// Maximum length of an entry in `source.initialRequirements`.
 pub const MAX_REQUIREMENT_LENGTH: usize = 400;
 
 /// Run your program from a git repository. Each commit is installed once, on the volume of `state`. The containers in

@@ -45,7 +45,8 @@ pub struct StateSpec {
 }
 
 impl StateSpec {
-    /// The state of a node with `source`. The API server fills in the default size, so that value counts as not set.
+    /// Returns the state volume settings for a workload with `source`. The API server fills in the default size, so
+    /// that value counts as not set.
     pub fn with_source(own: Option<Self>) -> Self {
         let (path, size) = (Self::default_path(), Self::default_size());
         let mut state =

@@ -80,7 +80,7 @@ pub enum DeadlineRule {
 }
 
 impl DeadlineRule {
-    /// The rule in words.
+    /// Returns a human-readable description of the rule.
     pub fn explanation(self) -> &'static str {
         match self {
             Self::WeightsExpire => {
@@ -111,7 +111,7 @@ impl DeadlineRule {
 }
 
 impl WatchdogStatus {
-    /// Whether the weights in a mechanism can be this Validator's, and not those of another program with its hotkey.
+    /// Whether the weights in a mechanism can be this Validator's, and not those of another process with its hotkey.
     pub fn serves(&self, mechanism: u8) -> bool {
         self.mechanisms.as_ref().is_none_or(|own| own.contains(&mechanism))
     }

@@ -156,7 +156,7 @@ impl FallCause {
 pub struct Epoch {
     pub time: Timestamp,
     pub count: u32,
-    /// From `time` to the next row.
+    /// Number of restarts between `time` and the next row.
     pub restarts: u32,
     pub alpha_per_day: f64,
     pub tao_per_day: Option<f64>,
@@ -257,12 +257,12 @@ impl Week {
         Self(text.split_terminator(';').filter_map(Epoch::parse).collect())
     }
 
-    /// Writes that format.
+    /// Writes the format of [`WeekStatus::epochs`].
     pub fn print(&self) -> String {
         self.0.iter().map(Epoch::print).collect()
     }
 
-    /// The mean of a column in a time, if it has a value then.
+    /// Returns the mean of a column over a time range, or `None` if the column has no values in that range.
     pub fn mean(&self, times: Range<Timestamp>, column: impl Fn(&Epoch) -> Option<f64>) -> Option<f64> {
         column_mean(self.0.iter().filter(|epoch| times.contains(&epoch.time)), column)
     }

@@ -112,7 +112,7 @@ def test_sidecar_with_another_hotkey_signs_nothing(world: World, validator: Node
     validator.socket.symlink_to(miner.socket)
 
     for expression in ("signs('after')", "submit(axon())"):
-        assert f"has {world.miner.address}: restart the program" in program(expression)["text"]
+        assert f"has {world.miner.address}: restart the container" in program(expression)["text"]
     assert world.extrinsics(world.miner) == 0
 
 

@@ -50,7 +50,7 @@ impl Metrics {
         let notification_failures = Counter::default();
         registry.register(
             "notification_failures",
-            "Messages and heartbeats that could not be sent",
+            "Notifications and heartbeats that could not be sent",
             notification_failures.clone(),
         );
         Self { registry: Arc::new(all), fleet, notification_failures, reconciles, failures, durations }

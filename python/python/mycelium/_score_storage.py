@@ -55,7 +55,7 @@ class _File:
             finally:
                 os.close(folder)
         except OSError as error:
-            message = f"cannot write {self} ({error.strerror}): check the free space and the rights of its directory"
+            message = f"cannot write {self} ({error.strerror}): check its directory's free space and permissions"
             raise ScoresError(message, reason="io") from error
         finally:
             with contextlib.suppress(OSError):
@@ -117,8 +117,8 @@ def load(storage: Storage) -> dict[str, float]:
     except (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError) as error:
         cause = f"the field {error} is missing" if isinstance(error, KeyError) else error
         raise ScoresError(
-            f"{storage} is damaged or is no score table ({cause}): restore a copy, or move it away to start with no "
-            "scores",
+            f"{storage} is damaged or is not a score table ({cause}): restore a copy, or move it away to start with "
+            "no scores",
             reason="damaged",
         ) from error
     return scores

@@ -49,8 +49,8 @@ def state_folder() -> Path:
                 )
                 return folder
     raise ArgumentError(
-        f"{STATE_VARIABLE}: the variable is not set, and neither the home directory ({cause}) nor a temporary one can "
-        "be written: set it to a writable directory"
+        f"{STATE_VARIABLE}: the environment variable is not set, and neither the home directory ({cause}) nor a "
+        "temporary one can be written: set it to a writable directory"
     )
 
 

@@ -64,8 +64,8 @@ class WeightsRecord:
             # A node without peers is the whole chain. Any other node may be behind.
             if found is None and _has_peers(substrate):
                 raise ChainConnectionError(
-                    f"the node has no block {anchor[0]}, which the record of idempotency key `{self.key}` names: try "
-                    "again when the node has caught up, or use a new key if the chain was reset"
+                    f"the subtensor node has no block {anchor[0]}, which the record of idempotency key `{self.key}` "
+                    "names: try again when the node has caught up, or use a new key if the chain was reset"
                 )
             shutil.rmtree(self.folder)
             self.folder.mkdir()

@@ -213,8 +213,8 @@ class Keypair(metaclass=_AcceptsForeign):
         suri = (" ".join(phrase.split()) or phrase) + slash + path
         if not suri.partition("///")[0].replace("/", "").strip():
             raise ArgumentError(
-                "suri: the text has neither a phrase nor a path: check the variable or file that it comes from, or use "
-                "`//Alice` for a development key"
+                "suri: the text has neither a phrase nor a path: check the environment variable or file that it comes "
+                "from, or use `//Alice` for a development key"
             )
         keypair = cls._of(_native.SecretKey.from_uri(_crypto_type(crypto_type), suri), ss58_format)
         keypair.derive_path = suri[suri.index("/") :] if "/" in suri else None

@@ -341,7 +341,7 @@ class Sidecar:
         `prefix` checks all keys that start with it.
         """
         if (key is None) == (prefix is None):
-            raise ArgumentError(f"key, prefix: `{key!r}` and `{prefix!r}` name no keys: use one of both")
+            raise ArgumentError(f"key, prefix: `{key!r}` and `{prefix!r}` name no keys: pass exactly one of them")
         is_prefix = None if prefix is None else "true"
         keys = _store_key("prefix", prefix) if key is None else _store_key("key", key)
         return self._get(Access, "/v1/store/access", action=action, key=keys, prefix=is_prefix, hotkey=hotkey)

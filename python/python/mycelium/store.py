@@ -501,7 +501,7 @@ def _key(key: bytes | str, name: str = "key") -> bytes:
 def _range(key: bytes | str | None, prefix: bytes | str | None) -> tuple[bytes, bytes]:
     """First key of a range, and the key after its last one, which is empty for a single key."""
     if (key is None) == (prefix is None):
-        raise ArgumentError(f"key, prefix: `{key!r}` and `{prefix!r}` name no range: use one of both")
+        raise ArgumentError(f"key, prefix: `{key!r}` and `{prefix!r}` name no range: pass exactly one of them")
     if prefix is None:
         return _key(key or ""), b""
     start = _bytes("prefix", prefix)

@@ -70,7 +70,7 @@ impl Follower {
             if is_stalled && !is_reported {
                 let (endpoint, kind) = (node.endpoint(), if self.finalized { "final block" } else { "block" });
                 log_warning(format!(
-                    "`{endpoint}` has no {kind} after {}: check its node, or add a fallback address",
+                    "`{endpoint}` has no {kind} after {}: check that subtensor node, or add a fallback address",
                     last.number
                 ));
             }

@@ -31,8 +31,8 @@ pub(crate) enum WaitEnd {
     #[error("the extrinsic has expired or the runtime was upgraded, so no block will include it: sign the call again")]
     Expired,
     #[error(
-        "a block may include the extrinsic, but the node has had no new {blocks} for {:.0} s: check the node and the \
-         state of the chain before you sign the call again, or use a longer `timeout`",
+        "a block may include the extrinsic, but the subtensor node has had no new {blocks} for {:.0} s: check the \
+         node and the state of the chain before you sign the call again, or use a longer `timeout`",
         after.as_secs_f64()
     )]
     Stalled { blocks: &'static str, after: Duration },

@@ -39,24 +39,40 @@ impl Metrics {
 
     pub(crate) fn encode(&self) -> String {
         let mut all = Registry::with_prefix("mycelium_gateway");
-        all.register("requests", "Calls of clients", self.requests.clone());
-        all.register("rejections", "Calls and connections beyond a limit of the gateway", self.rejections.clone());
-        all.register("connections", "Open connections of clients", self.connections.clone());
+        all.register("requests", "Calls received from clients", self.requests.clone());
+        all.register("rejections", "Calls and connections rejected at a gateway limit", self.rejections.clone());
+        all.register("connections", "Open client connections", self.connections.clone());
         all.register("closed_connections", "WebSockets that the gateway has closed", self.closed_connections.clone());
-        all.register("upstream_calls", "Calls to endpoints", self.upstream_calls.clone());
-        all.register("upstream_refusals", "Refusals by the rate limit of an endpoint", self.refusals.clone());
-        all.register("upstream_rate", "Allowed calls a second, or 0 without pacing", self.rate.clone());
-        all.register("queued_calls", "Calls that wait for the endpoint", self.queued.clone());
-        all.register("budget_short", "1 if the rate limit is too low for the clients", self.budget_short.clone());
+        all.register("upstream_calls", "Calls sent to chain endpoints", self.upstream_calls.clone());
+        all.register("upstream_refusals", "Calls refused by a chain endpoint's rate limit", self.refusals.clone());
+        all.register(
+            "upstream_rate",
+            "Calls per second allowed to the endpoint, or 0 without pacing",
+            self.rate.clone(),
+        );
+        all.register("queued_calls", "Calls waiting to be sent to a chain endpoint", self.queued.clone());
+        all.register(
+            "budget_short",
+            "1 if the endpoint's rate limit is too low for the clients",
+            self.budget_short.clone(),
+        );
         all.register("cache_bytes", "Size of the cached results", self.cache_bytes.clone());
-        all.register("block", "Numbers of the best and the final block", self.block.clone());
-        all.register("endpoint_in_use", "1 for the endpoint that gets the calls", self.in_use.clone());
-        all.register("endpoint_failures", "Failed connections and checks", self.failures.clone());
+        all.register("block", "Numbers of the best block and the last finalised block", self.block.clone());
+        all.register("endpoint_in_use", "1 for the chain endpoint that is in use", self.in_use.clone());
+        all.register(
+            "endpoint_failures",
+            "Failed connections to chain endpoints, and failed endpoint checks",
+            self.failures.clone(),
+        );
         let clients = Labelled::<String, Gauge<f64, AtomicU64>>::default();
         for (address, rate) in self.clients.lock().current() {
             clients.get_or_create(&[("address", address.to_string())]).set(rate);
         }
-        all.register("client_rate", "Calls a second to endpoints for a client, over five minutes", clients);
+        all.register(
+            "client_rate",
+            "Calls per second to chain endpoints for each client, averaged over five minutes",
+            clients,
+        );
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &all).expect("writing to a string cannot fail");
         text

@@ -169,17 +169,17 @@ impl Gauges {
         gauge(encoder, "snapshot_failed", help, is_failed)?;
         let time_s = snapshots.and_then(|snapshots| snapshots.last_time_s);
         let time = time_s.map(|time_s| Duration::from_secs(time_s).as_secs_f64());
-        let help = "Time of the last scheduled snapshot of the store since 1970";
+        let help = "Unix time of the last scheduled snapshot of the store";
         measure(encoder, "snapshot_time", help, Some(&Unit::Seconds), time)
     }
 
     fn checkpoint(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let checkpoint = self.node.borrow().checkpoint.clone();
-        let help = "1 if the last checkpoint of the program's directory failed or left out files, otherwise 0";
+        let help = "1 if the last checkpoint of the validator's files failed or skipped files, otherwise 0";
         gauge(encoder, "checkpoint_problem", help, checkpoint.as_ref().map(|last| u64::from(last.problem.is_some())))?;
         let (time_ms, bytes) = checkpoint.and_then(|last| Some((last.time_ms?, last.bytes))).unzip();
         let age = time_ms.map(|time_ms| Duration::from_millis(now_ms().saturating_sub(time_ms)).as_secs_f64());
-        let help = "Time since the program's directory was last saved, or found equal to its checkpoint";
+        let help = "Time since the validator's files were last saved in a checkpoint, or found to be unchanged";
         measure(encoder, "checkpoint_age", help, Some(&Unit::Seconds), age)?;
         gauge(encoder, "checkpoint_size_bytes", "Size of the files in the newest checkpoint", bytes)
     }
@@ -192,7 +192,7 @@ impl Gauges {
         let flushes = group.and_then(ConsensusManager::flushes);
         let help = "Flushes of the log to disk";
         counter(encoder, "store_flushes", help, None, flushes.map(|(count, _)| count))?;
-        let help = "Time for all flushes of the log to disk";
+        let help = "Total time spent flushing the Raft log to disk";
         let time = flushes.map(|(_, time)| time.as_secs_f64());
         counter(encoder, "store_flush", help, Some(&Unit::Seconds), time)?;
         let sizes = group.map(|group| group.replica().read(|keys| (keys.count(), keys.data_bytes())));
@@ -205,7 +205,7 @@ impl Gauges {
         let help = "1 if the store refuses new values, because the volume of a validator is full, otherwise 0";
         let is_full = group.map(|group| u64::from(!group.replica().alarms().is_empty()));
         gauge(encoder, "store_volume_full", help, is_full)?;
-        let help = "Watches of the clients of this member";
+        let help = "Store watches that clients have open on this member";
         gauge(encoder, "store_watches", help, group.map(|group| group.replica().watches() as u64))?;
         let help = "Requests that this member has denied, by the role of the caller";
         let kind = ConstCounter::new(0_u64).metric_type();
@@ -253,7 +253,7 @@ impl Gauges {
         gauge(encoder, "group_last_log_index", help, status.map(|status| status.last_log_index))?;
         let help = "Index of the last applied log entry";
         gauge(encoder, "group_applied_index", help, status.map(|status| status.applied_index))?;
-        let help = "Elections that this member has won, by reason of the change";
+        let help = "Elections that this member has won, by the reason for the change of leader";
         let kind = ConstCounter::new(0_u64).metric_type();
         let mut elections = encoder.encode_descriptor("group_elections", help, None, kind)?;
         if let Some(won) = self.group.borrow().running().map(ConsensusManager::elections_won) {

@@ -68,7 +68,7 @@ fn store(app: &App) -> Outcome<CheckpointStore<'_>> {
     Ok(CheckpointStore { member, writer, signer: held(app)?, netuid: app.subnet.network.borrow().netuid })
 }
 
-/// Get the newest checkpoint of the program's directory
+/// Get the newest checkpoint of the validator's files
 ///
 /// For `mycelium-sidecar state restore`. If no majority of the group responds within 3 seconds, the result comes from the copy of
 /// this sidecar.
@@ -99,7 +99,7 @@ pub(crate) async fn newest(call: Call) -> Outcome<NewestCheckpointBody> {
     }
 }
 
-/// Publish a checkpoint of the program's directory
+/// Publish a checkpoint of the validator's files
 ///
 /// For `mycelium-sidecar state save`. If the response names missing parts, store them and repeat the request.
 #[utoipa::path(

@@ -26,7 +26,7 @@ const HOTKEYS_MAX: usize = 128;
 /// Maximum number of UIDs in one request.
 const UIDS_MAX: usize = 512;
 
-/// Sort key of a list of nodes.
+/// Sort key for a list of neurons.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Sort {
@@ -46,10 +46,10 @@ pub(crate) enum Sort {
 #[into_params(parameter_in = Query)]
 #[expect(dead_code, reason = "describes what `Selection` is read from, for OpenAPI")]
 struct Parameters {
-    /// Only nodes of this kind
+    /// Only neurons of this kind
     #[param(inline)]
     kind: Option<NodeKind>,
-    /// Only nodes in this state
+    /// Only neurons in this state
     #[param(inline)]
     state: Option<EntryState>,
     /// Minimum stake weight, in alpha
@@ -58,7 +58,7 @@ struct Parameters {
     /// Maximum stake weight, in alpha
     #[param(inline)]
     max_stake: Option<Tao>,
-    /// Only nodes with a validator permit (`true`) or without one (`false`)
+    /// Only neurons with a validator permit (`true`) or without one (`false`)
     permit: Option<bool>,
     /// Minimum vtrust
     #[param(minimum = 0, maximum = 1)]
@@ -72,12 +72,12 @@ struct Parameters {
     /// Maximum incentive
     #[param(minimum = 0, maximum = 1)]
     max_incentive: Option<f64>,
-    /// Only nodes whose weights are recent enough to count (`true`) or too old (`false`)
+    /// Only neurons whose weights are recent enough to count (`true`) or too old (`false`)
     active: Option<bool>,
-    /// Only nodes whose axon accepted a connection at the last probe (`true`) or did not (`false`). Nodes that this
+    /// Only neurons whose axon accepted a connection at the last probe (`true`) or did not (`false`). Neurons that this
     /// sidecar has not probed match neither value
     reachable: Option<bool>,
-    /// Only nodes of this coldkey
+    /// Only neurons of this coldkey
     #[param(inline)]
     coldkey: Option<Coldkey>,
     /// Only these hotkeys, separated by commas
@@ -86,7 +86,7 @@ struct Parameters {
     /// Only these UIDs, separated by commas
     #[param(inline, style = Form, explode = false, min_items = 1, max_items = 512)]
     uid: Option<Vec<Uid>>,
-    /// Only nodes that set weights in the last N blocks
+    /// Only neurons that set weights in the last N blocks
     #[param(minimum = 0, maximum = 2_147_483_647)]
     updated_within: Option<u64>,
     /// Sort key. Default: `uid`
@@ -94,7 +94,7 @@ struct Parameters {
     sort: Option<Sort>,
     /// Sort in descending order. Default: `false`
     desc: Option<bool>,
-    /// Maximum number of nodes in the response
+    /// Maximum number of neurons in the response
     #[param(minimum = 1, maximum = 4096, default = 4096)]
     limit: Option<u16>,
 }
@@ -245,16 +245,16 @@ fn parse_share(text: &str) -> Option<Score> {
     (plain && (0.0..=1.0).contains(&share)).then(|| Score::from_f64(share))
 }
 
-/// List the nodes of the subnet
+/// List the subnet's validators and miners
 ///
-/// Each node has its data from the chain and its state in the registry.
+/// Each entry contains the neuron's on-chain data and its state in the registry.
 #[utoipa::path(
     get,
     path = "/v1/nodes",
     tag = "subnet",
     params(
         Parameters,
-        ("cursor" = Option<String>, Query, deprecated, pattern = "^[0-9a-f]{112}$", description = "Deprecated: leave out `limit` to get all nodes. `next` of the previous page"),
+        ("cursor" = Option<String>, Query, deprecated, pattern = "^[0-9a-f]{112}$", description = "Deprecated: leave out `limit` to get all neurons. `next` of the previous page"),
         ("min_trust" = Option<f64>, Query, deprecated, description = "Removed, and rejected with an error: use `min_vtrust`"),
         ("max_trust" = Option<f64>, Query, deprecated, description = "Removed, and rejected with an error: use `max_vtrust`"),
     ),
@@ -288,14 +288,14 @@ pub(crate) fn list(call: Call, query: Query) -> Result<Response, Problem> {
     }))
 }
 
-/// Get a node
+/// Get a validator or miner
 #[utoipa::path(
     get,
     path = "/v1/nodes/{id}",
     tag = "subnet",
-    params(("id" = String, Path, description = "Hotkey or UID of the node")),
+    params(("id" = String, Path, description = "Hotkey or UID of the neuron")),
     responses(
-        (status = 200, description = "Node", body = NodeBody),
+        (status = 200, description = "The validator or miner", body = NodeBody),
         (status = 304, description = "Not modified since the client's `ETag`"),
         (status = 400, description = "`urn:mycelium:invalid-parameter`: neither a hotkey nor a UID"),
         (status = 404, description = "`urn:mycelium:unknown-node`: not registered on this subnet"),

@@ -66,7 +66,7 @@ use super::{
         sidecar_util::http::WatchBlock,
     )),
     tags(
-        (name = "subnet", description = "The subnet, its nodes and this sidecar"),
+        (name = "subnet", description = "The subnet, its validators and miners, and this sidecar"),
         (name = "chain", description = "Data that is read from the chain for each request. Requires proof of the hotkey"),
         (name = "pod", description = "Signing and verification with the hotkey. Requires proof of the hotkey"),
         (name = "process", description = "For Kubernetes, Prometheus and tools"),

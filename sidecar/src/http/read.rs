@@ -24,7 +24,7 @@ pub(crate) struct Status {
     network_file_error: Option<String>,
 }
 
-/// Get the status of the sidecar, its node, its chain and its group
+/// Get the status of the sidecar, its validator or miner, its chain connection and its Raft group
 ///
 /// With the query `refresh=false`, the request causes no call to the chain, and the values can be three minutes old.
 #[utoipa::path(

@@ -28,9 +28,10 @@ pub(crate) struct IdleBody {
     idle: bool,
 }
 
-/// Wait until a miner's program has no open request
+/// Wait until the miner has no requests in flight
 ///
-/// Without the axon gate, each connection to the program's port counts as a request. Without `--axon-program` too, this returns at once.
+/// Without the axon gate, each connection to the miner's port counts as a request. If `--axon-program` is not set
+/// either, the request returns immediately.
 #[utoipa::path(
     get,
     path = "/v1/serving/idle",

@@ -59,7 +59,8 @@ pub(crate) fn access(call: Call, mut query: Query) -> Result<Decision, Problem> 
 
 /// Get the current value of a key, with a proof of who has written it
 ///
-/// The proof can be checked without a sidecar and without the store. The hotkey of this sidecar needs the right to read the key.
+/// The proof can be checked without a sidecar and without the store. The hotkey of this sidecar needs permission to
+/// read the key.
 #[utoipa::path(
     get,
     path = "/v1/store/author",

@@ -20,7 +20,7 @@ use crate::signer::{SubmissionRequest, WeightTargets};
 #[derive(IntoResponses)]
 #[expect(dead_code, reason = "is never created: it describes responses, for OpenAPI")]
 pub(super) enum SubmissionResponses {
-    /// A chain node accepted the extrinsic, but no block contains it yet. Possible with `wait` = `none` only
+    /// A subtensor node accepted the extrinsic, but no block contains it yet. Possible with `wait` = `none` only
     #[response(status = 202)]
     Sent(Box<SubmissionBody>),
     /// `urn:mycelium:invalid-parameter`: invalid field

@@ -21,7 +21,7 @@ use crate::wallet::{Refused, Wallet};
 
 const WITHOUT_WALLET: [&str; 2] = ["SubtensorModule.serve_prometheus", "Commitments.set_commitment"];
 
-/// Sign a message for a program with a wallet
+/// Sign a message for subnet code that uses a wallet
 ///
 /// The sidecar signs every message that cannot be an extrinsic or a statement of Mycelium. This needs `--wallet-mode sidecar`.
 #[utoipa::path(
@@ -55,7 +55,7 @@ pub(crate) async fn sign(call: Call) -> Outcome<WalletSignBody> {
     Ok(WalletSignBody { signature: hex::encode_prefixed(signature), wrapped })
 }
 
-/// Submit an encoded call for a program with a wallet
+/// Submit an encoded call for subnet code that uses a wallet
 ///
 /// The sidecar decodes the call, and submits it if the signer policy allows it. If the sidecar cannot sign yet, the request waits
 /// for up to 10 minutes. A call that fails in its block has the state `failed`. Apart from `serve_prometheus` and `set_commitment`,

@@ -149,7 +149,7 @@ impl Metrics {
             NodeKind::Miner => "miner",
         };
         let build = BuildLabels { version: env!("CARGO_PKG_VERSION"), kind };
-        registry.register("build", "Version of the sidecar and kind of node", Info::new(build));
+        registry.register("build", "Sidecar version, and kind (validator or miner)", Info::new(build));
         let verifications = Family::default();
         registry.register("verifications", "Verifications of validators, by result", verifications.clone());
         let registry_events = Family::default();

@@ -35,11 +35,11 @@ pub(crate) struct WalletMetrics {
 impl WalletMetrics {
     pub(crate) fn register(registry: &mut Registry) -> Self {
         let metrics = Self::default();
-        let help = "Messages and calls of the program that were refused, by kind and reason";
+        let help = "Refused requests from the subnet's code to sign a message or call, by kind and reason";
         registry.register("wallet_refusals", help, metrics.refusals.clone());
-        let help = "Time of the last refusal of a message or call of the program";
+        let help = "Unix time at which a request from the subnet's code to sign a message or call was last refused";
         registry.register_with_unit("wallet_last_refusal_timestamp", help, Unit::Seconds, metrics.last_refusal.clone());
-        let help = "1 if the hook has reported from the program, otherwise 0";
+        let help = "1 if the Python hook has reported that it is loaded in the subnet's code, otherwise 0";
         registry.register("wallet_hook_loaded", help, metrics.hook_loaded.clone());
         metrics
     }

@@ -319,15 +319,15 @@ pub struct Decision {
     pub role: StoreRole,
     /// Reason for the role.
     pub standing: String,
-    /// Rule that decides.
+    /// Access rule that allows or denies the request.
     pub rule: String,
-    /// What gives the caller this right; null if the caller has it.
+    /// How to grant the caller this permission; null if the caller already has it.
     pub fix: Option<String>,
     /// Limits of the caller.
     pub limits: StoreLimits,
     /// Number of keys that the caller stores.
     pub keys: u64,
-    /// Size of these keys and their values, in bytes.
+    /// Total size of the keys and values that the caller stores, in bytes.
     pub bytes: u64,
 }
 

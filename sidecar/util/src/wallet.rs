@@ -6,17 +6,17 @@ use utoipa::ToSchema;
 
 use crate::http::WaitFor;
 
-/// What the wallet of the program contains.
+/// Which keys the wallet provided to the subnet's code contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum WalletMode {
     /// Public keys only. The hook sends messages and calls to the sidecar.
     Sidecar,
-    /// The hotkey. The program signs, and the sidecar submits nothing.
+    /// The hotkey. The subnet's code signs, and the sidecar submits nothing.
     Mounted,
 }
 
-/// Status of the program's wallet.
+/// Status of the wallet provided to the subnet's code.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WalletStatus {
     /// What the wallet contains.
@@ -29,7 +29,7 @@ pub struct WalletStatus {
     pub refusals: u64,
     /// The last refusal; null if there was none.
     pub last_refusal: Option<WalletRefusal>,
-    /// Address of the axon, if the sidecar publishes it instead of the program.
+    /// Address of the axon, if the sidecar publishes it instead of the subnet's code.
     pub axon: Option<String>,
     /// Whether the hook leaves missing wallets and `finney` as they are.
     #[serde(default = "strict_in_earlier_releases")]
@@ -56,7 +56,7 @@ pub struct WalletLibrary {
     pub version: String,
 }
 
-/// A message or call of the program that was not signed.
+/// A message or call from the subnet's code that was not signed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WalletRefusal {
     /// Reason, as one word in `CamelCase`.
@@ -124,7 +124,7 @@ pub struct WalletReportRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(max_length = 1024)]
     pub refusal: Option<String>,
-    /// A wallet that the program reads and that does not exist. The first one becomes `fallback` in the status.
+    /// A missing wallet that the subnet's code tried to read. The first one becomes `fallback` in the status.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(max_length = 256)]
     pub missing_wallet: Option<String>,

@@ -25,7 +25,7 @@ pub fn others_vtrust(metagraph: &Metagraph, own: &Neuron) -> Option<f64> {
     Some(values.get(values.len().checked_sub(1)? / 2)?.as_f64())
 }
 
-/// Weights that have expired, or were never set.
+/// Reports weights that have expired or were never set.
 pub fn missing_weights(metagraph: &Metagraph, neuron: &Neuron) -> Option<Problem> {
     let stale = |block: u64| format!("the last weights were set at block {block} and are too old: set weights again");
     let message = match metagraph.oldest_weights(neuron) {
@@ -54,7 +54,7 @@ pub fn is_validator(metagraph: &Metagraph, neuron: &Neuron) -> bool {
     metagraph.oldest_weights(neuron).is_some()
 }
 
-/// The problems that one block shows, with causes before their results.
+/// Returns the problems that are visible at a single block, with causes before their effects.
 pub fn at_block(metagraph: &Metagraph, neuron: &Neuron) -> Vec<Problem> {
     let status = neuron_status(neuron, metagraph);
     let late = status.weights_age_blocks.and_then(|age| late_at_age(&status, age));

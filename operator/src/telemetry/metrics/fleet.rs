@@ -102,12 +102,14 @@ type MechanismGauge = (&'static str, &'static str, fn(&WorkloadFacts<'_>, Neuron
 type NetworkGauge = (&'static str, &'static str, fn(&Network, &ChainState) -> Option<f64>);
 
 const OF_WORKLOADS: [WorkloadGauge; 23] = [
-    ("ready", "1 if the condition Ready is true, otherwise 0. Absent while the node is suspended", |workload| {
-        workload.unless_suspended(is_true(&workload.status.conditions, c::READY))
-    }),
+    (
+        "ready",
+        "1 if the condition Ready is true, otherwise 0. Absent while the validator or miner is suspended",
+        |workload| workload.unless_suspended(is_true(&workload.status.conditions, c::READY)),
+    ),
     (
         "signing",
-        "1 if the sidecar signs with the hotkey, otherwise 0. Absent while the node is suspended",
+        "1 if the sidecar signs with the hotkey, otherwise 0. Absent while the validator or miner is suspended",
         |workload| workload.unless_suspended(is_true(&workload.status.conditions, c::SIGNING)),
     ),
     ("leader", "1 if the validator leads its group, otherwise 0", |workload| {
@@ -137,7 +139,7 @@ const OF_WORKLOADS: [WorkloadGauge; 23] = [
     ),
     (
         "weights_interval_blocks",
-        "Usual number of blocks between two weights of the validator, and at least one epoch. Absent before its first weights",
+        "Usual number of blocks between the validator's weight updates, and at least one epoch. Absent until it has set weights",
         |workload| {
             let (metagraph, watchdog) = (workload.chain?.0, workload.status.watchdog.as_ref()?);
             watchdog.newest_weights_block?;
@@ -147,7 +149,7 @@ const OF_WORKLOADS: [WorkloadGauge; 23] = [
     ),
     (
         "weights_due_blocks",
-        "Age of the weights after which the validator is late. Absent before its first weights",
+        "Age in blocks above which the validator's weights are late. Absent until it has set weights",
         |workload| {
             let neuron = workload.status.neuron.as_ref()?;
             Some(number(neuron.weights_due_block?.saturating_sub(neuron.last_weights_block)))
@@ -181,17 +183,17 @@ const OF_WORKLOADS: [WorkloadGauge; 23] = [
     }),
     (
         "replaced_after_registrations",
-        "Registrations that replace other neurons of the subnet first. Absent while no registration can replace the \
+        "Number of registrations that would replace other neurons before this one. Absent while no registration can replace the \
          neuron",
         |workload| Some(number(workload.chain?.0.replaced_after(workload.neuron()?)? as u64)),
     ),
     (
         "axon_reachable",
-        "1 if the operator can connect to the published axon, otherwise 0. Absent without an axon and while the node is suspended",
+        "1 if the operator can connect to the published axon, otherwise 0. Absent without an axon and while the validator or miner is suspended",
         |workload| workload.unless_suspended(workload.axon_reachable?),
     ),
     ("axon_gate", "1 if the miner has an axon gate. Absent otherwise", |workload| workload.has_gate.then_some(1.0)),
-    ("rolled_back", "1 if the last working pod runs because a change has failed, otherwise 0", |workload| {
+    ("rolled_back", "1 if a failed change was rolled back to the last working revision, otherwise 0", |workload| {
         let reasons = [c::reason::ROLLED_BACK, c::reason::UPDATE_FAILED];
         Some(flag(workload.status.conditions.iter().any(|condition| reasons.contains(&&*condition.reason))))
     }),
@@ -216,12 +218,12 @@ const OF_WORKLOADS: [WorkloadGauge; 23] = [
     ),
     (
         "wallet_hook_missing",
-        "1 if the program runs without the hook of its wallet, otherwise 0. Only with a wallet in mode Sidecar",
+        "1 if the subnet's code is running without the wallet's Python hook, otherwise 0. Present only if the wallet mode is Sidecar",
         |workload| workload.is_false(c::WALLET_HOOK),
     ),
     (
         "wallet_refused",
-        "1 if a message or call of the program was refused in the last 90 minutes, otherwise 0. Only with a wallet in mode Sidecar",
+        "1 if a request from the subnet's code to sign a message or call was refused in the last 90 minutes, otherwise 0. Present only if the wallet mode is Sidecar",
         |workload| workload.is_false(c::WALLET_REQUESTS),
     ),
 ];
@@ -256,7 +258,7 @@ const OF_NETWORKS: [NetworkGauge; 5] = [
     ("chain_block", "Block of the last metagraph", |_, chain| Some(number(chain.metagraph.as_ref()?.block))),
     (
         "endpoint_sufficient",
-        "0 if calls wait long for the rate limit of the endpoint, otherwise 1. Absent until the chain has been read",
+        "0 if the chain endpoint's rate limit is causing long delays, otherwise 1. Absent until the chain has been read",
         |network, _| {
             let found =
                 network.status.as_ref()?.conditions.iter().find(|found| found.type_ == c::ENDPOINT_SUFFICIENT)?;

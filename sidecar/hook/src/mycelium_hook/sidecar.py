@@ -201,8 +201,8 @@ def _connect() -> Connection:
         raise ConnectionError(response["detail"])
     raise refuse(
         "OtherHotkey",
-        f"the program's wallet has the hotkey {wallet.ADDRESS}, and the sidecar at `{wallet.SOCKET}` has "
-        f"{response['hotkey']}: restart the program, or correct MYCELIUM_SOCKET",
+        f"the container's wallet has the hotkey {wallet.ADDRESS}, and the sidecar at `{wallet.SOCKET}` has "
+        f"{response['hotkey']}: restart the container, or correct MYCELIUM_SOCKET",
     )
 
 

@@ -5,7 +5,7 @@ use utoipa::ToSchema;
 
 use crate::Score;
 
-/// The neuron of a node in one mechanism of the subnet.
+/// State of a validator's or miner's neuron in one mechanism of the subnet.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct MechanismStatus {
     /// Number of the mechanism.
@@ -19,7 +19,8 @@ pub struct MechanismStatus {
     /// Block that contains the newest weights, or their commit, that the chain has applied; null if the sidecar has found none
     /// since its start.
     pub applied_block: Option<u64>,
-    /// Newest timelocked commit of the hotkey, from any program; null if the sidecar has found none since its start.
+    /// Newest timelocked weight commit of the hotkey, whichever process submitted it; null if the sidecar has found
+    /// none since its start.
     pub last_commit: Option<CommitStatus>,
     /// Newest lost commit; null if there is none, or if the chain has applied newer weights.
     pub lost_commit: Option<CommitStatus>,

@@ -54,7 +54,7 @@ pub struct ProblemBody {
     /// Field of the request that the signer policy denies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub field: Option<String>,
-    /// Process that has the right to sign.
+    /// Process that is currently allowed to sign.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holder: Option<String>,
     /// Module of the chain's error, if a block contains the failed call.

@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 use crate::{BlockHash, Hotkey, Neuron, Tao, Uid};
 
-/// Kind of node.
+/// Kind of neuron: validator or miner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeKind {
@@ -164,14 +164,14 @@ pub struct NodeBody {
     /// Data from the chain.
     #[serde(flatten)]
     pub neuron: Neuron,
-    /// Kind of node.
+    /// Kind of neuron: validator or miner.
     pub kind: NodeKind,
     /// State in the registry.
     pub state: EntryState,
     /// Reason for the state.
     pub reason: EntryReason,
-    /// Whether the last probe could connect to the axon. Any program can accept the connection; `state` shows whether
-    /// the node's hotkey answered. Null if this sidecar has not probed the current address: the node has no public
+    /// Whether the last probe could connect to the axon. Any process can accept the connection; `state` shows whether
+    /// the neuron's hotkey answered. Null if this sidecar has not probed the current address: the neuron has no public
     /// axon, the first probe is still pending, or probes are off. Miners probe validators only.
     pub reachable: Option<bool>,
     /// Time since which `reachable` has its value, in RFC 3339; null if `reachable` is null.
@@ -187,11 +187,11 @@ pub struct NodesBody {
     pub block: u64,
     /// Hash of the block.
     pub block_hash: BlockHash,
-    /// Number of nodes that match the filters. The response has fewer if the request has a `limit`.
+    /// Number of neurons that match the filters. The response may contain fewer if the request has a `limit`.
     pub total: usize,
-    /// Nodes in the requested order.
+    /// Validators and miners, in the requested order.
     pub nodes: Vec<NodeBody>,
-    /// Deprecated: leave out `limit` to get all nodes. `cursor` of the next page; absent on the last page.
+    /// Deprecated: leave out `limit` to get all neurons. `cursor` of the next page; absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(deprecated)]
     pub next: Option<String>,

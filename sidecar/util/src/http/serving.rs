@@ -5,32 +5,32 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// What happens to the requests of validators.
+/// Whether a miner is listening and answering requests from validators.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ServingState {
-    /// The program has not opened its port since the sidecar started.
+    /// The miner has not opened its port since the sidecar started.
     Starting,
     /// The port is open, and no answer is known.
     Listening,
-    /// The port is open, and the program has answered a validator.
+    /// The port is open, and the miner has answered a validator.
     Answering,
-    /// The program has closed its port.
+    /// The miner has closed its port.
     NotListening,
     /// The last requests of validators have failed.
     Failing,
 }
 
-/// The verdict on a miner's program.
+/// Whether a miner is serving validators, with statistics for their requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ServingStatus {
-    /// The verdict.
+    /// Serving state of the miner.
     pub state: ServingState,
-    /// The verdict as a sentence.
+    /// Human-readable description of `state`.
     pub detail: String,
     /// Time at which the port was opened, or at which the problem began, in seconds since 1970.
     pub since_s: u64,
-    /// Port of the program.
+    /// Port on which the miner serves its axon.
     pub port: u16,
     /// Requests of validators since the sidecar started; null without the axon gate.
     pub requests: Option<RequestsStatus>,
@@ -41,7 +41,7 @@ pub struct ServingStatus {
 pub struct RequestsStatus {
     /// Number of complete responses with a status below 400.
     pub answered: u64,
-    /// Number of requests that the program has refused on purpose, such as with status 403.
+    /// Number of requests that the miner refused deliberately, for example with status 403.
     pub refused: u64,
     /// Number of requests that got a server error, or no complete response.
     pub failed: u64,
@@ -53,7 +53,7 @@ pub struct RequestsStatus {
     pub last_failure_s: Option<u64>,
     /// Time of the last request above the size limit of the gate. It names a validator, but may not be verified.
     pub last_too_large_s: Option<u64>,
-    /// Start of the sidecar, since which all numbers count.
+    /// Time at which the sidecar started. All counts begin at this time.
     #[serde(default)]
     pub started_s: u64,
     /// Number of requests that have ended, by their result: `answered`, the status of an error such as `404`, `closed`, `timeout`,
@@ -61,10 +61,10 @@ pub struct RequestsStatus {
     /// for which the gate has refused a request. Anybody can cause the last kind.
     #[serde(default)]
     pub results: BTreeMap<String, u64>,
-    /// Number of the last 50 responses, without those before the first answer.
+    /// Number of recent responses, at most 50. Responses before the miner's first answer are not counted.
     #[serde(default)]
     pub latest_responses: u32,
-    /// Number of server errors among them.
+    /// Number of server errors among the responses counted in `latest_responses`.
     #[serde(default)]
     pub latest_errors: u32,
     /// Present while the miner does not answer the validators that hold most of the stake.
@@ -75,9 +75,10 @@ pub struct RequestsStatus {
 /// Validators whose requests keep failing or being refused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct UnservedStake {
-    /// Their percentage of the stake of all validators that have asked in the last day.
+    /// Stake of the unserved validators, as a percentage of the stake of all validators that sent requests in the last
+    /// day.
     pub percent: u8,
-    /// Result of the last request from the largest of them, such as `500`.
+    /// Result of the last request from the unserved validator with the most stake, such as `500`.
     pub result: String,
 }
 

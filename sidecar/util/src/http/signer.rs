@@ -47,12 +47,12 @@ pub struct SignerStatus {
     pub has_proved_hotkey: bool,
 }
 
-/// An earlier holder of the lease that seems to set weights.
+/// A pod that held the signing lease earlier and appears to be still setting weights.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PreviousPodStatus {
-    /// Kubernetes node on which it ran.
+    /// Kubernetes node on which the previous pod ran.
     pub machine: String,
-    /// Time at which the sidecar found the last of those weights, in seconds since 1970.
+    /// Time at which the sidecar last detected weights from the previous pod, in seconds since 1970.
     pub weights_seen_s: u64,
 }
 
@@ -76,7 +76,7 @@ pub struct SignerBody {
 #[schema(examples(json!({"domain": "app", "text": "hello"})))]
 pub struct SignRequest {
     /// Purpose of the message: one of the domains of the signer policy, or `http/request`. This domain signs the text of an
-    /// HTTP request as it is, for programs that create the headers themselves.
+    /// HTTP request as it is, for clients that create the headers themselves.
     pub domain: String,
     /// Message in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -14,9 +14,9 @@ pub struct StatusBody {
     pub version: String,
     /// Name of the Network.
     pub network: String,
-    /// Kind of node that this sidecar belongs to.
+    /// Whether this sidecar belongs to a validator or a miner.
     pub kind: NodeKind,
-    /// Hotkey of the node.
+    /// Hotkey of the validator or miner.
     pub hotkey: Hotkey,
     /// Signature scheme of the hotkey: `sr25519` or `ed25519`; absent while the sidecar starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -37,22 +37,23 @@ pub struct StatusBody {
     /// Signer of the hotkey; absent while the sidecar starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signer: Option<SignerStatus>,
-    /// Limits of the chain for this node; null until the sidecar has read the metagraph.
+    /// On-chain limits for this validator or miner; null until the sidecar has read the metagraph.
     #[serde(default)]
     pub limits: Option<LimitsStatus>,
-    /// Submissions of this node; null until the signer has started.
+    /// Extrinsics submitted for this validator or miner; null until the signer has started.
     #[serde(default)]
     pub submissions: Option<SubmissionsStatus>,
     /// Scheduled snapshots of the store; null if the Network has no schedule, and for a miner.
     #[serde(default)]
     pub snapshots: Option<SnapshotsStatus>,
-    /// Wallet of the program; absent if the sidecar has no `--wallet-mode`.
+    /// Wallet provided to the subnet's code; absent if the sidecar has no `--wallet-mode`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wallet: Option<WalletStatus>,
-    /// Checkpoints of the program's directory; absent until `state save` has reported to this sidecar.
+    /// Checkpoints of the validator's files; absent until `state save` has reported to this sidecar.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<CheckpointStatus>,
-    /// Whether the program serves validators; absent for a validator, and without `--axon-program` or `--axon-upstream`.
+    /// Whether the miner is serving validators; absent for a validator, and without `--axon-program` or
+    /// `--axon-upstream`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serving: Option<ServingStatus>,
     /// The file system of the data directory, at an earlier request for the status; absent in the first response.
@@ -90,7 +91,8 @@ pub struct ChainStatus {
     /// validator trust.
     #[serde(default)]
     pub epoch_consensus: Option<EpochConsensus>,
-    /// The hotkey that has replaced the node's hotkey on the subnet with `swap_hotkey`; absent if there is none.
+    /// The hotkey that has replaced this validator's or miner's hotkey on the subnet with `swap_hotkey`; absent if
+    /// there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hotkey_successor: Option<Hotkey>,
 }
@@ -104,7 +106,7 @@ pub struct HotkeySwapped {
     pub successor: Hotkey,
 }
 
-/// Limits of the chain for a node.
+/// On-chain limits for a validator or miner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LimitsStatus {
     /// First block in which the chain accepts new weights of the hotkey for mechanism 0; null if the hotkey is not registered.
@@ -118,17 +120,17 @@ pub struct LimitsStatus {
     /// while there is a `funds_warning`.
     #[serde(default)]
     pub hotkey_balance: Option<Tao>,
-    /// Which funds a hostile program could take with a signed message, and the fix; null if there are hardly any.
+    /// Which funds malicious code could take with a signed message, and the fix; null if there are hardly any.
     #[serde(default)]
     pub funds_warning: Option<String>,
 }
 
-/// Submissions of a node.
+/// Extrinsics submitted for a validator or miner.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct SubmissionsStatus {
     /// Number of submissions without a final result.
     pub open: usize,
-    /// Time of the oldest of them, in seconds since 1970; null if there are none.
+    /// Time of the oldest submission without a final result, in seconds since 1970; null if there are none.
     pub open_since_s: Option<u64>,
     /// First block of the epoch in which the chain reveals the next committed weights; null if there are none.
     pub next_reveal_block: Option<u64>,
@@ -147,7 +149,8 @@ pub struct SubmissionsStatus {
     /// Mechanisms for which the validator has requested weights in the last 48 hours. Absent for an earlier release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weights_mechanisms: Option<Vec<u8>>,
-    /// Time at which the program has requested the weights of `weights_block`, in seconds since 1970; absent without weights.
+    /// Time at which the validator requested the weights of `weights_block`, in seconds since 1970; absent without
+    /// weights.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weights_requested_s: Option<u64>,
     /// Time of the last weights that were refused for their version key, in seconds since 1970; null if newer ones succeeded.
@@ -166,13 +169,13 @@ pub struct SnapshotsStatus {
     pub problem: Option<String>,
 }
 
-/// Checkpoints of the program's directory.
+/// Checkpoints of the validator's files.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct CheckpointStatus {
     /// Time at which the directory was last saved or found equal to the newest checkpoint, in milliseconds since 1970; null if it
     /// never was.
     pub time_ms: Option<u64>,
-    /// Size of the files in that checkpoint, in bytes.
+    /// Size of the files in the newest checkpoint, in bytes.
     pub bytes: u64,
     /// Cause of `problem`, as one word in `CamelCase`, such as `TooLarge`; null if there is no problem.
     pub reason: Option<String>,

@@ -16,7 +16,7 @@ use crate::{AxonProtocol, BlockHash, ValueError};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum WaitFor {
-    /// A chain node accepted the extrinsic.
+    /// A subtensor node accepted the extrinsic.
     None,
     /// A block contains the extrinsic. A reorganization can still remove it. SDKs call this `wait_for_inclusion`.
     Inclusion,
@@ -136,7 +136,7 @@ pub struct CommitmentRequest {
 pub enum SubmissionState {
     /// Nothing was sent yet. The sidecar has one extrinsic in flight, and the others wait.
     Queued,
-    /// A chain node accepted the extrinsic, but no block contains it yet.
+    /// A subtensor node accepted the extrinsic, but no block contains it yet.
     Sent,
     /// A block contains the extrinsic. A reorganization can still remove it.
     Included,
@@ -146,7 +146,7 @@ pub enum SubmissionState {
     Unchanged,
     /// The request had no effect. `reason` and `detail` explain the error.
     Failed,
-    /// The chain node no longer has the blocks that could contain the extrinsic.
+    /// The subtensor node no longer has the blocks that could contain the extrinsic.
     Unknown,
 }
 

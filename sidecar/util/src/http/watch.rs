@@ -9,11 +9,11 @@ use crate::{BlockHash, Hotkey, Tao, Uid};
 /// Entry of the registry in the events of `GET /v1/watch`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EntryBody {
-    /// Hotkey of the node.
+    /// Hotkey of the validator or miner.
     pub hotkey: Hotkey,
-    /// Kind of node.
+    /// Kind of neuron: validator or miner.
     pub kind: NodeKind,
-    /// UID of the node; the last UID if the node is not registered any more.
+    /// UID of the neuron, or its last UID if it is no longer registered.
     pub uid: Uid,
     /// State in the registry.
     pub state: EntryState,
@@ -21,7 +21,7 @@ pub struct EntryBody {
     pub reason: EntryReason,
     /// Stake weight, in alpha.
     pub stake: Tao,
-    /// Whether the node has a validator permit.
+    /// Whether the neuron has a validator permit.
     pub validator_permit: bool,
     /// Block of the last change of `state`.
     pub block: u64,

@@ -52,7 +52,7 @@ def read_environment() -> tuple[Metagraph, Keypair, int]:
     """Return the metagraph, the keypair and the minimum stake of validators."""
     netuid = os.getenv("NETUID")
     if netuid is None:
-        raise ArgumentError("NETUID: the variable is not set: set the number of the subnet")
+        raise ArgumentError("NETUID: the environment variable is not set: set it to the subnet's netuid")
     threshold = os.getenv("MIN_STAKE_THRESHOLD", "1000")
     try:
         min_stake = int(threshold)
