@@ -1,6 +1,7 @@
 //! The command-line interface. Each command has a file with its arguments and its output.
 //!
-//! `client` and `output` contain the shared code for commands that query a running sidecar.
+//! `client` and `output` contain the shared code for commands that query a running sidecar. `help` groups the commands
+//! in `--help`, which omits those that only the operator and the plugin call.
 
 mod author;
 mod can_i;
@@ -9,6 +10,7 @@ mod consensus;
 mod doctor;
 mod exec;
 mod gateway;
+mod help;
 mod idle;
 mod nodes;
 mod output;
@@ -29,7 +31,7 @@ mod weights;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use crate::args::RunArgs;
 use crate::http;
@@ -61,7 +63,9 @@ impl Cli {
         if !has_command {
             arguments.insert(arguments.len().min(1), "run".into());
         }
-        Self::try_parse_from(arguments)
+        let mut root = help::with_command_groups(Self::command());
+        let matches = root.try_get_matches_from_mut(arguments)?;
+        Self::from_arg_matches(&matches).map_err(|error| error.format(&mut root))
     }
 }
 
@@ -93,13 +97,14 @@ pub(crate) enum Command {
   # Check a hotkey on mainnet subnet 7
   mycelium-sidecar doctor --endpoint finney --netuid 7 --hotkey-file ~/.bittensor/wallets/my-wallet/hotkeys/my-hotkey")]
     Doctor(doctor::DoctorArgs),
-    /// Show a hotkey's weights, vtrust and emissions on all of its subnets
+    /// Check a hotkey's health: its weights, vtrust and emissions on all of its subnets
     ///
     /// Does not require a private key or a running sidecar.
     Subnets(subnets::SubnetsArgs),
     /// Print the weights of every validator on a subnet as JSON
     ///
     /// Does not require a private key or a running sidecar.
+    #[command(hide = true)]
     SubnetWeights(subnet_weights::SubnetWeightsArgs),
     /// Check whether a hotkey is a validator with sufficient stake
     ///
@@ -151,12 +156,13 @@ pub(crate) enum Command {
     /// Save or restore a store snapshot
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
-    /// Checkpoint, archive and restore a validator's or miner's data directory
+    /// Save and restore checkpoints of a validator's or miner's data directory
     #[command(subcommand)]
     State(state::StateCommand),
     /// Wait for SIGTERM or SIGINT, then exit with code 0
     ///
     /// Standby pods run this command as a placeholder for the subnet's code.
+    #[command(hide = true)]
     Idle,
     /// Print the `OpenAPI` specification of the HTTP API
     Openapi,
@@ -196,8 +202,6 @@ fn block_on<T>(command: impl Future<Output = anyhow::Result<T>>) -> anyhow::Resu
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
 
     #[test]

@@ -23,7 +23,7 @@ use crate::telemetry::{self, LogFormat};
 /// Timeout for each request to the sidecar. It is longer than the sidecar's own timeout for the Raft group.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Commands for the program's directory.
+/// Commands for the data directory. Only the operator and the plugin call the hidden ones.
 #[derive(Debug, Subcommand)]
 pub(crate) enum StateCommand {
     /// Restore the latest checkpoint, unless the directory is already up to date
@@ -37,28 +37,35 @@ pub(crate) enum StateCommand {
     /// Write the data and the git checkout to standard output as a .tar.gz archive
     ///
     /// The validator or miner can keep running.
+    #[command(hide = true)]
     Export(transfer::ExportArgs),
     /// Replace directories with those in a .tar.gz archive read from standard input
     ///
     /// Stop the validator or miner first.
+    #[command(hide = true)]
     Import(transfer::ImportArgs),
     /// Extract a .tar.gz archive from standard input, adding its files to the directory
     ///
     /// There is no size limit. Stop the validator or miner first.
+    #[command(hide = true)]
     Unpack(unpack::UnpackArgs),
     /// Write files modified after a given time to standard output as a .tar.gz archive
     ///
     /// There is no size limit. Stop the validator or miner first.
+    #[command(hide = true)]
     Pack(pack::PackArgs),
     /// Save the files before an update, or restore them for a rollback
     ///
     /// Stop the validator or miner first.
+    #[command(hide = true)]
     Switch(switch::SwitchArgs),
     /// List the file sets saved by updates, rollbacks and restores, as JSON
+    #[command(hide = true)]
     Sets(VolumeArgs),
     /// Restore a saved file set, after saving the current files as another set
     ///
     /// Stop the validator or miner first.
+    #[command(hide = true)]
     RestoreSet(sets::RestoreSetArgs),
 }
 
