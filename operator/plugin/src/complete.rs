@@ -84,15 +84,20 @@ fn kubectl_of(root: &Command, words: &[String]) -> Kubectl {
     matches.and_then(|matches| Kubectl::from_arg_matches(&matches)).unwrap_or_default()
 }
 
+/// Returns whether an argument names a validator or miner. Of alternatives such as `NAME|DIRECTORY`, the first counts.
+fn is_workload(arg: &Arg) -> bool {
+    let mut names = arg.get_value_names().into_iter().flatten();
+    arg.is_positional() && names.any(|name| name == "NAME" || name.starts_with("NAME|"))
+}
+
 /// Returns the possible values of an argument, or `None` to complete file names. The list is empty if the cluster does
 /// not answer.
 fn values(arg: &Arg, kubectl: &Kubectl) -> Option<Vec<String>> {
     let words = |args: &[&str]| kubectl.run(args).unwrap_or_default().split_whitespace().map(output::line).collect();
     let fixed: Vec<String> = arg.get_possible_values().iter().map(|value| value.get_name().into()).collect();
-    let is_workload = arg.is_positional() && arg.get_value_names().into_iter().flatten().any(|name| name == "NAME");
     Some(match arg.get_id().as_str() {
         _ if !fixed.is_empty() => fixed,
-        _ if is_workload => {
+        _ if is_workload(arg) => {
             let workloads = Workload::list(kubectl, false).unwrap_or_default();
             let is_shared =
                 |workload: &Workload| workloads.iter().filter(|other| other.name() == workload.name()).count() > 1;
@@ -105,4 +110,21 @@ fn values(arg: &Arg, kubectl: &Kubectl) -> Option<Vec<String>> {
         "context" => words(&["config", "get-contexts", "--output=name"]),
         _ => return None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::is_workload;
+    use crate::Args;
+
+    #[test]
+    fn backup_and_restore_complete_a_workload_and_then_a_file() {
+        let root = Args::command();
+        for name in ["backup", "restore"] {
+            let found: Vec<bool> = root.find_subcommand(name).unwrap().get_positionals().map(is_workload).collect();
+            assert_eq!(found, [false, true, false], "{name}");
+        }
+    }
 }

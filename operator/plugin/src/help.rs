@@ -5,11 +5,13 @@
 
 use clap::Command;
 
-/// Headings for the flags of `adopt` and `import`. clap orders the headings by their first flag.
+/// Headings for the flags of `adopt`, `import`, `backup` and `restore`. clap orders the headings by their first flag.
 pub(crate) mod heading {
     pub(crate) const CODE: &str = "Code and update options";
     pub(crate) const DATA: &str = "Data options";
     pub(crate) const ENVIRONMENT: &str = "Environment options";
+    pub(crate) const FOR_ALL: &str = "Options for `all`";
+    pub(crate) const FOR_STATE: &str = "Options for `state`";
     pub(crate) const HOST: &str = "Host and hardware options";
     pub(crate) const MIGRATION: &str = "Migration options";
     pub(crate) const NETWORKING: &str = "Networking options";
@@ -56,10 +58,10 @@ mod tests {
     use super::*;
     use crate::Args;
 
-    /// Returns the help text or usage error that the plugin prints for one argument.
-    fn message_for(argument: &str) -> String {
+    /// Returns the help text or usage error that the plugin prints for these arguments.
+    fn message_for(arguments: &str) -> String {
         let root = with_command_groups(Args::command());
-        root.try_get_matches_from(["kubectl-mycelium", argument]).unwrap_err().to_string()
+        root.try_get_matches_from(format!("kubectl-mycelium {arguments}").split(' ')).unwrap_err().to_string()
     }
 
     #[test]
@@ -79,6 +81,26 @@ mod tests {
             let text = message_for(argument);
             assert!(text.contains("\n\nMigration Commands:\n  adopt  "), "{text}");
             assert!(text.contains("--namespace"), "{text}");
+        }
+    }
+
+    #[test]
+    fn short_help_of_adopt_shows_only_the_common_flags() {
+        let (short, long) = (message_for("adopt -h"), message_for("adopt --help"));
+        for common in ["Arguments:", "--leave-out <PATH>", "--netuid <NETUID>", "Examples:"] {
+            assert!(short.contains(common) && long.contains(common), "{common}");
+        }
+        for uncommon in ["--delete-volumes", "--runtime-class"] {
+            assert!(!short.contains(uncommon) && long.contains(uncommon), "{uncommon}");
+        }
+        assert!(message_for("import -h").contains("--runtime-class"));
+    }
+
+    #[test]
+    fn hidden_flag_and_flags_before_the_mode_are_accepted() {
+        assert!(!message_for("import --help").contains("--wait-for-state"));
+        for line in ["import compose.yaml --wait-for-state", "backup --stop all saved", "restore --yes all saved sn7"] {
+            Args::command().try_get_matches_from(format!("plugin {line}").split(' ')).unwrap();
         }
     }
 

@@ -34,7 +34,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use clap::ValueEnum;
+use clap::{Arg, ValueEnum};
 
 use self::app::App;
 use self::deadline::Deadline;
@@ -44,6 +44,23 @@ use crate::cluster::wait;
 use crate::commands::import;
 use crate::help::heading;
 use crate::{host, output};
+
+/// The flags that `adopt -h` shows. `adopt --help` also shows the others.
+const COMMON_FLAGS: &[&str] =
+    &["dry-run", "yes", "back", "stop", "copy", "keep-path", "leave-out", "hotkey-file", "wallet", "netuid"];
+
+const EXAMPLES: &str = "Examples:
+  # List the pm2 apps and Compose services that can be migrated
+  kubectl mycelium adopt
+
+  # Review the plan for the app sn7
+  kubectl mycelium adopt sn7 --dry-run
+
+  # Migrate it
+  kubectl mycelium adopt sn7
+
+  # Revert the migration
+  kubectl mycelium adopt sn7 --back";
 
 /// A check whose question the user can overrule.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -83,20 +100,10 @@ enum Check {
     mut_arg("project_name", |arg| arg.hide(true)),
     mut_arg("git", |arg| arg.hide(true)),
     mut_arg("with_data", |arg| arg.hide(true)),
-    mut_arg("wait_for_state", |arg| arg.hide(true)),
     mut_arg("output", |arg| arg.hide(true)),
-    after_help = "Examples:
-  # List the pm2 apps and Compose services that can be migrated
-  kubectl mycelium adopt
-
-  # Review the plan for the app sn7
-  kubectl mycelium adopt sn7 --dry-run
-
-  # Migrate it
-  kubectl mycelium adopt sn7
-
-  # Revert the migration
-  kubectl mycelium adopt sn7 --back"
+    mut_args(hide_if_uncommon),
+    after_help = format!("{EXAMPLES}\n\nThese are the common options. Use --help to see all of them."),
+    after_long_help = EXAMPLES
 )]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct Args {
@@ -144,6 +151,12 @@ impl Args {
     fn skips(&self, check: Check) -> bool {
         self.skip_check.contains(&check)
     }
+}
+
+/// Hides a flag from `-h` unless it is one of [`COMMON_FLAGS`].
+fn hide_if_uncommon(arg: Arg) -> Arg {
+    let is_uncommon = arg.get_long().is_some_and(|flag| !COMMON_FLAGS.contains(&flag));
+    arg.hide_short_help(is_uncommon)
 }
 
 /// Runs `adopt` in the first of these modes that applies:

@@ -14,6 +14,7 @@ use crate::cluster::target::Target;
 use crate::cluster::transfer::{Data, Download};
 use crate::cluster::volume_pod::VolumePod;
 use crate::cluster::wait::Timeout;
+use crate::help::heading;
 use crate::host::local_file::LocalFile;
 use crate::output;
 
@@ -42,7 +43,7 @@ use crate::output;
 pub(crate) struct Args {
     #[command(flatten)]
     transfer: Transfer,
-    /// Local file to write, for `state` and `store`.
+    /// With `state` or `store`, the local file to write.
     file: Option<PathBuf>,
     /// Overwrite an existing file. With `all`, discard the archive that is kept for a volume whose data has
     /// disappeared.
@@ -59,11 +60,14 @@ pub(crate) struct Args {
 pub(super) struct Transfer {
     /// What to back up or restore.
     pub(super) data: Data,
-    /// Validator or miner, as NAME, validator/NAME or miner/NAME. With `all`, the backup directory.
+    /// With `state` or `store`, the validator or miner, as NAME, validator/NAME or miner/NAME. With `all`, the backup
+    /// directory.
+    #[arg(value_name = "NAME|DIRECTORY")]
     pub(super) name: String,
-    /// Size limit for `state` in MiB, up to 4096. The files in state.path must fit within the limit. A backup reports
+    /// Size limit in MiB, up to 4096. The files in state.path must fit within the limit. A backup reports
     /// any other data that does not fit. The git checkout does not count towards the limit.
     #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..=4096))]
+    #[arg(help_heading = heading::FOR_STATE)]
     pub(super) max_mib: u32,
     #[command(flatten)]
     pub(super) timeout: Timeout,

@@ -39,6 +39,7 @@ use self::directory::Directory;
 use self::plan::{Plan, Step};
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::wait::Timeout;
+use crate::help::heading;
 use crate::{host, output};
 
 /// Annotation on a workload, PVC or Network that identifies the backup from which its data or store was restored.
@@ -48,7 +49,7 @@ const RESTORED_FROM: &str = "mycelium.network/restored-from";
 const IN_PROGRESS: &str = "in-progress";
 
 #[derive(clap::Args, Default, PartialEq)]
-#[command(next_help_heading = "Options for `all`")]
+#[command(next_help_heading = heading::FOR_ALL)]
 pub(super) struct BackupFlags {
     /// Stop a validator during its backup if its data cannot be copied while in use, as with Postgres. The validator is
     /// restarted afterwards, even after an error or Ctrl-C.
@@ -63,8 +64,8 @@ pub(super) struct BackupFlags {
     skip_host_paths: bool,
 }
 
-#[derive(clap::Args, Default, PartialEq)]
-#[command(next_help_heading = "Options for `all`")]
+#[derive(clap::Args)]
+#[command(next_help_heading = heading::FOR_ALL)]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(super) struct RestoreFlags {
     /// Confirm that the old server is off, and start the restored validators and miners. Make sure that the old ones
@@ -86,6 +87,22 @@ pub(super) struct RestoreFlags {
     /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
+}
+
+impl RestoreFlags {
+    /// Returns the name of the first of these flags that the user has passed.
+    pub(super) fn first_given(&self) -> Option<&'static str> {
+        let Self { old_server_is_off, wallets, newest, incomplete, dry_run, yes } = self;
+        let flags = [
+            ("--old-server-is-off", *old_server_is_off),
+            ("--wallets", wallets.is_some()),
+            ("--newest", *newest),
+            ("--incomplete", *incomplete),
+            ("--dry-run", *dry_run),
+            ("--yes", *yes),
+        ];
+        flags.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag))
+    }
 }
 
 /// The arguments of `restore all`.
@@ -161,4 +178,26 @@ pub(super) fn restore(kubectl: &Kubectl, path: &Path, request: &Request<'_>) -> 
         say("Nothing was started. Once no other server runs them, repeat this command with --old-server-is-off.");
     }
     failures.finish("restore")
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args as _, Command, FromArgMatches as _};
+
+    use super::RestoreFlags;
+
+    fn first_given(line: &str) -> Option<&'static str> {
+        let command = RestoreFlags::augment_args(Command::new("restore").no_binary_name(true));
+        let matches = command.try_get_matches_from(line.split_whitespace()).unwrap();
+        RestoreFlags::from_arg_matches(&matches).unwrap().first_given()
+    }
+
+    #[test]
+    fn each_flag_of_restore_all_is_named() {
+        assert_eq!(first_given(""), None);
+        assert_eq!(first_given("--wallets keys"), Some("--wallets"));
+        for flag in ["--old-server-is-off", "--newest", "--incomplete", "--dry-run", "--yes"] {
+            assert_eq!(first_given(flag), Some(flag));
+        }
+    }
 }

@@ -17,6 +17,7 @@ use crate::cluster::target::Target;
 use crate::cluster::transfer::{Data, upload};
 use crate::cluster::volume_pod::{VolumePod, spec, state_volume};
 use crate::cluster::{first_start, state_gate, storage};
+use crate::help::heading;
 use crate::output;
 
 /// Restore the whole fleet, one validator's or miner's data, or a store.
@@ -28,8 +29,8 @@ use crate::output;
 /// commit or image that wrote its data.
 ///
 /// `restore state` stops the validator or miner, replaces the directories contained in the archive, and starts it
-/// again. FILE can be any .tar.gz archive of a directory. After `import --wait-for-state`, the restore triggers the
-/// first start, and the archive must not contain a wallet key.
+/// again. FILE can be any .tar.gz archive of a directory. If an imported validator or miner is still waiting for its
+/// data, the restore triggers the first start, and the archive must not contain a wallet key.
 ///
 /// `restore store` restores a snapshot while all validators keep running.
 #[derive(clap::Args)]
@@ -54,18 +55,19 @@ use crate::output;
 pub(crate) struct Args {
     #[command(flatten)]
     transfer: Transfer,
-    /// Local file to restore from. With `all`, the validators and miners to restore (default: all of them).
-    #[arg(value_name = "FILE")]
+    /// With `state` or `store`, the local file to restore from. With `all`, the validators and miners to restore
+    /// (default: all of them).
+    #[arg(value_name = "FILE|NAME")]
     operands: Vec<PathBuf>,
-    /// With `state`, restore this saved file set instead of an archive. The current files are saved first.
-    /// `history --files` lists the sets.
-    #[arg(long, value_name = "SET")]
+    /// Restore this saved file set instead of an archive. The current files are saved first. `history --files` lists
+    /// the sets.
+    #[arg(long, value_name = "SET", help_heading = heading::FOR_STATE)]
     from: Option<String>,
     /// Overwrite existing files or store keys. Without this flag, the destination must be empty.
     #[arg(long)]
     replace: bool,
     /// Restore a file or directory that was wrongly detected as a wallet key.
-    #[arg(long, value_name = "PATH", value_delimiter = ',')]
+    #[arg(long, value_name = "PATH", value_delimiter = ',', help_heading = heading::FOR_STATE)]
     not_a_key: Vec<String>,
     #[command(flatten)]
     fleet: fleet::RestoreFlags,
@@ -86,7 +88,9 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
         let request = fleet::Request { names, replace: args.replace, flags: &args.fleet, timeout: &transfer.timeout };
         return fleet::restore(kubectl, Path::new(&transfer.name), &request);
     }
-    ensure!(args.fleet == fleet::RestoreFlags::default(), "one of the flags only works with `restore all`: see --help");
+    if let Some(flag) = args.fleet.first_given() {
+        bail!("{flag} only works with `restore all`: remove it");
+    }
     let file = match (&args.operands[..], &args.from) {
         ([file], None) => file,
         ([], Some(set)) => {

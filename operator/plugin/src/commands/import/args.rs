@@ -113,7 +113,7 @@ pub(crate) struct Args {
     pub(super) with_data: bool,
     /// Start the pod, but hold back the validator or miner container until `kubectl mycelium restore state` has filled
     /// the spec.state directory.
-    #[arg(long, conflicts_with = "with_data", help_heading = heading::DATA)]
+    #[arg(long, hide = true, conflicts_with = "with_data", help_heading = heading::DATA)]
     pub(super) wait_for_state: bool,
     /// Allow access to the host's Docker daemon, and preserve settings such as `privileged`. The subnet's code can then
     /// read every key on that host.
