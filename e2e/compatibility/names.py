@@ -198,15 +198,31 @@ def output(*words: str) -> str:
     return done.stdout + done.stderr
 
 
+def aliases(attribute: str) -> set[str]:
+    """Returns the aliases in an attribute of clap."""
+    values = re.findall(r'alias(?:es)? = ("[^"]*"|\[[^]]*\])', attribute)
+    return set(re.findall('"([^"]+)"', " ".join(values)))
+
+
 def hidden_flags(source: str) -> set[str]:
     """Returns the flags that `--help` does not show."""
-    found = set()
+    found: set[str] = set()
     for attribute, field in re.findall(r"#\[arg\((.*?)\)\]\s*(?:pub\S* )?(\w+):", source, re.DOTALL):
-        for aliases in re.findall(r'alias(?:es)? = ("[^"]*"|\[[^]]*\])', attribute):
-            found.update(re.findall('"([^"]+)"', aliases))
+        found |= aliases(attribute)
         if "hide = true" in attribute:
             found.update(re.findall('long = "([^"]+)"', attribute) or [field.replace("_", "-")])
     return {f"--{flag}" for flag in found}
+
+
+def hidden_commands(source: str) -> set[str]:
+    """Returns the subcommands and their aliases that `--help` does not show."""
+    found: set[str] = set()
+    for attributes, variant in re.findall(r"((?:^    #\[command\((?s:.*?)\)\]\n)+)    (\S*)", source, re.MULTILINE):
+        found |= aliases(attributes)
+        if "hide = true" in attributes:
+            words = re.findall("[A-Z][a-z0-9]*", variant.partition("(")[0])
+            found.update(re.findall(r'\bname = "([^"]+)"', attributes) or ["-".join(words).lower()])
+    return found
 
 
 def subcommands(text: str) -> list[str]:
@@ -216,24 +232,29 @@ def subcommands(text: str) -> list[str]:
 
 
 def command(program: str, path: str, words: tuple[str, ...], hidden: set[str]) -> Iterator[str]:
-    """Yields a command with its flags and subcommands."""
+    """Yields a command with its flags and subcommands, including those in `hidden` that it accepts."""
     name = " ".join(("command", program, *words))
     yield name
     text = output(path, *words, "--help")
     for short, long in re.findall(r"^ {2,6}(?:(-\w), )?(--[\w-]+)", text, re.MULTILINE):
         yield from (f"{name} {flag}" for flag in (short, long) if flag and long != "--help")
-    for flag in hidden:
+    flags = {word for word in hidden if word.startswith("--")}
+    for flag in flags:
         # With `--help`, the command does not run.
         if f"unexpected argument '{flag}'" not in output(path, *words, flag, "--help"):
             yield f"{name} {flag}"
-    for subcommand in subcommands(text):
+    found = set(subcommands(text))
+    if found:
+        found |= {word for word in hidden - flags if not output(path, "help", *words, word).startswith("error:")}
+    for subcommand in found:
         yield from command(program, path, (*words, subcommand), hidden)
 
 
 def commands() -> Iterator[str]:
     """Yields the commands and flags of all programs."""
     for program, (variable, source) in PROGRAMS.items():
-        yield from command(program, os.environ[variable], (), hidden_flags(rust_source(ROOT / source)))
+        code = rust_source(ROOT / source)
+        yield from command(program, os.environ[variable], (), hidden_flags(code) | hidden_commands(code))
 
 
 def of_tree(root: Path) -> set[str]:

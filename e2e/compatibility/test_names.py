@@ -63,6 +63,17 @@ def test_hidden_flag_counts_only_if_the_program_accepts_it() -> None:
     assert "command chain run --removed" not in found
 
 
+def test_hidden_commands_and_aliases_are_found(current: set[str]) -> None:
+    assert {
+        "command kubectl-mycelium import --wait-for-state",
+        "command kubectl-mycelium rollback",
+        "command mycelium-sidecar idle",
+        "command mycelium-sidecar state restore-set --set",
+    } <= current
+    # These words are commands elsewhere, or are accepted as the name of a validator.
+    assert not current & {"command mycelium-sidecar restore-set", "command kubectl-mycelium why rollback"}
+
+
 @pytest.mark.parametrize(
     ("values", "expected"),
     [

@@ -1,5 +1,6 @@
 """The pages in `docs/reference` describe the present code."""
 
+import os
 import re
 
 import pytest
@@ -16,10 +17,14 @@ def test_page_is_current(name: str) -> None:
 
 def test_each_flag_is_described() -> None:
     page = reference.text_of("commands")
-    flags = {name.split()[-1] for name in names.commands() if " --" in name and "mycelium-devchain" not in name}
-    hidden = names.hidden_flags(names.rust_source(names.ROOT / "sidecar/src"))
-    hidden |= names.hidden_flags(names.rust_source(names.ROOT / "operator/plugin/src"))
-    assert {flag for flag in flags - hidden if not re.search(rf"\| `(-\w, )?{flag}[ `\[]", page)} == {"--version"}
+    flags = {
+        name.split()[-1]
+        for program, (variable, _) in names.PROGRAMS.items()
+        if program != "mycelium-devchain"
+        for name in names.command(program, os.environ[variable], (), hidden=set())
+        if " --" in name
+    }
+    assert {flag for flag in flags if not re.search(rf"\| `(-\w, )?{flag}[ `\[]", page)} == {"--version"}
 
 
 def test_help_shows_no_value_of_a_variable(monkeypatch: pytest.MonkeyPatch) -> None:
