@@ -14,6 +14,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import textwrap
 import time
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
@@ -53,19 +54,25 @@ def show(text: str) -> None:
     print(f"        {text}", flush=True)
 
 
+def show_wrapped(text: str) -> None:
+    """Print a long result on several lines, and indent all but the first."""
+    for line in textwrap.wrap(text, width=100, subsequent_indent="  ", break_long_words=False, break_on_hyphens=False):
+        show(line)
+
+
 def show_wallet(validator: Node) -> None:
-    """Let a program search for the key and try to move funds."""
-    stage("A hostile program gets the validator's wallet")
+    """Let hostile code search for the key and try to move funds."""
+    stage("Hostile code gets the validator's wallet")
     result = validator.attack(SDK)
     if result["found"]:
-        raise DemoError(f"the program has found the key in {result['found']}")
+        raise DemoError(f"the hostile code has found the key in {result['found']}")
     fields = json.loads((validator.wallets / "default/hotkeys/default").read_text())
     filled = [name for name, value in fields.items() if value is not None]
     show(f"the hotkey file has values only for {', '.join(filled)}")
     show(f"no key in its {result['searched']['files']} files, its variables or its memory")
     if validator.world.extrinsics(validator.key) or not validator.wallet()["refusals"]:
         raise DemoError(f"the sidecar has not refused the transfers: {result['transfers']}")
-    show(f"its transfer is refused: {result['transfers']['extrinsic']}")
+    show_wrapped(f"its transfer is refused: {result['transfers']['extrinsic']}")
 
 
 def show_weights(world: World, validators: list[Node]) -> None:
@@ -93,7 +100,7 @@ def show_weights(world: World, validators: list[Node]) -> None:
 
 
 def show_unmodified_subnet(world: World) -> None:
-    """Start the gateway, the sidecars and the SDK's programs, and follow their weights."""
+    """Start the gateway, the sidecars and the SDK's validators and miners, and follow their weights."""
     with socket.socket() as probe:
         try:
             probe.bind((MINER_IP, 0))
@@ -252,7 +259,7 @@ def main() -> int:
         for number in STOP_SIGNALS:
             signal.signal(number, lambda received, _: received_signals.append(received))
         run(directory, keep=arguments.keep)
-        status, end = 0, "Done. All processes have stopped. Next: `make up` runs the same programs on Kubernetes"
+        status, end = 0, "Done. All processes have stopped. Next: `make up` runs Mycelium on Kubernetes"
     except KeyboardInterrupt:
         pass
     except (AssertionError, DemoError, DevchainError, MyceliumError, OSError, subprocess.SubprocessError) as error:

@@ -15,7 +15,7 @@ use crate::upgrade::{NEWEST_SPEC_VERSION, SPEC_VERSIONS};
 
 /// A Bittensor chain for tests. It starts in milliseconds, needs no Docker, and works with unmodified clients.
 ///
-/// Without a command, the program runs a chain. `tx` and `query` connect to a running chain.
+/// The default command is `run`. `tx` and `query` connect to a running chain.
 #[derive(Debug, Parser)]
 #[command(name = "mycelium-devchain", version = sidecar_util::version::text(), args_conflicts_with_subcommands = true)]
 pub struct Args {
@@ -75,14 +75,14 @@ pub struct RunArgs {
     /// Range: 10ms to 3600s.
     #[arg(long, env = "DEVCHAIN_BLOCK_TIME", default_value = "12s", value_parser = parse_block_time)]
     pub block_time: BlockTime,
-    /// JSON file with accounts, subnets and neurons. Default: one open subnet, as on the public localnet.
+    /// JSON file with accounts, subnets and neurons. Default: one open subnet, as on subtensor's localnet.
     #[arg(long, env = "DEVCHAIN_GENESIS")]
     pub genesis: Option<PathBuf>,
-    /// Type of netuids in the metadata: `u16`, which all clients support, or `newtype`, as on the public chain since
+    /// Type of netuids in the metadata: `u16`, which all clients support, or `newtype`, as on mainnet since
     /// July 2026. The type is fixed at genesis.
     #[arg(long, env = "DEVCHAIN_NETUID_TYPE", value_enum, default_value_t = NetuidKind::U16)]
     pub netuid_type: NetuidKind,
-    /// Spec version of the public chain that the chain behaves like: 461 or 497. The admin endpoint can upgrade a chain
+    /// Mainnet spec version that the chain behaves like: 461 or 497. The admin endpoint can upgrade a chain
     /// that starts with 461.
     #[arg(long, env = "DEVCHAIN_SPEC", default_value_t = NEWEST_SPEC_VERSION, value_parser = parse_spec_version)]
     pub spec: u32,
@@ -104,8 +104,8 @@ pub struct RunArgs {
     /// running chain. Off by default. Port 0 selects a free port.
     #[arg(long, env = "DEVCHAIN_ADMIN", value_parser = parse_loopback)]
     pub admin: Option<SocketAddr>,
-    /// Stop when standard input ends. A program that starts the chain with a pipe as standard input so stops the chain
-    /// also when the program itself is killed.
+    /// Stop when standard input ends. If the parent process holds a pipe to standard input, the chain then stops even
+    /// when the parent is killed.
     #[arg(long)]
     pub stop_on_eof: bool,
     /// Log format. Default: `text`.

@@ -68,6 +68,8 @@ def test_demo_shows_the_wallet_and_revealed_weights(directory):
     assert not list(demo.directory.iterdir())
 
     shown = (ROOT / "docs/demo.md").read_text().partition("$ make demo\n")[2].partition("```")[0]
+    # The page shows only the first line of a wrapped result.
+    text = re.sub(r"\n {10}", " ", text)
     # The two subnets can report in either order.
     expected, found = (sorted(re.sub(r"\b\d+", "#", lines).splitlines()) for lines in (shown, text))
     for line, printed in zip(expected, found, strict=True):
