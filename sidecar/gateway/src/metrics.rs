@@ -1,4 +1,4 @@
-//! Prometheus metrics. They are listed in `docs/gateway.md`.
+//! Prometheus metrics. They are listed in `docs/reference/chain.md`.
 
 mod clients;
 
