@@ -28,8 +28,8 @@ pub struct SourceSpec {
     /// is a commit hash.
     #[schemars(length(min = 1, max = 512))]
     pub repository: String,
-    /// Branch, tag or full commit hash to run. If `updates` is set, the pod tracks this ref. Otherwise it is pinned to
-    /// the commit that the operator first resolved. Default: the default branch.
+    /// Branch, tag or full commit hash to run. If `updates` is set, the pod tracks this ref. Otherwise the ref is
+    /// only resolved once, and the pod stays on its last working commit. Default: the default branch.
     #[serde(rename = "ref", default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 200))]
     pub git_ref: Option<String>,
