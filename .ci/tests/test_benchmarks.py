@@ -33,6 +33,21 @@ def test_row_with_several_names_has_both_sides_in_each_cell():
     assert row == "| two <!-- a b --> | 0.31 (0.21) | **missed:** 0.31 (0.21) |"
 
 
+def test_threshold_row_shows_only_the_limit():
+    page = "".join(f"| `{name}` <!-- threshold --> | old |\n" for name in "abc")
+    assert PAGE["filled"](page, {"a": ALONE, "b": ALONE | {"pass": False}}).splitlines() == [
+        "| `a` <!-- threshold --> | above 120 s |",
+        "| `b` <!-- threshold --> | **missed:** above 120 s |",
+        "| `c` <!-- threshold --> | **the measurement failed** |",
+    ]
+
+
+def test_each_threshold_belongs_to_a_published_figure():
+    thresholds = {row["name"] for page in PAGE["PAGES"] for row in PAGE["THRESHOLD_ROW"].finditer(page.read_text())}
+    assert thresholds
+    assert thresholds <= {row["names"] for row in PAGE["ROW"].finditer(PAGE["BENCHMARKS"].read_text())}
+
+
 def test_no_figure_of_an_earlier_run_stays():
     page = PAGE["filled"]("<!-- run -->\nMeasured in 1999.\n\n| a <!-- a --> | 5 s |\n", {})
     assert "1999" not in page

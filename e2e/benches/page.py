@@ -5,7 +5,8 @@
 
 A row whose first cell ends with `<!-- NAME -->` shows the result with that name. Its other cells are Mycelium's
 figure and, as far as the table has columns for them, the other side and the limit. A row with several
-names has one cell for each, with the figures of both sides.
+names has one cell for each, with the figures of both sides. A row whose first cell is `` `NAME` <!-- threshold --> ``
+shows only the limit.
 
 A noisy row is marked `<!-- noisy: NAME -->` instead. `page.py noisy-names` lists those, and
 `page.py write-noisy REPORT...` writes their median and range over several runs.
@@ -23,11 +24,13 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
 BENCHMARKS = ROOT / "docs/benchmarks.md"
-PAGES = [BENCHMARKS, ROOT / "README.md"]
-ROW = re.compile(r"^(?P<label>\|[^|\n]*<!-- (?P<names>[\w ]+) --> )\|(?P<cells>.*)$", re.MULTILINE)
+PAGES = [BENCHMARKS, ROOT / "docs/contributing/benchmarks.md", ROOT / "README.md"]
+ROW = re.compile(r"^(?P<label>\|[^|\n]*<!-- (?!threshold )(?P<names>[\w ]+) --> )\|(?P<cells>.*)$", re.MULTILINE)
+THRESHOLD_ROW = re.compile(r"^(?P<label>\| `(?P<name>\w+)` <!-- threshold --> )\|.*$", re.MULTILINE)
 RUN = re.compile(r"(?<=<!-- run -->\n).*")
 NOISY_ROW = re.compile(r"(?P<label><!-- noisy: (?P<name>\w+) --> )(\|[^|\n]*){2}")
 NOISY_RUNS = re.compile(r"(?<=<!-- noisy-runs -->\n).*")
+FAILED = "**the measurement failed**"
 UNITS = {"1/s": "a second", "us": "µs"}
 
 
@@ -59,7 +62,7 @@ def fails_at(result: dict[str, Any]) -> str:
 def cells(result: dict[str, Any] | None) -> list[str]:
     """Mycelium's figure, the other side and the limit."""
     if result is None:
-        return ["**the measurement failed**", "", ""]
+        return [FAILED, "", ""]
     other = ""
     if result["baseline"] is not None:
         other = f"{figure(result['baseline'], result['unit'])} ({result['baseline_name']})"
@@ -91,7 +94,11 @@ def filled(page: str, results: dict[str, dict[str, Any]]) -> str:
         shown = cells(own[0])[: found["cells"].count("|")] if len(own) == 1 else [pair(result) for result in own]
         return found["label"] + "".join(f"| {cell} " for cell in shown) + "|"
 
-    return RUN.sub(lambda _: machine(), ROW.sub(row, page))
+    def threshold(found: re.Match[str]) -> str:
+        result = results.get(found["name"])
+        return f"{found['label']}| {FAILED if result is None else fails_at(result)} |"
+
+    return RUN.sub(lambda _: machine(), THRESHOLD_ROW.sub(threshold, ROW.sub(row, page)))
 
 
 def spread(runs: list[dict[str, Any]]) -> tuple[str, str]:
@@ -126,7 +133,8 @@ def check(report: Path, prefixes: list[str]) -> None:
     measured = read(report)
     for prefix in prefixes:
         if not any(name.startswith(prefix) for name in measured):
-            sys.exit(f"error: ONLY has `{prefix}`, which starts no measurement's name: choose from docs/benchmarks.md")
+            page = "docs/contributing/benchmarks.md"
+            sys.exit(f"error: ONLY has `{prefix}`, which starts no measurement's name: see {page}")
 
 
 def main() -> None:
