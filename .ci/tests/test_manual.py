@@ -60,10 +60,13 @@ def test_each_page_is_in_the_summary():
 
 
 def test_readme_shows_only_output_that_the_guides_test():
-    guides = "".join((ROOT / "docs" / name).read_text() for name in ["migrate-from-pm2.md", "troubleshooting.md"])
+    guides = [(ROOT / "docs" / name).read_text() for name in ["demo.md", "troubleshooting.md"]]
     blocks = re.findall(r"```console\n.*?```", (ROOT / "README.md").read_text(), re.DOTALL)
     assert blocks
-    assert [block for block in blocks if block not in guides] == []
+    for block in blocks:
+        # A line of three dots skips lines, but not the end of the guide's block.
+        pattern = r"\n(?:(?!```).*\n)+".join(map(re.escape, block.split("\n...\n")))
+        assert any(re.search(pattern, guide) for guide in guides), block
 
 
 def test_pages_that_messages_cite_exist():
