@@ -274,7 +274,7 @@ impl Deployment {
                 let (pod, uid) = (format!("validator-{name}"), format!("--uid={}", status["neuron"]["uid"]));
                 let exec = ["exec", "--namespace", namespace, &pod, "--container=sidecar", "--"];
                 let table = self.kubectl.run(&[&exec[..], &["mycelium-sidecar", "weights", &uid]].concat())?;
-                let _ = writeln!(text, "Revealed weights of {name}, whose program imports only bittensor:\n{table}");
+                let _ = writeln!(text, "Revealed weights of {name}, whose code imports only bittensor:\n{table}");
             }
             Ok(text)
         });
