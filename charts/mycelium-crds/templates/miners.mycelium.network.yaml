@@ -1107,8 +1107,8 @@ spec:
                     type: array
                   ref:
                     description: |-
-                      Branch, tag or full commit hash to run. If `updates` is set, the pod tracks this ref. Otherwise it is pinned to
-                      the commit that the operator first resolved. Default: the default branch.
+                      Branch, tag or full commit hash to run. If `updates` is set, the pod tracks this ref. Otherwise the ref is
+                      only resolved once, and the pod stays on its last working commit. Default: the default branch.
                     maxLength: 200
                     minLength: 1
                     nullable: true
