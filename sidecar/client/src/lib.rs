@@ -53,7 +53,7 @@ struct Kept {
 pub struct Body {
     /// JSON text.
     pub bytes: Bytes,
-    /// The response's `ETag`, if the sidecar sent one. Responses with the same `ETag` have the same body.
+    /// The response's `ETag`, if the sidecar sent one. For a given URL, the same `ETag` means the same body.
     pub etag: Option<HeaderValue>,
 }
 

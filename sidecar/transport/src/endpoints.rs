@@ -58,7 +58,7 @@ pub enum EndpointState {
     Healthy,
     /// Available, but its rate limit was exceeded.
     RateLimited,
-    /// Available, but its newest block is behind the other endpoints or too old.
+    /// Available, but its best or finalised block is behind the other endpoints, or its newest block is too old.
     Lagging,
     /// The last attempt failed.
     Failing,

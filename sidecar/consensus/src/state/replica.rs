@@ -81,7 +81,8 @@ impl Live {
 struct Held {
     /// Revision of the compaction for which `oldest` was computed.
     compacted: i64,
-    /// Oldest revision that is retained for clients. Reads and watches that need an older revision are cancelled.
+    /// Oldest revision that is retained for clients. Watches and time-limited reads that need an older revision are
+    /// cancelled. A hold without a time limit, such as a snapshot's, is exempt.
     oldest: i64,
 }
 

@@ -154,7 +154,8 @@ pub(super) fn wait_for_lock(name: &str) -> Result<File> {
     Ok(file)
 }
 
-/// Takes over a migration: asks its background process to exit, and returns the migration's lock once it is free.
+/// Takes over a migration whose background process is waiting for the pod: asks that process to exit, and returns the
+/// migration's lock once it is free. During `Stage::Switching`, the process would revert the migration instead.
 pub(super) fn take_over(name: &str) -> Result<File> {
     open(name, TAKEN_OVER)?;
     open(name, INTERRUPTED)?;
