@@ -192,6 +192,21 @@ fn stop_during_backup(subnet: &Subnet, backup: &[&str]) -> Result<()> {
     sql(subnet, "SELECT 1").map(drop)
 }
 
+/// Leaves the annotation of a backup that lost power on a running validator and on a miner that the user has suspended.
+/// The next backup must resume only the validator.
+fn back_up_after_power_failure(subnet: &Subnet, backup: &[&str]) -> Result<()> {
+    let annotations = json!({ "mycelium.network/stopped-for-backup": "2027-01-01T00:00:00Z" });
+    let patch =
+        format!("--patch={}", json!({ "metadata": { "annotations": annotations }, "spec": { "suspend": true } }));
+    for node in [NODES[1], NODES[3]] {
+        subnet.run(&["patch", node, "--type=merge", "--field-manager=mycelium-plugin", &patch])?;
+    }
+    interrupt(subnet, backup, "miner/miner: sav", Signal::INT)?;
+    ensure!(subnet.get(NODES[1])?["spec"]["suspend"] != true, "the validator was not resumed");
+    ensure!(subnet.get(NODES[3])?["spec"]["suspend"] == true, "the backup has started a miner that it had not stopped");
+    sql(subnet, "SELECT 1").map(drop)
+}
+
 fn back_up(subnet: &Subnet, directory: &str) -> Result<()> {
     let uid = || anyhow::Ok(subnet.get("pod/validator-validator")?["metadata"]["uid"].take());
     let (before, stopping) = (uid()?, ["backup", "all", directory, "--stop"]);
@@ -206,6 +221,7 @@ fn back_up(subnet: &Subnet, directory: &str) -> Result<()> {
     })?;
     sql(subnet, "SELECT 1")?;
     stop_during_backup(subnet, &stopping)?;
+    back_up_after_power_failure(subnet, &stopping)?;
     back_up_with_host_path(subnet, directory)?;
     let summary = succeeds(subnet, &stopping)?;
     ensure!(summary.contains(&subnet.hotkey("second")?) && summary.contains("no registry") && uid()? == before);

@@ -113,7 +113,7 @@ fn start_resumes_only_what_stop_has_suspended() -> Result<()> {
     succeeds(&subnet, &["stop", "validator", "--wait=false"])?;
     set_suspend(false)?;
     set_suspend(true)?;
-    ensure!(succeeds(&subnet, &["stop", "validator"])?.contains("already stopped"));
+    ensure!(succeeds(&subnet, &["stop", "validator"])?.contains("already suspended"));
     fails(&subnet, &["start", "validator"], "another copy may be running")?;
     ensure!(subnet.get(VALIDATOR)?["spec"]["suspend"] == true);
     succeeds(&subnet, &["resume", "validator", "--force"])?;

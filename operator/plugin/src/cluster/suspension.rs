@@ -5,6 +5,7 @@
 
 use anyhow::Result;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{FieldsV1, ObjectMeta};
+use serde_json::{Value, json};
 
 use crate::cluster::target::Target;
 use crate::cluster::workload::Workload;
@@ -25,7 +26,7 @@ pub(crate) enum Suspension {
     Backup,
     RevertedMigration,
     Restore,
-    /// The user, Argo CD or Flux has set `spec.suspend`, or `restore state` was interrupted.
+    /// The user, Argo CD or Flux has set `spec.suspend`, or `restore state` is running or was interrupted.
     Other,
 }
 
@@ -40,29 +41,70 @@ impl Suspension {
         if !workload.is_suspended() {
             return None;
         }
-        // An annotation is out of date if somebody else has resumed the workload and suspended it again.
-        if !is_suspended_by_plugin(&workload.metadata) {
-            return Some(Self::Other);
-        }
-        let by_priority = [
-            (STOPPED, Self::Stop),
-            (REVERTED, Self::RevertedMigration),
-            (AWAITS_START, Self::Restore),
-            (PAUSED, Self::Backup),
-        ];
-        for (annotation, suspension) in by_priority {
-            if workload.annotation(annotation).is_some() {
-                return Some(suspension);
+        // These two allow a command to resume the workload, so they only count if nobody else has set `spec.suspend`
+        // since. The other annotations merely choose a warning.
+        if is_suspended_only_by_plugin(&workload.metadata) {
+            if workload.annotation(PAUSED).is_some() {
+                return Some(Self::Backup);
             }
+            if workload.annotation(STOPPED).is_some() {
+                return Some(Self::Stop);
+            }
+        }
+        if workload.annotation(REVERTED).is_some() {
+            return Some(Self::RevertedMigration);
+        }
+        if workload.annotation(AWAITS_START).is_some() {
+            return Some(Self::Restore);
         }
         Some(Self::Other)
     }
 }
 
-/// Returns whether the API server lists the plugin as the last writer of `spec.suspend`.
-fn is_suspended_by_plugin(metadata: &ObjectMeta) -> bool {
-    metadata.managed_fields.iter().flatten().any(|entry| {
-        let Some(FieldsV1(fields)) = &entry.fields_v1 else { return false };
-        entry.manager.as_deref() == Some("mycelium-plugin") && fields["f:spec"]["f:suspend"].is_object()
-    })
+/// Returns the annotations of a merge patch that removes the reasons for all earlier suspensions.
+pub(crate) fn without_reasons() -> Value {
+    json!({ STOPPED: null, PAUSED: null, REVERTED: null, AWAITS_START: null })
+}
+
+/// Returns whether the plugin is the only field manager of `spec.suspend`. Another tool takes the field over when it
+/// changes the value, and shares the field if it applies the same value on the server.
+fn is_suspended_only_by_plugin(metadata: &ObjectMeta) -> bool {
+    let mut managers = Vec::new();
+    for entry in metadata.managed_fields.iter().flatten() {
+        if let Some(FieldsV1(fields)) = &entry.fields_v1
+            && fields["f:spec"]["f:suspend"].is_object()
+        {
+            managers.push(entry.manager.as_deref());
+        }
+    }
+    managers == [Some("mycelium-plugin")]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reason(annotations: &[&str], managers: &[&str]) -> Option<Suspension> {
+        let annotations: Value = annotations.iter().map(|name| (*name, "true")).collect();
+        let entry = |manager| json!({ "manager": manager, "fieldsV1": { "f:spec": { "f:suspend": {} } } });
+        let entries: Vec<Value> = managers.iter().map(entry).collect();
+        let metadata = json!({ "annotations": annotations, "managedFields": entries });
+        let workload = json!({ "kind": "Validator", "metadata": metadata, "spec": { "suspend": true } });
+        Suspension::of(&serde_json::from_value(workload).unwrap())
+    }
+
+    #[test]
+    fn suspension_by_another_tool_is_never_safe_to_resume() {
+        for annotation in [STOPPED, PAUSED] {
+            assert_eq!(reason(&[annotation], &["kubectl-patch"]), Some(Suspension::Other));
+            assert_eq!(reason(&[annotation], &["mycelium-plugin", "kustomize-controller"]), Some(Suspension::Other));
+        }
+        assert_eq!(reason(&[STOPPED], &["mycelium-plugin"]), Some(Suspension::Stop));
+    }
+
+    #[test]
+    fn restore_is_recognised_until_a_backup_suspends_the_workload() {
+        assert_eq!(reason(&[AWAITS_START], &["kubectl-create"]), Some(Suspension::Restore));
+        assert_eq!(reason(&[AWAITS_START, PAUSED], &["mycelium-plugin"]), Some(Suspension::Backup));
+    }
 }

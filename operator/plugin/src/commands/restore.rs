@@ -13,6 +13,7 @@ use super::backup::{Transfer, store_pod};
 use super::fleet;
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::sidecar::exec;
+use crate::cluster::suspension::{PAUSED, STOPPED};
 use crate::cluster::target::Target;
 use crate::cluster::transfer::{Data, upload};
 use crate::cluster::volume_pod::{VolumePod, spec, state_volume};
@@ -170,7 +171,8 @@ fn state(target: &Target, origin: Origin<'_>, args: &Args) -> Result<()> {
     output::note(&format!(
         "suspending {name}. If you interrupt this command, run `kubectl mycelium start {name} --force`"
     ));
-    target.patch_workload(&json!({ "spec": { "suspend": true } }))?;
+    let annotations = json!({ STOPPED: null, PAUSED: null });
+    target.patch_workload(&json!({ "metadata": { "annotations": annotations }, "spec": { "suspend": true } }))?;
     let mut imported = replace();
     if is_first && imported.is_ok() {
         imported = first_start::allow(&target);

@@ -12,7 +12,7 @@ use super::prepare;
 use crate::cluster::first_start::{self, COPIED, COPYING};
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::state_gate;
-use crate::cluster::suspension::{PAUSED, REVERTED, STOPPED, Suspension};
+use crate::cluster::suspension::{self, Suspension};
 use crate::cluster::target::{Target, kube_node};
 use crate::cluster::volume_pod::containers;
 use crate::cluster::wait::Wait;
@@ -65,7 +65,7 @@ fn resume(target: &Target, suspension: Suspension, args: &Args) -> Result<()> {
         ensure!(args.force, "{name} {risk}: {advice}, or pass --force to start it anyway");
         output::note(&format!("warning: {name} {risk}"));
     }
-    let annotations = json!({ STOPPED: null, PAUSED: null, REVERTED: null });
+    let annotations = suspension::without_reasons();
     target.patch_workload(&json!({ "metadata": { "annotations": annotations }, "spec": { "suspend": null } }))?;
 
     // The checks before a first start need a pod, so that start takes another command.
@@ -90,7 +90,8 @@ fn risk_of_resuming(suspension: Suspension) -> Option<(&'static str, &'static st
             "run `kubectl mycelium adopt` to migrate it again with its newest data",
         )),
         Suspension::Restore => Some((
-            "was restored from a backup, so the old server may be running with the same hotkey",
+            "was restored from a backup, so the old server may be running with the same hotkey, \
+             and the store is not restored yet",
             "turn that server off, and repeat `restore all` with --old-server-is-off",
         )),
         Suspension::Other => Some((

@@ -1,13 +1,15 @@
 //! `stop`: suspends a workload, and records that `start` may resume it.
 
 use anyhow::Result;
+use crds::v1alpha1::annotations::FIRST_START;
 use jiff::Timestamp;
 use serde_json::json;
 
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::suspension::{PAUSED, STOPPED, Suspension};
+use crate::cluster::suspension::{self, STOPPED, Suspension};
 use crate::cluster::target::Target;
 use crate::cluster::wait::Wait;
+use crate::output;
 
 /// Stop a validator or miner until you start it again.
 ///
@@ -30,14 +32,17 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     let result = match Suspension::read(&target)? {
         // Without its annotation, a running backup does not resume the workload.
         None | Some(Suspension::Backup) => {
-            let annotations = json!({ STOPPED: Timestamp::now(), PAUSED: null });
+            let mut annotations = suspension::without_reasons();
+            annotations[STOPPED] = json!(Timestamp::now());
             target
                 .patch_workload(&json!({ "metadata": { "annotations": annotations }, "spec": { "suspend": true } }))?;
+            warn_of_migration(&target);
             "stopped"
         }
+        Some(Suspension::Stop) => "was already stopped",
         // Keep the original reason, so that `start` still warns about another copy.
-        Some(Suspension::Stop | Suspension::RevertedMigration | Suspension::Restore | Suspension::Other) => {
-            "was already stopped"
+        Some(Suspension::RevertedMigration | Suspension::Restore | Suspension::Other) => {
+            "was already suspended by something else, which can also resume it"
         }
     };
     if !args.wait.is_on {
@@ -45,4 +50,11 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     }
     target.until_stopped(&args.wait.timeout)?;
     target.say(result)
+}
+
+/// Warns that `adopt` counts a stopped pod as one that does not work, unless the migration has finished.
+fn warn_of_migration(target: &Target) {
+    if target.workload.annotation(FIRST_START).is_some() {
+        output::note("warning: if `adopt` is still waiting for this pod, it restarts the old process at its deadline");
+    }
 }

@@ -55,7 +55,7 @@ pub(in crate::commands) fn back_up(
     };
     for (name, workload) in &workloads {
         if workload.annotation(PAUSED).is_some() {
-            failures.check(name, pause::resume(&Target::of(kubectl, workload.clone())));
+            failures.check(name, pause::resume_after_crash(&Target::of(kubectl, workload.clone())));
         }
         failures.check(name, workload_saver.keys.add(kubectl, workload));
     }

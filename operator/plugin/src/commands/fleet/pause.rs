@@ -16,7 +16,7 @@ use jiff::Timestamp;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::cluster::suspension::{PAUSED, STOPPED};
+use crate::cluster::suspension::{PAUSED, STOPPED, Suspension};
 use crate::cluster::target::Target;
 use crate::cluster::wait::{Progress, Timeout};
 use crate::commands::prepare;
@@ -127,14 +127,23 @@ fn resume_command(target: &Target) -> Command {
     target.kubectl.command(&["patch", &target.resource(), "--type=json", "--field-manager=mycelium-plugin", &patch])
 }
 
-pub(super) enum Resumed {
+enum Resumed {
     Yes,
     /// The workload was left as it is, because the user has stopped or started it in the meantime.
     NotOurs,
 }
 
+/// Resumes a workload that an earlier backup has left suspended, for example because of a power failure. If somebody
+/// else has suspended the workload since, only removes the backup's annotation.
+pub(super) fn resume_after_crash(target: &Target) -> Result<()> {
+    if Suspension::read(target)? == Some(Suspension::Backup) {
+        return resume(target).map(drop);
+    }
+    target.patch_workload(&json!({ "metadata": { "annotations": { PAUSED: null } } }))
+}
+
 /// Resumes a workload that a backup has suspended.
-pub(super) fn resume(target: &Target) -> Result<Resumed> {
+fn resume(target: &Target) -> Result<Resumed> {
     let name = target.workload.reference();
     let resumed = RESUME_TIMEOUT.until(|| {
         // In its own process group, kubectl survives a second Ctrl-C.

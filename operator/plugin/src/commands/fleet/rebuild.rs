@@ -19,7 +19,7 @@ use super::plan::{Step, WorkloadPlan};
 use super::{IN_PROGRESS, RESTORED_FROM, Request, hotkeys, placement, save, say};
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::storage;
-use crate::cluster::suspension::{AWAITS_START, STOPPED};
+use crate::cluster::suspension::{self, AWAITS_START, PAUSED, STOPPED};
 use crate::cluster::target::Target;
 use crate::cluster::transfer::upload;
 use crate::cluster::volume_pod::{self, VolumePod};
@@ -61,7 +61,8 @@ pub(super) fn run(
         let pod = start_writer(&target, plan, &claims, request)?;
         if plan.exists() {
             say(&format!("{}: stopping it. It stays suspended if this command is interrupted", plan.name));
-            let annotations = json!({ RESTORED_FROM: null, AWAITS_START: null, STOPPED: null });
+            let mut annotations = suspension::without_reasons();
+            annotations[RESTORED_FROM] = json!(null);
             target.patch_workload(
                 &json!({ "metadata": { "annotations": annotations }, "spec": { "suspend": true, "paused": null } }),
             )?;
@@ -232,6 +233,7 @@ fn write_workload(plan: &WorkloadPlan, mut resource: Object) -> Result<()> {
         *spec = resource.spec_mut().take();
         annotations.remove(FIRST_START);
         annotations.remove(STOPPED);
+        annotations.remove(PAUSED);
         annotations.extend(resource.metadata.annotations.unwrap_or_default());
     })
 }

@@ -13,7 +13,7 @@ use serde_json::json;
 use super::crashes::{self, Crashes};
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::state_gate;
-use crate::cluster::suspension::{REVERTED, STOPPED};
+use crate::cluster::suspension::{PAUSED, REVERTED, STOPPED};
 use crate::cluster::target::{Target, keeps_failing, statuses, unready_reason};
 use crate::cluster::wait::{Progress, Timeout};
 use crate::cluster::workload::Workload;
@@ -246,7 +246,7 @@ impl Pod {
     fn suspend(&self, is_on: bool) -> Result<()> {
         // In a merge patch, `null` removes the annotation.
         let marker = if is_on { Some("true") } else { None };
-        let annotations = json!({ REVERTED: marker, STOPPED: null });
+        let annotations = json!({ REVERTED: marker, STOPPED: null, PAUSED: null });
         let patch =
             format!("--patch={}", json!({ "metadata": { "annotations": annotations }, "spec": { "suspend": is_on } }));
         self.kubectl()
