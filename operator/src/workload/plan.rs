@@ -49,7 +49,7 @@ pub(crate) struct Plan {
 
 /// Computes the plan that brings a workload closer to its spec.
 ///
-/// 1. Do nothing while the Network, its chain or the hotkey is unknown.
+/// 1. While the Network, its chain or the hotkey is unknown, do nothing except stop a suspended workload.
 /// 2. If the spec cannot be applied, because it is invalid or suspended for example, continue in [`plan_blocked`].
 /// 3. Reserve the hotkey, so that no other workload runs it on this subnet.
 /// 4. Plan the objects that the pods depend on.
@@ -62,9 +62,15 @@ pub(crate) fn plan(workload: &Workload, observed: &Observed, default_image: &Def
 /// Computes everything in the plan except [`Plan::label_claim`].
 fn plan_steps(workload: &Workload, observed: &Observed, default_image: &DefaultImage, now: Timestamp) -> Plan {
     let facts = active::facts(workload, observed, now);
+    let blocked = blocked_reason(workload, observed);
+    // A user must be able to stop a pod even without a valid spec, for example after deleting a leaked hotkey.
+    let is_unusable = matches!(blocked, Some(BlockedReason::Invalid { .. } | BlockedReason::WaitingForChain));
+    if workload.spec.suspend && !workload.spec.paused && is_unusable {
+        return plan_only(remove_pods(observed), &facts, observed);
+    }
     let Some(network) = observed.network.as_deref() else { return plan_only(Vec::new(), &facts, observed) };
     let Some(leases) = SigningLeases::of(workload, observed) else { return plan_only(Vec::new(), &facts, observed) };
-    if let Some(blocked) = blocked_reason(workload, observed) {
+    if let Some(blocked) = blocked {
         return plan_blocked(&blocked, &facts, observed, network, &leases, default_image);
     }
     let Some(Ok(hotkey)) = &observed.hotkey else { return plan_only(Vec::new(), &facts, observed) };

@@ -517,6 +517,24 @@ fn a_suspended_workload_loses_its_pod_and_nothing_else() {
 }
 
 #[test]
+fn suspending_stops_the_pod_even_if_the_spec_cannot_be_applied() {
+    let pod = Some(running(&validator(|_| {}), &observed()));
+    let suspended = validator(|value| value["spec"]["suspend"] = json!(true));
+    let invalid = validator(|value| {
+        value["spec"]["suspend"] = json!(true);
+        value["spec"]["template"]["spec"]["hostPID"] = json!(true);
+    });
+    let check = |workload: &Workload, observed: Observed| {
+        assert_ne!(blocked_reason(workload, &observed), Some(BlockedReason::Suspended));
+        assert_eq!(kinds(&steps(workload, &Observed { pod: pod.clone(), ..observed })), ["stop pod"]);
+    };
+    check(&invalid, observed());
+    check(&suspended, Observed { network: None, ..observed() });
+    check(&suspended, Observed { hotkey: Some(Err(bad_hotkey_file(FileCause::Missing))), ..observed() });
+    check(&suspended, Observed { reservation: Reservation::Unknown, ..observed() });
+}
+
+#[test]
 fn whatever_is_wrong_with_a_spec_the_running_pod_stays() {
     let workload = validator(|_| {});
     let pod = Some(running(&workload, &observed()));
