@@ -65,6 +65,8 @@ pub fn write_durably(path: &Path, parts: &[&[u8]]) -> std::io::Result<()> {
 pub fn rename_durably(from: &Path, to: &Path) -> std::io::Result<()> {
     std::fs::rename(from, to)?;
     match to.parent() {
+        // The parent of a bare file name is an empty path, which cannot be opened.
+        Some(directory) if directory.as_os_str().is_empty() => File::open(".")?.sync_all(),
         Some(directory) => File::open(directory)?.sync_all(),
         None => Ok(()),
     }
@@ -82,5 +84,16 @@ mod tests {
         }
         let error = check(r#"{"version": 3}"#).unwrap_err().to_string();
         assert!(error.starts_with("`a.json` has version 3") && error.contains("keep the file"), "{error}");
+    }
+
+    #[test]
+    fn file_in_the_working_directory_is_written() {
+        std::env::set_current_dir(std::env::temp_dir()).unwrap();
+        let name = PathBuf::from(format!("mycelium-bare-name-{}", std::process::id()));
+        let result = write_durably(&name, &[b"a", b"b"]);
+        let content = std::fs::read(&name).unwrap();
+        std::fs::remove_file(&name).unwrap();
+        result.unwrap();
+        assert_eq!(content, b"ab");
     }
 }
