@@ -12,6 +12,7 @@
 //! proxy, TLS and the handshake.
 
 pub mod budget;
+mod credentials;
 pub mod endpoints;
 pub mod identity;
 pub mod measure;

@@ -7,16 +7,14 @@ use std::fmt::Write as _;
 use std::io;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
 use jsonrpsee::client_transport::ws::Url;
 use sidecar_util::Endpoint;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::Cause;
 use crate::stream::{self, Stream};
+use crate::{Cause, credentials};
 
 /// Maximum size of a client's HTTP request line and headers, in bytes.
 const HEAD_BYTES_MAX: u64 = 16 << 10;
@@ -133,9 +131,8 @@ fn rewrite(head: &str, url: &Url) -> String {
     let port = url.port().map(|port| format!(":{port}")).unwrap_or_default();
     let host = url.host_str().unwrap_or_default();
     let mut rewritten = format!("{method} {}{query} HTTP/1.1\r\nHost: {host}{port}\r\n", url.path());
-    if let Some(password) = url.password() {
-        let credentials = BASE64_STANDARD.encode(format!("{}:{password}", url.username()));
-        let _ = write!(rewritten, "Authorization: Basic {credentials}\r\n");
+    if let Some(authorization) = credentials::authorization(url) {
+        let _ = write!(rewritten, "Authorization: {authorization}\r\n");
     }
     // A second request on the same connection would not be rewritten.
     let connection = if is_handshake(head) { "Upgrade" } else { "close" };

@@ -6,15 +6,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use jsonrpsee::client_transport::ws::{WsError, WsHandshakeError};
+use jsonrpsee::client_transport::ws::{Url, WsError, WsHandshakeError};
 use jsonrpsee::core::client::async_client::RpcService;
 use jsonrpsee::core::client::{Client, Error};
-use jsonrpsee::ws_client::{PingConfig, RpcServiceBuilder, WsClientBuilder};
+use jsonrpsee::ws_client::{HeaderMap, PingConfig, RpcServiceBuilder, WsClientBuilder};
 use parking_lot::Mutex;
 use sidecar_util::Endpoint;
 use tokio_util::io::InspectReader;
 
-use crate::{Cause, refusal, stream};
+use crate::{Cause, credentials, refusal, stream};
 
 /// Interval between pings. After two intervals without a response the connection counts as lost.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
@@ -57,7 +57,11 @@ async fn connect(endpoint: &Endpoint, limits: WsClientBuilder, head: Arc<Mutex<V
         head.extend_from_slice(&bytes[..length]);
     });
     let pings = PingConfig::new().ping_interval(PING_INTERVAL).inactive_limit(2 * PING_INTERVAL);
-    let builder = limits.enable_ws_ping(pings).set_rpc_middleware(RpcServiceBuilder::new());
+    let mut headers = HeaderMap::new();
+    if let Some(authorization) = credentials::authorization(&Url::parse(endpoint.url())?) {
+        headers.insert("authorization", authorization.parse()?);
+    }
+    let builder = limits.set_headers(headers).enable_ws_ping(pings).set_rpc_middleware(RpcServiceBuilder::new());
     Ok(builder.build_with_stream(endpoint.url(), stream).await?)
 }
 
