@@ -133,6 +133,9 @@ server = socket.create_server(('', 18195)); NAME = 'a'";
     let flags = format!("{QUOTED} --yes --hotkey-file=.bittensor/wallets/owner/coldkey");
     server.adopt(&flags, false, &["is a coldkey", "--close-port 18195", "helper.py`, which is not copied"])?;
     let flags = format!("{QUOTED} --yes --close-port=18195 --leave-out=helper.py");
+    let public_key = json!({ "ss58Address": pm2.1.hotkey("validator")?, "secretSeed": null });
+    server.run(&format!("kubectl -n $NAMESPACE create secret generic public --from-literal='hotkey={public_key}'"))?;
+    server.adopt(&format!("{flags} --hotkey-secret=public --dry-run"), false, &["contains only the public key"])?;
     // The move of another subnet creates the hotkey's Secret while `doctor` runs.
     let secret = "hotkey-owner-validator --from-file=hotkey=.bittensor/wallets/owner/hotkeys/validator";
     let create = format!("kubectl --namespace={} create secret generic {secret}", pm2.1.name());

@@ -68,7 +68,7 @@ impl Hotkey {
         Ok(Self { file: real, address, subnets: found.subnets, content })
     }
 
-    /// Returns the Secret to create, or `None` if it already exists with this hotkey.
+    /// Returns the Secret to create, or `None` if it already exists with this hotkey's private key.
     pub(super) fn secret(&self, kubectl: &Kubectl, name: &str) -> Result<Option<Secret>> {
         let Some(existing) = kubectl.find::<Secret>(&format!("secret/{name}"))? else {
             let metadata = ObjectMeta { name: Some(name.into()), ..ObjectMeta::default() };
@@ -77,10 +77,20 @@ impl Hotkey {
         };
 
         let content = existing.data.unwrap_or_default().remove("hotkey").unwrap_or_default().0;
-        let address = serde_json::from_slice::<Value>(&content).unwrap_or_default()["ss58Address"].take();
+        if content == self.content {
+            return Ok(None);
+        }
+
+        let file: Value = serde_json::from_slice(&content).unwrap_or_default();
         ensure!(
-            content == self.content || address == self.address,
+            file["ss58Address"] == self.address,
             "the Secret `{name}` contains a key other than {}: choose another name with --hotkey-secret",
+            self.address
+        );
+        ensure!(
+            ["secretSeed", "secretPhrase", "privateKey"].iter().any(|field| file[field].is_string()),
+            "the Secret `{name}` contains only the public key of {}, so the sidecar could not sign: \
+             choose another name with --hotkey-secret",
             self.address
         );
         Ok(None)
