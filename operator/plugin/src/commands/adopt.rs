@@ -296,5 +296,10 @@ fn resume(kubectl: &Kubectl, args: &Args, mut record: Migration) -> Result<ExitC
         }
         record.enter(record.stage)?;
     }
+    if args.revert_after.is_some() && matches!(record.stage, Stage::Switching | Stage::Starting) {
+        output::note(
+            "warning: --revert-after has not changed the deadline: repeat the command once the pod is running",
+        );
+    }
     follow::run(kubectl, &record, Stage::Migrated)
 }

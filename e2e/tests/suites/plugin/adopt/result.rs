@@ -137,7 +137,9 @@ fn halted_chain_pending_commit_and_lost_permit_delay_the_revert() -> Result<()> 
     let (subnet, server) = start("adopt-delay", "touch silent")?;
     server.interrupt("sn7 --yes --skip-check=doctor --copy .subnet --revert-after 0", "stopping", "HUP")?;
     fault(&server, "PUT", "stall")?;
-    server.interrupt("sn7", "The pod is running", "HUP")?;
+    // The pod must run for 30 seconds before the deadline can change.
+    let output = server.interrupt("sn7 --revert-after 1h", "The pod is running", "HUP")?;
+    ensure!(output.contains("--revert-after has not changed the deadline"), "{output}");
     let is_delayed = |reason| server.interrupt("sn7 --revert-after 150s", reason, "HUP");
     is_delayed("has halted")?;
 
