@@ -16,6 +16,10 @@ use crate::cluster::launch;
 use crate::host;
 use crate::output::own_errors;
 
+/// The field manager under which the plugin patches objects. `start` uses it to recognise the plugin's own suspensions.
+/// It must not start with `kubectl`, because Flux reverts the fields of such managers.
+pub(crate) const FIELD_MANAGER: &str = "mycelium-plugin";
+
 /// The flags that select cluster, user and namespace. They are passed on to kubectl.
 #[derive(Debug, Clone, Default, clap::Args)]
 #[command(next_help_heading = "Global options")]

@@ -7,6 +7,7 @@ use anyhow::Result;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{FieldsV1, ObjectMeta};
 use serde_json::{Value, json};
 
+use crate::cluster::kubectl::FIELD_MANAGER;
 use crate::cluster::target::Target;
 use crate::cluster::workload::Workload;
 
@@ -77,7 +78,7 @@ fn is_suspended_only_by_plugin(metadata: &ObjectMeta) -> bool {
             managers.push(entry.manager.as_deref());
         }
     }
-    managers == [Some("mycelium-plugin")]
+    managers == [Some(FIELD_MANAGER)]
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde_json::{Value, json};
 
-use crate::cluster::kubectl::{Kubectl, List};
+use crate::cluster::kubectl::{FIELD_MANAGER, Kubectl, List};
 use crate::cluster::wait::{Progress, Timeout};
 use crate::cluster::workload::Workload;
 use crate::output;
@@ -107,8 +107,7 @@ impl Target {
     }
 
     pub(crate) fn patch(&self, object: &str, patch: &Value) -> Result<()> {
-        // Flux reverts fields whose field manager has a name that starts with `kubectl`.
-        let args = ["patch", object, "--type=merge", "--field-manager=mycelium-plugin", &format!("--patch={patch}")];
+        let args = ["patch", object, "--type=merge", "--field-manager", FIELD_MANAGER, &format!("--patch={patch}")];
         self.kubectl.run(&args).map(drop)
     }
 
@@ -127,7 +126,7 @@ impl Target {
             { "op": "add", "path": "/metadata/annotations", "value": annotations },
         ]);
         let args =
-            ["patch", &self.resource(), "--type=json", "--field-manager=mycelium-plugin", "--patch-file=/dev/stdin"];
+            ["patch", &self.resource(), "--type=json", "--field-manager", FIELD_MANAGER, "--patch-file=/dev/stdin"];
         self.kubectl.send(&args, &patch).map(drop)
     }
 

@@ -16,6 +16,7 @@ use jiff::Timestamp;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::cluster::kubectl::FIELD_MANAGER;
 use crate::cluster::suspension::{PAUSED, STOPPED, Suspension};
 use crate::cluster::target::Target;
 use crate::cluster::wait::{Progress, Timeout};
@@ -124,7 +125,7 @@ fn resume_command(target: &Target) -> Command {
         { "op": "remove", "path": "/spec/suspend" },
     ]);
     let patch = format!("--patch={patch}");
-    target.kubectl.command(&["patch", &target.resource(), "--type=json", "--field-manager=mycelium-plugin", &patch])
+    target.kubectl.command(&["patch", &target.resource(), "--type=json", "--field-manager", FIELD_MANAGER, &patch])
 }
 
 enum Resumed {

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{self as core, ContainerStatus};
 use serde_json::json;
 
 use super::crashes::{self, Crashes};
-use crate::cluster::kubectl::Kubectl;
+use crate::cluster::kubectl::{FIELD_MANAGER, Kubectl};
 use crate::cluster::state_gate;
 use crate::cluster::suspension::{PAUSED, REVERTED, STOPPED};
 use crate::cluster::target::{Target, keeps_failing, statuses, unready_reason};
@@ -250,7 +250,7 @@ impl Pod {
         let patch =
             format!("--patch={}", json!({ "metadata": { "annotations": annotations }, "spec": { "suspend": is_on } }));
         self.kubectl()
-            .run(&["patch", &self.reference, "--type=merge", "--field-manager=mycelium-plugin", &patch])
+            .run(&["patch", &self.reference, "--type=merge", "--field-manager", FIELD_MANAGER, &patch])
             .map(drop)
     }
 
