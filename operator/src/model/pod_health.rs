@@ -111,7 +111,7 @@ pub(crate) fn is_in_crash_loop(pod: &Pod, now: Timestamp) -> bool {
         last.is_some_and(|end| end.exit_code != 0 && duration(end).is_some_and(|lasted| lasted < RECOVERED_AFTER))
             && started.is_none_or(|started| now.duration_since(started.0) < RECOVERED_AFTER)
     };
-    fault(pod).is_some_and(|(cause, _)| cause == reason::POD_FAILING) || main_containers(pod).any(has_just_restarted)
+    is_failing(pod) || main_containers(pod).any(has_just_restarted)
 }
 
 /// Returns a copy of the pod in which the containers selected by `is_meant` appear healthy. `None` if all of them are

@@ -199,7 +199,7 @@ fn record_kube_node(volume: &Volume, claim: &PersistentVolumeClaim, kube_node: &
 fn plan_return(active: &Replica, pod: &Pod, now: Timestamp) -> Failover {
     let is_back = |old: &KubeNode| old.is_available() && kube_node::name_of(pod) != Some(&old.name);
     let can_return = active.volumes().all(|volume| volume.moved_from.as_ref().is_some_and(is_back));
-    let cannot_start = pod_health::fault(pod).is_some_and(|(cause, _)| cause == reason::POD_FAILING)
+    let cannot_start = pod_health::is_failing(pod)
         && pod_health::created(pod).is_some_and(|created| age(created, now) >= RETURN_AFTER);
     if can_return && cannot_start && pod.metadata.deletion_timestamp.is_none() {
         let why = "its container cannot start, and its previous Kubernetes node is available again";
