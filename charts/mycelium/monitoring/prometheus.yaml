@@ -28,7 +28,7 @@ scrape_configs:
       - { source_labels: [__meta_kubernetes_namespace], target_label: namespace }
       - { source_labels: [__meta_kubernetes_pod_name], target_label: pod }
 
-  # Each sidecar exports details of its node.
+  # Each sidecar exports details of its validator or miner.
   - job_name: mycelium-sidecars
     kubernetes_sd_configs: [{ role: pod }]
     relabel_configs:

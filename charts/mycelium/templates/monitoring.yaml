@@ -29,7 +29,7 @@ spec:
       # The gateway has its own label `endpoint`.
       honorLabels: true
 ---
-# Each sidecar exports details of its node.
+# Each sidecar exports details of its validator or miner.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:

@@ -133,7 +133,7 @@ class SignerError(MyceliumError, PermissionError):
     rule: str | None = None
     """The rule that forbids the signature."""
     holder: str | None = None
-    """The process that has the right to sign."""
+    """The process that holds the signing lease."""
     retry_after: float | None = None
     """Seconds after which a retry can succeed."""
 
@@ -220,7 +220,7 @@ class SidecarError(MyceliumError):
     field: str | None = None
     """Field of the request that the signer policy denies."""
     holder: str | None = None
-    """Process that has the right to sign."""
+    """Process that holds the signing lease."""
     pallet: str | None = None
     docs: str | None = None
     """The chain's description of its error."""

@@ -318,7 +318,7 @@ class WalletStatus(_Response):
 
 
 class Status(_Response):
-    """Status of the sidecar, its node, the chain and the group."""
+    """Status of the sidecar, its validator or miner, the chain and the group."""
 
     version: str
     network: str

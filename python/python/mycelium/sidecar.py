@@ -121,7 +121,7 @@ class Sidecar:
         return Sidecar, (self._client.socket, self._timeout)
 
     def status(self) -> Status:
-        """Return the status of the sidecar, its node, the chain and the group. Works even if the chain is down."""
+        """Return the status of the sidecar, its hotkey, the chain and the group. Works even if the chain is down."""
         return self._get(Status, "/v1/status")
 
     def consensus(self) -> Consensus:
