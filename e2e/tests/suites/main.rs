@@ -6,6 +6,7 @@
 
 mod alerts;
 mod backup;
+mod beacon;
 mod chain;
 mod decisions;
 mod empty_cluster;

@@ -11,6 +11,7 @@ use super::fleet::{Chain, Fleet};
 use super::machines::Machines;
 use super::releases::Observed;
 use super::standbys::until_standbys;
+use crate::beacon::until_doctor_sees_a_pulse;
 use crate::plugin::mycelium;
 use crate::server::Server;
 use crate::updates::registry::Registry;
@@ -51,7 +52,7 @@ fn migrate(fleet: &Fleet, registry: &Registry, image: &str) -> Result<u64> {
         "docker login -u USER -p PASSWORD {}; cd subnet; docker compose up --detach",
         registry.address
     ))?;
-    server.until_output("mycelium-sidecar subnet-weights --endpoint=$CHAIN --netuid=7 | grep -c targets", "1")?;
+    until_doctor_sees_a_pulse(&fleet.endpoint())?;
 
     fleet.say("adopting it");
     server.adopt(

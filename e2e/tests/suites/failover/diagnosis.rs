@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::fleet::{Chain, Fleet, devchain};
 use super::machines::Machines;
+use crate::beacon::until_doctor_sees_a_pulse;
 use crate::plugin::mycelium;
 use crate::world::World;
 
@@ -19,12 +20,12 @@ fn doctor_passes_and_why_names_the_version_key_of_a_lost_commit() -> Result<()> 
         let world = World { kubectl: fleet.machines.cluster.kubectl() };
         let plugin = |args: &[&str]| command::finish(&mut mycelium(&world, fleet.namespace(), args)?, &[]);
         fleet.deploy("a", &json!({}))?;
-        // A new chain stores a pulse of its beacon only for a reveal, and the doctor needs one.
         fleet.until("revealed weights", || {
             let watchdog = fleet.get("validator", "a")?["status"]["watchdog"].take();
             ensure!(watchdog["proof"] == "Weights", "{watchdog}");
             Ok(())
         })?;
+        until_doctor_sees_a_pulse(&fleet.endpoint())?;
         let (status, report, error) = plugin(&["doctor", "a", "--python=python3"])?;
         ensure!(status.success(), "{report}{error}");
 

@@ -1,6 +1,7 @@
 //! Migrates a validator from pm2, where it runs beside its updater and another subnet's app.
 
 use super::*;
+use crate::beacon::until_doctor_sees_a_pulse;
 use crate::wallet::repository::push;
 
 const NAME: &str = "sn7 $(x)";
@@ -72,7 +73,7 @@ fn validator_moves_without_its_terminal_takes_an_update_and_returns() -> Result<
     let (first, other) = (server.run("git -C subnet rev-parse HEAD")?, server.run("pm2 pid other")?);
     let second = push(subnet, "import os; assert os.environ['OF_SHELL'] == 'kept'; NAME = 'b'", "bittensor")?;
 
-    // `doctor` needs a pulse of the beacon, which this chain stores at its first reveal.
+    until_doctor_sees_a_pulse(&server.run("echo $CHAIN")?)?;
     let subnets = "mycelium-sidecar subnets --endpoint=$CHAIN --hotkey-file=.bittensor/wallets/owner/hotkeys/validator";
     server.until_output(&format!("{subnets} | awk 'END {{ print $2, $5 }}'"), "7 1.0000")?;
     server.adopt("", true, &[NAME, "other"])?;
