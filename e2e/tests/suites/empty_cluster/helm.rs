@@ -10,6 +10,7 @@ use e2e::{command, kubectl::Kubectl, layout::Layout, wait::wait_until};
 use serde_json::json;
 
 const CHECKOUT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+const FINALIZER: &str = "mycelium.network/test";
 const PATIENCE: Duration = Duration::from_mins(2);
 
 fn cluster(words: &[&str]) -> Result<String> {
@@ -76,21 +77,27 @@ fn install_and_upgrade(first: &str, later: &[&str]) -> Result<()> {
     helm(first, &format!("install tao charts/mycelium --wait {values}"))?;
     until_applied("1000")?;
     helm_waits_for_a_new_validator().context("with an operator")?;
+    // The operator removes its own finalizer shortly after the last Validator is gone.
+    wait_until(PATIENCE, "the operator to remove its finalizer", || {
+        let finalizers = kubectl.json(&["get", "network", "default"])?["metadata"]["finalizers"].take();
+        ensure!(finalizers.is_null(), "the Network still has {finalizers}");
+        Ok(())
+    })?;
     built_in_roles_only_read(&kubectl)?;
     let own_finalizers = |finalizers: &[&str]| {
         let metadata = json!({ "name": "default", "finalizers": finalizers });
         let network = json!({ "apiVersion": "mycelium.network/v1alpha1", "kind": "Network", "metadata": metadata });
         kubectl.apply(network.to_string().as_bytes())
     };
-    own_finalizers(&["mycelium.network/test"])?;
-    let finalizers = until_applied("1000")?;
+    own_finalizers(&[FINALIZER])?;
 
     for (round, program) in later.iter().enumerate() {
         let stake = format!("200{round}");
         helm(program, "upgrade crds charts/mycelium-crds --wait")?;
         let changes = format!("--set-string=network.minimumStake={stake} --set=networkPolicy.enabled=true");
         helm(program, &format!("upgrade tao charts/mycelium --wait --reuse-values {changes}"))?;
-        ensure!(until_applied(&stake)? == finalizers, "{program} has changed the finalizers");
+        let finalizers = until_applied(&stake)?;
+        ensure!(finalizers == json!([FINALIZER]), "{program} has changed the finalizers to {finalizers}");
     }
     // The Network would stay after an uninstall.
     own_finalizers(&[])?;
