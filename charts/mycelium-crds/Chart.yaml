@@ -2,6 +2,6 @@ apiVersion: v2
 name: mycelium-crds
 description: Custom resources of Mycelium (Network, Validator, Miner, HotkeyReservation)
 type: application
-version: 0.3.0
-appVersion: 0.3.0
+version: 0.4.0
+appVersion: 0.4.0
 kubeVersion: ">=1.33.0-0"
