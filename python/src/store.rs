@@ -1,13 +1,13 @@
-//! Client for the validators' store, or for any etcd server. `connection` sends requests, `watch` follows changes, and
-//! `lease` renews leases.
+//! Client for the validators' store, or for any etcd server. `connection` sends requests, `watch` follows changes,
+//! `changes` hands them to Python, and `lease` renews leases.
 
+mod changes;
 mod connection;
 mod lease;
 mod refusal;
 mod watch;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use pyo3::prelude::*;
 use sidecar_etcd_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -20,13 +20,13 @@ use sidecar_etcd_api::etcdserverpb::{
     TxnResponse,
 };
 use sidecar_etcd_api::mvccpb::KeyValue;
-use tokio::time::sleep;
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
+pub(crate) use self::changes::StoreWatch;
 pub(crate) use self::connection::StoreFailure;
 use self::connection::{Connection, innermost};
 pub(crate) use self::lease::StoreLease;
-use self::watch::{EventFields, Watch};
+use self::watch::Watch;
 use crate::errors::{ArgumentError, of_store};
 use crate::exit;
 use crate::runtime::wait;
@@ -137,15 +137,10 @@ impl StoreClient {
         StoreLease::grant(py, self.0.clone(), ttl)
     }
 
-    /// Follows the changes of a range after a revision, or from now on.
-    fn watch(&self, py: Python<'_>, key: Vec<u8>, end: Vec<u8>, after: Option<i64>) -> PyResult<StoreWatch> {
-        let connection = self.0.clone();
-        let watch = wait(py, async move { Watch::open(connection, key, end, after).await })?;
-        let watch = watch.map_err(|failure| failed(py, failure))?;
-        Ok(StoreWatch {
-            watch: Arc::new(tokio::sync::Mutex::new(watch)),
-            closed: tokio::sync::watch::Sender::new(false),
-        })
+    /// Starts to follow the changes of a range after a revision, or from now on, for `deadline` seconds. Does not wait
+    /// for the store.
+    fn watch(&self, key: Vec<u8>, end: Vec<u8>, after: Option<i64>, deadline: f64) -> PyResult<StoreWatch> {
+        StoreWatch::start(Watch::new(self.0.clone(), key, end, after), deadline)
     }
 }
 
@@ -160,36 +155,6 @@ impl StoreClient {
             sent.await
         };
         Ok(wait(py, sent)?.map_err(|failure| failed(py, failure))?.into_inner())
-    }
-}
-
-/// Reads the changes of keys. Dropping the object ends the watch in the store.
-#[pyclass(frozen, module = "mycelium._native")]
-pub(crate) struct StoreWatch {
-    watch: Arc<tokio::sync::Mutex<Watch>>,
-    closed: tokio::sync::watch::Sender<bool>,
-}
-
-#[pymethods]
-impl StoreWatch {
-    /// Waits for the next change. Returns `None` after `timeout` seconds, which may be infinite, or after `close`.
-    fn next(&self, py: Python<'_>, timeout: f64) -> PyResult<Option<EventFields>> {
-        let watch = self.watch.clone();
-        let mut closed = self.closed.subscribe();
-        let timeout = Duration::try_from_secs_f64(timeout.max(0.0)).unwrap_or(Duration::MAX);
-        let next = async move {
-            tokio::select! {
-                event = async { watch.lock().await.next().await } => event.map(Some),
-                _ = closed.wait_for(|closed| *closed) => Ok(None),
-                () = sleep(timeout) => Ok(None),
-            }
-        };
-        wait(py, next)?.map_err(|failure| failed(py, failure))
-    }
-
-    /// Ends the calls of `next` in other threads.
-    fn close(&self) {
-        self.closed.send_replace(true);
     }
 }
 

@@ -28,6 +28,7 @@ def wrong_arguments(substrate: SubstrateInterface, keypair: Keypair, store: Stor
     auth.sign(keypair, "GET", "/")  # type: ignore[call-arg]
     get_nodes_for_netuid("ws://127.0.0.1:9944", 1)  # type: ignore[arg-type]
     store.put("key", 5)  # type: ignore[arg-type]
+    aio.Store(timeot=3)  # type: ignore[call-arg]
     weights.get_weights(substrate, netuid=1, at=5)  # type: ignore[call-arg]
 
 

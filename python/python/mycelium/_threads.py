@@ -50,3 +50,5 @@ def _complete(future: Future[_Result], function: Callable[[], _Result]) -> None:
             future.set_result(function())
         except BaseException as error:  # noqa: BLE001 - the caller gets it
             future.set_exception(error)
+            # The traceback refers to this frame, and the cycle would keep the function's watch or connection open.
+            del future

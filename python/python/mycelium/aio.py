@@ -6,22 +6,25 @@ once.
 """
 
 import asyncio
+import math
 import os
 import threading
+import weakref
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing, suppress
 from functools import partial
 from typing import Any, Literal, ParamSpec, SupportsIndex, TypeVar
 
 from mycelium import connection, locks, metagraph, store, weights
-from mycelium._native import CancelToken
+from mycelium._native import CancelToken, StoreWatch
 from mycelium._threads import DaemonPool
 from mycelium.chain import fetch_nodes
 from mycelium.chain.models import Node
 from mycelium.connection import Block, ChainValue, SubstrateInterface
+from mycelium.errors import StoreError
 from mycelium.keypair import KeypairLike, Wallet
 from mycelium.models import Access, Author, Metagraph
-from mycelium.store import _LOCK_TTL
+from mycelium.store import _LOCK_TTL, _TIMEOUT
 from mycelium.weights import WeightsReceipt
 
 _Parameters = ParamSpec("_Parameters")
@@ -87,9 +90,9 @@ async def _run(executor: DaemonPool, function: Callable[[], _Result]) -> _Result
         raise
 
 
-def _own_thread() -> "closing[DaemonPool]":
+def _own_thread() -> DaemonPool:
     """Return a thread for an iterator. It can wait forever, so it does not use the threads of the other calls."""
-    return closing(DaemonPool(1, "mycelium-aio-iterator"))
+    return DaemonPool(1, "mycelium-aio-iterator")
 
 
 class Substrate:
@@ -137,7 +140,7 @@ class Substrate:
     async def follow_blocks(self, finalized: bool = True) -> AsyncIterator[Block]:
         """Iterate over new blocks. The iterator outlives outages, as `SubstrateInterface.follow_blocks` does."""
         blocks = self.blocking.follow_blocks(finalized)
-        with _own_thread() as thread:
+        with closing(_own_thread()) as thread:
             while True:
                 yield await self._run(thread, partial(next, blocks))
 
@@ -222,6 +225,49 @@ class Lease:
         await call(self.blocking.__exit__)
 
 
+class Watch(AsyncIterator[store.Event]):
+    """The iterator that `Store.watch` returns. Cancelling a wait for the next change loses no change.
+
+    `async with` waits until the watch has started, and ends it after the block. Dropping the object ends it too.
+    """
+
+    def __init__(self, watch: StoreWatch) -> None:
+        self._watch = watch
+        self._thread = _own_thread()
+        self._end_thread = weakref.finalize(self, self._thread.close)
+
+    async def __anext__(self) -> store.Event:
+        while (event := self._watch.take()) is None:
+            if not await self._wait():
+                raise StopAsyncIteration
+        return store.Event(*event)
+
+    async def aclose(self) -> None:
+        """End the watch. A loop that is waiting for a change in another task ends too."""
+        self._watch.close()
+        self._end_thread()
+
+    async def __aenter__(self) -> "Watch":
+        try:
+            await call(self._watch.wait_until_started)
+        except BaseException:
+            await self.aclose()
+            raise
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()
+
+    async def _wait(self) -> bool:
+        """Wait for a change, and return false if the watch has ended."""
+        if not self._end_thread.alive:
+            return False
+        is_open = await _run(self._thread, partial(self._watch.wait, math.inf))
+        if not is_open:
+            self._end_thread()
+        return is_open
+
+
 class Lock:
     """A lock that this process has acquired, with the methods of `mycelium.locks.Lock` as coroutines."""
 
@@ -289,9 +335,21 @@ async def _holding(held: _Held) -> AsyncGenerator[_Held, None]:
 class Store:
     """Client for the store with the methods of `mycelium.store.Store` as coroutines."""
 
-    def __init__(self, address: str | os.PathLike[str] | None = None, **options: Any) -> None:  # noqa: ANN401
+    def __init__(  # noqa: PLR0913
+        self,
+        address: str | os.PathLike[str] | None = None,
+        *,
+        user: str | None = None,
+        password: str | None = None,
+        ca_file: str | os.PathLike[str] | None = None,
+        cert_file: str | os.PathLike[str] | None = None,
+        key_file: str | os.PathLike[str] | None = None,
+        timeout: float = _TIMEOUT,
+    ) -> None:
         """Take the address and the options of `mycelium.store.Store`."""
-        self.blocking = store.Store(address, **options)
+        files = {"ca_file": ca_file, "cert_file": cert_file, "key_file": key_file}
+        self.blocking = store.Store(address, user=user, password=password, timeout=timeout, **files)
+        self._starting: weakref.WeakSet[Watch] = weakref.WeakSet()
 
     async def get(self, key: bytes | str, *, revision: int | None = None) -> bytes | None:
         """Return the value of a key."""
@@ -316,10 +374,12 @@ class Store:
 
     async def put(self, key: bytes | str, value: bytes | str, *, lease: SupportsIndex | None = None) -> int:
         """Set a key, and return the revision of the change."""
+        await self._wait_for_watches()
         return await call(self.blocking.put, key, value, lease=lease)
 
     async def delete(self, key: bytes | str | None = None, *, prefix: bytes | str | None = None) -> int:
         """Delete a key or a range, and return the number of deleted keys."""
+        await self._wait_for_watches()
         return await call(self.blocking.delete, key, prefix=prefix)
 
     async def transaction(
@@ -329,25 +389,30 @@ class Store:
         otherwise: Sequence[store.Put | store.Get | store.Delete] = (),
     ) -> store.Result:
         """Execute `then` if all conditions in `when` are true, and else `otherwise`."""
+        await self._wait_for_watches()
         return await call(self.blocking.transaction, when, then, otherwise)
 
     async def lease(self, ttl: int) -> Lease:
         """Request a lease. `async with await store.lease(10) as lease:` renews it, and ends it after the block."""
         return Lease(await call(self.blocking.lease, ttl))
 
-    async def watch(
+    def watch(
         self,
         key: bytes | str | None = None,
         *,
         prefix: bytes | str | None = None,
         after: int | None = None,
         deadline: float | None = None,
-    ) -> AsyncIterator[store.Event]:
-        """Iterate over changes. Without `after`, the first one is the next change after the start of the iteration."""
-        events = await call(self.blocking.watch, key, prefix=prefix, after=after, deadline=deadline)
-        with events, _own_thread() as thread:
-            while event := await _run(thread, lambda: next(events, None)):
-                yield event
+    ) -> Watch:
+        """Start a watch, as in `async with store.watch(key) as events:`, and iterate over it with `async for`.
+
+        The watch returns every change after the start of the block. Without a block, it starts in the background, and
+        this object's `put`, `delete` and `transaction` wait until it has.
+        """
+        watch = Watch(self.blocking._start_watch(key, prefix, after, deadline))
+        if after is None:
+            self._starting.add(watch)
+        return watch
 
     def leadership(
         self,
@@ -369,14 +434,22 @@ class Store:
     async def can_i(
         self,
         action: Literal["read", "write", "delete"],
-        key: str | None = None,
+        key: bytes | str | None = None,
         *,
-        prefix: str | None = None,
+        prefix: bytes | str | None = None,
         hotkey: str | None = None,
     ) -> Access:
         """Explain whether a hotkey may use these keys in the store of the pod."""
         return await call(self.blocking.can_i, action, key, prefix=prefix, hotkey=hotkey)
 
-    async def author(self, key: str) -> Author:
+    async def author(self, key: bytes | str) -> Author:
         """Return the current value of a key, with a proof of who has written it."""
         return await call(self.blocking.author, key)
+
+    async def _wait_for_watches(self) -> None:
+        """Wait until the new watches have started, so that they see the next change."""
+        for watch in list(self._starting):
+            # The watch raises its error when it is read.
+            with suppress(StoreError):
+                await call(watch._watch.wait_until_started)
+            self._starting.discard(watch)

@@ -7,7 +7,6 @@ an empty one for all keys.
 import copy
 import math
 import os
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager
 from functools import partial
@@ -186,25 +185,20 @@ class Lease:
 
 
 class Watch(Iterator[Event]):
-    """The iterator that `Store.watch` returns. A `with` block closes it."""
+    """The iterator that `Store.watch` returns. The watch ends after a `with` block, or when the object is dropped."""
 
-    def __init__(self, watch: StoreWatch, end: float) -> None:
-        self._watch: StoreWatch | None = watch
-        self._end = end
+    def __init__(self, watch: StoreWatch) -> None:
+        self._watch = watch
 
     def __next__(self) -> Event:
-        watch = self._watch
-        seconds_left = self._end - time.monotonic()
-        if watch is not None and seconds_left > 0 and (event := watch.next(seconds_left)):
-            return Event(*event)
-        self.close()
-        raise StopIteration
+        while (event := self._watch.take()) is None:
+            if not self._watch.wait(math.inf):
+                raise StopIteration
+        return Event(*event)
 
     def close(self) -> None:
         """End the watch. A loop that is waiting for a change in another thread ends too."""
-        if (watch := self._watch) is not None:
-            self._watch = None
-            watch.close()
+        self._watch.close()
 
     def __enter__(self) -> "Watch":
         return self
@@ -332,10 +326,9 @@ class Store:
 
         With a `deadline`, the iteration ends without an error that many seconds after this call.
         """
-        end_time = time.monotonic() + (math.inf if deadline is None else _arguments.seconds("deadline", deadline))
-        start, end = _range(key, prefix)
-        revision = None if after is None else _arguments.integer("after", after, _NUMBER_MAX - 1)
-        return Watch(self._client.watch(start, end, revision), end_time)
+        watch = self._start_watch(key, prefix, after, deadline)
+        watch.wait_until_started()
+        return Watch(watch)
 
     def leadership(
         self, name: str, *, ttl: int = _LOCK_TTL, timeout: float | None = None, idle_timeout: float | None = None
@@ -410,6 +403,15 @@ class Store:
 
     def __repr__(self) -> str:
         return f"Store({self._address!r})"
+
+    def _start_watch(
+        self, key: bytes | str | None, prefix: bytes | str | None, after: int | None, deadline: float | None
+    ) -> StoreWatch:
+        """Check the arguments of `watch`, and start the watch without waiting for the store."""
+        seconds = math.inf if deadline is None else _arguments.seconds("deadline", deadline)
+        start, end = _range(key, prefix)
+        revision = None if after is None else _arguments.integer("after", after, _NUMBER_MAX - 1)
+        return self._client.watch(start, end, revision, seconds)
 
     def _read(self, operation: Get) -> Entries:
         _, revision, ((entries, _),) = self._client.execute([], [operation], [])

@@ -27,7 +27,7 @@ const UNREAD_BYTES_MAX: u32 = i32::MAX as u32;
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Why a call has no result.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum StoreFailure {
     #[error(
         "cannot connect to the store at `{address}` ({cause}): is it running? In a pod, only validators have a store, \
@@ -49,6 +49,14 @@ pub(crate) enum StoreFailure {
 impl StoreFailure {
     pub(super) fn refused(kind: Refusal, reason: &str) -> Self {
         Self::Refused { kind, reason: reason.to_owned(), role: None }
+    }
+
+    /// Whether the same request can succeed later.
+    pub(super) fn is_temporary(&self) -> bool {
+        match self {
+            Self::Connect { .. } | Self::Lost { .. } | Self::Timeout { .. } => true,
+            Self::Refused { kind, .. } => *kind == Refusal::RateLimited,
+        }
     }
 
     /// Converts the reason for which the store has cancelled a watch. It can be a whole gRPC error as text.
@@ -97,7 +105,9 @@ impl Connection {
             .connect_timeout(timeout)
             .http2_keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_INTERVAL)
-            .initial_connection_window_size(UNREAD_BYTES_MAX);
+            .initial_connection_window_size(UNREAD_BYTES_MAX)
+            // Late frames of a cancelled call count as errors, and must not add up to a closed connection.
+            .http2_max_local_error_reset_streams(None);
         Ok(Self { address, endpoint, timeout, login, session: Mutex::new((std::process::id(), None)) })
     }
 

@@ -155,11 +155,10 @@ impl Lease {
             }
             while let Err(failure) = self.renew().await {
                 log_warning(format!("a lease is not renewed: {failure}"));
-                match failure {
-                    StoreFailure::Refused { kind: Refusal::RateLimited, .. } => sleep(PAUSE).await,
-                    StoreFailure::Refused { .. } => return,
-                    _ => {}
+                if !failure.is_temporary() {
+                    return;
                 }
+                sleep(PAUSE).await;
             }
         }
     }

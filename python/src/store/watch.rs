@@ -1,6 +1,5 @@
 //! Watches keys for changes, and resumes without gaps after a lost connection.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
@@ -10,6 +9,7 @@ use sidecar_etcd_api::etcdserverpb::watch_request::RequestUnion;
 use sidecar_etcd_api::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchRequest, WatchResponse};
 use sidecar_etcd_api::mvccpb::Event;
 use sidecar_etcd_api::mvccpb::event::EventType;
+use tokio::sync::oneshot;
 use tokio::time::sleep;
 use tonic::{Status, Streaming};
 
@@ -29,61 +29,64 @@ pub(super) struct Watch {
     next_revision: i64,
     /// Id of the store. A new store at the same address has another history.
     cluster_id: Option<u64>,
-    responses: Option<Streaming<WatchResponse>>,
-    /// Changes that the caller has not read.
-    events: VecDeque<EventFields>,
+    stream: Option<Stream>,
+}
+
+/// An open `Watch` call. Dropping it cancels the call.
+struct Stream {
+    responses: Streaming<WatchResponse>,
+    /// Keeps the requests open. HTTP/2 resets the stream only when its requests have ended too.
+    _requests: oneshot::Sender<()>,
 }
 
 impl Watch {
-    /// Starts with the changes after a revision, or with the next change.
-    pub(super) async fn open(
-        connection: Arc<Connection>,
-        key: Vec<u8>,
-        range_end: Vec<u8>,
-        after: Option<i64>,
-    ) -> Result<Self, StoreFailure> {
+    /// A watch that starts with the changes after a revision, or with the next change.
+    pub(super) fn new(connection: Arc<Connection>, key: Vec<u8>, range_end: Vec<u8>, after: Option<i64>) -> Self {
         let next_revision = after.map_or(0, |revision| revision + 1);
-        let (cluster_id, responses, events) = (None, None, VecDeque::new());
-        let mut watch = Self { connection, key, range_end, next_revision, cluster_id, responses, events };
-        match watch.connect().await {
-            Ok(()) => {}
-            // Without a revision, a later connection could miss changes.
-            Err(failure) if after.is_none() || matches!(failure, StoreFailure::Refused { .. }) => return Err(failure),
-            Err(failure) => log_warning(format!("a watch waits for its store: {failure}")),
-        }
-        Ok(watch)
+        Self { connection, key, range_end, next_revision, cluster_id: None, stream: None }
     }
 
-    /// Waits for the next change.
-    ///
-    /// # Cancel safety
-    /// A cancelled call loses no change.
-    pub(super) async fn next(&mut self) -> Result<EventFields, StoreFailure> {
-        loop {
-            if let Some(event) = self.events.pop_front() {
-                return Ok(event);
+    /// Makes the first attempt to create the watch in the store.
+    pub(super) async fn open(&mut self) -> Result<(), StoreFailure> {
+        match self.connect().await {
+            // Without a revision, a later connection could miss changes.
+            Err(failure) if failure.is_temporary() && self.next_revision != 0 => {
+                log_warning(format!("a watch waits for its store: {failure}"));
+                Ok(())
             }
-            let Some(responses) = &mut self.responses else {
+            result => result,
+        }
+    }
+
+    /// Waits for the next changes, and returns at least one.
+    pub(super) async fn next(&mut self) -> Result<Vec<EventFields>, StoreFailure> {
+        loop {
+            let Some(stream) = &mut self.stream else {
                 self.reconnect().await?;
                 continue;
             };
-            match responses.message().await {
-                Ok(Some(response)) => self.receive(response)?,
-                Ok(None) => self.responses = None,
-                Err(status) if is_lost(&status) => self.responses = None,
+            match stream.responses.message().await {
+                Ok(Some(response)) => {
+                    let events = self.receive(response)?;
+                    if !events.is_empty() {
+                        return Ok(events);
+                    }
+                }
+                Ok(None) => self.stream = None,
+                Err(status) if is_lost(&status) => self.stream = None,
                 Err(status) => return Err(self.connection.failure(&status)),
             }
         }
     }
 
     async fn reconnect(&mut self) -> Result<(), StoreFailure> {
-        sleep(PAUSE).await;
-        while let Err(failure) = self.connect().await {
-            if let StoreFailure::Refused { .. } = failure {
-                return Err(failure);
+        loop {
+            sleep(PAUSE).await;
+            match self.connect().await {
+                Err(failure) if failure.is_temporary() => {}
+                result => return result,
             }
         }
-        Ok(())
     }
 
     async fn connect(&mut self) -> Result<(), StoreFailure> {
@@ -97,10 +100,10 @@ impl Watch {
         };
         let opened = self.connection.call(request, true, |channel, request| {
             Box::pin(async move {
+                let (requests, dropped) = oneshot::channel();
                 let request = request.map(|request| {
                     let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(request)) };
-                    // etcd ends a watch whose requests end.
-                    stream::iter([request]).chain(stream::pending())
+                    stream::iter([request]).chain(stream::pending()).take_until(dropped)
                 });
                 let mut client = WatchClient::new(channel).max_decoding_message_size(usize::MAX);
                 let mut responses = client.watch(request).await?.into_inner();
@@ -108,11 +111,11 @@ impl Watch {
                 match created.cancel_reason {
                     reason if reason.contains("invalid auth token") => Err(Status::unauthenticated(reason)),
                     reason if reason.contains("code = Unavailable") => Err(Status::unavailable(reason)),
-                    _ => Ok((responses, created)),
+                    _ => Ok((Stream { responses, _requests: requests }, created)),
                 }
             })
         });
-        let (responses, created) = opened.await?;
+        let (stream, created) = opened.await?;
         let header = created.header.unwrap_or_default();
         self.receive(created)?;
         let is_other = *self.cluster_id.get_or_insert(header.cluster_id) != header.cluster_id;
@@ -127,7 +130,7 @@ impl Watch {
         if self.next_revision == 0 {
             self.next_revision = header.revision + 1;
         }
-        self.responses = Some(responses);
+        self.stream = Some(stream);
         Ok(())
     }
 
@@ -141,9 +144,8 @@ impl Watch {
         Ok(read.await?.into_inner().header.map_or(0, |header| header.revision))
     }
 
-    fn receive(&mut self, response: WatchResponse) -> Result<(), StoreFailure> {
+    fn receive(&mut self, response: WatchResponse) -> Result<Vec<EventFields>, StoreFailure> {
         if response.canceled {
-            self.responses = None;
             if response.compact_revision == 0 {
                 return Err(StoreFailure::cancelled(&response.cancel_reason));
             }
@@ -159,13 +161,14 @@ impl Watch {
             let revision = response.header.map_or(0, |header| header.revision);
             self.next_revision = self.next_revision.max(revision + 1);
         }
+        let mut events = Vec::with_capacity(response.events.len());
         for Event { r#type, kv, .. } in response.events {
             let kv = kv.unwrap_or_default();
             // The store never splits a revision.
             self.next_revision = kv.mod_revision + 1;
             let value = (r#type != i32::from(EventType::Delete)).then_some(kv.value);
-            self.events.push_back((kv.key, value, kv.mod_revision));
+            events.push((kv.key, value, kv.mod_revision));
         }
-        Ok(())
+        Ok(events)
     }
 }

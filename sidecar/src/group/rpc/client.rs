@@ -198,6 +198,8 @@ pub(crate) fn channel(tls: ClientConfig, address: String) -> Channel {
         .connect_timeout(HANDSHAKE_DEADLINE)
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE)
+        // Late frames of a cancelled watch count as errors, and must not add up to a closed connection.
+        .http2_max_local_error_reset_streams(None)
         .connect_with_connector_lazy(connect)
 }
 
