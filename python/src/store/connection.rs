@@ -112,7 +112,7 @@ impl Connection {
     }
 
     /// Sends a request until the store answers. A request that is not `repeatable` is sent again only if the store
-    /// cannot have executed it.
+    /// cannot have executed it, as after "too many requests".
     pub(super) async fn call<Q: Clone, A>(
         &self,
         message: Q,
@@ -128,6 +128,10 @@ impl Connection {
                 if let Some(token) = token {
                     request.metadata_mut().insert("token", token);
                 }
+                // A sidecar holds a request until the rate limit admits it. Its refusal should arrive before the timeout.
+                let rate_wait = deadline.saturating_duration_since(Instant::now()).saturating_sub(self.reserve());
+                let millis = u64::try_from(rate_wait.as_millis()).unwrap_or(u64::MAX);
+                request.metadata_mut().insert("rate-wait-ms", millis.into());
                 send(channel, request).await
             };
             let Ok(answer) = timeout_at(deadline, attempt).await else {
@@ -141,6 +145,13 @@ impl Connection {
             if is_expired {
                 self.session.lock().1 = None;
             }
+            if status.message() == "etcdserver: too many requests" {
+                if Instant::now() + PAUSE + self.reserve() >= deadline {
+                    return Err(self.failure(&status));
+                }
+                sleep(PAUSE).await;
+                continue;
+            }
             let can_repeat = is_expired || is_unexecuted(&status) || (repeatable && is_lost(&status));
             if !can_repeat || Instant::now() + pause >= deadline {
                 return Err(self.failure(&status));
@@ -151,6 +162,11 @@ impl Connection {
             sleep(pause).await;
             pause = PAUSE_MAX.min(pause * 2);
         }
+    }
+
+    /// The last part of the timeout, in which a call no longer waits for the rate limit, but for its response.
+    fn reserve(&self) -> Duration {
+        (self.timeout / 10).min(PAUSE_MAX)
     }
 
     pub(super) fn failure(&self, status: &Status) -> StoreFailure {

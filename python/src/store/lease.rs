@@ -139,7 +139,7 @@ impl Lease {
     }
 
     async fn revoke(&self) -> Result<(), StoreFailure> {
-        let revoked = self.connection.call(LeaseRevokeRequest { id: self.id }, false, |channel, request| {
+        let revoked = self.connection.call(LeaseRevokeRequest { id: self.id }, true, |channel, request| {
             Box::pin(async move { LeaseClient::new(channel).lease_revoke(request).await })
         });
         revoked.await?;

@@ -8,6 +8,7 @@ pub(crate) mod concurrency;
 pub(crate) mod external;
 pub(crate) mod kv;
 pub(crate) mod lease;
+mod pacing;
 pub(crate) mod parts;
 mod restore;
 pub(crate) mod scans;

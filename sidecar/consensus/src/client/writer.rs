@@ -8,6 +8,9 @@
 //!
 //! A member can only refuse an envelope as a whole. The writer then sends each command that the member named in a
 //! separate envelope, and the remaining commands together.
+//!
+//! An envelope that exceeds the rate limit is sent again after a pause. Revocations of leases then go first, each in
+//! its own envelope, because the rate limit does not apply to them.
 
 use std::fmt;
 use std::sync::Arc;
@@ -40,6 +43,12 @@ const STEP_BYTES: usize = 128;
 const BUSY_COMMANDS: usize = 5;
 /// Maximum time that a busy writer waits for more commands.
 const GATHER_MAX: Duration = Duration::from_millis(2);
+
+/// Pause before a small envelope is sent again after "too many requests": the interval between two requests at a
+/// miner's default rate.
+const RATE_PAUSE: Duration = Duration::from_millis(20);
+/// Number of bytes of an envelope that lengthen this pause by a millisecond. The member reads each attempt in full.
+const RATE_PAUSE_BYTES: u64 = 1024;
 
 /// Maximum number of session keys with which the writer tries to send a batch. Another process with the same hotkey can
 /// invalidate a session key by certifying its own.
@@ -85,6 +94,8 @@ struct Waiting {
     /// Whether the command needs an envelope of its own.
     is_alone: bool,
     since: Instant,
+    /// How long the command may wait for the rate limit.
+    rate_wait: Duration,
     caller: oneshot::Sender<Result<KeysReply, RequestError>>,
 }
 
@@ -110,10 +121,22 @@ impl Writer {
     /// # Errors
     /// There was no result in time, or no signature.
     pub async fn execute(&self, command: keyspace::Command) -> Result<KeysReply, RequestError> {
+        self.execute_within(command, Duration::MAX).await
+    }
+
+    /// Like [`Self::execute`], but waits for the rate limit for no longer than `rate_wait`.
+    ///
+    /// # Errors
+    /// Those of [`Self::execute`], and [`RequestError::TooManyRequests`].
+    pub async fn execute_within(
+        &self,
+        command: keyspace::Command,
+        rate_wait: Duration,
+    ) -> Result<KeysReply, RequestError> {
         let (caller, reply) = oneshot::channel();
         let since = Instant::now();
         let room = self.room.clone().acquire_many_owned(size(&command)).await.map_err(|_| RequestError::Stopped)?;
-        let waiting = Waiting { command, room, is_alone: false, since, caller };
+        let waiting = Waiting { command, room, is_alone: false, since, rate_wait, caller };
         self.queue.send(waiting).map_err(|_| RequestError::Stopped)?;
         reply.await.unwrap_or(Err(RequestError::Stopped))
     }
@@ -157,7 +180,8 @@ impl WriterTask {
         while !waiting.is_empty() || self.queue.recv_many(&mut waiting, COMMANDS_MAX).await > 0 {
             // Commands that have arrived at the same time share an envelope.
             tokio::task::yield_now().await;
-            waiting.extend(std::iter::from_fn(|| self.queue.try_recv().ok()).take(COMMANDS_MAX - waiting.len()));
+            let room = COMMANDS_MAX.saturating_sub(waiting.len());
+            waiting.extend(std::iter::from_fn(|| self.queue.try_recv().ok()).take(room));
             // A caller that has timed out must not wait for another attempt.
             let timeout = self.group.timeout();
             for late in waiting.extract_if(.., |waiting| waiting.since.elapsed() > timeout) {
@@ -168,7 +192,8 @@ impl WriterTask {
                 bytes += waiting.room.num_permits();
                 bytes <= ENVELOPE_BYTES && !waiting.is_alone
             };
-            let count = waiting.iter().take_while(|waiting| is_within(waiting)).count().max(1).min(waiting.len());
+            let count = waiting.iter().take(COMMANDS_MAX).take_while(|waiting| is_within(waiting)).count();
+            let count = count.max(1).min(waiting.len());
             let batch: Vec<Waiting> = waiting.drain(..count).collect();
             if batch.is_empty() {
                 continue;
@@ -188,6 +213,10 @@ impl WriterTask {
                 Err(RequestError::Denied) if count > 1 => {
                     waiting.splice(..0, batch.into_iter().map(|refused| Waiting { is_alone: true, ..refused }));
                 }
+                Err(RequestError::TooManyRequests) => {
+                    delay = RequestError::TooManyRequests;
+                    self.wait_for_rate(batch, &mut waiting).await;
+                }
                 Err(error) => {
                     delay = error;
                     for failed in batch {
@@ -196,6 +225,24 @@ impl WriterTask {
                 }
             }
         }
+    }
+
+    /// Pauses after the rate limit has refused a batch, and puts it back into the queue, behind any revocations.
+    async fn wait_for_rate(&mut self, batch: Vec<Waiting>, waiting: &mut Vec<Waiting>) {
+        let bytes: usize = batch.iter().map(|refused| refused.room.num_permits()).sum();
+        let pause = RATE_PAUSE + Duration::from_millis(bytes as u64 / RATE_PAUSE_BYTES);
+        waiting.splice(..0, batch);
+        waiting.extend(std::iter::from_fn(|| self.queue.try_recv().ok()));
+
+        let is_revocation = |waiting: &Waiting| matches!(waiting.command, keyspace::Command::RevokeLease { .. });
+        let is_late =
+            |waiting: &Waiting| !is_revocation(waiting) && waiting.since.elapsed() + pause > waiting.rate_wait;
+        for late in waiting.extract_if(.., |waiting| is_late(waiting)) {
+            let _ = late.caller.send(Err(RequestError::TooManyRequests));
+        }
+        let revocations: Vec<Waiting> = waiting.extract_if(.., |waiting| is_revocation(waiting)).collect();
+        waiting.splice(..0, revocations.into_iter().map(|revocation| Waiting { is_alone: true, ..revocation }));
+        sleep(pause).await;
     }
 
     /// Waits briefly for the next commands from callers that have just received their replies (group commit).

@@ -33,13 +33,16 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
+use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming, client, server};
 
 use self::rate::{Priority, RateQueue};
 use crate::limits::pod_memory::PodMemory;
-use crate::protocol::calls::{KEEP_ALIVE, MESSAGE_BYTES_MAX, RESTORE, SPLITS, SUBMIT, WATCH, needs_leader};
-use crate::protocol::change::{Change, check_size};
+use crate::protocol::calls::{
+    KEEP_ALIVE, MESSAGE_BYTES_MAX, RESTORE, REVOKES, SPLITS, SUBMIT, WATCH, needs_leader, rate_wait,
+};
+use crate::protocol::change::{Change, check_size, is_revocation};
 use crate::protocol::convert::{cluster_id, rejection};
 use crate::protocol::errors::failure;
 use crate::protocol::listener::listen;
@@ -125,7 +128,7 @@ impl Members {
                 timeout(MEMBER_TIMEOUT, send(member.clone()))
                     .map(|result| result.unwrap_or_else(|_| Err(failure(RequestError::TimedOut))))
             };
-            let error = match self.rate.send(start + REQUEST_TIMEOUT, priority, attempt).await {
+            let error = match self.rate.send(start, priority, attempt).await {
                 Err(error) if is_temporary(&error) => error,
                 result => return result,
             };
@@ -150,22 +153,31 @@ impl Members {
     }
 
     /// Forwards a call that has a single request message to the group, and returns the response messages.
-    async fn call(&self, path: &PathAndQuery, message: &Bytes, needs_leader: bool) -> Result<Messages, Status> {
-        // A lease could expire while its renewal waits for a member without a leader, or behind other requests.
+    async fn call(
+        &self,
+        path: &PathAndQuery,
+        message: &Bytes,
+        needs_leader: bool,
+        priority: Priority,
+    ) -> Result<Messages, Status> {
+        // A lease could expire while its renewal waits for a member without a leader.
         let is_renewal = path == KEEP_ALIVE;
         let send = |member| async {
             let mut grpc = client::Grpc::new(member).max_decoding_message_size(usize::MAX);
             grpc.ready().await.map_err(|error: tonic::transport::Error| Status::from_error(Box::new(error)))?;
             let mut request = with_leader(Request::new(message.clone()), needs_leader || is_renewal);
             if path == SUBMIT {
-                request.metadata_mut().insert(SPLITS, tonic::metadata::MetadataValue::from_static("true"));
+                request.metadata_mut().insert(SPLITS, MetadataValue::from_static("true"));
+                if priority == Priority::Urgent {
+                    request.metadata_mut().insert(REVOKES, MetadataValue::from_static("true"));
+                }
             }
             let mut messages = grpc.server_streaming(request, path.clone(), RawCodec).await?.into_inner();
             // Wait for the first message here, because until it arrives the call can still fail over to another member.
             let first = messages.message().await?;
             Ok(stream::iter(first.map(Ok)).chain(messages).boxed())
         };
-        self.request(needs_leader, if is_renewal { Priority::Urgent } else { Priority::Normal }, send).await
+        self.request(needs_leader, priority, send).await
     }
 }
 
@@ -177,7 +189,7 @@ fn is_temporary(error: &Status) -> bool {
 
 fn with_leader<T>(mut request: Request<T>, needs_leader: bool) -> Request<T> {
     if needs_leader {
-        request.metadata_mut().insert("hasleader", tonic::metadata::MetadataValue::from_static("true"));
+        request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
     }
     request
 }
@@ -191,7 +203,9 @@ struct RemoteGroup {
 impl RemoteGroup {
     async fn send(&self, request: ExternalRequest) -> Result<ExternalReply, RequestError> {
         let (path, message) = (PathAndQuery::from_static(SUBMIT), request.encode().into());
-        let reply = async { self.members.call(&path, &message, false).await?.try_next().await };
+        // The writer itself repeats any other refused request, so that a revocation can overtake it.
+        let priority = if is_revocation(&request) { Priority::Urgent } else { Priority::Normal(Duration::ZERO) };
+        let reply = async { self.members.call(&path, &message, false, priority).await?.try_next().await };
         match reply.await {
             Ok(Some(reply)) => ExternalReply::decode(&reply).map_err(|error| {
                 tracing::warn!(%error, "cannot read the reply of a validator");
@@ -257,33 +271,37 @@ struct Forwarder {
 impl Forwarder {
     /// Handles a call with one request.
     async fn answer(&self, path: &PathAndQuery, request: Request<Bytes>) -> Result<Response<Messages>, Status> {
-        let (needs_leader, message) = (needs_leader(request.metadata()), request.into_inner());
+        let (needs_leader, wait) = (needs_leader(request.metadata()), rate_wait(request.metadata()));
+        let message = request.into_inner();
         let messages = match path.path() {
-            "/etcdserverpb.KV/Put" => self.change::<PutRequest>(path, message).await,
-            "/etcdserverpb.KV/DeleteRange" => self.change::<DeleteRangeRequest>(path, message).await,
-            "/etcdserverpb.KV/Txn" => self.change::<TxnRequest>(path, message).await,
-            "/etcdserverpb.KV/Compact" => self.change::<CompactionRequest>(path, message).await,
-            "/etcdserverpb.Lease/LeaseGrant" => self.change::<LeaseGrantRequest>(path, message).await,
-            "/etcdserverpb.Lease/LeaseRevoke" => self.change::<LeaseRevokeRequest>(path, message).await,
+            "/etcdserverpb.KV/Put" => self.change::<PutRequest>(path, message, wait).await,
+            "/etcdserverpb.KV/DeleteRange" => self.change::<DeleteRangeRequest>(path, message, wait).await,
+            "/etcdserverpb.KV/Txn" => self.change::<TxnRequest>(path, message, wait).await,
+            "/etcdserverpb.KV/Compact" => self.change::<CompactionRequest>(path, message, wait).await,
+            "/etcdserverpb.Lease/LeaseGrant" => self.change::<LeaseGrantRequest>(path, message, wait).await,
+            "/etcdserverpb.Lease/LeaseRevoke" => self.change::<LeaseRevokeRequest>(path, message, wait).await,
             // A restore has a stream of requests, which the forwarder does not pass on.
             RESTORE => {
                 Err(Status::unimplemented("only a validator can restore a snapshot: run the command in its pod"))
             }
-            _ => self.members.call(path, &message, needs_leader).await,
+            _ => self.members.call(path, &message, needs_leader, Priority::Normal(wait)).await,
         };
         messages.map(Response::new)
     }
 
-    async fn change<C: Change>(&self, path: &PathAndQuery, message: Bytes) -> Result<Messages, Status> {
+    /// Signs and sends a change. `wait` is how long it may wait for the rate limit.
+    async fn change<C: Change>(&self, path: &PathAndQuery, message: Bytes, wait: Duration) -> Result<Messages, Status> {
         let mut request = C::decode(&*message).map_err(|error| Status::internal(error.to_string()))?;
         check_size(&request)?;
         let command = request.take_command()?;
         if let Command::Execute(transaction) = &command
             && transaction.is_read_only()
         {
-            return self.members.call(path, &message, false).await;
+            return self.members.call(path, &message, false, Priority::Normal(wait)).await;
         }
-        match self.writer.execute(command).await {
+        let priority =
+            if let Command::RevokeLease { .. } = command { Priority::Urgent } else { Priority::Normal(wait) };
+        match self.writer.execute_within(command, wait).await {
             Ok(Ok(reply)) => {
                 let header = ResponseHeader { cluster_id: self.cluster_id, revision: reply.revision, ..<_>::default() };
                 let response = request.response(reply, header)?.encode_to_vec();
@@ -291,7 +309,7 @@ impl Forwarder {
             }
             // Send the request unsigned to a member, which refuses it too and gives the reason.
             Ok(Err(KeyspaceError::PermissionDenied)) | Err(RequestError::Denied) => {
-                self.members.call(path, &message, false).await
+                self.members.call(path, &message, false, priority).await
             }
             Ok(Err(error)) => Err(rejection(error)),
             Err(error) => Err(failure(error)),
@@ -303,7 +321,7 @@ impl Forwarder {
         let (members, stopping) = (self.members.clone(), self.stopping.clone());
         let renew = move |message: Bytes| {
             let members = members.clone();
-            async move { members.call(&PathAndQuery::from_static(KEEP_ALIVE), &message, false).await }
+            async move { members.call(&PathAndQuery::from_static(KEEP_ALIVE), &message, false, Priority::Urgent).await }
         };
         let responses = request.into_inner().and_then(renew).try_flatten();
         Response::new(responses.take_until(stopping.cancelled_owned()).boxed())

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 /// Burst allowance: after a pause, a caller can send this much time's worth of requests at once.
 const BURST: Duration = Duration::from_secs(1);
@@ -26,6 +26,13 @@ impl Rates {
     /// limit.
     pub(crate) fn count(&self, caller: &Arc<str>, per_second: u32) -> bool {
         self.add(caller, 1, per_second, |due, now| due <= now + BURST)
+    }
+
+    /// Waits until the caller is within its rate limit, and then counts a request.
+    pub(crate) async fn wait(&self, caller: &Arc<str>, per_second: u32) {
+        while !self.count(caller, per_second) {
+            sleep(Duration::from_secs(1) / per_second.max(1)).await;
+        }
     }
 
     /// Charges `steps` extra requests for a request that was already admitted. This delays the caller's next requests.

@@ -1,5 +1,7 @@
 //! Paths, metadata and size limits of calls.
 
+use std::time::Duration;
+
 use tonic::metadata::MetadataMap;
 
 /// Path of the call that executes an [`sidecar_consensus::ExternalRequest`].
@@ -8,6 +10,10 @@ pub(crate) const SUBMIT: &str = "/mycelium.store.v1.Store/Submit";
 /// Metadata key of the `Submit` call. It declares that the client splits an envelope (signed batch) and resends the
 /// commands after [`sidecar_store::envelope::EnvelopeError::Mixed`].
 pub(crate) const SPLITS: &str = "splits-envelopes";
+
+/// Metadata key of the `Submit` call. It declares that the envelope only revokes a lease, so that the member can choose
+/// the rate limit before it decodes the request.
+pub(crate) const REVOKES: &str = "revokes-lease";
 
 /// Path of the call with a transaction.
 pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
@@ -22,6 +28,16 @@ pub(crate) const RESTORE: &str = "/etcdserverpb.Maintenance/Restore";
 /// Returns whether the client has asked for an error, instead of a wait, while the group has no leader.
 pub(crate) fn needs_leader(metadata: &MetadataMap) -> bool {
     metadata.get("hasleader").is_some_and(|value| value == "true")
+}
+
+/// Maximum time that a request in a pod waits for the hotkey's rate limit.
+pub(crate) const RATE_WAIT_MAX: Duration = Duration::from_secs(20);
+
+/// Returns how long a request may wait for the rate limit. A client that gives up sooner sends `rate-wait-ms`, so that
+/// it receives the refusal instead of running into its timeout.
+pub(crate) fn rate_wait(metadata: &MetadataMap) -> Duration {
+    let millis = metadata.get("rate-wait-ms").and_then(|value| value.to_str().ok()?.parse().ok());
+    millis.map_or(RATE_WAIT_MAX, Duration::from_millis).min(RATE_WAIT_MAX)
 }
 
 /// Maximum size of a message. A valid request has at most 1.5 MiB, and the store rejects larger ones with etcd's error.

@@ -5,6 +5,7 @@ use std::mem::take;
 
 use prost::Message;
 use rand::Rng as _;
+use sidecar_consensus::ExternalRequest;
 use sidecar_etcd_api::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, LeaseGrantRequest,
     LeaseGrantResponse, LeaseRevokeRequest, LeaseRevokeResponse, PutRequest, PutResponse, ResponseHeader, TxnRequest,
@@ -39,6 +40,11 @@ pub(crate) fn check_size(request: &impl Message) -> Result<(), Status> {
         return Err(Status::invalid_argument("etcdserver: request is too large"));
     }
     Ok(())
+}
+
+/// Returns whether a signed request revokes one lease, and does nothing else.
+pub(crate) fn is_revocation(request: &ExternalRequest) -> bool {
+    matches!(request, ExternalRequest::Submit(command) if matches!(command.keys(), [Command::RevokeLease { .. }]))
 }
 
 fn unexpected() -> Status {

@@ -60,6 +60,8 @@ pub(crate) async fn listen<C, S>(
     http.initial_stream_window_size(STREAM_WINDOW_BYTES).initial_connection_window_size(CONNECTION_WINDOW_BYTES);
     // The remaining frames of a refused request count as errors, and must not end the connection.
     http.max_local_error_reset_streams(None);
+    // A client may cancel all its calls at once, before the store has seen them.
+    http.max_pending_accept_reset_streams(STREAMS_MAX as usize);
     let (mut incoming, mut connections, graceful) = (pin!(incoming), JoinSet::new(), GracefulShutdown::new());
     while let Some(Some(accepted)) = stop.run_until_cancelled(incoming.next()).await {
         while connections.try_join_next().is_some() {}

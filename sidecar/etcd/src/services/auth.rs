@@ -23,6 +23,19 @@ impl Api {
     /// Identifies the caller of a request, and counts the request against the caller's rate limit. Also fails if the
     /// request requires a leader and there is none.
     pub(crate) async fn caller(&self, metadata: &MetadataMap) -> Result<Caller, Status> {
+        let caller = self.identify(metadata).await?;
+        self.count_request(&caller, metadata).await?;
+        Ok(caller)
+    }
+
+    /// Like [`Self::caller`], for a request that renews or revokes a lease.
+    pub(crate) async fn lease_holder(&self, metadata: &MetadataMap) -> Result<Caller, Status> {
+        let caller = self.identify(metadata).await?;
+        self.count_lease_request(&caller)?;
+        Ok(caller)
+    }
+
+    async fn identify(&self, metadata: &MetadataMap) -> Result<Caller, Status> {
         if needs_leader(metadata) {
             self.0.check_leader()?;
         }
@@ -47,30 +60,7 @@ impl Api {
                 name.cloned().ok_or_else(invalid_token)?
             }
         };
-        if let Some(limit) = self.requests_per_second(&caller)
-            && !self.0.rates.count(&caller, limit)
-        {
-            let status = Status::resource_exhausted("etcdserver: too many requests");
-            return Err(with_data(
-                status,
-                "reason",
-                &format!("the limit of this caller is {limit} requests per second"),
-            ));
-        }
         Ok(Some(caller))
-    }
-
-    pub(crate) fn requests_per_second(&self, caller: &str) -> Option<u32> {
-        self.0.read_state(|state| state.access()?.limits(caller).requests_per_second)
-    }
-
-    /// Counts each step of a request against the caller's rate limit, except for the first, which `caller` has counted.
-    pub(crate) fn count_steps(&self, caller: &Caller, steps: usize) {
-        if let (Some(caller), more @ 1..) = (caller, steps.saturating_sub(1))
-            && let Some(limit) = self.requests_per_second(caller)
-        {
-            self.0.rates.count_steps(caller, u32::try_from(more).unwrap_or(u32::MAX), limit);
-        }
     }
 
     /// Checks permissions before a command is proposed. The group checks them again when it applies the log.

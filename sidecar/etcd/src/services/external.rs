@@ -7,7 +7,6 @@
 //! amount of memory (`limits::connection_memory`) and bandwidth (`limits::bandwidth`).
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use sidecar_consensus::{ExternalReply, ExternalRequest, RequestError};
@@ -21,11 +20,11 @@ use crate::limits::bandwidth::Busy;
 use crate::limits::connection_memory::ConnectionMemory;
 use crate::limits::local_memory::{self, Reservation};
 use crate::limits::pod_memory::WAITING_BYTES_MIN;
-use crate::protocol::calls::SPLITS;
+use crate::protocol::calls::{REVOKES, SPLITS};
+use crate::protocol::change::is_revocation;
 use crate::protocol::errors::{failure, with_data};
 use crate::services::admission::compatible;
 use crate::services::api::Api;
-use crate::store::clients::Caller;
 use crate::store::member::Member;
 
 /// Maximum number of watches of a connection.
@@ -75,17 +74,6 @@ impl Api {
         self.0.check_leader().err().unwrap_or_else(busy)
     }
 
-    /// Makes a client outside the group wait until its rate limit allows the next message in a stream.
-    pub(crate) async fn pace(&self, caller: &Caller) {
-        if let (Some(_), Some(caller)) = (&self.1, caller)
-            && let Some(limit) = self.requests_per_second(caller)
-        {
-            while !self.0.rates.count(caller, limit) {
-                tokio::time::sleep(Duration::from_secs(1) / limit.max(1)).await;
-            }
-        }
-    }
-
     /// Refuses a response that is too large. `bytes` is its total size, and `part` is the most that is in memory at
     /// once.
     pub(crate) fn check_response(&self, bytes: u64, part: u64) -> Result<(), Status> {
@@ -130,12 +118,20 @@ impl Api {
         let client =
             self.1.as_ref().ok_or_else(|| Status::unimplemented("this call is for clients outside the group"))?;
         self.check_forwarding()?;
-        self.caller(request.metadata()).await?;
+        let revokes = request.metadata().contains_key(REVOKES);
+        if revokes {
+            self.lease_holder(request.metadata()).await?;
+        } else {
+            self.caller(request.metadata()).await?;
+        }
         let (bytes, splits) = (request.get_ref().len(), request.metadata().contains_key(SPLITS));
         // Decode only after getting the write permit, so that few decoded requests are in memory at once.
         let _turn = self.0.shares.start_write(&client.name, bytes).await.map_err(|Busy| self.busy("write"))?;
         let mut signed = ExternalRequest::decode(&request.into_inner())
             .map_err(|error| Status::invalid_argument(format!("the request is malformed or too large: {error}")))?;
+        if revokes && !is_revocation(&signed) {
+            return Err(Status::invalid_argument(format!("the request has `{REVOKES}`, but does something else")));
+        }
 
         let mut known = None;
         if let ExternalRequest::Submit(command) = &mut signed {

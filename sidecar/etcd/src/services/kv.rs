@@ -22,6 +22,7 @@ use crate::protocol::convert::{self, rejection};
 use crate::protocol::steps::decode_transaction;
 use crate::services::api::Api;
 use crate::services::parts::{PART_BYTES, RangeParts};
+use crate::store::clients::Caller;
 
 #[tonic::async_trait]
 impl Kv for Api {
@@ -116,7 +117,17 @@ impl Api {
 
     /// Executes a command if the caller has permission.
     pub(crate) async fn change<C: Change>(&self, request: Request<C>) -> Result<Response<C::Response>, Status> {
-        let (caller, reservation) = (self.caller(request.metadata()).await?, Reservation::of(&request));
+        let caller = self.caller(request.metadata()).await?;
+        self.change_as(caller, request).await
+    }
+
+    /// Like [`Self::change`], for a request that has already been counted against a rate limit.
+    pub(crate) async fn change_as<C: Change>(
+        &self,
+        caller: Caller,
+        request: Request<C>,
+    ) -> Result<Response<C::Response>, Status> {
+        let reservation = Reservation::of(&request);
         let mut request = request.into_inner();
         check_size(&request)?;
         let command = request.take_command()?;

@@ -27,21 +27,25 @@ impl Lease for Api {
         &self,
         request: Request<LeaseRevokeRequest>,
     ) -> Result<Response<LeaseRevokeResponse>, Status> {
-        self.change(request).await
+        let caller = self.lease_holder(request.metadata()).await?;
+        self.change_as(caller, request).await
     }
 
     async fn lease_keep_alive(
         &self,
         request: Request<Streaming<LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
-        let caller = self.caller(request.metadata()).await?;
+        let caller = self.lease_holder(request.metadata()).await?;
         let (api, stopping) = (self.clone(), self.0.stopping.clone());
-        let responses = request.into_inner().then(move |request| {
+        let responses = request.into_inner().enumerate().then(move |(number, request)| {
             let (api, caller) = (api.clone(), caller.clone());
             async move {
                 let LeaseKeepAliveRequest { id } = request?;
                 api.check_forwarding()?;
-                api.pace(&caller).await;
+                // The first renewal was counted with its stream.
+                if number > 0 {
+                    api.pace(&caller, &api.0.lease_rates).await;
+                }
                 // Read the revision before the renewal, so that no client sees a revision at which the lease was
                 // already gone.
                 let revision = api.0.read(Keyspace::revision);

@@ -166,7 +166,7 @@ impl WatchStream {
     }
 
     async fn handle(&mut self, request: WatchRequest) -> Result<(), Disconnected> {
-        self.api.pace(&self.caller).await;
+        self.api.pace(&self.caller, &self.member.rates).await;
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => self.create(request).await,
             Some(RequestUnion::CancelRequest(request)) => {

@@ -58,6 +58,10 @@ pub struct Member {
     replica: Arc<Replica>,
     log: Log,
     pub(crate) rates: Rates,
+    /// The renewals and revocations of leases by clients outside the group, which their other requests must not delay.
+    pub(crate) lease_rates: Rates,
+    /// The queue of the pod's requests that wait for the rate limit.
+    pub(crate) rate_queue: tokio::sync::Mutex<()>,
     /// Memory budget for the connections and messages of clients outside the group.
     pub(crate) memory: Arc<Memory>,
     pub(crate) shares: Shares,
@@ -121,6 +125,8 @@ impl Member {
             replica,
             log,
             rates: Rates::default(),
+            lease_rates: Rates::default(),
+            rate_queue: tokio::sync::Mutex::default(),
             memory: Arc::default(),
             shares: Shares::default(),
             pod_memory: Arc::default(),

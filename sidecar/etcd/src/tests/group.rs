@@ -516,7 +516,7 @@ async fn write_after_an_error_leaves_no_gap_and_is_not_overwritten_by_the_failed
     let member = Lossy::new(&group, &key).await;
     let (writer, sending) = Writer::new(member.clone(), key.clone());
     tokio::spawn(sending);
-    let put = |value| writer.execute(fake::put("shared/a", value));
+    let put = |value| writer.execute_within(fake::put("shared/a", value), Duration::ZERO);
     let mut revision = put("first").await.unwrap().unwrap().revision;
     let faults =
         [(RequestError::TimedOut, false), (RequestError::TimedOut, true), (RequestError::TooManyRequests, false)];

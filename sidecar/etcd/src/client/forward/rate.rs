@@ -9,6 +9,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Status;
 
+use crate::protocol::calls::RATE_WAIT_MAX;
 use crate::protocol::errors::is_above_rate;
 
 /// Maximum number of rate-limited requests that are retried concurrently. Over a slow link, several are needed to reach
@@ -28,7 +29,8 @@ const URGENT_PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Priority {
-    Normal,
+    /// The request is retried in its turn, for at most this long.
+    Normal(Duration),
     /// The request is retried without waiting behind other requests.
     Urgent,
 }
@@ -43,28 +45,32 @@ impl Default for RateQueue {
 }
 
 impl RateQueue {
-    /// Sends a request until the member admits it. At the deadline, returns the last refusal.
+    /// Sends a request until the member admits it. If that takes too long after `start`, returns the last refusal.
     pub(super) async fn send<T, F: Future<Output = Result<T, Status>>>(
         &self,
-        deadline: Instant,
+        start: Instant,
         priority: Priority,
         send: impl Fn() -> F,
     ) -> Result<T, Status> {
+        let deadline = match priority {
+            Priority::Normal(wait) => start + wait,
+            Priority::Urgent => start + RATE_WAIT_MAX,
+        };
         let mut place = None;
         let mut pause = PAUSE;
         loop {
             let refusal = match send().await {
-                Err(error) if is_above_rate(&error) => error,
+                Err(error) if is_above_rate(&error) && Instant::now() < deadline => error,
                 result => return result,
             };
             let turn = async {
                 match (priority, &place) {
                     (Priority::Urgent, _) => sleep(URGENT_PAUSE).await,
-                    (Priority::Normal, Some(_)) => {
+                    (Priority::Normal(_), Some(_)) => {
                         sleep(pause).await;
                         pause = PAUSE_MAX.min(pause * 2);
                     }
-                    (Priority::Normal, None) => place = self.0.acquire().await.ok(),
+                    (Priority::Normal(_), None) => place = self.0.acquire().await.ok(),
                 }
             };
             if timeout_at(deadline, turn).await.is_err() {
@@ -90,7 +96,7 @@ mod tests {
             count.set(count.get() + 1);
             if start.elapsed() < Duration::from_secs(15) { Err(failure(RequestError::TooManyRequests)) } else { Ok(()) }
         };
-        RateQueue::default().send(start + Duration::from_secs(20), Priority::Normal, send).await.unwrap();
+        RateQueue::default().send(start, Priority::Normal(RATE_WAIT_MAX), send).await.unwrap();
         assert!(count.get() < 15, "{}", count.get());
     }
 }

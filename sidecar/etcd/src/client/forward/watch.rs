@@ -22,7 +22,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::rate::Priority;
 use super::{Forwarder, PAUSE, is_temporary, with_leader};
-use crate::protocol::calls::needs_leader;
+use crate::protocol::calls::{RATE_WAIT_MAX, needs_leader};
 use crate::protocol::errors::is_above_rate;
 use crate::protocol::watch_ids::WatchIds;
 
@@ -186,7 +186,7 @@ impl WatchStream {
             })?;
             Ok(Connection { requests, responses: responses.into_inner() })
         };
-        self.forwarder.members.request(self.needs_leader, Priority::Normal, open).await
+        self.forwarder.members.request(self.needs_leader, Priority::Normal(RATE_WAIT_MAX), open).await
     }
 
     /// Passes on a request of the client.

@@ -1,9 +1,12 @@
 //! Tests a miner's forwarder when members lose their leader, and when the miner exceeds its rate limit.
 
 use futures::future::join_all;
+use sidecar_etcd_api::etcdserverpb::{LeaseRevokeRequest, LeaseRevokeResponse};
 use tokio::time::{sleep, timeout};
 
 use super::*;
+use crate::RawCodec;
+use crate::protocol::calls::REVOKES;
 
 /// A group, and a miner with its prefix.
 async fn group_with_miner() -> (Group, Outside, Client, String) {
@@ -105,6 +108,37 @@ async fn requests_wait_for_the_rate_until_their_time_limit_and_renewals_go_first
         join_all((0..1500).map(|_| miner.get(&prefix))).await.into_iter().filter_map(Result::err).collect();
     assert!((1..600).contains(&errors.len()), "{} errors", errors.len());
     assert!(errors.iter().all(|error| error.message() == "etcdserver: too many requests"), "{errors:?}");
+    group.end().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn revocation_overtakes_writes_that_wait_for_the_rate() {
+    let (group, _outside, miner, prefix) = group_with_miner().await;
+    miner.grant(7, 60).await;
+    // One envelope with these uses up the rate for four seconds.
+    assert!(join_all((0..250).map(|_| miner.put(&prefix, ""))).await.iter().all(Result::is_ok));
+    let start = Instant::now();
+    let write = async { miner.put(&prefix, "").await.map(|_| start.elapsed()) };
+    let revoke = async {
+        sleep(Duration::from_millis(100)).await;
+        let revoked =
+            miner.call::<_, LeaseRevokeResponse>("/etcdserverpb.Lease/LeaseRevoke", LeaseRevokeRequest { id: 7 });
+        revoked.await.map(|_| start.elapsed())
+    };
+    let (written, revoked) = tokio::join!(write, revoke);
+    assert!(written.unwrap() > Duration::from_secs(2));
+    assert!(revoked.unwrap() < Duration::from_millis(500));
+    group.end().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_revocation_can_use_the_rate_of_leases() {
+    let (group, outside, miner, _) = group_with_miner().await;
+    let direct = Client { channel: outside.members.borrow()[0].1.clone(), ..miner };
+    let mut request = Request::new(ExternalRequest::Generation.encode().into());
+    request.metadata_mut().insert(REVOKES, "true".parse().unwrap());
+    let refused = direct.grpc().await.unary(request, PathAndQuery::from_static(SUBMIT), RawCodec).await.unwrap_err();
+    assert_eq!(refused.code(), Code::InvalidArgument);
     group.end().await;
 }
 
