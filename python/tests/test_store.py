@@ -59,6 +59,9 @@ def test_keys_are_written_read_and_deleted(store: Store) -> None:
     assert (entry.key, entry.revision, entry.create_revision) == (b"jobs/1", second, first)
     assert (entry.version, entry.lease) == (2, None)
     assert (store.delete("jobs/1"), store.delete("jobs/1")) == (1, 0)
+    for value in (bytearray(b"array"), memoryview(b"view")):
+        store.put("jobs/1", value)
+        assert store.get("jobs/1") == value
 
 
 def test_ranges_have_all_keys_with_a_prefix(store: Store) -> None:

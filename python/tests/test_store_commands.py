@@ -1,5 +1,6 @@
 """`mycelium-sidecar store list`, `store delete` and `can-i`, with the sidecars of a validator and a miner."""
 
+import os
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -53,6 +54,20 @@ def test_list_shows_sizes_and_authors_and_escapes_keys(members: list[Member]) ->
     assert rows(run(miner.socket, "store", "list", "shared/")) == [["5", "-", "shared/größe & mehr"]]
     assert "No keys start with `none/`" in run(validator.socket, "store", "list", "none/").stderr
     assert run(validator.socket, "store", "delete", own.encode() + b"\xff").stdout == "Deleted 1 key.\n"
+
+
+@pytest.mark.parametrize(
+    ("arguments", "code"), [(["store", "list"], 0), (["watch"], 0), (["can-i", "write", "private"], 2)]
+)
+def test_closed_pipe_ends_a_command_quietly(members: list[Member], arguments: list[str], code: int) -> None:
+    validator, _ = members
+    validator.store.put("shared/a", "")
+    reader, writer = os.pipe()
+    os.close(reader)
+    command = [program("MYCELIUM_SIDECAR", "sidecar"), *arguments, "--socket", validator.socket]
+    with os.fdopen(writer) as pipe:
+        done = subprocess.run(command, stdout=pipe, stderr=subprocess.PIPE, timeout=DEADLINE_S, check=False)
+    assert (done.returncode, done.stderr) == (code, b"")
 
 
 def test_list_continues_over_several_pages(tmp_path: Path) -> None:

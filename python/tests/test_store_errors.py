@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from mycelium.errors import StoreError
-from mycelium.store import Entries, Get, Store
+from mycelium.store import Entries, Get, Put, Store
 from mycelium_devchain.subnet import Subnet
 from stores import store_in_memory
 
@@ -59,6 +59,30 @@ def test_miner_reads_large_ranges_and_is_told_about_its_quota() -> None:
         assert kind_of(lambda: miner.store.put(own + "large", bytes(100_000))) == "quota"
         assert kind_of(lambda: [miner.store.put(f"{own}{number}", "") for number in range(3)]) == "quota"
         assert kind_of(lambda: [miner.store.lease(60) for _ in range(3)]) == "quota"
+
+
+def test_limits_are_named_with_their_figures() -> None:
+    with Subnet(validators=[50_000], miners=1) as subnet:
+        validator, miner = subnet.members
+        own = f"miners/{miner.hotkey}/"
+        with pytest.raises(StoreError, match=r"stores 0 bytes, .* is 65536, so a request of 100\d{3} bytes"):
+            miner.store.put(own, bytes(100_000))
+
+        for store, key in ((validator.store, "shared/"), (miner.store, own)):
+            for size in (1_600_000, 2_200_000, 20_000_000):
+                figures = rf"it has {size // 1000}\d{{3}} bytes, and the limit is 1572864"
+                with pytest.raises(StoreError, match=figures) as raised:
+                    store.put(key, bytes(size))
+                assert raised.value.kind == "too_large"
+            with pytest.raises(StoreError, match="can have 128 conditions, and as many operations") as raised:
+                store.transaction(then=[Put(f"{key}{number}", "") for number in range(129)])
+            assert raised.value.kind == "too_large"
+
+        miner.store.put(own, bytes(30_000))
+        access = miner.store.can_i("write", own)
+        assert (access.keys, access.bytes) == (None, None)
+        access = validator.store.can_i("write", own, hotkey=miner.hotkey)
+        assert (access.keys, access.bytes) == (1, 30_000 + len(own))
 
 
 # Together, the large values exceed the 8 MiB of one response. The small ones make the pages grow again.

@@ -279,7 +279,9 @@ class Lock:
         """Whether this process still holds the lock."""
         return self.blocking.active
 
-    async def put(self, key: bytes | str, value: bytes | str, *, lease: SupportsIndex | None = None) -> int:
+    async def put(
+        self, key: bytes | str, value: bytes | bytearray | memoryview | str, *, lease: SupportsIndex | None = None
+    ) -> int:
         """Set a key, and return the revision of the change."""
         return await call(self.blocking.put, key, value, lease=lease)
 
@@ -372,7 +374,9 @@ class Store:
         options = {"limit": limit, "revision": revision}
         return await call(self.blocking.range, prefix, start=start, descending=descending, **options)
 
-    async def put(self, key: bytes | str, value: bytes | str, *, lease: SupportsIndex | None = None) -> int:
+    async def put(
+        self, key: bytes | str, value: bytes | bytearray | memoryview | str, *, lease: SupportsIndex | None = None
+    ) -> int:
         """Set a key, and return the revision of the change."""
         await self._wait_for_watches()
         return await call(self.blocking.put, key, value, lease=lease)

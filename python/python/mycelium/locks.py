@@ -38,7 +38,9 @@ class Lock:
         """Whether this process still holds the lock. It is also false while the lease may have expired unnoticed."""
         return self._claim.use() and self._claim.is_certain()
 
-    def put(self, key: bytes | str, value: bytes | str, *, lease: SupportsIndex | None = None) -> int:
+    def put(
+        self, key: bytes | str, value: bytes | bytearray | memoryview | str, *, lease: SupportsIndex | None = None
+    ) -> int:
         """Set a key, and return the revision of the change."""
         return self.transaction(then=[Put(key, value, lease=lease)]).revision
 

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from hashlib import sha256
 from typing import Annotated
 
-from pydantic import BaseModel, BeforeValidator, ConfigDict, PlainSerializer
+from pydantic import BaseModel, BeforeValidator, ConfigDict, PlainSerializer, model_validator
 
 from mycelium import _native
 from mycelium._conversions import MatrixConversions, NeuronTable
@@ -461,10 +461,17 @@ class Access(_Response):
     # What gives the hotkey this right, or `None` if it has it.
     fix: str | None
     limits: StoreLimits
-    # Number of keys that the hotkey stores, and their size with their values. Both are 0 on a miner, which does not
-    # know them.
-    keys: int
-    bytes: int
+    # Number of keys that the hotkey stores, and their size with their values. Both are `None` on a miner, which does
+    # not know them.
+    keys: int | None
+    bytes: int | None
+
+    @model_validator(mode="before")
+    @classmethod
+    def _without_unknown_usage(cls, response: object) -> object:
+        if isinstance(response, dict) and response.get("usage_known") is False:
+            return response | {"keys": None, "bytes": None}
+        return response
 
     def __bool__(self) -> bool:
         return self.allowed

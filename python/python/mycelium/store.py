@@ -73,7 +73,9 @@ class Entries(list[Entry]):
 class Put:
     """Operation of a transaction: set a key. The arguments are those of `Store.put`."""
 
-    def __init__(self, key: bytes | str, value: bytes | str, *, lease: SupportsIndex | None = None) -> None:
+    def __init__(
+        self, key: bytes | str, value: bytes | bytearray | memoryview | str, *, lease: SupportsIndex | None = None
+    ) -> None:
         self.key = _key(key)
         self.value = _bytes("value", value)
         self.lease = 0 if lease is None else _arguments.integer("lease", lease, _NUMBER_MAX, 1)
@@ -284,7 +286,9 @@ class Store:
                     raise
         return self._read_pages(operation)
 
-    def put(self, key: bytes | str, value: bytes | str, *, lease: SupportsIndex | None = None) -> int:
+    def put(
+        self, key: bytes | str, value: bytes | bytearray | memoryview | str, *, lease: SupportsIndex | None = None
+    ) -> int:
         """Set a key, and return the revision of the change.
 
         `lease` is a `Lease` or its id. The store deletes the key when the lease ends.
@@ -485,12 +489,12 @@ def _url(address: str | os.PathLike[str]) -> str:
     return text if separator else f"http://{text}"
 
 
-def _bytes(name: str, value: bytes | str) -> bytes:
+def _bytes(name: str, value: bytes | bytearray | memoryview | str) -> bytes:
     if isinstance(value, str):
         return value.encode()
-    if not isinstance(value, bytes):
+    if not isinstance(value, bytes | bytearray | memoryview):
         raise ArgumentError(f"{name}: `{value!r}` is neither bytes nor a text: convert it, for example with json.dumps")
-    return value
+    return bytes(value)
 
 
 def _key(key: bytes | str, name: str = "key") -> bytes:

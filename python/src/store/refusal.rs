@@ -16,7 +16,7 @@ pub(crate) enum Refusal {
 }
 
 /// The start of each known message, without the prefix `etcdserver: `.
-const MESSAGES: [(&str, Refusal); 13] = [
+const MESSAGES: [(&str, Refusal); 16] = [
     ("permission denied", Refusal::Denied),
     ("authentication failed", Refusal::Denied),
     ("invalid auth token", Refusal::Denied),
@@ -24,9 +24,12 @@ const MESSAGES: [(&str, Refusal); 13] = [
     ("mvcc: database space exceeded", Refusal::Quota),
     ("the caller stores", Refusal::Quota),
     ("the caller has", Refusal::Quota),
+    ("too many watches", Refusal::Quota),
     ("mvcc: required revision has been compacted", Refusal::Compacted),
     ("requested lease not found", Refusal::LeaseEnded),
     ("request is too large", Refusal::TooLarge),
+    ("grpc: received message larger than max", Refusal::TooLarge),
+    ("too many operations in txn request", Refusal::TooLarge),
     ("the response needs", Refusal::TooLarge),
     ("the transaction returns or copies", Refusal::TooLarge),
     ("too many requests", Refusal::RateLimited),

@@ -5,7 +5,6 @@ use std::process::ExitCode;
 
 use clap::Args;
 use sidecar_util::access::Decision;
-use sidecar_util::http::StatusBody;
 
 use super::client::{ClientArgs, Output, Query, connect, get, read, show, show_json};
 use super::output::yes_no;
@@ -41,21 +40,18 @@ pub(super) async fn run(args: &CanIArgs) -> anyhow::Result<ExitCode> {
     if args.client.output == Output::Json {
         show_json(&value)?;
     } else {
-        let status: StatusBody = read(&get(&client, "/v1/status", &Query::new()).await?)?;
-        let has_copy = status.group.is_some_and(|group| group.problem.is_none());
-        show(&render(&decision, has_copy))?;
+        show(&render(&decision))?;
     }
     Ok(if decision.allowed { ExitCode::SUCCESS } else { ExitCode::from(NOT_ALLOWED) })
 }
 
-/// Formats an access decision. The hotkey's storage usage is only shown if `has_copy` is true, because a sidecar
-/// without a copy of the store does not know it.
-fn render(decision: &Decision, has_copy: bool) -> String {
+fn render(decision: &Decision) -> String {
     let Decision { allowed, caller, role, standing, rule, fix, .. } = decision;
     let mut text = format!("{}\n\n", yes_no(*allowed));
     let fix = fix.as_ref().map(|fix| ("fix", fix.as_str()));
     let lines = [("hotkey", &**caller), ("role", role.name()), ("reason", standing), ("rule", rule)];
-    let (label, amounts) = if has_copy { ("stores", usage(decision)) } else { ("limits", limits(decision)) };
+    let (label, amounts) =
+        if decision.usage_known { ("stores", usage(decision)) } else { ("limits", limits(decision)) };
     for (name, value) in lines.into_iter().chain(fix).chain([(label, &*amounts)]) {
         // Writing to a string cannot fail.
         let _ = writeln!(text, "{name:<8}{value}");

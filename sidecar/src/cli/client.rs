@@ -81,6 +81,16 @@ pub(super) fn show_json(value: &Value) -> anyhow::Result<()> {
 }
 
 pub(super) fn show(text: &str) -> anyhow::Result<()> {
+    show_part(text).map(drop)
+}
+
+/// Prints the next part of a long output. Returns `false` if a reader such as `head` has closed the pipe, which is not
+/// an error.
+pub(super) fn show_part(text: &str) -> anyhow::Result<bool> {
     let mut out = std::io::stdout().lock();
-    out.write_all(text.as_bytes()).and_then(|()| out.flush()).context("cannot write the output")
+    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(false),
+        Err(error) => Err(error).context("cannot write the output"),
+    }
 }

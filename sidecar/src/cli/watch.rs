@@ -6,25 +6,25 @@ use serde_json::Value;
 use sidecar_client::Event;
 use sidecar_util::http::{EntryBody, WatchBlock, WatchChange, WatchSnapshot};
 
-use super::client::{ClientArgs, Output, connect, show};
+use super::client::{ClientArgs, Output, connect, show_part};
 use super::output::{amount, or_none, table, word};
 
 pub(super) async fn run(args: &ClientArgs) -> anyhow::Result<()> {
     let mut events = connect(args)?.watch(None).await?;
     while let Some(Event { name, data }) = events.next().await? {
-        if args.output == Output::Json {
-            let data: Value = serde_json::from_str(&data).context("invalid event from the sidecar")?;
-            show(&format!("{}\n", serde_json::json!({"event": name, "data": data})))?;
-            continue;
-        }
         let text = match name.as_str() {
+            _ if args.output == Output::Json => {
+                format!("{}\n", serde_json::json!({"event": name, "data": parse::<Value>(&data)?}))
+            }
             "snapshot" => snapshot(&parse::<WatchSnapshot>(&data)?, args.output),
             "registry" => change(&parse::<WatchChange>(&data)?),
             "metagraph" => block(&parse::<WatchBlock>(&data)?),
             // A newer sidecar can send more types of events.
             _ => continue,
         };
-        show(&text)?;
+        if !show_part(&text)? {
+            return Ok(());
+        }
     }
     bail!("the sidecar closed the stream: it stopped or restarted")
 }

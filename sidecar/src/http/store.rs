@@ -14,7 +14,7 @@ use crate::chain::ingest;
 /// Check whether a hotkey may use a key of the store, and why
 ///
 /// The result comes from the roles and rules that the group has agreed on. If this sidecar has no store, the result is the one that
-/// follows from the last metagraph, and `keys` and `bytes` are 0 because the usage is unknown.
+/// follows from the last metagraph, and `usage_known` is false.
 #[utoipa::path(
     get,
     path = "/v1/store/access",
@@ -45,7 +45,12 @@ pub(crate) fn access(call: Call, mut query: Query) -> Result<Decision, Problem> 
     let caller = hotkey.unwrap_or(app.subnet.hotkey).to_string();
     let explain = |state: &ReplicatedState| {
         let Usage { keys, bytes } = state.keyspace().usage(&caller);
-        Some(Decision { keys, bytes, ..state.access()?.explain(&caller, state.right_for(action), &range) })
+        Some(Decision {
+            keys,
+            bytes,
+            usage_known: true,
+            ..state.access()?.explain(&caller, state.right_for(action), &range)
+        })
     };
     let agreed = app.group.borrow().running().and_then(|group| group.replica().read_state(explain));
     if let Some(decision) = agreed {

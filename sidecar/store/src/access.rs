@@ -440,7 +440,18 @@ impl AccessTable {
         let allowed = decision.is_ok();
         let (standing, limits) = (self.standing(caller), self.limits(caller));
         let caller = caller.to_owned();
-        Decision { allowed, caller, role: subject.role, standing, rule, fix, limits, keys: 0, bytes: 0 }
+        Decision {
+            allowed,
+            caller,
+            role: subject.role,
+            standing,
+            rule,
+            fix,
+            limits,
+            keys: 0,
+            bytes: 0,
+            usage_known: false,
+        }
     }
 
     /// Describes why a caller has its role.

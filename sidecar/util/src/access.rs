@@ -329,6 +329,9 @@ pub struct Decision {
     pub keys: u64,
     /// Total size of the keys and values that the caller stores, in bytes.
     pub bytes: u64,
+    /// Whether `keys` and `bytes` are known. They are 0 on a sidecar without a copy of the store, such as a miner's.
+    #[serde(default)]
+    pub usage_known: bool,
 }
 
 #[cfg(test)]

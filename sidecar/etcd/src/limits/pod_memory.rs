@@ -8,6 +8,7 @@
 //!   connection's HTTP/2 window, which the accepted requests need.
 
 use std::convert::Infallible;
+use std::mem::take;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -16,7 +17,7 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::future::{BoxFuture, ready};
 use http::{Request, Response};
-use http_body_util::{BodyStream, StreamBody};
+use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use parking_lot::Mutex;
 use sidecar_consensus::RequestError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -26,8 +27,9 @@ use tonic::body::Body;
 use tower::Service;
 
 use crate::limits::connection_memory::{ConnectionMemory, Memory};
-use crate::protocol::calls::{KEEP_ALIVE, RESTORE, WATCH};
-use crate::protocol::errors::{failure, with_data};
+use crate::protocol::calls::{KEEP_ALIVE, MESSAGE_BYTES_MAX, RESTORE, WATCH};
+use crate::protocol::change::too_large;
+use crate::protocol::errors::{failure, too_many_watches, with_data};
 
 /// Maximum total size of the requests that have no response yet, in bytes.
 const REQUEST_BYTES_MAX: usize = 24 * 1024 * 1024;
@@ -35,6 +37,10 @@ const REQUEST_BYTES_MAX: usize = 24 * 1024 * 1024;
 /// Total size of connections, calls and watches above which new calls are refused. It fits all the calls that one
 /// connection can have, and is below the size at which [`Memory`] closes connections.
 const OPEN_BYTES_MAX: usize = 36 * 1024 * 1024;
+
+/// Maximum number of `Watch` streams of a connection. It is below the connection's limit for all calls, which a client
+/// reaches without an error, and at which it could no longer renew its leases.
+const WATCH_STREAMS_MAX: usize = 2000;
 
 /// Memory charged for a running restore, in bytes: one message of the backup file, and the block of the file that is
 /// being assembled.
@@ -73,7 +79,7 @@ impl PodMemory {
     /// close the connection when `close` is cancelled.
     pub(crate) fn connect<S>(self: &Arc<Self>, service: S, close: CancellationToken) -> PodConnection<S> {
         let memory = ConnectionMemory::new(self.connections.clone(), "pod".into(), close);
-        PodConnection { service, pod: self.clone(), memory }
+        PodConnection { service, pod: self.clone(), memory, watches: Arc::new(Semaphore::new(WATCH_STREAMS_MAX)) }
     }
 
     /// Waits until enough earlier responses have been sent for another response to be built.
@@ -87,8 +93,16 @@ impl PodMemory {
     fn request(&self, body: Body) -> (Body, Arc<Mutex<Option<OwnedSemaphorePermit>>>) {
         let (free, used) = (self.requests.clone(), Arc::new(Mutex::new(None::<OwnedSemaphorePermit>)));
         let growing = used.clone();
+        let mut is_first = true;
         let frames = BodyStream::new(body).map(move |frame| {
             let frame = frame?;
+            // A message begins with a flag and its length. The decoder's own error would name a different limit.
+            if let (true, Some([_, a, b, c, d, ..])) = (take(&mut is_first), frame.data_ref().map(Bytes::as_ref)) {
+                let length = u32::from_be_bytes([*a, *b, *c, *d]) as usize;
+                if length > MESSAGE_BYTES_MAX {
+                    return Err(too_large(length));
+                }
+            }
             let bytes = u32::try_from(frame.data_ref().map_or(0, Bytes::len)).unwrap_or(u32::MAX);
             let more =
                 free.clone().try_acquire_many_owned(bytes).map_err(|_| busy("open requests", REQUEST_BYTES_MAX))?;
@@ -112,6 +126,8 @@ pub(crate) struct PodConnection<S> {
     service: S,
     pod: Arc<PodMemory>,
     memory: ConnectionMemory,
+    /// One permit for each further `Watch` stream.
+    watches: Arc<Semaphore>,
 }
 
 impl<S> Service<Request<Body>> for PodConnection<S>
@@ -130,10 +146,18 @@ where
         if self.pod.connections.open_bytes() >= OPEN_BYTES_MAX {
             return Box::pin(ready(Ok(busy("connections, calls and watches", OPEN_BYTES_MAX).into_http())));
         }
+        let mut watch = None;
+        if request.uri().path() == WATCH {
+            let Ok(permit) = self.watches.clone().try_acquire_owned() else {
+                let refusal = Status::resource_exhausted(too_many_watches(WATCH_STREAMS_MAX));
+                return Box::pin(ready(Ok(refusal.into_http())));
+            };
+            watch = Some(permit);
+        }
         let (memory, call) = (self.memory.clone(), self.memory.call());
         request.extensions_mut().insert(memory.clone());
 
-        let body = std::mem::take(request.body_mut());
+        let body = take(request.body_mut());
         let (body, request_memory) = match request.uri().path() {
             WATCH | KEEP_ALIVE => (memory.stream(body), None),
             // A backup needs backpressure, so it is not read ahead.
@@ -152,7 +176,19 @@ where
         Box::pin(async move {
             let response = response.await?;
             drop(request_memory);
-            Ok(response.map(|body| memory.response(body, call)))
+            let response = response.map(|body| memory.response(body, call));
+            Ok(match watch {
+                Some(permit) => response.map(|body| holding(body, permit)),
+                None => response,
+            })
         })
     }
+}
+
+/// Keeps a permit until the response has ended.
+fn holding(body: Body, permit: OwnedSemaphorePermit) -> Body {
+    Body::new(body.map_frame(move |frame| {
+        let _ = &permit;
+        frame
+    }))
 }

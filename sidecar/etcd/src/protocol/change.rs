@@ -16,6 +16,7 @@ use sidecar_util::random;
 use tonic::Status;
 
 use crate::protocol::convert;
+use crate::protocol::errors::with_data;
 
 /// Maximum size of a request. The same as in etcd.
 const REQUEST_BYTES_MAX: usize = 1024 * 1024 + 512 * 1024;
@@ -35,11 +36,16 @@ pub(crate) trait Change: Message + Default + 'static {
     fn response(self, reply: Reply, header: ResponseHeader) -> Result<Self::Response, Status>;
 }
 
-pub(crate) fn check_size(request: &impl Message) -> Result<(), Status> {
-    if request.encoded_len() > REQUEST_BYTES_MAX {
-        return Err(Status::invalid_argument("etcdserver: request is too large"));
-    }
-    Ok(())
+/// Returns the size of a request in bytes, or refuses the request if it is too large.
+pub(crate) fn check_size(request: &impl Message) -> Result<usize, Status> {
+    let bytes = request.encoded_len();
+    if bytes > REQUEST_BYTES_MAX { Err(too_large(bytes)) } else { Ok(bytes) }
+}
+
+/// Returns etcd's error for a request above the size limit, with the figures as its reason.
+pub(crate) fn too_large(bytes: usize) -> Status {
+    let reason = format!("it has {bytes} bytes, and the limit is {REQUEST_BYTES_MAX}: use fewer or smaller values");
+    with_data(Status::invalid_argument("etcdserver: request is too large"), "reason", &reason)
 }
 
 /// Returns whether a signed request revokes one lease, and does nothing else.

@@ -6,10 +6,12 @@ use sidecar_etcd_api::etcdserverpb::{
 };
 use sidecar_etcd_api::mvccpb;
 use sidecar_store::keyspace::{
-    Compare, CompareResult, CompareTarget, Delete, KeyRange, KeyValue, KeyspaceError, Operation, OperationOutput, Put,
-    Range, RangeOutput, SortOrder, SortTarget, Transaction, TransactionOutput,
+    Compare, CompareResult, CompareTarget, Delete, KeyRange, KeyValue, KeyspaceError, OPERATIONS_MAX, Operation,
+    OperationOutput, Put, Range, RangeOutput, SortOrder, SortTarget, Transaction, TransactionOutput,
 };
 use tonic::{Code, Status};
+
+use crate::protocol::errors::with_data;
 
 /// Converts a keyspace error to the gRPC status that etcd would return. Clients compare both the code and the text.
 pub(crate) fn rejection(error: KeyspaceError) -> Status {
@@ -34,7 +36,13 @@ pub(crate) fn rejection(error: KeyspaceError) -> Status {
         | KeyspaceError::TooManyOperations
         | KeyspaceError::DuplicateKey => Code::InvalidArgument,
     };
-    Status::new(code, error.to_string())
+    let status = Status::new(code, error.to_string());
+    if error == KeyspaceError::TooManyOperations {
+        let reason =
+            format!("a transaction can have {OPERATIONS_MAX} conditions, and as many operations in each branch");
+        return with_data(status, "reason", &reason);
+    }
+    status
 }
 
 pub(crate) fn key_value(entry: KeyValue) -> mvccpb::KeyValue {

@@ -43,6 +43,11 @@ pub(crate) fn is_above_rate(error: &Status) -> bool {
     error.message() == "etcdserver: too many requests"
 }
 
+/// Returns the message for a watch that a connection cannot open, because it already has `max` of them.
+pub(crate) fn too_many_watches(max: usize) -> String {
+    format!("too many watches: a connection can have {max}, so close the ones that you no longer read")
+}
+
 /// Returns the error for a change from outside the group that was not sent in a signed envelope.
 pub(crate) fn not_signed() -> Status {
     Status::failed_precondition("the change is not signed: connect with `mycelium-sidecar store connect`")

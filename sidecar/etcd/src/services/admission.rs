@@ -30,15 +30,21 @@ use crate::store::clients::Caller;
 const FAILURE_PENALTY: u64 = 7;
 
 impl Api {
-    /// Refuses a command that is not permitted, exceeds the caller's quota or is malformed.
-    pub(crate) async fn admit(&self, caller: &Caller, command: &keyspace::Command) -> Result<(), Status> {
+    /// Refuses a command that is not permitted, exceeds the caller's quota or is malformed. `bytes` is the request's size.
+    pub(crate) async fn admit(&self, caller: &Caller, command: &keyspace::Command, bytes: usize) -> Result<(), Status> {
         let Some(name) = caller else { return Ok(()) };
         let check = || self.0.read_state(|state| state.check_request(name, command));
         if check().is_err() {
             self.0.confirm_read().await?;
             // Check the permissions first, because the error from `read_as` names the rule that denies access.
             self.read_as(caller, &command.uses(), |_| ())?;
-            check().map_err(rejection)?;
+            check().map_err(|error| match error {
+                KeyspaceError::TooManyBytes { bytes: stored, max } => Status::resource_exhausted(format!(
+                    "the caller stores {stored} bytes, and its limit is {max}, so a request of {bytes} bytes does not \
+                     fit: use smaller values, delete keys, or raise `limits` of the store"
+                )),
+                error => rejection(error),
+            })?;
         }
         Ok(())
     }

@@ -28,7 +28,7 @@ use crate::services::api::Api;
 use crate::store::member::Member;
 
 /// Maximum number of watches of a connection.
-const WATCHES_MAX: usize = 100;
+pub(crate) const WATCHES_MAX: usize = 100;
 
 /// Maximum size of the keys and values in a response. Clients in several languages accept 4 MiB.
 const OUTPUT_BYTES_MAX: u64 = 2 * 1024 * 1024;

@@ -129,7 +129,7 @@ impl Api {
     ) -> Result<Response<C::Response>, Status> {
         let reservation = Reservation::of(&request);
         let mut request = request.into_inner();
-        check_size(&request)?;
+        let request_bytes = check_size(&request)?;
         let command = request.take_command()?;
         let uses = command.uses();
         self.count_steps(&caller, uses.len());
@@ -159,7 +159,7 @@ impl Api {
                 if command.transaction().is_some() {
                     self.admit_scan(&caller, &uses).await?;
                 }
-                self.admit(&caller, &command).await?;
+                self.admit(&caller, &command, request_bytes).await?;
                 let bytes = self.0.read(|keyspace| keyspace.cost(command.transaction(), ENTRY_COST_MAX));
                 self.reserve(&reservation, bytes, bytes).await?;
                 self.0.propose(&caller, command).await?

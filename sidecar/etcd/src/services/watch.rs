@@ -36,9 +36,11 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::limits::connection_memory::{ConnectionMemory, Part};
 use crate::protocol::calls::needs_leader;
+use crate::protocol::errors::too_many_watches;
 use crate::protocol::events::EncodedEvent;
 use crate::protocol::watch_ids::WatchIds;
 use crate::services::api::Api;
+use crate::services::external::WATCHES_MAX;
 use crate::services::parts::EncodedBody;
 use crate::store::clients::Caller;
 use crate::store::member::Member;
@@ -195,6 +197,7 @@ impl WatchStream {
         // Remove duplicates, because the client can repeat a filter any number of times.
         let filters = [FilterType::Noput, FilterType::Nodelete].map(i32::from);
         request.filters = filters.into_iter().filter(|filter| request.filters.contains(filter)).collect();
+        let too_many;
         let reason = if request.start_revision < 0 {
             Some("etcdserver: mvcc: required revision has been compacted")
         } else if refused.as_ref().is_some_and(|status| status.code() == Code::PermissionDenied) {
@@ -206,7 +209,8 @@ impl WatchStream {
         } else if request.watch_id != 0 && self.watchers.contains_key(&request.watch_id) {
             Some("mvcc: duplicate watch ID provided on the WatchStream")
         } else if matches!(place, Some(Err(_))) {
-            Some("rpc error: code = ResourceExhausted desc = too many watches: end some of them")
+            too_many = format!("rpc error: code = ResourceExhausted desc = {}", too_many_watches(WATCHES_MAX));
+            Some(&*too_many)
         } else {
             None
         };

@@ -21,7 +21,7 @@ use sidecar_util::proof::AuthorBody;
 use tonic::Status;
 
 use crate::args::DEFAULTS;
-use crate::cli::client::show;
+use crate::cli::client::{show, show_part};
 use crate::cli::output::or_none;
 
 /// Timeout for asking the sidecar who wrote a key. The sidecar answers from memory.
@@ -82,8 +82,9 @@ pub(super) async fn list(args: &ListArgs) -> anyhow::Result<()> {
                 None => (store.value_bytes(&listed.key).await.map_err(refused)?, None),
             };
             // A key without a size has been deleted in the meantime.
-            if let Some(bytes) = bytes {
-                show(&row(&bytes.to_string(), &or_none(author), &escaped(&listed.key)))?;
+            let Some(bytes) = bytes else { continue };
+            if !show_part(&row(&bytes.to_string(), &or_none(author), &escaped(&listed.key)))? {
+                return Ok(());
             }
         }
         page = store.page(&range, Some(&last.key)).await.map_err(refused)?;
