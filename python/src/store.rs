@@ -12,7 +12,7 @@ use std::sync::Arc;
 use pyo3::prelude::*;
 use sidecar_etcd_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use sidecar_etcd_api::etcdserverpb::kv_client::KvClient;
-use sidecar_etcd_api::etcdserverpb::range_request::SortOrder;
+use sidecar_etcd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use sidecar_etcd_api::etcdserverpb::request_op::Request;
 use sidecar_etcd_api::etcdserverpb::response_op::Response;
 use sidecar_etcd_api::etcdserverpb::{
@@ -41,13 +41,32 @@ type OperationResult = (Vec<EntryFields>, i64);
 /// Whether a transaction's conditions were true, the revision of the store, and the result of each operation.
 type Outcome = (bool, i64, Vec<OperationResult>);
 
-/// Operation of a transaction. The classes in `mycelium.store` have the same fields. `end` is the key after the last one of a
-/// range, and empty for a single key.
+/// Operation of a transaction. The classes in `mycelium.store` have the same fields. `end` is the key after the last
+/// one of a range, and empty for a single key.
 #[derive(FromPyObject)]
 enum Operation {
-    Put { key: Vec<u8>, value: Vec<u8>, lease: i64 },
-    Get { key: Vec<u8>, end: Vec<u8>, limit: i64, revision: i64, descending: bool },
-    Delete { key: Vec<u8>, end: Vec<u8> },
+    Put {
+        key: Vec<u8>,
+        value: Vec<u8>,
+        lease: i64,
+    },
+    Get {
+        key: Vec<u8>,
+        end: Vec<u8>,
+        limit: i64,
+        revision: i64,
+        descending: bool,
+        /// Whether to sort by the revision of the creation, instead of by key.
+        #[pyo3(attribute("_by_age"))]
+        by_age: bool,
+        /// Leaves out the keys that were created after this revision, unless it is 0.
+        #[pyo3(attribute("_created_until"))]
+        created_until: i64,
+    },
+    Delete {
+        key: Vec<u8>,
+        end: Vec<u8>,
+    },
 }
 
 /// Condition of a transaction.
@@ -187,14 +206,24 @@ fn request(operation: Operation) -> RequestOp {
         Operation::Put { key, value, lease } => {
             Request::RequestPut(PutRequest { key, value, lease, ..PutRequest::default() })
         }
-        Operation::Get { key, end, limit, revision, descending } => Request::RequestRange(RangeRequest {
-            key,
-            range_end: end,
-            limit,
-            revision,
-            sort_order: if descending { SortOrder::Descend } else { SortOrder::None }.into(),
-            ..RangeRequest::default()
-        }),
+        Operation::Get { key, end, limit, revision, descending, by_age, created_until } => {
+            Request::RequestRange(RangeRequest {
+                key,
+                range_end: end,
+                limit,
+                revision,
+                sort_order: match (descending, by_age) {
+                    (true, _) => SortOrder::Descend,
+                    // Without an order, etcd applies the limit before it sorts.
+                    (false, true) => SortOrder::Ascend,
+                    (false, false) => SortOrder::None,
+                }
+                .into(),
+                sort_target: if by_age { SortTarget::Create } else { SortTarget::Key }.into(),
+                max_create_revision: created_until,
+                ..RangeRequest::default()
+            })
+        }
         Operation::Delete { key, end } => {
             Request::RequestDeleteRange(DeleteRangeRequest { key, range_end: end, prev_kv: false })
         }

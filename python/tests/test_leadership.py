@@ -13,7 +13,7 @@ from functools import partial
 import pytest
 
 from mycelium import Keypair
-from mycelium.errors import LeadershipLostError, LockTimeoutError, StoreError
+from mycelium.errors import LeadershipLostError, StoreConnectionError, StoreError
 from mycelium_devchain.subnet import Member, Process, Subnet
 from processes import DEADLINE_S
 from snippets import ELECTION, LEAD, LOCK, ROOT
@@ -109,7 +109,7 @@ def test_nobody_leads_without_a_majority() -> None:
             second.pause()
             third.pause()
             subnet.wait_for(lambda: not leader.active)
-            with pytest.raises(LockTimeoutError), first.store.leadership("other", timeout=TTL):
+            with pytest.raises(StoreConnectionError), first.store.leadership("other", timeout=TTL):
                 pass
             assert not waiting.done()
             third.resume()

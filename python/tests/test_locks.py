@@ -3,12 +3,15 @@
 import asyncio
 import ctypes
 import select
+import signal
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, ExitStack
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -20,10 +23,12 @@ from mycelium.errors import (
     LockLostError,
     LockTimeoutError,
     StoreConnectionError,
+    StoreError,
 )
 from mycelium.locks import Lock
+from mycelium.scores import ScoreTable
 from mycelium.store import Compare, Get, Put, Store
-from processes import DEADLINE_S, assert_interruptible, until
+from processes import ALICE, DEADLINE_S, assert_interruptible, until
 from stores import etcd, etcdctl, store_in_memory
 
 Acquire = Callable[..., AbstractContextManager[Lock]]
@@ -122,6 +127,102 @@ def test_waiting_ends_at_the_timeout_or_with_ctrl_c(store: Store, acquire: Acqui
             wait(0.3)
         assert_interruptible(wait)
         wait_for_leases(store, 1)
+
+
+def test_timeout_of_zero_tries_once_and_names_the_holder(store: Store, acquire: Acquire) -> None:
+    def wait() -> None:
+        with acquire("a"):
+            pass
+
+    with ThreadPoolExecutor(1) as pool, acquire("a", timeout=0):
+        (holder,) = (entry.key.decode() for entry in store.range("") if not entry.key.endswith(b"/leader"))
+        pool.submit(wait)
+        wait_for_leases(store, 2)
+        with pytest.raises(LockTimeoutError, match=f"another process has it, with the key `{holder}`"):
+            acquire("a", timeout=0).__enter__()
+        wait_for_leases(store, 2)
+    with acquire("a", timeout=0.0001) as held:
+        assert held.active
+
+
+def test_data_and_longer_names_do_not_block_a_lock(store: Store) -> None:
+    def hold(number: int) -> None:
+        with store.lock("jobs", timeout=DEADLINE_S) as lock:
+            assert lock.transaction([Compare("jobs/0", "version", "==", 0)], [Put("jobs/0", "", lease=lease)])
+            lock.put(f"jobs/{number}", bytes(100_000))
+            lock.delete("jobs/0")
+
+    with store.lease(60) as lease, store.lock("jobs/longer"), ThreadPoolExecutor(8) as pool:
+        list(pool.map(hold, range(1, 25)))
+        with store.lock("jobs", timeout=0) as lock:
+            lock.put("jobs/newest", "")
+            (holder,) = (entry.key for entry in store.range("jobs/") if entry.lease and entry.key.count(b"/") == 1)
+            with pytest.raises(LockTimeoutError, match=holder.decode()), store.lock("jobs", timeout=0):
+                pass
+
+
+class CountedReads:
+    """Counts the requests of a store's client, and the keys that they return."""
+
+    def __init__(self, client):
+        self.client, self.keys = client, []
+
+    def __getattr__(self, name):
+        return getattr(self.client, name)
+
+    def execute(self, *arguments):
+        """Send a request, and count the keys in its response."""
+        outcome = self.client.execute(*arguments)
+        self.keys.append(sum(len(entries) for entries, _ in outcome[2]))
+        return outcome
+
+
+def test_each_waiter_costs_the_same_in_a_long_queue(store: Store, address: str) -> None:
+    def cost(waiters: int) -> tuple[int, int]:
+        client = Store(address)
+        client._client = reads = CountedReads(client._client)
+
+        def wait() -> None:
+            with client.lock("a"):
+                pass
+
+        with ThreadPoolExecutor(waiters) as pool, store.lock("a"):
+            for count in range(1, waiters + 1):
+                pool.submit(wait)
+                until("the waiter's first read", lambda count=count: len(reads.keys) >= 2 * count or None)
+        return len(reads.keys), sum(reads.keys)
+
+    (few_requests, few_keys), (requests, keys) = cost(5), cost(20)
+    assert requests <= 4.5 * few_requests
+    assert keys <= 4.5 * few_keys
+
+
+def test_scores_pass_to_the_next_holder_and_never_back(store: Store, acquire: Acquire) -> None:
+    with acquire("a") as former:
+        old = ScoreTable(store=former, key="scores", smoothing=0.5)
+        old.update({ALICE: 1})
+        old.save()
+        store.delete(prefix="a/")
+        store.delete(prefix="/locks/")
+        with acquire("a") as current:
+            new = ScoreTable(store=current, key="scores", smoothing=0.5)
+            new.update({ALICE: 0})
+            new.save()
+            with pytest.raises(LockLostError):
+                old.save()
+    assert dict(ScoreTable(store=store, key="scores")) == {ALICE: 0.5}
+    with acquire("a") as latest:
+        assert 0 < former.fencing_token < current.fencing_token < latest.fencing_token
+
+
+def test_guarded_transaction_states_its_limit(acquire: Acquire) -> None:
+    puts = [Put(f"jobs/{number}", "") for number in range(127)]
+    with acquire("a") as held:
+        assert held.transaction(then=puts[:126])
+        with pytest.raises(StoreError, match=r"127 operations .* is 126") as raised:
+            held.transaction(then=puts)
+        assert raised.value.kind == "too_large"
+        assert held.active
 
 
 def test_exception_releases_the_lock(store: Store, acquire: Acquire) -> None:
@@ -227,9 +328,24 @@ def test_coroutines_wait_hold_and_can_be_cancelled(store: Store, address: str) -
     assert [entry.key for entry in store.range("")] == [b"second"]
 
 
-def test_missing_store_is_an_error(tmp_path: Path) -> None:
-    with pytest.raises(StoreConnectionError, match="is it running"), Store(tmp_path / "a", timeout=0.2).leadership("a"):
+@pytest.mark.parametrize("timeout", [None, 0, 0.05])
+def test_missing_store_is_an_error(tmp_path: Path, timeout: float | None) -> None:
+    store = Store(tmp_path / "a", timeout=0.2)
+    with pytest.raises(StoreConnectionError, match="is it running"), store.leadership("a", timeout=timeout):
         pass
+
+
+def test_frozen_store_is_not_blamed_on_another_process(tmp_path: Path) -> None:
+    with store_in_memory(tmp_path) as server:
+        store = Store(server.address)
+        freeze = partial(server.process.send_signal, signal.SIGSTOP)
+        with store.lock("a", ttl=60):
+            threading.Timer(0.5, freeze).start()
+            with pytest.raises(LockTimeoutError, match="the store does not respond"), store.lock("a", timeout=1):
+                pass
+            with pytest.raises(StoreConnectionError), Store(server.address, timeout=0.3).lock("b", timeout=0.1):
+                pass
+            server.process.send_signal(signal.SIGCONT)
 
 
 @pytest.mark.parametrize(

@@ -53,11 +53,15 @@ def block(value: SupportsIndex | str | None) -> int | None:
     return None if value is None else integer("block", value, 0xFFFF_FFFF)
 
 
-def seconds(name: str, value: float) -> float:
+def seconds(name: str, value: float, *, allow_zero: bool = False) -> float:
     """Check a time limit."""
+    is_number = isinstance(value, Real) and not isinstance(value, bool)
+    if is_number and allow_zero and value == 0:
+        return 0.0
     # NaN is not greater than 0.
-    if isinstance(value, bool) or not isinstance(value, Real) or not 0 < float(value) < 1e9:
-        raise ArgumentError(f"{name}: `{value}` is invalid: use a number of seconds greater than 0")
+    if not is_number or not 0 < float(value) < 1e9:
+        smallest = "from 0 up" if allow_zero else "greater than 0"
+        raise ArgumentError(f"{name}: `{value}` is invalid: use a number of seconds {smallest}")
     return float(value)
 
 

@@ -159,6 +159,8 @@ class _Get(Protocol):
     limit: int
     revision: int
     descending: bool
+    _by_age: bool
+    _created_until: int
 
 class _Put(Protocol):
     key: bytes

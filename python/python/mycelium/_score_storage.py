@@ -15,7 +15,8 @@ from pathlib import Path
 
 from mycelium import _arguments
 from mycelium.errors import ArgumentError, ScoresError
-from mycelium.store import Store
+from mycelium.locks import Lock
+from mycelium.store import Get, Store
 
 _FORMAT = "mycelium-scores"
 _VERSION = 1
@@ -63,7 +64,7 @@ class _File:
 
 
 class _StoreKey:
-    def __init__(self, store: Store, key: str) -> None:
+    def __init__(self, store: Store | Lock, key: str) -> None:
         self._store = store
         self._key = key
 
@@ -71,7 +72,8 @@ class _StoreKey:
         return f"the store key `{self._key}`"
 
     def read(self) -> bytes | None:
-        return self._store.get(self._key)
+        (entries,) = self._store.transaction(then=[Get(self._key)]).entries
+        return entries[0].value if entries else None
 
     def write(self, content: bytes) -> None:
         self._store.put(self._key, content)
@@ -80,7 +82,7 @@ class _StoreKey:
 Storage = _File | _StoreKey
 
 
-def select(path: str | os.PathLike[str] | None, store: Store | None, key: str | None) -> Storage | None:
+def select(path: str | os.PathLike[str] | None, store: Store | Lock | None, key: str | None) -> Storage | None:
     """Check the arguments that say where a table is saved."""
     if path is not None:
         if store is not None or key is not None:
@@ -91,8 +93,11 @@ def select(path: str | os.PathLike[str] | None, store: Store | None, key: str | 
         return _File(Path(os.path.realpath(Path(path).expanduser())))
     if store is None and key is None:
         return None
-    if not isinstance(store, Store):
-        raise ArgumentError(f"store: `{store!r}` is not a store: use `mycelium.store.Store()`")
+    if not isinstance(store, Store | Lock):
+        raise ArgumentError(
+            f"store: `{store!r}` is not a store: use `mycelium.store.Store()`, a `Leader` or a `Lock`. With "
+            "`mycelium.aio`, pass the object's attribute `blocking`"
+        )
     return _StoreKey(store, _arguments.text("key", key))  # type: ignore[arg-type]
 
 

@@ -88,6 +88,9 @@ async def _run(executor: DaemonPool, function: Callable[[], _Result]) -> _Result
             # The call had not started.
             _count(-1)
         raise
+    finally:
+        # As in `DaemonPool`, a traceback must not form a cycle with its future.
+        del future
 
 
 def _own_thread() -> DaemonPool:
@@ -279,6 +282,11 @@ class Lock:
         """Whether this process still holds the lock."""
         return self.blocking.active
 
+    @property
+    def fencing_token(self) -> int:
+        """A number that is higher for each later holder."""
+        return self.blocking.fencing_token
+
     async def put(
         self, key: bytes | str, value: bytes | bytearray | memoryview | str, *, lease: SupportsIndex | None = None
     ) -> int:
@@ -319,17 +327,16 @@ _Held = TypeVar("_Held", bound=Lock)
 async def _holding(held: _Held) -> AsyncGenerator[_Held, None]:
     """Wait for a lock or a leadership, and release it after the block."""
     claim = held.blocking._claim
-    acquired = asyncio.wrap_future(claim.acquired)
+    decided = asyncio.wrap_future(claim.decided)
     try:
         claim.start()
-        await asyncio.wait([acquired], timeout=claim.timeout)
-        if acquired.done():
-            # asyncio logs an exception that nobody has retrieved.
-            acquired.exception()
+        await asyncio.wait([decided], timeout=claim.patience)
+        claim.check_progress()
+        await decided
         claim.check_acquired()
         yield held
     finally:
-        acquired.cancel()
+        decided.cancel()
         claim.stop()
         await call(claim.join)
 

@@ -156,11 +156,11 @@ class StoreError(MyceliumError):
     | `kind` | Cause | What to do |
     |---|---|---|
     | `denied` | The login failed, or the caller's role does not allow the request | Check the access rules |
-    | `quota` | The caller has reached its quota, or the store is full | Delete keys, or raise the limit |
+    | `quota` | The caller has reached a quota, or the store is full | Delete keys, close watches, or raise the limit |
     | `compacted` | The store no longer has that part of its history | Read the keys again, and start a new watch |
     | `lease_ended` | The lease has expired, or was revoked | Request a new lease |
-    | `too_large` | The request or its response exceeds a size limit | Use fewer keys or smaller values |
-    | `rate_limited` | The caller sends too many requests. Nothing has changed | Wait, and retry |
+    | `too_large` | The request or its response exceeds a limit | Use fewer keys or operations, or smaller values |
+    | `rate_limited` | The rate limit delayed the call until its timeout. Nothing has changed | Send fewer requests |
     | `unavailable`, `timeout` | See `StoreConnectionError` and `StoreTimeoutError` | Retry |
     | `lock_timeout`, `lock_lost` | See `LockTimeoutError` and `LockLostError` | Wait for the lock again |
     | `other` | Any other cause. A later release may give it a kind of its own | Read the message |

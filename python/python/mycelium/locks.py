@@ -14,11 +14,14 @@ from typing import SupportsIndex, TypeVar
 from mycelium import _arguments
 from mycelium._claim import Claim
 from mycelium._queues import Election, LockQueue
-from mycelium.errors import LeadershipLostError, LockLostError
+from mycelium.errors import LeadershipLostError, LockLostError, StoreError
 from mycelium.store import Compare, Delete, Entry, Get, Put, Result, Store, _key
 
 # If another thread receives Ctrl-C, Python raises `KeyboardInterrupt` only after the current wait.
 _SIGNAL_CHECK_SECONDS = 0.1
+
+# A transaction can have 128 operations, and the guard's two conditions count towards that.
+_OPERATIONS_MAX = 126
 
 
 class Lock:
@@ -38,6 +41,14 @@ class Lock:
         """Whether this process still holds the lock. It is also false while the lease may have expired unnoticed."""
         return self._claim.use() and self._claim.is_certain()
 
+    @property
+    def fencing_token(self) -> int:
+        """A number that is higher for each later holder. Send it with writes to other systems, such as a database.
+
+        That system should store the highest token that it has seen, and reject writes with a lower one.
+        """
+        return self._claim.fencing_token
+
     def put(
         self, key: bytes | str, value: bytes | bytearray | memoryview | str, *, lease: SupportsIndex | None = None
     ) -> int:
@@ -55,7 +66,10 @@ class Lock:
         then: Sequence[Put | Get | Delete] = (),
         otherwise: Sequence[Put | Get | Delete] = (),
     ) -> Result:
-        """Execute `then` if all conditions in `when` are true, and else `otherwise`. Both branches are guarded."""
+        """Execute `then` if all conditions in `when` are true, and else `otherwise`. Both branches are guarded.
+
+        Each of the three lists can have 126 items.
+        """
         result, _ = self._execute(when, then, otherwise)
         return result
 
@@ -66,7 +80,17 @@ class Lock:
         claim = self._claim
         outcome = None
         if claim.use():
-            outcome = claim.store._client.execute_guarded(claim.guard, list(when), list(then), list(otherwise))
+            try:
+                outcome = claim.store._client.execute_guarded(claim.guard, list(when), list(then), list(otherwise))
+            except StoreError as error:
+                longest = max(len(when), len(then), len(otherwise))
+                if error.kind == "too_large" and longest > _OPERATIONS_MAX:
+                    error.reason = (
+                        f"the transaction has a list of {longest} operations or conditions, and the limit through "
+                        f"{claim.description} is {_OPERATIONS_MAX}: split the transaction"
+                    )
+                    error.args = (f"the store refuses the request: {error.reason}",)
+                raise
         if outcome is None:
             claim.stop()
             raise self._lost_error(
@@ -94,7 +118,7 @@ class Leader(Lock):
 
 
 def _lock(store: Store, name: bytes | str, ttl: int, timeout: float | None) -> Lock:
-    return Lock(Claim(store, LockQueue(_key(name, "name")), ttl, timeout))
+    return Lock(Claim(store, LockQueue(store, _key(name, "name")), ttl, timeout))
 
 
 def _leader(store: Store, name: str, ttl: int, timeout: float | None, idle_timeout: float | None) -> Leader:
@@ -110,9 +134,10 @@ def _holding(held: _Held) -> Generator[_Held, None, None]:
     claim = held._claim
     try:
         claim.start()
-        deadline = time.monotonic() + (claim.timeout or math.inf)
-        while not claim.acquired.done() and (seconds_left := deadline - time.monotonic()) > 0:
-            concurrent.futures.wait([claim.acquired], min(seconds_left, _SIGNAL_CHECK_SECONDS))
+        deadline = time.monotonic() + (claim.patience or math.inf)
+        while not concurrent.futures.wait([claim.decided], _SIGNAL_CHECK_SECONDS).done:
+            if time.monotonic() >= deadline:
+                claim.check_progress()
         claim.check_acquired()
         yield held
     finally:

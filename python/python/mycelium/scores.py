@@ -12,6 +12,7 @@ from typing import SupportsFloat, TypeVar
 
 from mycelium import _arguments, _score_storage
 from mycelium.errors import ArgumentError
+from mycelium.locks import Lock
 from mycelium.models import Metagraph
 from mycelium.store import Store
 
@@ -28,7 +29,8 @@ class ScoreTable(Mapping[str, float]):
 
     Args:
         path: File of the table, in a directory that exists.
-        store: Store of the table, instead of a file.
+        store: Store of the table, instead of a file. To share one table between processes, pass the `Leader` or `Lock`
+            of a `with` block. `save` then raises `LockLostError` once another process has taken over.
         key: Key of the table in `store`.
         smoothing: Share of a new result in the average, above 0 and up to 1.
         initial: Score of a hotkey before its first result. By default, the first result becomes the score.
@@ -43,7 +45,7 @@ class ScoreTable(Mapping[str, float]):
         self,
         path: str | os.PathLike[str] | None = None,
         *,
-        store: Store | None = None,
+        store: Store | Lock | None = None,
         key: str | None = None,
         smoothing: float = 0.1,
         initial: float | None = None,

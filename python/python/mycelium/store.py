@@ -103,6 +103,9 @@ class Get:
         self.limit = 0 if limit is None else _arguments.integer("limit", limit, _NUMBER_MAX, 1)
         self.revision = 0 if revision is None else _arguments.integer("revision", revision, _NUMBER_MAX, 1)
         self.descending = bool(descending)
+        # Only locks order their keys by age.
+        self._by_age = False
+        self._created_until = 0
 
 
 class Delete:
@@ -213,8 +216,8 @@ class Store:
     """Client for a store. Threads can share it, a forked process can continue to use it, and it can be pickled.
 
     Every method raises `ValueError` for an invalid argument, `mycelium.errors.StoreConnectionError` if the store does
-    not respond in time, and `mycelium.errors.StoreError` if the store refuses the request. A call waits until the store
-    is available again, and never executes a change twice.
+    not respond in time, and `mycelium.errors.StoreError` if the store refuses the request. Within its `timeout`, a call
+    waits until the store is available and the rate limit admits it. It never executes a change twice.
     """
 
     def __init__(  # noqa: PLR0913
@@ -272,19 +275,7 @@ class Store:
         A result that is too large for one response is read in pages, all at the same revision. The store's `timeout`
         then applies to each page.
         """
-        operation = Get(prefix=prefix, start=start, limit=limit, revision=revision, descending=descending)
-        try:
-            return self._read(operation)
-        except StoreError as error:
-            if error.kind != "too_large":
-                raise
-        for _ in range(_RANGE_RESTARTS):
-            try:
-                return self._read_pages(operation)
-            except StoreError as error:  # noqa: PERF203
-                if error.kind != "compacted" or revision is not None:
-                    raise
-        return self._read_pages(operation)
+        return self._read_all(Get(prefix=prefix, start=start, limit=limit, revision=revision, descending=descending))
 
     def put(
         self, key: bytes | str, value: bytes | bytearray | memoryview | str, *, lease: SupportsIndex | None = None
@@ -346,7 +337,8 @@ class Store:
         Args:
             name: Any text. The election's keys are below `/locks/leadership/`.
             ttl: Seconds after which the next candidate takes over if this process dies or loses its connection.
-            timeout: Maximum time to wait, in seconds. Default: no limit.
+            timeout: Maximum time to wait for other processes, in seconds. 0 tries once. Default: no limit.
+                The first attempt is always completed, with the store's own `timeout` for each request.
             idle_timeout: Seconds after which this process steps down if its code has not used the `Leader`.
                 Default: no limit, so code that hangs continues to lead.
 
@@ -366,8 +358,8 @@ class Store:
         """Wait until this process holds the lock `name`, and release it after the `with` block.
 
         Processes get the lock in the order in which they asked for it, and `etcdctl lock NAME` waits in the same queue.
-        `name` is a key prefix that the hotkey may write, such as `/locks/scoring` on a validator. The lock is not
-        reentrant. `ttl`, `timeout` and the errors are those of `leadership`.
+        `name` is a key prefix that the hotkey may write, such as `/locks/scoring` on a validator. Other keys below it
+        do not affect the lock. The lock is not reentrant. `ttl`, `timeout` and the errors are those of `leadership`.
         """
         from mycelium import locks  # noqa: PLC0415 - that module builds on this one
 
@@ -422,6 +414,21 @@ class Store:
         result = Entries(Entry(*entry) for entry in entries)
         result.revision = revision
         return result
+
+    def _read_all(self, operation: Get) -> Entries:
+        """Read a range with one request, or in pages if it is too large for that."""
+        try:
+            return self._read(operation)
+        except StoreError as error:
+            if error.kind != "too_large":
+                raise
+        for _ in range(_RANGE_RESTARTS):
+            try:
+                return self._read_pages(operation)
+            except StoreError as error:  # noqa: PERF203
+                if error.kind != "compacted" or operation.revision:
+                    raise
+        return self._read_pages(operation)
 
     def _read_pages(self, operation: Get) -> Entries:
         """Read a range with several requests. The sizes of the values are unknown, so a refused page is halved."""
