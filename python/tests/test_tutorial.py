@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from mycelium_devchain.subnet import Subnet
 from snippets import DOCS, ROOT, blocks
 
 TUTORIAL = (DOCS / "write-a-subnet.md").read_text()
@@ -49,6 +50,27 @@ def test_documented_test_passes(tmp_path: Path, file: str) -> None:
     # The sources have no entry point for the plugin.
     command = f"PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 '{sys.executable}' -m pytest -q -p mycelium_devchain.plugin {file}"
     assert "1 passed" in bash(command, tmp_path, dict(os.environ))
+
+
+@pytest.mark.slow
+def test_next_leader_continues_with_the_scores(tmp_path: Path) -> None:
+    write_project(tmp_path)
+    with Subnet(validators=[50_000, 20_000], miners=2) as subnet:
+        best, second, good, lazy = subnet.members
+        good.run(tmp_path / "miner.py", HOST="127.0.0.1", PORT=good.port)
+        lazy.run(tmp_path / "miner.py", HOST="127.0.0.1", PORT=lazy.port, EFFORT=0.5)
+        options = {"INTERVAL_S": 0.5, "WEIGHTS_BLOCKS": 20}
+        first = best.run(tmp_path / "leading_validator.py", **options)
+        subnet.wait_for(lambda: "leading, with the scores of 0 miners" in first.log)
+        successor = second.run(tmp_path / "leading_validator.py", **options)
+        expected = pytest.approx({good: 2 / 3, lazy: 1 / 3}, abs=0.02)
+        subnet.wait_for(lambda: subnet.weights(best) == expected == subnet.weights(second), "the revealed weights")
+        assert "leading" not in successor.log
+
+        first.pause()
+        subnet.wait_for(lambda: "leading, with the scores of 2 miners" in successor.log)
+        first.resume()
+        subnet.wait_for(lambda: "not leading: this process no longer has the leadership" in first.log)
 
 
 @pytest.mark.wheel
