@@ -17,7 +17,7 @@ import pytest
 
 # In this release, a hotkey could sign on one subnet only.
 FIRST = "f280815"
-LATER = ["328bdb4", "b397633", "2f496c57", "70e15b6f"]
+LATER = ["328bdb4", "b397633", "2f496c57", "70e15b6f", "187c083b"]
 PROGRAMS = ["mycelium-operator", "mycelium-sidecar"]
 ROOT = Path(__file__).resolve().parents[2]
 BUILT = Path(os.environ["MYCELIUM_SIDECAR"]).parent

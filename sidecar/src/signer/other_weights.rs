@@ -97,7 +97,7 @@ impl OtherWeights {
 mod tests {
     use super::*;
 
-    const SAMPLE: &str = include_str!("../../../e2e/compatibility/unreleased/other-weights.v1.json");
+    const SAMPLE: &str = include_str!("../../../e2e/compatibility/187c083b/other-weights.v1.json");
     const SUBJECT: &str = "5CcyqxXnJucaCnQQvvUg5EPzj1uoNAxACZvzArHw5aVDvgNH ";
 
     #[test]

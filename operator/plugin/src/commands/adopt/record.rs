@@ -308,7 +308,7 @@ mod tests {
 
     #[test]
     fn record_of_version_3_opens() {
-        let text = include_str!("../../../../../e2e/compatibility/unreleased/move.v3.json");
+        let text = include_str!("../../../../../e2e/compatibility/187c083b/move.v3.json");
         let sample: Value = serde_json::from_str(text).unwrap();
         let record = Migration::parse(sample.clone()).unwrap();
         assert_eq!(record.stopped_names(), "updater, subnet-validator-1, watchtower");

@@ -231,7 +231,7 @@ mod tests {
 
     #[test]
     fn backup_of_version_2_opens_with_its_lost_volume() {
-        let directory = Directory::open(&sample("unreleased/backup.v2")).unwrap();
+        let directory = Directory::open(&sample("187c083b/backup.v2")).unwrap();
         assert_eq!(directory.index.files().filter(|file| directory.verify(file).is_ok()).count(), 6);
         let volume = |name: &str| &directory.index.nodes[name].complete.as_ref().unwrap().volumes["mycelium-data"];
         let (lost, restored) = (volume("quickstart/validator/val-sn2"), volume("quickstart/validator/val-sn3"));
