@@ -166,13 +166,12 @@ release: ## Publish images and charts to an OCI registry (REGISTRY=registry.exam
 	@$(CARGO_TARGET_DIR)/release/mycelium-cluster release --registry '$(REGISTRY)' --tag '$(TAG)'
 
 .PHONY: generate
-generate: build $(VENV)/.test ## Generate the CRDs, the description of the sidecar's API, the list of public names and docs/reference from the code
+generate: build $(VENV)/.test ## Generate the CRDs, the description of the sidecar's API and docs/reference from the code
 	@.ci/publish copy-version
 	@$(BUILD) --bin crdgen
 	@$(BIN)/mycelium-sidecar openapi >sidecar/openapi.json.new
 	@mv sidecar/openapi.json.new sidecar/openapi.json
 	@$(BIN)/crdgen charts/mycelium-crds/templates
-	@$(VENV)/bin/python e2e/compatibility/names.py
 	@$(VENV)/bin/python e2e/compatibility/reference.py
 
 .PHONY: generate-etcd

@@ -51,7 +51,7 @@ def package_with_etcd(step: Step) -> None:
 
 
 def compatibility(step: Step) -> None:
-    """The public names and the stored data of earlier releases."""
+    """The stored data of earlier releases, and the generated reference pages."""
     install(PYTHON, BIN / "wheels", "mycelium-bittensor")
     step.pytest("e2e/compatibility", "-n", "2")
 

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-import names
+import sources
 
 # An object of griffe, or an alias that forwards all attributes to one.
 Item = Any
@@ -65,7 +65,9 @@ def class_entry(item: Item) -> Iterator[str]:
             if not kind and "class-attribute" in member.labels:
                 kind = f" = {member.value}"
             # The models of the sidecar's API describe their fields in comments.
-            text = documentation(member) or names.comment_above(item.lines_collection[item.filepath], member.lineno - 1)
+            text = documentation(member) or sources.comment_above(
+                item.lines_collection[item.filepath], member.lineno - 1
+            )
             fields.append(f"- `{member.name}{kind}`" + (f": {text}" if text else ""))
     yield "\n".join(fields)
     for member in public(item.members | item.inherited_members):
@@ -92,7 +94,7 @@ def module_entry(module: Item, shown: dict[str, str]) -> Iterator[str]:
 
 def page() -> Iterator[str]:
     """Yields the paragraphs of the page."""
-    package = names.package_at(names.ROOT / names.PACKAGES["mycelium"], "mycelium")
+    package = sources.python_package()
     shown: dict[str, str] = {}
     yield "# Python reference"
     yield "This page lists the `mycelium` package's public API. Names that begin with `_` are private and may change."

@@ -10,9 +10,9 @@ from collections.abc import Iterable, Iterator
 
 import yaml  # type: ignore[import-untyped]
 
-import names
 import python_reference
-from names import ROOT, Json
+import sources
+from sources import ROOT, Json
 
 DIRECTORY = ROOT / "docs/reference"
 HEAD = "<!-- `make generate` writes this page. Edit its source. -->"
@@ -38,7 +38,7 @@ def table(head: list[str], rows: Iterable[list[str]]) -> str:
 def fields(schema: Json) -> dict[str, Json]:
     """Returns the schema of each field. A list has that of its items in `items`."""
     found: dict[str, Json] = {}
-    for path, part in names.schemas(schema, schema):
+    for path, part in sources.schemas(schema, schema):
         merged = found.setdefault(path, {"types": []})
         if part.get("type") not in (None, *merged["types"]):
             merged["types"].append(part["type"])
@@ -90,7 +90,7 @@ def resource_tables(kinds: dict[str, Json]) -> Iterator[str]:
 
 def resources() -> Iterator[str]:
     """Yields the page of the custom resources."""
-    specs = {spec["names"]["kind"]: spec for spec in names.definitions(ROOT)}
+    specs = {spec["names"]["kind"]: spec for spec in sources.definitions()}
     schemas = {kind: spec["versions"][-1]["schema"]["openAPIV3Schema"] for kind, spec in specs.items()}
     nodes = ["Validator", "Miner"]
     yield "# Resources"
@@ -115,7 +115,7 @@ def values() -> Iterator[str]:
 
     def read(mapping: yaml.MappingNode, defaults: Json, prefix: str) -> None:
         for key, node in mapping.value:
-            default, comment = defaults[key.value], names.comment_above(text.splitlines(), key.start_mark.line)
+            default, comment = defaults[key.value], sources.comment_above(text.splitlines(), key.start_mark.line)
             known[prefix + key.value] = (f"`{json.dumps(default)}`", comment)
             if isinstance(default, dict):
                 read(node, default, f"{prefix}{key.value}.")
@@ -139,7 +139,7 @@ def values() -> Iterator[str]:
 
 def command(program: str, title: str, words: tuple[str, ...] = (), inherited: Iterable[str] = ()) -> Iterator[str]:
     """Yields a command and its subcommands. These leave out the options that their parent has described."""
-    text = names.output(program, *words, "--help")
+    text = sources.output(program, *words, "--help")
     described = set(inherited)
     yield f"{'###' if words else '##'} {' '.join((title, *words))}"
     for block in re.split(r"\n\n(?=\S)", text.strip()):
@@ -163,7 +163,7 @@ def command(program: str, title: str, words: tuple[str, ...] = (), inherited: It
             yield f"```text\n{block}\n```"
         elif heading != "Commands:":
             yield cell(block)
-    for subcommand in names.subcommands(text):
+    for subcommand in sources.subcommands(text):
         yield from command(program, title, (*words, subcommand), described)
 
 

@@ -2,11 +2,12 @@
 
 import os
 import re
+from collections.abc import Iterator
 
 import pytest
 
-import names
 import reference
+import sources
 
 
 @pytest.mark.parametrize("name", reference.PAGES)
@@ -15,15 +16,18 @@ def test_page_is_current(name: str) -> None:
     assert is_current, "run `make generate`"
 
 
+def long_flags(program: str, *words: str) -> Iterator[str]:
+    """Yields the flags in the help texts of a command and its subcommands, apart from `--help`."""
+    text = sources.output(program, *words, "--help")
+    yield from re.findall(r"^ {2,6}(?:-\w, )?(--(?!help\b)[\w-]+)", text, re.MULTILINE)
+    for subcommand in sources.subcommands(text):
+        yield from long_flags(program, *words, subcommand)
+
+
 def test_each_flag_is_described() -> None:
     page = reference.text_of("commands")
-    flags = {
-        name.split()[-1]
-        for program, (variable, _) in names.PROGRAMS.items()
-        if program != "mycelium-devchain"
-        for name in names.command(program, os.environ[variable], (), hidden=set())
-        if " --" in name
-    }
+    programs = [os.environ[name] for name in ("MYCELIUM_PLUGIN", "MYCELIUM_SIDECAR", "MYCELIUM_OPERATOR")]
+    flags = {flag for program in programs for flag in long_flags(program)}
     assert {flag for flag in flags if not re.search(rf"\| `(-\w, )?{flag}[ `\[]", page)} == {"--version"}
 
 
@@ -34,8 +38,8 @@ def test_help_shows_no_value_of_a_variable(monkeypatch: pytest.MonkeyPatch) -> N
 
 def test_each_reason_is_described_and_exists() -> None:
     directories = ("sidecar/src", "sidecar/metagraph/src", "sidecar/util/src")
-    sidecar = "\n".join(names.rust_source(names.ROOT / directory) for directory in directories)
-    operator = names.rust_source(names.ROOT / "operator/src")
+    sidecar = "\n".join(sources.rust_source(sources.ROOT / directory) for directory in directories)
+    operator = sources.rust_source(sources.ROOT / "operator/src")
     places = re.findall(r"fn reason\(&self\) -> &'static str \{.*?\n    \}", sidecar, re.DOTALL)
     places += re.findall(r"let reason = .*|refuse\(Refused::.*|reason: refusal.*", sidecar + operator)
     places += re.findall(r'const \w+: &str = .*|(?:EventMessage::\w+|Verdict::no)\(\s*"\w+"', operator)

@@ -7,8 +7,8 @@ import tempfile
 from pathlib import Path
 
 from mycelium_devchain import Devchain
-from names import ROOT
 from processes import DEADLINE_S, Json, Validator, reserved_port, until
+from sources import ROOT
 from test_data import F280815, open_store
 
 GENESIS = F280815 / "genesis.json"

@@ -38,7 +38,7 @@ pub(crate) fn with_command_groups(root: Command) -> Command {
 
     let mut lines = vec![String::from("{about-with-newline}\n{usage-heading} {usage}")];
     for &(title, names) in GROUPS {
-        // `e2e/compatibility/names.py` finds subcommands under headings that end with "Commands:".
+        // `e2e/compatibility/sources.py` finds subcommands under headings that end with "Commands:".
         lines.push(format!("\n{header}{title} Commands:{header:#}"));
         for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
             let name = command.get_name();
