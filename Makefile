@@ -213,7 +213,8 @@ unit e2e: $(call TESTED,$(GO))
 SIMULATE := cargo test --quiet --profile $(PROFILE) --workspace --lib -- --exact --nocapture
 
 # Simulate one hotkey on several subnets, the whole operator, and groups under faults (SEEDS=1000, SEED=n repeats one).
-SIMULATIONS := $(addprefix simulate-,signer fleet failover watchtower raft)
+# `simulate-releases` sends many releases to one validator (RELEASES=1000).
+SIMULATIONS := $(addprefix simulate-,signer fleet failover watchtower raft releases)
 .PHONY: simulate $(SIMULATIONS)
 simulate: $(SIMULATIONS)
 simulate-signer:
@@ -224,6 +225,8 @@ simulate-failover:
 	@SEEDS=$(or $(SEEDS),100) $(SIMULATE) simulation::failover::every_subnet_continues_when_kube_nodes_fail
 simulate-watchtower:
 	@SEEDS=$(or $(SEEDS),100) $(SIMULATE) simulation::watchtower::the_newest_release_runs_in_the_end_if_it_works_under_watchtower
+simulate-releases:
+	@RELEASES=$(or $(RELEASES),1000) $(SIMULATE) $(addprefix simulation::endurance::nothing_grows_with_the_number_of_,images git_commits)
 simulate-raft:
 	@SEEDS=$(or $(SEEDS),100) cargo test --quiet --profile $(PROFILE) --workspace --test cluster -- --nocapture schedules::
 

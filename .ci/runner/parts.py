@@ -10,6 +10,7 @@ SHORT_JUDGES = ["etcdctl", "history", "scans", "tokens", "group", "planted", "ro
 SHORT_JUDGES += ["upkeep", "replicas", "owners", "joining", "miners"]
 # Each is a target of the Makefile.
 SIMULATIONS = ["simulate-signer", "simulate-fleet", "simulate-failover", "simulate-watchtower", "simulate-raft"]
+SIMULATIONS += ["simulate-releases"]
 
 STEPS: dict[str, Callable[[Step], object]] = {
     "rust": rust.quick,
@@ -81,6 +82,7 @@ LONG = {
     "clients-long": ["conformance-gateway", "subnets", "newest", "behaviour"],
     "python-long": ["python-versions", "system-pythons"],
     "soak": ["soak"],
+    "endurance": ["simulate-releases"],
     "wheels": ["wheels"],
     "packages": ["installs", "publish"],
     "upgrade": ["upgrade"],
@@ -103,7 +105,7 @@ SCHEDULED = {
     "weekly": [*ALL, "upgrade", "backup", "server", "dockerfile-long"],
     "scenarios": ["cluster-long", "clients-long", "failover-long", "failover-releases"],
     "simulations": ["simulate-signer", "simulate-fleet", "simulate-lifecycle"],
-    "before-tag": ["soak", "python-long", "packages", "wheels", "fuzz", "store-long", "simulate-raft"],
+    "before-tag": ["soak", "endurance", "python-long", "packages", "wheels", "fuzz", "store-long", "simulate-raft"],
 }
 
 # Further names for `ONLY`, which stand for several parts or steps.

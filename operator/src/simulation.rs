@@ -12,6 +12,7 @@
 //!    After that, the operator makes no more writes, even if it restarts.
 
 mod cluster;
+mod endurance;
 mod failover;
 mod kube_nodes;
 mod miners;
@@ -26,7 +27,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use clap::Parser as _;
-use http::{Method, Request, Response};
+use http::{Method, Request, Response, StatusCode};
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Pod, Secret};
@@ -125,6 +126,8 @@ struct World {
     second_chain: FakeChain,
     /// Whether the scenario produces blocks itself, instead of `keep_chain`.
     own_blocks: AtomicBool,
+    /// Whether containers have logs, which the operator saves before a rollback.
+    has_logs: AtomicBool,
     /// The registry's response for every repository, and the number of checks so far.
     registry: Mutex<(Option<Answer>, u32)>,
     start: Instant,
@@ -139,6 +142,8 @@ struct World {
     sidecar_image: Mutex<&'static str>,
     /// The running operators, each with the token that kills it.
     operators: Mutex<BTreeMap<String, CancellationToken>>,
+    /// The metrics of the operator that started last.
+    metrics: Mutex<Option<Metrics>>,
     /// The inputs that each pod was created from, by pod UID. See `source`.
     made_from: Mutex<BTreeMap<String, Value>>,
     last_event: Mutex<Instant>,
@@ -159,6 +164,7 @@ impl World {
             chain: chain.with_genesis(GENESIS.parse().unwrap()).with_block_time(Some(BLOCK_TIME)),
             second_chain: FakeChain::new(NetUid(2), Vec::new()).with_genesis(GENESIS.parse().unwrap()),
             own_blocks: AtomicBool::default(),
+            has_logs: AtomicBool::default(),
             registry: Mutex::default(),
             start: Instant::now(),
             events: Dice::new(seed),
@@ -167,6 +173,7 @@ impl World {
             faults: Mutex::default(),
             sidecar_image: Mutex::new("example/sidecar:1"),
             operators: Mutex::default(),
+            metrics: Mutex::default(),
             made_from: Mutex::default(),
             last_event: Mutex::new(Instant::now()),
             trace: Mutex::default(),
@@ -210,7 +217,9 @@ impl World {
             };
             self.log(format!("operator {replica} starts as {identity}"));
             let watches = Arc::new(Watches::default());
-            let ended = killed.run_until_cancelled(operate(&args, clients, Metrics::new(), watches, &stop)).await;
+            let metrics = Metrics::new();
+            *self.metrics.lock() = Some(metrics.clone());
+            let ended = killed.run_until_cancelled(operate(&args, clients, metrics, watches, &stop)).await;
             self.log(format!("operator {replica} has ended: {ended:?}"));
             // Cut off any tasks that the operator left running from the API server.
             killed.cancel();
@@ -263,6 +272,9 @@ impl World {
         if is_pod && parts.method == Method::POST && String::from_utf8_lossy(&body).contains(FORBIDDEN) {
             self.log(format!("{text}: forbidden"));
             return Ok(respond(failure(422, "Invalid", "the image is forbidden")));
+        }
+        if is_pod && parts.uri.path().ends_with("/log") && self.has_logs.load(Ordering::Relaxed) {
+            return Ok(respond((StatusCode::OK, json!("Traceback (most recent call last)"))));
         }
         if is_pod && parts.method == Method::DELETE {
             self.check_deletion(parts.uri.path(), &body);
@@ -742,6 +754,8 @@ fn on_paused_clock<T>(seed: u64, play: impl AsyncFnOnce(Arc<World>) -> T) -> (Ar
         tokio::spawn(Arc::clone(&world).keep_chain());
         let played = play(Arc::clone(&world)).await;
         SIMULATED_SINCE.set(None);
+        // The metrics hold the operator's clients, which hold the world.
+        *world.metrics.lock() = None;
         (world, played)
     })
 }

@@ -25,6 +25,7 @@ use super::{LEASES, ROLES, miners};
 use crate::clock;
 use crate::fixtures::api_server::{ApiServer, now};
 use crate::fixtures::{GENESIS, status_body};
+use crate::model::labels;
 use crate::resources::lease;
 
 const NAMESPACE: &str = "/api/v1/namespaces/default";
@@ -503,14 +504,14 @@ pub(super) fn is_download(pod: &Value) -> bool {
     pod["metadata"]["labels"]["app.kubernetes.io/component"] == "download"
 }
 
-/// Completes the image pulls of a download pod. Images with `missing` in their name fail to pull.
+/// Completes the downloads of a download pod. Images and git refs with `missing` in their name fail to download.
 fn download(server: &ApiServer, path: &str, pod: &Value) {
     if !pod["metadata"]["deletionTimestamp"].is_null() {
         server.remove(path);
         return;
     }
     let statuses = pod["spec"]["containers"].as_array().unwrap().iter().map(|container| {
-        let is_missing = container["image"].as_str().unwrap().contains("missing");
+        let is_missing = ["image", "env"].iter().any(|field| container[field].to_string().contains("missing"));
         let state =
             if is_missing { json!({ "waiting": { "reason": "ErrImagePull" } }) } else { json!({ "terminated": {} }) };
         json!({ "name": container["name"], "state": state })
@@ -525,9 +526,16 @@ fn is_broken(image: &Value) -> bool {
     image.as_str().unwrap().contains("broken")
 }
 
+/// Returns the images of a pod, followed by its git commit if it has one. The last item is the user's code.
 fn images(pod: &Value) -> Vec<Value> {
     let containers = [&pod["spec"]["initContainers"], &pod["spec"]["containers"]];
-    containers.into_iter().flat_map(|all| all.as_array().unwrap()).map(|container| container["image"].clone()).collect()
+    let containers = containers.into_iter().flat_map(|all| all.as_array().unwrap());
+    let images = containers.map(|container| &container["image"]);
+    images.chain(commit(pod)).cloned().collect()
+}
+
+fn commit(pod: &Value) -> Option<&Value> {
+    pod["metadata"]["annotations"].get(labels::SOURCE)
 }
 
 /// Starts the model of a pod's sidecar. Returns `None` if an object that the pod needs is missing.
@@ -572,9 +580,13 @@ fn set_status(server: &ApiServer, path: &str, pod: &Pod) {
     let broken = pod.images.iter().any(is_broken);
     let state = if broken { json!({ "waiting": { "reason": "CrashLoopBackOff" } }) } else { json!({ "running": {} }) };
     change(server, path, |object| {
-        let container = json!({
+        let mut container = json!({
             "name": "main", "image": pod.images.last(), "imageID": "", "ready": pod.ready, "restartCount": 0, "state": state,
         });
+        // A git commit only gets its second attempt if the container has run, and has crashed.
+        if broken && commit(object).is_some() {
+            container["lastState"] = json!({ "terminated": { "exitCode": 1 } });
+        }
         object["status"] = json!({
             "phase": "Running",
             "podIP": pod.ip.to_string(),

@@ -7,7 +7,7 @@ use super::*;
 use crate::model::feed::{FeedProblem, Release};
 
 /// The image of a validator that sets weights. Other images never do.
-const WORKING: &str = "example/weights";
+pub(super) const WORKING: &str = "example/weights";
 /// The name and Network of the validator on each subnet.
 const VALIDATORS: [(&str, &str); 2] = [("v1", "default"), ("w1", "second")];
 /// The tempo of the fake chain.
@@ -120,7 +120,7 @@ fn reason_of(status: &Value, type_: &str) -> String {
     found.and_then(|found| found["reason"].as_str()).unwrap_or_default().to_owned()
 }
 
-fn play(scenario: impl AsyncFnOnce(Arc<World>)) {
+pub(super) fn play(scenario: impl AsyncFnOnce(Arc<World>)) {
     on_paused_clock(number("SEED").or_else(|| number("TEST_SEED")).unwrap_or(0), async |world| {
         world.own_blocks.store(true, Ordering::Relaxed);
         scenario(world).await;
