@@ -237,8 +237,9 @@ impl WatchStream {
             }
             (revision, is_compacted.then_some(first), watcher)
         });
-        self.send(revision, WatchResponse { watch_id, created: true, ..<_>::default() }).await?;
+        let created = WatchResponse { watch_id, created: true, ..<_>::default() };
         if let Some(compacted) = compacted {
+            self.send(revision, created).await?;
             return self.cancel_compacted(watch_id, compacted).await;
         }
         if request.progress_notify && self.progress.is_none() {
@@ -246,10 +247,11 @@ impl WatchStream {
             interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
             self.progress = Some(interval);
         }
+        // Record the watcher before anything can fail, because `drop` removes only these from the member's table.
         let place = place.and_then(Result::ok);
         self.watchers
             .insert(watch_id, Watched { watcher, options: request, is_quiet: true, _place: place, _memory: memory });
-        Ok(())
+        self.send(revision, created).await
     }
 
     fn free_id(&mut self) -> i64 {
@@ -302,8 +304,10 @@ impl WatchStream {
             return Ok(());
         }
         let ended: Vec<_> = self.watchers.extract_if(.., |_, watched| lost.contains(&watched.watcher.start)).collect();
-        for (watch_id, watched) in ended {
+        for (_, watched) in &ended {
             self.forget(&watched.watcher);
+        }
+        for (watch_id, _) in ended {
             self.cancel_compacted(watch_id, lost.end).await?;
         }
         Ok(())
