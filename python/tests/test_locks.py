@@ -27,7 +27,7 @@ from mycelium.errors import (
 )
 from mycelium.locks import Lock
 from mycelium.scores import ScoreTable
-from mycelium.store import Compare, Get, Put, Store
+from mycelium.store import Compare, Delete, Get, Put, Store
 from processes import ALICE, DEADLINE_S, assert_interruptible, until
 from stores import etcd, etcdctl, store_in_memory
 
@@ -159,6 +159,18 @@ def test_data_and_longer_names_do_not_block_a_lock(store: Store) -> None:
             (holder,) = (entry.key for entry in store.range("jobs/") if entry.lease and entry.key.count(b"/") == 1)
             with pytest.raises(LockTimeoutError, match=holder.decode()), store.lock("jobs", timeout=0):
                 pass
+
+
+def test_holder_cannot_delete_its_own_key_with_its_data(store: Store) -> None:
+    with store.lock("jobs") as lock:
+        lock.put("jobs/open/1", "")
+        for prefix in ("jobs/", "jobs", ""):
+            with pytest.raises(ArgumentError, match="would also delete the key of the lock `jobs`"):
+                lock.transaction(otherwise=[Delete(prefix=prefix)])
+        assert lock.delete(prefix="jobs/open/") == 1
+        assert lock.delete("jobs") == 0
+        with pytest.raises(LockTimeoutError), store.lock("jobs", timeout=0):
+            pass
 
 
 class CountedReads:
@@ -341,7 +353,7 @@ def test_frozen_store_is_not_blamed_on_another_process(tmp_path: Path) -> None:
         freeze = partial(server.process.send_signal, signal.SIGSTOP)
         with store.lock("a", ttl=60):
             threading.Timer(0.5, freeze).start()
-            with pytest.raises(LockTimeoutError, match="the store does not respond"), store.lock("a", timeout=1):
+            with pytest.raises(LockTimeoutError, match="has no response yet"), store.lock("a", timeout=1):
                 pass
             with pytest.raises(StoreConnectionError), Store(server.address, timeout=0.3).lock("b", timeout=0.1):
                 pass

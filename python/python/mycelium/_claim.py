@@ -48,6 +48,8 @@ class Claim:
         """Completes when this process has its turn, or has given up."""
         self.guard: list[Compare] = []
         """Conditions that are true exactly as long as this process has its turn."""
+        self.key = b""
+        """The key that proves the turn."""
         self.fencing_token = 0
         self.is_outranked = False
         self._queue = queue
@@ -115,6 +117,7 @@ class Claim:
                 Compare(proof.key, "create_revision", "==", proof.create_revision),
                 Compare(proof.key, "lease", "==", lease.id),
             ]
+            self.key = proof.key
             self.fencing_token = proof.create_revision
             self.is_outranked = position.is_outranked
             self.use()
@@ -179,7 +182,7 @@ class Claim:
             if time.monotonic() >= self._deadline and (obstacle := self._queue.obstacle(lease)):
                 raise self._timed_out(obstacle)
 
-            self._delay = "the store does not respond"
+            self._delay = "a request has no response yet: the store is unavailable, or the rate limit delays it"
             while (seconds_left := self._deadline - time.monotonic()) > 0:
                 lease.limit_renewals(self._ttl)
                 if self._wait_for_change(lease, position, seconds_left):

@@ -14,7 +14,7 @@ from typing import SupportsIndex, TypeVar
 from mycelium import _arguments
 from mycelium._claim import Claim
 from mycelium._queues import Election, LockQueue
-from mycelium.errors import LeadershipLostError, LockLostError, StoreError
+from mycelium.errors import ArgumentError, LeadershipLostError, LockLostError, StoreError
 from mycelium.store import Compare, Delete, Entry, Get, Put, Result, Store, _key
 
 # If another thread receives Ctrl-C, Python raises `KeyboardInterrupt` only after the current wait.
@@ -78,6 +78,12 @@ class Lock:
     ) -> tuple[Result, list[int]]:
         """Return the result of a guarded transaction, and the number of keys that each operation has deleted."""
         claim = self._claim
+        for operation in (*then, *otherwise):
+            if isinstance(operation, Delete) and _covers(operation, claim.key):
+                raise ArgumentError(
+                    f"prefix: it would also delete the key of {claim.description}, and so admit the next process: "
+                    "delete the keys one by one, or use a longer prefix"
+                )
         outcome = None
         if claim.use():
             try:
@@ -115,6 +121,11 @@ class Leader(Lock):
         """Whether a validator with a higher rank is waiting. It takes over when this process leaves the block."""
         self._claim.use()
         return self._claim.is_outranked
+
+
+def _covers(delete: Delete, key: bytes) -> bool:
+    """Return whether a deletion of a prefix includes a key. An `end` of a zero byte stands for the end of all keys."""
+    return delete.key <= key and (key < delete.end or delete.end == b"\0")
 
 
 def _lock(store: Store, name: bytes | str, ttl: int, timeout: float | None) -> Lock:
