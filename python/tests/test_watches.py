@@ -1,6 +1,7 @@
 """Every way of ending a watch releases it in the store, and an asyncio watch behaves like a blocking one."""
 
 import asyncio
+import multiprocessing
 import re
 import threading
 import time
@@ -12,7 +13,7 @@ import pytest
 
 from mycelium import aio
 from mycelium.errors import StoreConnectionError, StoreError
-from mycelium.store import Store
+from mycelium.store import Put, Store
 from mycelium_devchain.subnet import Subnet
 from processes import DEADLINE_S, until
 from stores import store_in_memory
@@ -89,6 +90,20 @@ def test_asyncio_watch_is_released_however_it_ends(group, socket):
 
     asyncio.run(use())
     until("the threads to end", lambda: all("iterator" not in one.name for one in threading.enumerate()) or None)
+
+
+def test_watch_that_ends_while_it_starts_is_released(group, socket):
+    store = aio.Store(socket)
+
+    async def use():
+        for number in range(100):
+            watch = store.watch(KEY)
+            await asyncio.to_thread(time.sleep, number % 10 / 5000)
+            await watch.aclose()
+        await store.get(KEY)
+
+    asyncio.run(use())
+    expect_watches(group, 0)
 
 
 class CountedWatches:
@@ -193,6 +208,40 @@ def test_cancelled_waits_lose_no_change(tmp_path):
 
     with store_in_memory(tmp_path) as server:
         assert asyncio.run(use(aio.Store(server.address))) == list(range(300))
+
+
+def test_backlog_of_changes_lets_other_tasks_run(tmp_path):
+    async def read(store, seen):
+        async for event in store.watch(prefix="", after=0):
+            seen.append(event)  # noqa: PERF401
+
+    async def use(store):
+        await store.transaction(then=[Put(str(number), "") for number in range(100)])
+        seen = []
+        reader = asyncio.create_task(read(store, seen))
+        while not seen:
+            await asyncio.sleep(0)
+        reader.cancel()
+        assert len(seen) < 10
+
+    with store_in_memory(tmp_path) as server:
+        asyncio.run(use(aio.Store(server.address)))
+
+
+def test_forked_process_cannot_wait_for_the_watch_of_its_parent(tmp_path):
+    def read():
+        with pytest.raises(StoreError, match="start a new watch in this process"), watch:
+            next(watch)
+
+    with store_in_memory(tmp_path) as server:
+        store = Store(server.address)
+        watch = store.watch("a")
+        child = multiprocessing.get_context("fork").Process(target=read, daemon=True)
+        child.start()
+        child.join(DEADLINE_S)
+        assert child.exitcode == 0
+        revision = store.put("a", "")
+        assert next(watch).revision == revision
 
 
 def test_asyncio_watch_reports_a_missing_store_when_the_block_starts(tmp_path):

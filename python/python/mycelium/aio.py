@@ -240,6 +240,8 @@ class Watch(AsyncIterator[store.Event]):
         self._end_thread = weakref.finalize(self, self._thread.close)
 
     async def __anext__(self) -> store.Event:
+        # A backlog of changes must not keep other tasks, or a cancellation, waiting.
+        await asyncio.sleep(0)
         while (event := self._watch.take()) is None:
             if not await self._wait():
                 raise StopAsyncIteration

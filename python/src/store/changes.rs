@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 use super::connection::StoreFailure;
 use super::failed;
 use super::watch::{EventFields, Watch};
+use crate::errors::StoreError;
 use crate::runtime::{runtime, wait};
 
 /// Size of the unread changes above which the task stops reading. Further changes wait in the store's history.
@@ -24,6 +25,8 @@ const UNREAD_BYTES_MAX: usize = 64 * 1024;
 pub(crate) struct StoreWatch {
     unread: Sender<Unread>,
     task: AbortHandle,
+    /// Id of the process in which the task runs.
+    process: u32,
 }
 
 /// What the task has received, and Python has not taken yet.
@@ -92,10 +95,15 @@ impl StoreWatch {
                 Err(failure) => update(&collected, |unread| unread.phase = Phase::Failed(failure)),
             }
         });
-        Ok(Self { unread, task: task.abort_handle() })
+        Ok(Self { unread, task: task.abort_handle(), process: std::process::id() })
     }
 
     fn wait_for(&self, py: Python<'_>, limit: Duration, is_ready: fn(&Unread) -> bool) -> PyResult<()> {
+        if self.process != std::process::id() {
+            return Err(StoreError::new_err(
+                "the watch belongs to the parent process: start a new watch in this process",
+            ));
+        }
         let mut unread = self.unread.subscribe();
         wait(py, async move { drop(timeout(limit, unread.wait_for(is_ready)).await) })
     }
