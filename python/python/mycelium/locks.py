@@ -43,10 +43,7 @@ class Lock:
 
     @property
     def fencing_token(self) -> int:
-        """A number that is higher for each later holder. Send it with writes to other systems, such as a database.
-
-        That system should store the highest token that it has seen, and reject writes with a lower one.
-        """
+        """A number that is higher for each later holder, so that another system can reject a former holder's writes."""
         return self._claim.fencing_token
 
     def put(
