@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use sidecar_util::{Hotkey, write_durably};
 
 use crate::storage::log::Log;
+use crate::storage::{segment, snapshot};
 use crate::types::error::ConsensusError;
 
 pub(super) const MAGIC: &[u8; 4] = b"MYCM";
@@ -63,13 +64,17 @@ impl Disk {
                 return Err(ConsensusError::ForeignHotkey { folder, found, expected: hotkey });
             }
             // The log is created before the identity file, so a missing log means that data was lost.
-            Some(_) if !log.exists() => return Err(ConsensusError::Damaged { file: log, offset: 0 }),
+            Some(_) if !log.exists() => return Err(ConsensusError::Missing { file: log }),
+            Some(_) if segment::paths(&log).map_err(failed)?.is_empty() => {
+                return Err(ConsensusError::Missing { file: log.join("*.log") });
+            }
+            None if snapshot::path(folder).exists() => return Err(ConsensusError::Missing { file: path }),
             _ => {}
         }
         let log = Log::open(&log)?;
         let is_new = known.is_none();
         if is_new && (log.last().map_err(failed)?.is_some() || log.vote().map_err(failed)?.is_some()) {
-            return Err(ConsensusError::Damaged { file: path, offset: 0 });
+            return Err(ConsensusError::Missing { file: path });
         }
         let identity = known.unwrap_or_else(|| Identity {
             cluster_id: cluster_id.to_owned(),
@@ -231,10 +236,10 @@ mod tests {
         let whole = std::fs::read(&path).unwrap();
         std::fs::remove_file(&path).unwrap();
         let error = Disk::open(dir.path(), "a", hotkey(1)).err().unwrap().to_string();
-        assert!(error.contains("/member` is damaged"), "a new identity must not get an old log: {error}");
+        assert!(error.contains("/member` is missing"), "a new identity must not get an old log: {error}");
         std::fs::write(&path, whole).unwrap();
         std::fs::remove_dir_all(dir.path().join("log")).unwrap();
         let error = Disk::open(dir.path(), "a", hotkey(1)).err().unwrap().to_string();
-        assert!(error.contains("/log` is damaged") && error.contains("delete the folder `group`"), "{error}");
+        assert!(error.contains("/log` is missing") && error.contains("delete the folder `group`"), "{error}");
     }
 }

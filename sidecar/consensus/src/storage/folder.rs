@@ -18,6 +18,7 @@ use sidecar_util::rename_durably;
 
 use crate::storage::disk::{Disk, Identity, random_id};
 use crate::storage::log::Log;
+use crate::storage::snapshot::{self, SnapshotFile};
 use crate::storage::state_machine::StateMachine;
 use crate::storage::versions;
 use crate::types::config::ConsensusConfig;
@@ -43,6 +44,7 @@ pub(crate) fn open(config: &ConsensusConfig, group: &GroupConfig) -> Result<(Dis
         }
         DiskPlan::Restore => {
             tracing::warn!(from = cluster_id, to = group.cluster_id, "restoring the state of an abandoned group");
+            check_snapshot(folder, &disk.log)?;
             restore(config, group, &disk)?;
             drop(disk);
             set_aside(folder, &cluster_id).and_then(|()| finish_restore(folder)).map_err(failed)?;
@@ -58,8 +60,21 @@ pub(crate) fn open(config: &ConsensusConfig, group: &GroupConfig) -> Result<(Dis
             return Err(ConsensusError::ForeignCluster { folder, found: cluster_id, expected });
         }
     };
+    check_snapshot(folder, &disk.log)?;
     let machine = StateMachine::open(folder).map_err(failed)?;
     Ok((disk, machine))
+}
+
+/// Checks that the snapshot contains all entries that were purged from the log.
+fn check_snapshot(folder: &Path, log: &Log) -> Result<(), ConsensusError> {
+    let failed = |source| ConsensusError::Disk { path: folder.to_owned(), source };
+    let Some(purged) = log.purged().map_err(failed)? else { return Ok(()) };
+    let file = snapshot::path(folder);
+    match SnapshotFile::of(folder).and_then(|file| file.open()).map_err(failed)? {
+        None => Err(ConsensusError::Missing { file }),
+        Some((meta, _)) if meta.last_log_id < Some(purged) => Err(ConsensusError::Damaged { file, offset: 0 }),
+        Some(_) => Ok(()),
+    }
 }
 
 /// Prepares the folder of the new group, with this member as its only voter. Does nothing if the old log is empty.

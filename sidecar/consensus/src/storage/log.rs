@@ -15,7 +15,7 @@
 //! The last records may be incomplete. They were never confirmed, so [`Log::open`] removes them. It must not remove
 //! records that had been flushed, so the file `synced` stores where those records end. That file is written after each
 //! `fdatasync`, before any confirmation is sent. If a record before that position is unreadable, the disk has corrupted
-//! it, and the member must not take part in the group with this log.
+//! it, and the member must not take part in the group with this log. The same applies if a file is missing.
 //!
 //! # Why not an existing crate
 //! `raft-log` silently removes all records after a corrupt length, and waits a millisecond before each flush.
@@ -446,23 +446,23 @@ mod tests {
     use crate::storage::segment::HEAD_BYTES;
     use crate::storage::segment::PREFIX_BYTES;
 
-    fn log_id(term: u64, index: u64) -> LogId {
+    pub(super) fn log_id(term: u64, index: u64) -> LogId {
         LogId { leader_id: crate::types::type_config::LeaderId { term, node_id: 1 }, index }
     }
 
-    fn put(term: u64, index: u64, bytes: usize) -> Entry {
+    pub(super) fn put(term: u64, index: u64, bytes: usize) -> Entry {
         let command = Command::Keys(crate::fake::put("k", vec![7; bytes]));
         Entry { log_id: log_id(term, index), payload: EntryPayload::Normal((&command).into()) }
     }
 
     /// Returns when the entries are on disk.
-    fn append(log: &Log, entries: impl IntoIterator<Item = Entry>) {
+    pub(super) fn append(log: &Log, entries: impl IntoIterator<Item = Entry>) {
         let (done, flushed) = TypeConfig::oneshot();
         log.append(entries.into_iter().collect(), IOFlushed::signal(done)).unwrap();
         futures::executor::block_on(flushed).unwrap().unwrap();
     }
 
-    fn all(log: &Log) -> Vec<Entry> {
+    pub(super) fn all(log: &Log) -> Vec<Entry> {
         log.read(0, u64::MAX, usize::MAX).unwrap()
     }
 
@@ -527,7 +527,8 @@ mod tests {
                     None => std::fs::remove_file(path).unwrap(),
                 }
                 let error = Log::open(dir.path()).err().unwrap();
-                assert!(matches!(error, ConsensusError::Damaged { .. }), "{error}");
+                let kind = if damaged.is_some() { "damaged" } else { "missing" };
+                assert!(error.to_string().starts_with(&format!("`{}` is {kind}", path.display())), "{error}");
             }
             std::fs::write(path, whole).unwrap();
         }

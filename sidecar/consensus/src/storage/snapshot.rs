@@ -131,7 +131,7 @@ impl SnapshotFile {
     }
 
     fn path(&self) -> PathBuf {
-        self.folder.join("snapshot")
+        path(&self.folder)
     }
 
     /// Replaces the snapshot. Does nothing if the new one is not newer: the leader may have sent a newer snapshot while this member
@@ -183,6 +183,11 @@ impl SnapshotFile {
             format!("snapshot `{}` is damaged: delete the folder `{folder}` to join the group again", path.display());
         io::Error::new(io::ErrorKind::InvalidData, text)
     }
+}
+
+/// Returns the path of the snapshot file in a member's folder.
+pub(super) fn path(folder: &Path) -> PathBuf {
+    folder.join("snapshot")
 }
 
 fn wide(length: usize) -> u64 {

@@ -29,7 +29,7 @@ pub(crate) fn check(folder: &Path) -> Result<(), ConsensusError> {
         check_file(&path, *segment::MAGIC, &segment::FORMAT.to_be_bytes())?;
     }
 
-    let path = folder.join("snapshot");
+    let path = snapshot::path(folder);
     check_file(&path, *snapshot::MAGIC, &[snapshot::FORMAT])?;
     match snapshot::check_state(folder) {
         Err(SnapshotError::TooNew { found, known }) => Err(ConsensusError::DiskFormat { path, found, known }),

@@ -5,6 +5,10 @@ use std::path::PathBuf;
 
 use sidecar_util::Hotkey;
 
+/// How to repair a member whose disk has lost data.
+const REPAIR: &str = "check the volume, then delete the folder `group` on it. The member joins again and gets all data \
+    from the others, if their majority is online. If several members are damaged, restore one at a time";
+
 /// An error of [`crate::ConsensusManager`].
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants and their fields")]
@@ -26,12 +30,11 @@ pub enum ConsensusError {
     DiskFormat { path: PathBuf, found: u16, known: u16 },
     /// The disk has lost data that the member had acknowledged. The member must stop, because it could otherwise vote
     /// for a leader that lacks this data.
-    #[error(
-        "`{}` is damaged at byte {offset}, and contains data that this member has confirmed: check the volume, then delete the \
-         folder `group` on it. The member joins again and gets all data from the others, if their majority is online. If several \
-         members are damaged, restore one at a time", file.display()
-    )]
+    #[error("`{}` is damaged at byte {offset}, and contains data that this member has confirmed: {REPAIR}", file.display())]
     Damaged { file: PathBuf, offset: usize },
+    /// Like [`Self::Damaged`], but the whole file is gone.
+    #[error("`{}` is missing, and contained data that this member has confirmed: {REPAIR}", file.display())]
+    Missing { file: PathBuf },
     #[error(
         "`{}` contains the data of group `{found}`, and the Network has group `{expected}`: to join the group of the Network, \
          add `{found}` to `group.previous`, which keeps that data, or delete this folder", folder.display()

@@ -23,6 +23,8 @@ use tokio::time::Instant;
 const DEADLINE: Duration = Duration::from_mins(1);
 /// Time between two checks of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// Path of a member's first log file on its volume.
+pub(crate) const FIRST_LOG_FILE: &str = "group/log/0000000000000001.log";
 
 pub(crate) fn hotkey(seed: u8) -> Hotkey {
     Hotkey::from([seed; 32])
@@ -270,6 +272,15 @@ impl Cluster {
         self.execute(fake::put(key, value), seeds).await;
         self.until("all members have the key", |cluster| seeds.iter().all(|seed| cluster.holds(*seed, key, value)))
             .await;
+    }
+
+    /// Writes so much that these members replace their logs with snapshots, and delete their first log files.
+    pub(crate) async fn write_until_purged(&self, seeds: &[u8]) {
+        for _ in 0..34 {
+            self.execute(fake::put("large", vec![7; 1024 * 1024]), seeds).await;
+        }
+        let is_purged = |seed: &u8| !self.volume(*seed).join(FIRST_LOG_FILE).exists();
+        self.until("the logs are purged", |_| seeds.iter().all(is_purged)).await;
     }
 
     /// The value of a key on one member, which may not have the latest one.

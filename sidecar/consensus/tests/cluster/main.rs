@@ -4,6 +4,7 @@
 
 mod access;
 mod clients;
+mod damage;
 mod elections;
 mod forming;
 mod harness;

@@ -1,8 +1,13 @@
 //! Reads the log at startup, and removes records that a crash has left incomplete.
+//!
+//! No crash looks like a missing file, because of the order in which the writer works:
+//! - A file exists before the previous file gets its end record, and has no records until that end record is on disk.
+//! - Every file starts with a [`Mark`], which says at which index the log continues.
+//! - A file is deleted only after a later file records that its entries were purged.
 
 use std::collections::VecDeque;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::writer::{Synced, Writer};
@@ -15,6 +20,7 @@ use crate::types::type_config::LogId;
 /// Reads all segment files. Returns the state of the log, and a writer that appends after the last valid record.
 pub(super) fn open(folder: &Path) -> Result<(State, Writer), ConsensusError> {
     let failed = |source| ConsensusError::Disk { path: folder.to_owned(), source };
+    let missing = |number| ConsensusError::Missing { file: segment::path(folder, number) };
     std::fs::create_dir_all(folder).map_err(failed)?;
     let mut paths = VecDeque::from(segment::paths(folder).map_err(failed)?);
     if paths.is_empty() {
@@ -25,14 +31,15 @@ pub(super) fn open(folder: &Path) -> Result<(State, Writer), ConsensusError> {
     loop {
         let expected = old.back().map(|segment| segment.number + 1);
         let Some(path) = paths.pop_front() else {
-            let missing = segment::path(folder, expected.unwrap_or_default());
-            return Err(ConsensusError::Damaged { file: missing, offset: 0 });
+            return Err(missing(expected.unwrap_or_default()));
         };
         let (segment, bytes) = Segment::open(path)?;
         let segment = Arc::new(segment);
         let damaged = |offset| ConsensusError::Damaged { file: segment.path.clone(), offset };
-        if expected.is_some_and(|expected| expected != segment.number) {
-            return Err(damaged(0));
+        if let Some(expected) = expected
+            && expected != segment.number
+        {
+            return Err(missing(expected));
         }
         let (end, is_full) = state.replay(&segment, &bytes).map_err(failed)?;
         if is_full {
@@ -40,15 +47,19 @@ pub(super) fn open(folder: &Path) -> Result<(State, Writer), ConsensusError> {
             continue;
         }
         // This file has no end record, so the log ends here. If that is before the flushed position, data was lost.
-        if (segment.number, end) < synced {
+        if (segment.number, end) < synced || paths.iter().cloned().any(has_records) {
             return Err(damaged(end));
+        }
+        let oldest = old.front().map_or(segment.number, |oldest| oldest.number);
+        let is_empty = old.is_empty() && end == HEAD_BYTES;
+        if oldest > 1 && (is_empty || state.has_gap()) {
+            return Err(missing(oldest - 1));
+        }
+        if state.has_gap() {
+            return Err(damaged(0));
         }
         for unused in paths {
             std::fs::remove_file(unused).map_err(failed)?;
-        }
-        let first = state.purged.map_or(0, |purged| purged.index + 1);
-        if !state.entries.keys().copied().eq((first..).take(state.entries.len())) {
-            return Err(damaged(0));
         }
         if bytes[end..].iter().any(|byte| *byte != 0) {
             tracing::warn!(file = %segment.path.display(), end, "removing records that a crash has left incomplete");
@@ -64,7 +75,19 @@ pub(super) fn open(folder: &Path) -> Result<(State, Writer), ConsensusError> {
     }
 }
 
+/// Returns whether a segment file starts with a readable record.
+fn has_records(path: PathBuf) -> bool {
+    Segment::open(path).is_ok_and(|(segment, bytes)| segment.record(&bytes, HEAD_BYTES).is_some())
+}
+
 impl State {
+    /// Returns whether the replayed files lack an entry that was neither purged nor truncated.
+    fn has_gap(&self) -> bool {
+        let first = self.purged.map_or(0, |purged| purged.index + 1);
+        let is_consecutive = self.entries.keys().copied().eq((first..).take(self.entries.len()));
+        !is_consecutive || self.next() < self.unwritten
+    }
+
     /// Applies the records of a segment file to the state. Returns the offset after the last record, and whether the
     /// log continues in the next file.
     pub(super) fn replay(&mut self, segment: &Arc<Segment>, bytes: &[u8]) -> io::Result<(usize, bool)> {
@@ -74,6 +97,7 @@ impl State {
                 Kind::Mark => {
                     let (mark, _): (Mark, _) = format::take(record.content)?;
                     self.truncate(mark.next);
+                    self.unwritten = mark.next;
                     if let Some(purged) = mark.purged {
                         self.purge(purged);
                     }
@@ -92,3 +116,6 @@ impl State {
         Ok((offset, false))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -15,6 +15,7 @@ use openraft::entry::RaftEntry as _;
 use super::{Place, Shared, State, Work};
 use crate::storage::segment::{HEAD_BYTES, Kind, Mark, SEGMENT_BYTES, Segment};
 use crate::storage::space::{FULL_PAUSE, is_full};
+use crate::types::error::ConsensusError;
 use crate::types::performance::Flushes;
 use crate::types::type_config::Entry;
 
@@ -111,6 +112,7 @@ impl Writer {
             return Ok(());
         }
         self.sync()?;
+        self.check_files()?;
         {
             let mut state = self.shared.state.lock();
             for (log_id, place) in places {
@@ -124,6 +126,16 @@ impl Writer {
             let (folder, number) = (self.folder.clone(), self.segment.number + 1);
             let create = move || Segment::create(&folder, number);
             self.next = std::thread::Builder::new().name("raft-log-next".into()).spawn(create).ok();
+        }
+        Ok(())
+    }
+
+    /// Fails if a file of the log was deleted. Writing to such a file still succeeds, but a restart loses its records.
+    fn check_files(&self) -> io::Result<()> {
+        for segment in self.old.iter().chain([&self.segment]) {
+            if !segment.path.try_exists()? {
+                return Err(io::Error::other(ConsensusError::Missing { file: segment.path.clone() }));
+            }
         }
         Ok(())
     }

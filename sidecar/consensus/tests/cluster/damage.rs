@@ -1,0 +1,54 @@
+//! Members whose files are missing or damaged.
+
+#![expect(clippy::unwrap_used, reason = "a failed helper ends the test")]
+
+use std::fs;
+
+use sidecar_consensus::fake::put;
+
+use crate::harness::{Cluster, FIRST_LOG_FILE};
+
+/// Starts member 1, and expects an error that names the missing file and the fix.
+async fn assert_missing(cluster: &mut Cluster, file: &str) {
+    let error = cluster.try_start(1).await.err().unwrap().to_string();
+    assert!(error.contains(&format!("{file}` is missing")) && error.contains("delete the folder `group`"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_without_a_log_file_does_not_start() {
+    let mut cluster = Cluster::formed(&[1], 3).await;
+    // The second file is created when the first is half full.
+    for _ in 0..5 {
+        cluster.execute(put("a", vec![7; 1024 * 1024]), &[1]).await;
+    }
+    cluster.stop(1).await;
+    let volume = cluster.volume(1).to_owned();
+    fs::remove_file(volume.join(FIRST_LOG_FILE)).unwrap();
+    assert_missing(&mut cluster, FIRST_LOG_FILE).await;
+    fs::remove_file(volume.join("group/log/0000000000000002.log")).unwrap();
+    assert_missing(&mut cluster, "group/log/*.log").await;
+    fs::remove_dir_all(volume.join("group/log")).unwrap();
+    assert_missing(&mut cluster, "group/log").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_without_its_snapshot_neither_starts_nor_founds_a_new_group() {
+    let mut cluster = Cluster::formed(&[1], 3).await;
+    cluster.write_until_purged(&[1]).await;
+    cluster.stop(1).await;
+    fs::remove_file(cluster.volume(1).join("group/snapshot")).unwrap();
+    cluster.edit(|group| (group.cluster_id, group.previous) = ("next".into(), vec!["test".into()]));
+    assert_missing(&mut cluster, "group/snapshot").await;
+    cluster.edit(|group| (group.cluster_id, group.previous) = ("test".into(), Vec::new()));
+    assert_missing(&mut cluster, "group/snapshot").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_identity_does_not_get_an_old_snapshot() {
+    let mut cluster = Cluster::formed(&[1], 3).await;
+    cluster.write_until_purged(&[1]).await;
+    cluster.stop(1).await;
+    fs::remove_file(cluster.volume(1).join("group/member")).unwrap();
+    fs::remove_dir_all(cluster.volume(1).join("group/log")).unwrap();
+    assert_missing(&mut cluster, "group/member").await;
+}
