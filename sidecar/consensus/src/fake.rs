@@ -64,6 +64,8 @@ struct NetworkState {
     members: BTreeMap<String, (Hotkey, ConsensusManager)>,
     /// Cut connections, as pairs of sender and receiver.
     cut: BTreeSet<(Hotkey, Hotkey)>,
+    /// Kinds of requests that no member can read, as if the members ran an earlier release.
+    unreadable: BTreeSet<&'static str>,
     /// Delay of each message.
     latency: Duration,
     /// Number of calls of each kind.
@@ -125,9 +127,16 @@ impl FakeNetwork {
         }
     }
 
-    /// Restores all connections.
+    /// Makes all members refuse one kind of request, like an earlier release that cannot decode it.
+    pub fn make_unreadable(&self, kind: &'static str) {
+        self.state.lock().unreadable.insert(kind);
+    }
+
+    /// Restores all connections, and makes all requests readable.
     pub fn heal(&self) {
-        self.state.lock().cut.clear();
+        let mut state = self.state.lock();
+        state.cut.clear();
+        state.unreadable.clear();
     }
 
     /// Number of calls of one kind so far.
@@ -177,7 +186,12 @@ impl FakeTransport {
         if !consensus.accepts(&self.hotkey) || sender.is_some_and(|(_, sender)| !sender.accepts(&peer.hotkey)) {
             return Err(refused("not a member of the group"));
         }
-        let reply = consensus.handle(request, Some(self.hotkey)).await;
+        let is_unreadable = self.network.state.lock().unreadable.contains(request.kind());
+        let reply = if is_unreadable {
+            crate::WireError::Decode(postcard::Error::SerdeDeCustom).into()
+        } else {
+            consensus.handle(request, Some(self.hotkey)).await
+        };
         self.travel(peer.hotkey, self.hotkey).await;
         PeerReply::decode(&reply.encode()).map_err(malformed)
     }

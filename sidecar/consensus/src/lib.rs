@@ -8,8 +8,8 @@
 //! Liveness does not depend on election weights either. A voter without a weight campaigns last, and an independent
 //! watchdog enables openraft's own elections if no voter campaigns in time.
 //!
-//! In this crate, a "node" is a Raft node: a member with one particular disk. A member whose disk is wiped returns with
-//! a new node id.
+//! In this crate, a "node" is a Raft node: a member with one particular disk. A member whose disk is wiped, or is
+//! replaced by an older copy, returns with a new node id.
 //!
 //! [`ConsensusManager`] in `node` is the handle to a member. Each module imports only those after it in this list:
 //! - `membership` forms the group, and `client` serves the store's clients.

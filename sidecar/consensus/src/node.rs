@@ -30,10 +30,10 @@ use crate::membership::leader::StakeObservation;
 use crate::membership::owners::OwnersTask;
 use crate::membership::restarts::RestartTask;
 use crate::node::inner::Inner;
+use crate::rpc::acknowledged::Acknowledgements;
 use crate::rpc::directory::Directory;
 use crate::rpc::external::{ExternalReply, ExternalRequest};
 use crate::rpc::guard::Transfers;
-use crate::rpc::learners::Confirmed;
 use crate::rpc::network::{Link, Network};
 use crate::rpc::snapshot_receiver::SnapshotReceiver;
 use crate::rpc::transport::PeerTransport;
@@ -98,7 +98,7 @@ impl ConsensusManager {
             transport,
             timing,
             hand_over_reason: Mutex::new(ElectionReason::LeaderStopped),
-            confirmed: Confirmed::default(),
+            acknowledgements: Acknowledgements::default(),
             performance: <_>::default(),
         });
         let raft = Raft::new(
@@ -116,6 +116,8 @@ impl ConsensusManager {
         let inner = Inner {
             id: config.id(),
             node_id,
+            folder: config.folder.clone(),
+            is_outdated: false.into(),
             raft,
             restored_index: replica.applied_index(),
             replica,
@@ -412,12 +414,15 @@ impl ConsensusManager {
         self.inner.access.send_replace(Some(Arc::new(observation)));
     }
 
-    /// Waits until the member stops, and returns the reason: a disk error, a bug, or [`Self::shutdown`]. After an error
-    /// the member does not recover: restart the process.
+    /// Waits until the member stops, and returns the reason: a disk error, an outdated disk, a bug, or
+    /// [`Self::shutdown`]. After an error the member does not recover: shut it down, and start it again.
     pub async fn stopped(&self) -> String {
         // Server metrics change rarely and end with openraft. The other metrics change up to 50 times per second.
         let mut server = self.inner.raft.server_metrics();
         while server.changed().await.is_ok() {}
+        if let Some(problem) = self.inner.outdated_problem() {
+            return problem;
+        }
         let metrics = self.inner.raft.metrics();
         let ended = &metrics.borrow_watched().running_state;
         ended.as_ref().err().map_or_else(|| "openraft has stopped".into(), ToString::to_string)

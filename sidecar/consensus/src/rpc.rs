@@ -3,6 +3,7 @@
 //!
 //! `external` defines the messages of clients outside the group.
 
+pub(crate) mod acknowledged;
 pub(crate) mod appends;
 pub(crate) mod directory;
 pub(crate) mod external;

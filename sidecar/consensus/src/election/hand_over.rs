@@ -6,7 +6,6 @@ use openraft::async_runtime::WatchReceiver;
 use sidecar_util::consensus::ElectionReason;
 
 use crate::rpc::network::Link;
-use crate::rpc::progress::Progress;
 use crate::storage::state_machine::Raft;
 use crate::types::timing::Timing;
 use crate::types::type_config::NodeId;
@@ -37,12 +36,12 @@ pub(crate) async fn hand_over(raft: &Raft, link: &Link, to: NodeId, reason: Elec
 }
 
 /// Returns the highest-ranked other voter that is online and caught up with the log.
-pub(crate) fn successor(order: &[NodeId], me: NodeId, raft: &Raft, timing: Timing) -> Option<NodeId> {
+pub(crate) fn successor(order: &[NodeId], me: NodeId, raft: &Raft, link: &Link) -> Option<NodeId> {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
     let ready = |id: &NodeId| {
-        let progress = Progress::of(*id, &metrics);
-        progress.is_heard_within(heartbeat_age_max(timing)) && progress.is_caught_up()
+        let progress = link.acknowledgements.progress(*id, &metrics);
+        progress.is_heard_within(heartbeat_age_max(link.timing)) && progress.is_caught_up()
     };
     order.iter().copied().find(|id| *id != me && ready(id))
 }

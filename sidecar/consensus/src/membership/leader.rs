@@ -16,7 +16,7 @@ use openraft::{ChangeMembers, Precondition, ServerState};
 use parking_lot::Mutex;
 use sidecar_store::charter::Trust;
 use sidecar_store::election_weights::{Observation, next};
-use sidecar_store::{Command, Reply, VERSION, access};
+use sidecar_store::{ApplyError, Command, Reply, VERSION, access};
 use sidecar_util::config::{GroupConfig, Member, Tier};
 use sidecar_util::consensus::{Election, ElectionReason};
 use sidecar_util::{Hotkey, MemberId, Tao};
@@ -28,8 +28,7 @@ use crate::election::performance::{DiskJudge, PERIOD};
 use crate::membership::changes::{MembershipChange, Peer, Phase, View};
 use crate::rpc::guard::Transfers;
 use crate::rpc::network::Link;
-use crate::rpc::progress::Progress;
-use crate::rpc::wire::Hello;
+use crate::rpc::wire::{Hello, RequestBody};
 use crate::state::replica::Replica;
 use crate::state::rules::{ParsedCharter, Rules};
 use crate::storage::state_machine::Raft;
@@ -402,7 +401,7 @@ impl LeaderTask {
             (true, _) => Phase::Joint,
         };
         let peer = |id: &NodeId| {
-            let progress = Progress::of(*id, metrics);
+            let progress = self.link.acknowledgements.progress(*id, metrics);
             Peer {
                 alive: progress.is_heard_within(self.timing.lease),
                 gone: !progress.is_heard_within(self.timing.replaced_after()),
@@ -448,9 +447,26 @@ impl LeaderTask {
         };
         let unclear: Vec<&Member> =
             members.iter().filter(|member| member.id() != self.link.me).filter(is_unclear).collect();
-        let replies = join_all(unclear.iter().map(|member| self.link.hello(member))).await;
+        let identify = async |member: &Member| {
+            let hello = self.link.hello(member).await?;
+            self.dismiss_if_retired(member, &hello, view).await;
+            Some(hello)
+        };
+        let replies = join_all(unclear.into_iter().map(identify)).await;
         let joinable = replies.into_iter().flatten().filter(|hello| self.may_join(hello));
         joinable.map(|hello| (hello.id(), hello.node_id)).collect()
+    }
+
+    /// Tells a member to set its files aside if the group has already replaced its node id. Its disk is then a copy
+    /// from before that replacement, with which it can never join.
+    async fn dismiss_if_retired(&self, member: &Member, hello: &Hello, view: &View) {
+        let checked = self.replica.read_state(|state| state.check_member(hello.id(), hello.node_id));
+        if matches!(checked, Err(ApplyError::NodeIdRetired { .. })) && !view.nodes.contains_key(&hello.node_id) {
+            let vote = self.raft.server_metrics().borrow_watched().vote;
+            // The member never accepts with a reply, because it stops. After a failure, the next check tries again.
+            let _ =
+                self.link.call(member, hello.node_id, RequestBody::Outdated(vote), self.timing.hello_timeout()).await;
+        }
     }
 
     fn may_join(&self, hello: &Hello) -> bool {

@@ -1,7 +1,8 @@
 //! The parts of a running member, its tasks, and their shutdown.
 
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
@@ -36,6 +37,7 @@ use crate::rpc::wire::PeerRefusal;
 use crate::state::proposals::Proposals;
 use crate::state::replica::Replica;
 use crate::storage::disk::Disk;
+use crate::storage::folder;
 use crate::storage::state_machine::Raft;
 use crate::types::performance::FaultTable;
 use crate::types::proposal::Proposal;
@@ -49,6 +51,9 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Inner {
     pub(super) id: MemberId,
     pub(super) node_id: NodeId,
+    pub(super) folder: PathBuf,
+    /// Whether a leader has found that the disk lacks entries that this member had acknowledged.
+    pub(super) is_outdated: AtomicBool,
     pub(super) raft: Raft,
     pub(super) replica: Arc<Replica>,
     pub(super) proposals: Arc<Proposals>,
@@ -163,13 +168,12 @@ impl Inner {
         if self.role() == GroupRole::Leader {
             let (membership, faults) = (self.membership(), &self.faults());
             let order = Ranking { weights: self.replica.live().state.weights(), faults }.campaign_order(&membership);
-            if let Some(successor) = successor(&order, self.node_id, &self.raft, self.timing) {
-                let limit = self.timing.lease * HAND_OVER_LEASES;
-                if let Ok(link) = self.link() {
-                    let handed_over = hand_over(&self.raft, &link, successor, ElectionReason::LeaderStopped);
-                    // Without a successor, the other members elect one as after a crash.
-                    let _ = tokio::time::timeout(limit, handed_over).await;
-                }
+            if let Ok(link) = self.link()
+                && let Some(successor) = successor(&order, self.node_id, &self.raft, &link)
+            {
+                let handed_over = hand_over(&self.raft, &link, successor, ElectionReason::LeaderStopped);
+                // Without a successor, the other members elect one as after a crash.
+                let _ = tokio::time::timeout(self.timing.lease * HAND_OVER_LEASES, handed_over).await;
             }
         }
         self.tasks.close();
@@ -178,27 +182,38 @@ impl Inner {
             tracing::warn!(%error, "openraft did not shut down cleanly");
         }
         let link = self.link.lock().take();
-        if let Some(disk) = link.map(|link| link.disk.clone()) {
-            close(disk).await;
+        let Some(disk) = link.map(|link| link.disk.clone()) else { return };
+        let is_closed = close(disk).await;
+        if is_closed && self.is_outdated.load(Ordering::Relaxed) {
+            self.set_files_aside().await;
+        }
+    }
+
+    /// Sets the files of an outdated member aside. If that fails, the leader stops the member again after its start.
+    async fn set_files_aside(&self) {
+        let path = self.folder.clone();
+        let renamed = tokio::task::spawn_blocking(move || folder::set_outdated_aside(&path)).await;
+        if let Err(error) = renamed.map_err(std::io::Error::other).flatten() {
+            tracing::error!(%error, folder = %self.folder.display(), "cannot set the outdated files aside");
         }
     }
 }
 
 /// Waits until this is the last handle to the disk, then closes the disk on a blocking thread, because closing waits
-/// for the writer.
-async fn close(mut disk: Arc<Disk>) {
+/// for the writer. Returns whether the disk is closed.
+async fn close(mut disk: Arc<Disk>) -> bool {
     let deadline = tokio::time::Instant::now() + CLOSE_TIMEOUT;
     loop {
         match Arc::try_unwrap(disk) {
             Ok(disk) => {
                 // A failure of the blocking task needs no handling during the shutdown.
                 let _ = tokio::task::spawn_blocking(move || drop(disk)).await;
-                return;
+                return true;
             }
             Err(shared) if tokio::time::Instant::now() < deadline => disk = shared,
             Err(_) => {
                 tracing::warn!("the log is still in use and closes when the process ends");
-                return;
+                return false;
             }
         }
         tokio::time::sleep(Duration::from_millis(5)).await;

@@ -1,6 +1,7 @@
 //! Handles the requests of other members.
 
 use std::io;
+use std::sync::atomic::Ordering;
 
 use openraft::async_runtime::WatchReceiver;
 use sidecar_store::access::Use;
@@ -14,6 +15,7 @@ use crate::rpc::wire::{
     Details, Hello, Lane, PeerRefusal, PeerRequest, ReplyBody, RequestBody, SNAPSHOT_BYTES_MAX, SnapshotChunk,
 };
 use crate::storage::snapshot::Snapshot;
+use crate::types::type_config::Vote;
 
 impl Inner {
     pub(super) async fn handle(&self, request: PeerRequest, from: Option<Hotkey>) -> Result<ReplyBody, PeerRefusal> {
@@ -97,7 +99,20 @@ impl Inner {
             RequestBody::Charter => {
                 Ok(ReplyBody::Charter(self.directory.charter().map(|charter| Charter::clone(&charter))))
             }
+            RequestBody::Outdated(leader) => self.stop_as_outdated(leader).await,
         }
+    }
+
+    /// Stops taking part in the group, unless a later leader or candidate has replaced the sender. The shutdown then
+    /// sets the files aside.
+    async fn stop_as_outdated(&self, leader: Vote) -> Result<ReplyBody, PeerRefusal> {
+        let own = self.raft.server_metrics().borrow_watched().vote;
+        if own.leader_id > leader.leader_id {
+            return Ok(ReplyBody::Append(Appended::HigherVote(own)));
+        }
+        self.is_outdated.store(true, Ordering::Relaxed);
+        self.raft.shutdown().await.map_err(|error| stopped(&error))?;
+        Err(PeerRefusal::Stopped("its disk is outdated".into()))
     }
 
     /// Returns whether `sender` may renew a store lease. Members that may vote can renew any lease, on behalf of their

@@ -18,10 +18,15 @@ use crate::membership::restarts::Voter;
 use crate::node::inner::Inner;
 use crate::rpc::progress::Progress;
 use crate::rpc::wire::{ReplyBody, RequestBody};
+use crate::storage::folder;
+use crate::types::error::ConsensusError;
 use crate::types::type_config::NodeId;
 
 impl Inner {
     pub(super) fn role(&self) -> GroupRole {
+        if self.is_outdated.load(Ordering::Relaxed) {
+            return GroupRole::None;
+        }
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
@@ -109,7 +114,7 @@ impl Inner {
             role,
             term: metrics.current_term,
             leader,
-            problem: obstacles.too_small.or(obstacles.own.filter(|_| leader.is_none())),
+            problem: self.outdated_problem().or(obstacles.too_small).or(obstacles.own.filter(|_| leader.is_none())),
             last_log_index: last_log.map_or(0, |last| last.index()),
             last_log_term: last_log.map_or(0, |last| last.committed_leader_id().term),
             applied_index,
@@ -125,12 +130,21 @@ impl Inner {
         }
     }
 
+    /// Describes the problem if this member has stopped because its disk is outdated.
+    pub(super) fn outdated_problem(&self) -> Option<String> {
+        if !self.is_outdated.load(Ordering::Relaxed) {
+            return None;
+        }
+        Some(ConsensusError::Outdated { kept: folder::outdated_path(&self.folder) }.to_string())
+    }
+
     /// Returns the replication progress of each member. Empty unless this member is the leader.
     pub(super) fn progress(&self) -> Vec<(NodeId, Progress)> {
+        let Ok(link) = self.link() else { return Vec::new() };
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let replicated = metrics.replication.iter().flat_map(BTreeMap::keys);
-        replicated.map(|id| (*id, Progress::of(*id, &metrics))).collect()
+        replicated.map(|id| (*id, link.acknowledgements.progress(*id, &metrics))).collect()
     }
 
     pub(super) async fn ranking(&self) -> ConsensusBody {

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::fake::{FakeNetwork, put};
+use crate::rpc::messages::Appended;
 use crate::rpc::wire::{PeerRefusal, ReplyBody, RequestBody};
 use crate::types::proposal::Proposal;
 use crate::types::type_config::{AppendRequest, Entry, LogId, Vote, VoteRequest, VoteResponse};
@@ -293,5 +294,27 @@ async fn member_with_a_disk_error_stops_and_reports_the_cause() {
     assert!(matches!(reply, Err(PeerRefusal::Stopped(_))), "{reply:?}");
     assert_eq!(group.status(other).leader, Some(hotkey(leader)), "the other members continue");
     drop(link);
+    group.end().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn former_leader_cannot_declare_a_member_outdated() {
+    let group = formed().await;
+    let (former, [one, other]) = group.leader_and_followers().await;
+    let vote = group.get(former).raft.server_metrics().borrow_watched().vote;
+    group.network.isolate(hotkey(former), [hotkey(one), hotkey(other)]);
+    group.until(|group| group.status(one).leader.is_some_and(|leader| leader != hotkey(former))).await;
+    let sender = group.get(former).link().unwrap().disk.identity();
+    let request = PeerRequest {
+        cluster_id: sender.cluster_id,
+        incarnation: sender.incarnation,
+        from: sender.node_id,
+        to: group.get(one).node_id,
+        body: RequestBody::Outdated(vote),
+        faults: None,
+    };
+    let reply = group.get(one).handle(request, Some(sender.hotkey)).await;
+    assert!(matches!(reply, Ok(ReplyBody::Append(Appended::HigherVote(_)))), "{reply:?}");
+    assert_eq!(group.status(one).problem, None);
     group.end().await;
 }

@@ -105,6 +105,7 @@ fn vote_of(body: &RequestBody) -> Option<&Vote> {
         RequestBody::Vote(request) | RequestBody::PreVote(request) => Some(&request.vote),
         RequestBody::Snapshot(chunk) => Some(&chunk.vote),
         RequestBody::TransferLeader(request, _) => Some(request.from_leader()),
+        RequestBody::Outdated(vote) => Some(vote),
     }
 }
 
@@ -285,6 +286,7 @@ mod tests {
             let directory = directory_with(SharedGroup { external: vec![external], ..SharedGroup::default() });
             let check = |body| check(&request(9, body), Some(hotkey(5)), &me(7), &membership(), &directory);
             assert_eq!([check(vote(9)), check(append(9))], [expected.clone(), expected]);
+            assert_eq!(check(RequestBody::Outdated(Vote::new_committed(5, 9))).is_ok(), has_vote);
             assert_eq!(check(RequestBody::ReadIndex), Ok(()));
         }
     }

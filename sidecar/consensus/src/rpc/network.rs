@@ -18,9 +18,10 @@ use sidecar_util::consensus::ElectionReason;
 use sidecar_util::{MemberId, NetUid};
 use tokio::time::Instant;
 
+use crate::rpc::acknowledged::{Acknowledgements, SentAppend};
 use crate::rpc::appends;
 use crate::rpc::directory::Directory;
-use crate::rpc::learners::Confirmed;
+use crate::rpc::learners::is_believable;
 use crate::rpc::transport::{PeerTransport, TransportError};
 use crate::rpc::wire::{CHUNK_BYTES, Hello, PeerRequest, ReplyBody, RequestBody, SnapshotChunk};
 use crate::storage::disk::Disk;
@@ -48,7 +49,7 @@ pub(crate) struct Link {
     pub(crate) timing: Timing,
     /// Reason of the next hand-over. openraft's requests cannot contain it.
     pub(crate) hand_over_reason: Mutex<ElectionReason>,
-    pub(crate) confirmed: Confirmed,
+    pub(crate) acknowledgements: Acknowledgements,
     pub(crate) performance: Performance,
 }
 
@@ -280,13 +281,28 @@ impl Peer {
         // member writes them to disk first. Otherwise the leader would send entries again whenever a disk is slow.
         let timeout = if rpc.entries.is_empty() { heartbeat_timeout } else { self.link.timing.lease };
         let (vote, previous, last) = (rpc.vote, rpc.prev_log_id, rpc.last_log_id());
-        let reply = self.call(RPCTypes::AppendEntries, RequestBody::Append(rpc), timeout).await?;
+        let known = self.link.acknowledgements.of(vote.leader_id, self.target);
+        let request = if known.is_outdated { RequestBody::Outdated(vote) } else { RequestBody::Append(rpc) };
+        let reply = self.call(RPCTypes::AppendEntries, request, timeout).await?;
         let ReplyBody::Append(appended) = reply else { return Err(unexpected(&reply)) };
-        let indexes = (previous.map(|id| id.index), last.map(|id| id.index));
-        if self.is_untrusted() && !self.link.confirmed.admits(self.target, vote, indexes, appended) {
+        if self.is_untrusted() && !is_believable(appended) {
+            return Err(unexpected(&reply));
+        }
+        let sent = SentAppend { previous, last: last.max(previous), acknowledged: known.last };
+        if !self.link.acknowledgements.admit(vote.leader_id, self.target, sent, appended) {
             return Err(unexpected(&reply));
         }
         appended.into_result(previous, last).ok_or_else(|| unexpected(&reply))
+    }
+
+    /// Fails if the member lacks an entry that it has acknowledged. A snapshot would hide that loss.
+    async fn check_acknowledged(&self, vote: Vote) -> Result<(), RPCError<TypeConfig>> {
+        let prev_log_id = self.link.acknowledgements.of(vote.leader_id, self.target).last;
+        if prev_log_id.is_none() {
+            return Ok(());
+        }
+        let probe = AppendRequest { vote, prev_log_id, entries: Vec::new(), leader_commit: None };
+        self.append(probe, self.link.timing.lease).await.map(drop)
     }
 
     /// Sends the snapshot in chunks. Each reply contains the next offset.
@@ -296,15 +312,18 @@ impl Peer {
         snapshot: Snapshot,
         chunk_timeout: Duration,
     ) -> Result<SnapshotResponse, StreamingError<TypeConfig>> {
+        self.check_acknowledged(vote).await?;
         let total = snapshot.snapshot.size;
         let (mut offset, mut rewinds) = (0, 0);
         loop {
             let bytes = snapshot.snapshot.read(offset, CHUNK_BYTES).map_err(|error| NetworkError::new(&error))?;
             let chunk = SnapshotChunk { vote, meta: snapshot.meta.clone(), total, offset, bytes };
             match self.call(RPCTypes::InstallSnapshot, RequestBody::Snapshot(chunk), chunk_timeout).await? {
-                ReplyBody::SnapshotDone(response) if response.vote == vote || !self.is_untrusted() => {
+                ReplyBody::SnapshotDone(response) if response.vote == vote => {
+                    self.link.acknowledgements.record(vote.leader_id, self.target, snapshot.meta.last_log_id);
                     return Ok(response);
                 }
+                ReplyBody::SnapshotDone(response) if !self.is_untrusted() => return Ok(response),
                 ReplyBody::SnapshotMore(next) => {
                     let next = next.min(total);
                     rewinds += usize::from(next <= offset);

@@ -94,6 +94,9 @@ pub(crate) enum RequestBody {
     Progress,
     /// Requests the newest charter (the signed members and rules of the group) that the receiver knows.
     Charter,
+    /// Tells the receiver that its disk is older than what it has acknowledged, so that it sets its files aside.
+    /// Contains the leader's vote. Earlier releases refuse this request as unreadable.
+    Outdated(#[serde(with = "crate::types::format")] Vote),
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -260,6 +263,7 @@ impl PeerRequest {
             RequestBody::Lease { .. } => "lease",
             RequestBody::Progress => "progress",
             RequestBody::Charter => "charter",
+            RequestBody::Outdated(_) => "outdated",
         }
     }
 }
@@ -387,6 +391,7 @@ mod tests {
         check(RequestBody::Lease { id: 7, renew: true }, "lease", Lane::Control);
         check(RequestBody::Progress, "progress", Lane::Control);
         check(RequestBody::Charter, "charter", Lane::Control);
+        check(RequestBody::Outdated(Vote::new_committed(3, 1)), "outdated", Lane::Control);
     }
 
     #[test]

@@ -117,9 +117,27 @@ fn finish_restore(folder: &Path) -> io::Result<()> {
 fn set_aside(folder: &Path, cluster_id: &str) -> io::Result<()> {
     let safe = cluster_id.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
     let kept = beside(folder, &safe);
-    remove(&kept)?;
     tracing::warn!(cluster_id, kept = %kept.display(), "this group was given up: joining the new one");
-    rename_durably(folder, &kept)
+    replace(folder, &kept)
+}
+
+/// Renames the closed folder of an outdated member, so that the member's next start creates a new node id.
+pub(crate) fn set_outdated_aside(folder: &Path) -> io::Result<()> {
+    // The next start would otherwise take the remains of an interrupted restore for the member's folder.
+    remove(&beside(folder, "new"))?;
+    replace(folder, &outdated_path(folder))
+}
+
+/// Returns where an outdated member keeps its old files. Only the latest set is kept, so that they cannot fill the
+/// volume.
+pub(crate) fn outdated_path(folder: &Path) -> PathBuf {
+    beside(folder, "outdated")
+}
+
+/// Renames a folder, replacing any folder with the new name.
+fn replace(from: &Path, to: &Path) -> io::Result<()> {
+    remove(to)?;
+    rename_durably(from, to)
 }
 
 fn beside(folder: &Path, suffix: &str) -> PathBuf {

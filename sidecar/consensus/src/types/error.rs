@@ -35,6 +35,12 @@ pub enum ConsensusError {
     /// Like [`Self::Damaged`], but the whole file is gone.
     #[error("`{}` is missing, and contained data that this member has confirmed: {REPAIR}", file.display())]
     Missing { file: PathBuf },
+    /// The leader has noticed the loss. The member repairs itself when it is shut down and started again.
+    #[error(
+        "the disk lacks data that this member has confirmed, as happens when an older copy of a volume is restored: the member \
+         moves its files to `{}`, joins again and gets all data from the others, if their majority is online", kept.display()
+    )]
+    Outdated { kept: PathBuf },
     #[error(
         "`{}` contains the data of group `{found}`, and the Network has group `{expected}`: to join the group of the Network, \
          add `{found}` to `group.previous`, which keeps that data, or delete this folder", folder.display()

@@ -234,6 +234,14 @@ impl Cluster {
         self.find("there is a leader", |cluster| cluster.leader_of(seeds)).await
     }
 
+    /// Waits until members 1, 2 and 3 agree on a leader. Returns the leader, followed by the other two.
+    pub(crate) async fn leader_and_followers(&self) -> [u8; 3] {
+        let leader = self.elected(&[1, 2, 3]).await;
+        let mut seeds = [1, 2, 3];
+        seeds.sort_by_key(|seed| *seed != leader);
+        seeds
+    }
+
     /// Waits until a member knows why its leader was elected.
     pub(crate) async fn reason_of_leader(&self, seed: u8) -> ElectionReason {
         self.find("the reason of the election is known", |cluster| {

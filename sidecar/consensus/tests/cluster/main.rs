@@ -8,6 +8,7 @@ mod damage;
 mod elections;
 mod forming;
 mod harness;
+mod outdated;
 mod owners;
 mod performance;
 mod recovery;

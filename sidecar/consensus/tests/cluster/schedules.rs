@@ -104,6 +104,8 @@ async fn play(seed: u64) -> [usize; 2] {
     }
     cluster.until("all members have the same state", |cluster| cluster.is_settled(&members, members.len())).await;
     cluster.get(1).confirm_read().await.unwrap();
+    let is_replaced = |member: &u8| cluster.volume(*member).join("group.outdated").exists();
+    assert!(!members.iter().any(is_replaced), "a member with an intact disk was taken for outdated");
     let writes = cluster.get(1).replica().read(|keyspace| history.lock().check(keyspace));
     let terms = usize::try_from(cluster.status(1).term).unwrap();
     cluster.end().await;
