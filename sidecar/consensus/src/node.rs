@@ -94,6 +94,7 @@ impl ConsensusManager {
             me: config.id(),
             netuid: config.netuid,
             disk: disk.clone(),
+            snapshot_file: machine.snapshot_file(),
             directory: directory.clone(),
             transport,
             timing,

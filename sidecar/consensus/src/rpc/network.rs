@@ -25,7 +25,7 @@ use crate::rpc::learners::is_believable;
 use crate::rpc::transport::{PeerTransport, TransportError};
 use crate::rpc::wire::{CHUNK_BYTES, Hello, PeerRequest, ReplyBody, RequestBody, SnapshotChunk};
 use crate::storage::disk::Disk;
-use crate::storage::snapshot::{Snapshot, StoredSnapshot};
+use crate::storage::snapshot::{Snapshot, SnapshotFile, StoredSnapshot};
 use crate::storage::state_machine::Raft;
 use crate::types::performance::{FaultTable, Performance};
 use crate::types::timing::Timing;
@@ -44,6 +44,7 @@ pub(crate) struct Link {
     pub(crate) me: MemberId,
     pub(crate) netuid: NetUid,
     pub(crate) disk: Arc<Disk>,
+    pub(crate) snapshot_file: Arc<SnapshotFile>,
     pub(crate) directory: Directory,
     pub(crate) transport: Arc<dyn PeerTransport>,
     pub(crate) timing: Timing,
@@ -305,6 +306,16 @@ impl Peer {
         self.append(probe, self.link.timing.lease).await.map(drop)
     }
 
+    /// Fails if this member's snapshot file is damaged. openraft's next attempt then gets a new snapshot.
+    async fn verify_snapshot(&self) -> Result<(), NetworkError<TypeConfig>> {
+        let file = self.link.snapshot_file.clone();
+        match tokio::task::spawn_blocking(move || file.verify()).await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(NetworkError::from_string("the snapshot of this member is damaged")),
+            Err(error) => Err(NetworkError::new(&error)),
+        }
+    }
+
     /// Sends the snapshot in chunks. Each reply contains the next offset.
     async fn send_snapshot(
         &self,
@@ -316,7 +327,13 @@ impl Peer {
         let total = snapshot.snapshot.size;
         let (mut offset, mut rewinds) = (0, 0);
         loop {
-            let bytes = snapshot.snapshot.read(offset, CHUNK_BYTES).map_err(|error| NetworkError::new(&error))?;
+            let bytes = match snapshot.snapshot.read(offset, CHUNK_BYTES) {
+                Ok(bytes) => bytes,
+                Err(error) => {
+                    self.verify_snapshot().await?;
+                    return Err(NetworkError::new(&error).into());
+                }
+            };
             let chunk = SnapshotChunk { vote, meta: snapshot.meta.clone(), total, offset, bytes };
             match self.call(RPCTypes::InstallSnapshot, RequestBody::Snapshot(chunk), chunk_timeout).await? {
                 ReplyBody::SnapshotDone(response) if response.vote == vote => {
@@ -326,7 +343,13 @@ impl Peer {
                 ReplyBody::SnapshotDone(response) if !self.is_untrusted() => return Ok(response),
                 ReplyBody::SnapshotMore(next) => {
                     let next = next.min(total);
-                    rewinds += usize::from(next <= offset);
+                    if next <= offset {
+                        // A receiver that cannot decode the snapshot asks for it again.
+                        if rewinds == 0 {
+                            self.verify_snapshot().await?;
+                        }
+                        rewinds += 1;
+                    }
                     if rewinds > REWINDS_MAX {
                         let text = "the receiver repeatedly requested the same part of the snapshot";
                         return Err(StreamingError::Network(NetworkError::from_string(text)));

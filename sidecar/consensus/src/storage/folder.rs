@@ -18,7 +18,7 @@ use sidecar_util::rename_durably;
 
 use crate::storage::disk::{Disk, Identity, random_id};
 use crate::storage::log::Log;
-use crate::storage::snapshot::{self, SnapshotFile};
+use crate::storage::snapshot;
 use crate::storage::state_machine::StateMachine;
 use crate::storage::versions;
 use crate::types::config::ConsensusConfig;
@@ -70,7 +70,7 @@ fn check_snapshot(folder: &Path, log: &Log) -> Result<(), ConsensusError> {
     let failed = |source| ConsensusError::Disk { path: folder.to_owned(), source };
     let Some(purged) = log.purged().map_err(failed)? else { return Ok(()) };
     let file = snapshot::path(folder);
-    match SnapshotFile::of(folder).and_then(|file| file.open()).map_err(failed)? {
+    match snapshot::open(folder).map_err(failed)? {
         None => Err(ConsensusError::Missing { file }),
         Some((meta, _)) if meta.last_log_id < Some(purged) => Err(ConsensusError::Damaged { file, offset: 0 }),
         Some(_) => Ok(()),

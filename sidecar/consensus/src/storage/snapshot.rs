@@ -5,11 +5,15 @@
 //!
 //! A snapshot can be as large as the store, so it is streamed: written in parts, sent in parts from the file, and
 //! received into a new file. The new file is renamed over the old one, so a crash leaves one or the other.
+//!
+//! A running member reads the file only to send it. If the file turns out to be damaged, the member writes a new one
+//! from the state in memory.
 
 use std::fs::File;
-use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
+use std::io::{self, BufRead as _, BufReader, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use openraft::type_config::alias::SnapshotOf;
 use parking_lot::Mutex;
@@ -112,8 +116,18 @@ impl NewSnapshot {
 #[derive(Debug)]
 pub(crate) struct SnapshotFile {
     pub(crate) folder: PathBuf,
-    /// Last log id in the file. Locked while the file is replaced.
-    last: Mutex<Option<LogId>>,
+    /// `None` before the first snapshot. Locked while the file is replaced or verified.
+    expected: Mutex<Option<Expected>>,
+    /// Whether [`Self::verify`] has failed since the file was last replaced.
+    has_failed_verification: AtomicBool,
+}
+
+/// What a snapshot file contained when it was opened or written.
+#[derive(Debug, Clone, Copy)]
+struct Expected {
+    last: Option<LogId>,
+    /// CRC-32 of the whole file. The state's own checksums could only be verified by decoding a second copy of it.
+    checksum: u32,
 }
 
 impl SnapshotFile {
@@ -125,20 +139,22 @@ impl SnapshotFile {
                 std::fs::remove_file(entry.path())?;
             }
         }
-        let file = Self { folder: folder.to_owned(), last: Mutex::default() };
-        *file.last.lock() = file.open()?.and_then(|(meta, _)| meta.last_log_id);
-        Ok(file)
+        let expected = match open(folder)? {
+            Some((meta, _)) => Some(Expected { last: meta.last_log_id, checksum: checksum(&path(folder))? }),
+            None => None,
+        };
+        Ok(Self { folder: folder.to_owned(), expected: Mutex::new(expected), has_failed_verification: false.into() })
     }
 
     fn path(&self) -> PathBuf {
         path(&self.folder)
     }
 
-    /// Replaces the snapshot. Does nothing if the new one is not newer: the leader may have sent a newer snapshot while this member
+    /// Replaces the snapshot. Does nothing if the new one is older: the leader may have sent a newer snapshot while this member
     /// has built one.
     pub(crate) fn replace(&self, meta: &SnapshotMeta, snapshot: &mut StoredSnapshot) -> io::Result<()> {
-        let mut last = self.last.lock();
-        if last.is_some() && meta.last_log_id <= *last {
+        let mut expected = self.expected.lock();
+        if expected.is_some_and(|expected| meta.last_log_id < expected.last) {
             return Ok(());
         }
         let new = if let Some(new) = snapshot.new.take() {
@@ -151,37 +167,75 @@ impl SnapshotFile {
             copy.file.as_file().sync_all()?;
             copy.file.into_temp_path()
         };
+        let checksum = checksum(&new)?;
         new.persist(self.path())?;
         File::open(&self.folder)?.sync_all()?;
-        *last = meta.last_log_id;
+        *expected = Some(Expected { last: meta.last_log_id, checksum });
+        self.has_failed_verification.store(false, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Reads the whole file with blocking IO, and returns whether it is intact.
+    pub(crate) fn verify(&self) -> bool {
+        let expected = self.expected.lock();
+        let is_intact = expected.is_none_or(|expected| checksum(&self.path()).ok() == Some(expected.checksum));
+        self.has_failed_verification.store(!is_intact, Ordering::Relaxed);
+        is_intact
+    }
+
+    /// Returns whether the file is known to be damaged or missing. Reads only its header.
+    pub(crate) fn is_damaged(&self) -> bool {
+        match self.open() {
+            Ok(Some(_)) => self.has_failed_verification.load(Ordering::Relaxed),
+            Ok(None) => self.expected.lock().is_some(),
+            Err(_) => true,
+        }
     }
 
     /// The latest snapshot.
     pub(crate) fn open(&self) -> io::Result<Option<(SnapshotMeta, StoredSnapshot)>> {
-        let mut file = match File::open(self.path()) {
-            Ok(file) => file,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error),
-        };
-        let mut head = [0; HEAD_BYTES];
-        file.read_exact(&mut head).map_err(|_| self.damaged())?;
-        let number = |at: usize| head[at..at + 4].iter().fold(0_u32, |number, byte| (number << 8) | u32::from(*byte));
-        let (length, checksum, mut meta) = (number(5), number(9), Vec::new());
-        (&file).take(length.into()).read_to_end(&mut meta)?;
-        if !head.starts_with(MAGIC) || head[4] != FORMAT || crc32fast::hash(&meta) != checksum {
-            return Err(self.damaged());
-        }
-        let start = wide(HEAD_BYTES + meta.len());
-        let size = file.metadata()?.len() - start;
-        Ok(Some((format::take(&meta)?.0, StoredSnapshot { file, start, size, new: None, state: None })))
+        open(&self.folder)
     }
+}
 
-    pub(crate) fn damaged(&self) -> io::Error {
-        let (path, folder) = (self.path(), self.folder.display());
-        let text =
-            format!("snapshot `{}` is damaged: delete the folder `{folder}` to join the group again", path.display());
-        io::Error::new(io::ErrorKind::InvalidData, text)
+/// Opens the snapshot in a folder, if there is one, and checks its header.
+pub(super) fn open(folder: &Path) -> io::Result<Option<(SnapshotMeta, StoredSnapshot)>> {
+    let mut file = match File::open(path(folder)) {
+        Ok(file) => file,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(error),
+    };
+    let mut head = [0; HEAD_BYTES];
+    file.read_exact(&mut head).map_err(|_| damaged(folder))?;
+    let number = |at: usize| head[at..at + 4].iter().fold(0_u32, |number, byte| (number << 8) | u32::from(*byte));
+    let (length, checksum, mut meta) = (number(5), number(9), Vec::new());
+    (&file).take(length.into()).read_to_end(&mut meta)?;
+    if !head.starts_with(MAGIC) || head[4] != FORMAT || crc32fast::hash(&meta) != checksum {
+        return Err(damaged(folder));
+    }
+    let start = wide(HEAD_BYTES + meta.len());
+    let size = file.metadata()?.len() - start;
+    Ok(Some((format::take(&meta)?.0, StoredSnapshot { file, start, size, new: None, state: None })))
+}
+
+pub(super) fn damaged(folder: &Path) -> io::Error {
+    let (path, folder) = (path(folder), folder.display());
+    let text =
+        format!("snapshot `{}` is damaged: delete the folder `{folder}` to join the group again", path.display());
+    io::Error::new(io::ErrorKind::InvalidData, text)
+}
+
+/// Returns the CRC-32 of a file.
+fn checksum(path: &Path) -> io::Result<u32> {
+    let (mut file, mut hasher) = (BufReader::new(File::open(path)?), crc32fast::Hasher::new());
+    loop {
+        let part = file.fill_buf()?;
+        if part.is_empty() {
+            return Ok(hasher.finalize());
+        }
+        hasher.update(part);
+        let length = part.len();
+        file.consume(length);
     }
 }
 
@@ -196,8 +250,7 @@ fn wide(length: usize) -> u64 {
 
 /// Checks the formats of the encoded state in a snapshot file. Other problems appear when the snapshot is opened.
 pub(super) fn check_state(folder: &Path) -> Result<(), SnapshotError> {
-    let file = SnapshotFile { folder: folder.to_owned(), last: Mutex::default() };
     // After the metadata, the file is at the start of the state.
-    let Ok(Some((_, snapshot))) = file.open() else { return Ok(()) };
+    let Ok(Some((_, snapshot))) = open(folder) else { return Ok(()) };
     ReplicatedState::check_format(BufReader::new(snapshot.file))
 }

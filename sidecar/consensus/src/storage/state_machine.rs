@@ -17,7 +17,7 @@ use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 use crate::state::proposals::Proposals;
 use crate::state::replica::{Replica, StateFile};
 use crate::storage::log::Log;
-use crate::storage::snapshot::{NewSnapshot, Snapshot, SnapshotFile, StoredSnapshot};
+use crate::storage::snapshot::{self, NewSnapshot, Snapshot, SnapshotFile, StoredSnapshot};
 use crate::storage::space::{FULL_PAUSE, is_full};
 use crate::types::type_config::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
 
@@ -49,7 +49,7 @@ impl StateMachine {
         let (membership, building) = (StoredMembership::default(), Arc::default());
         let mut machine = Self { last: None, membership, replica, proposals, file, building };
         if let Some((meta, mut snapshot)) = machine.file.open()? {
-            machine.restore(&meta, snapshot.take_state().map_err(|_| machine.file.damaged())?);
+            machine.restore(&meta, snapshot.take_state().map_err(|_| snapshot::damaged(folder))?);
         }
         Ok(machine)
     }
@@ -90,6 +90,21 @@ impl StateMachine {
     /// The state, shared with other tasks.
     pub(crate) fn replica(&self) -> Arc<Replica> {
         self.replica.clone()
+    }
+
+    /// The file with the latest snapshot, shared with the tasks that send it.
+    pub(crate) fn snapshot_file(&self) -> Arc<SnapshotFile> {
+        self.file.clone()
+    }
+
+    /// Replaces a damaged snapshot with the current state. No entries are applied meanwhile, so this does not wait for
+    /// space on a full volume. openraft asks for the snapshot again after each failed transfer.
+    async fn replace_damaged_snapshot(&mut self) {
+        let folder = self.file.folder.clone();
+        tracing::warn!(folder = %folder.display(), "the snapshot is damaged: writing a new one. Check the volume");
+        if let Err(error) = self.get_snapshot_builder().await.write_once().await {
+            tracing::error!(folder = %folder.display(), %error, "cannot replace the damaged snapshot");
+        }
     }
 
     /// The proposals whose callers wait for this state machine.
@@ -158,6 +173,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        if self.file.is_damaged() {
+            self.replace_damaged_snapshot().await;
+        }
         Ok(self.file.open()?.map(|(meta, snapshot)| Snapshot { meta, snapshot }))
     }
 }
@@ -168,6 +186,13 @@ pub(crate) struct SnapshotBuilder {
     state: StateFile,
     file: Arc<SnapshotFile>,
     _building: OwnedRwLockReadGuard<()>,
+}
+
+impl SnapshotBuilder {
+    async fn write_once(&self) -> io::Result<StoredSnapshot> {
+        let (meta, state, file) = (self.meta.clone(), self.state.clone(), self.file.clone());
+        tokio::task::spawn_blocking(move || write(&meta, state, &file)).await.map_err(io::Error::other)?
+    }
 }
 
 /// Writes the state to a new snapshot that replaces the current one, with blocking IO.
@@ -190,8 +215,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     /// Writes the snapshot to disk. While the volume is full, waits and retries.
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         loop {
-            let (meta, state, file) = (self.meta.clone(), self.state.clone(), self.file.clone());
-            match tokio::task::spawn_blocking(move || write(&meta, state, &file)).await.map_err(io::Error::other)? {
+            match self.write_once().await {
                 Err(error) if is_full(&error) => {
                     let folder = self.file.folder.display();
                     tracing::warn!(%folder, "the volume is full: the snapshot waits for space");
@@ -249,6 +273,24 @@ mod tests {
         let (applied, written) = futures::future::join(machine.apply(entries), build).await;
         applied.unwrap();
         written.unwrap();
+    }
+
+    #[tokio::test]
+    async fn running_member_replaces_its_snapshot_after_damage_of_any_byte() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut machine = StateMachine::open(dir.path()).unwrap();
+        install(&mut machine, dir.path()).await;
+        let path = dir.path().join("snapshot");
+        let whole = std::fs::read(&path).unwrap();
+        for at in 0..whole.len() {
+            assert!(machine.file.verify() && !machine.file.is_damaged());
+            let mut damaged = whole.clone();
+            damaged[at] ^= 1;
+            std::fs::write(&path, damaged).unwrap();
+            assert!(!machine.file.verify(), "byte {at}");
+            assert_eq!(machine.get_current_snapshot().await.unwrap().unwrap().meta, meta(5));
+            assert_eq!(std::fs::read(&path).unwrap(), whole);
+        }
     }
 
     #[tokio::test]

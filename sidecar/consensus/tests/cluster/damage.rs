@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a failed helper ends the test")]
 
 use std::fs;
+use std::path::Path;
 
 use sidecar_consensus::fake::put;
 
@@ -51,4 +52,42 @@ async fn new_identity_does_not_get_an_old_snapshot() {
     fs::remove_file(cluster.volume(1).join("group/member")).unwrap();
     fs::remove_dir_all(cluster.volume(1).join("group/log")).unwrap();
     assert_missing(&mut cluster, "group/member").await;
+}
+
+/// Damages the snapshot of a running leader while a member needs it. That member must catch up, and the leader must be
+/// able to restart.
+async fn assert_snapshot_is_replaced(damage: fn(&Path)) {
+    let mut cluster = Cluster::formed(&[1, 2, 3], 3).await;
+    let [leader, away, other] = cluster.leader_and_followers().await;
+    cluster.crash(away).await;
+    cluster.write_until_purged(&[leader, other]).await;
+    let term = cluster.status(leader).term;
+    damage(&cluster.volume(leader).join("group/snapshot"));
+    cluster.start(away).await;
+    cluster.until("the member has caught up", |cluster| cluster.is_settled(&[1, 2, 3], 3)).await;
+    assert_eq!(cluster.status(away).term, term, "the leader has changed");
+    cluster.stop(leader).await;
+    cluster.start(leader).await;
+    cluster.end().await;
+}
+
+fn change_file(path: &Path, change: fn(&mut Vec<u8>)) {
+    let mut bytes = fs::read(path).unwrap();
+    change(&mut bytes);
+    fs::write(path, bytes).unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_replaces_a_snapshot_with_a_flipped_bit() {
+    assert_snapshot_is_replaced(|path| change_file(path, |bytes| bytes[100_000] ^= 1)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_replaces_a_truncated_snapshot() {
+    assert_snapshot_is_replaced(|path| change_file(path, |bytes| bytes.truncate(100_000))).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_replaces_a_deleted_snapshot() {
+    assert_snapshot_is_replaced(|path| fs::remove_file(path).unwrap()).await;
 }
