@@ -113,6 +113,11 @@ impl History {
             peer.lost = state == NodeState::Silent && since.elapsed() >= timing.lost_after;
         }
     }
+
+    /// Returns whether this leader has seen a node silent for at least `time`.
+    fn is_silent_for(&self, id: NodeId, time: Duration) -> bool {
+        self.0.get(&id).is_some_and(|(state, since)| *state == NodeState::Silent && since.elapsed() >= time)
+    }
 }
 
 impl LeaderTask {
@@ -130,8 +135,8 @@ impl LeaderTask {
                     & self.upgrade().await
                     & self.replicate_weights().await
                     & self.record_election().await
-                    & self.end_old_alarms().await
                     & self.change_membership().await
+                    & self.end_old_alarms().await
             } else {
                 self.exchanged_in = None;
                 self.history = History::default();
@@ -276,12 +281,15 @@ impl LeaderTask {
         done
     }
 
-    /// Clears the full-volume alarm of one Raft node that has left the group. Returns `true` if there was none to
-    /// clear.
+    /// Clears the full-volume alarm of one Raft node that has left the group or no longer answers. A node that returns
+    /// with a full volume raises its alarm again. Returns `true` if there was none to clear.
     async fn end_old_alarms(&self) -> bool {
         let membership = self.raft.server_metrics().borrow_watched().membership_config.membership().clone();
-        let mut old = self.replica.alarms().into_iter().filter(|id| membership.get_node(id).is_none());
-        let Some(node_id) = old.next() else { return true };
+        let is_silent =
+            |id: NodeId| id != *self.raft.node_id() && self.history.is_silent_for(id, self.timing.alarm_ends_after());
+        let is_old = |id: &NodeId| membership.get_node(id).is_none() || is_silent(*id);
+        let Some(node_id) = self.replica.alarms().into_iter().find(is_old) else { return true };
+        tracing::info!(node_id, "ending the alarm of a member that has left or does not answer");
         self.propose(Command::SetAlarm { node_id, is_full: false }).await;
         false
     }

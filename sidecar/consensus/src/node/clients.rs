@@ -179,7 +179,12 @@ impl Inner {
             // A member that is not trusted with a vote must not block the group's writes with an alarm. It refuses the
             // leader's log entries instead.
             let has_alarm = is_full && self.trust(&self.id.hotkey) > Trust::Learner;
-            if self.replica.alarms().contains(&self.node_id) != has_alarm {
+            let is_due = self.replica.alarms().contains(&self.node_id) != has_alarm;
+            if is_due && self.leader().is_none() {
+                // A leader that cannot reach this member could still receive the alarm, and would have to end it again.
+                sleep(FULL_PAUSE).await;
+                disk.log.check_space();
+            } else if is_due {
                 tracing::warn!(
                     is_full,
                     "the free space of the volume has changed: while it is full, the store refuses new data"

@@ -249,6 +249,21 @@ async fn full_volume_gets_a_shorter_log() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn member_that_the_leader_cannot_reach_raises_no_alarm() {
+    let group = formed().await;
+    let (leader, [full, _]) = group.leader_and_followers().await;
+    group.get(full).confirm_read().await.unwrap();
+    group.network.cut(hotkey(leader), hotkey(full));
+    group.until(|group| group.status(full).leader.is_none()).await;
+    group.get(full).link().unwrap().disk.log.keep_free(u64::MAX);
+    let has_alarm = |group: &Group| !group.get(leader).replica.alarms().is_empty();
+    assert!(tokio::time::timeout(Duration::from_secs(5), group.until(has_alarm)).await.is_err());
+    group.network.heal();
+    group.until(has_alarm).await;
+    group.end().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn hanging_disk_does_not_separate_a_member_from_its_leader() {
     let group = formed().await;
     let (leader, [slow, _]) = group.leader_and_followers().await;

@@ -1,5 +1,5 @@
 //! Measures the volume's free space. If the volume is almost full, the member raises an alarm through the log, and the
-//! whole group refuses new data, as etcd does.
+//! whole group refuses new data, as etcd does. The leader ends the alarm of a member that no longer answers.
 //!
 //! The remaining space is reserved for deletes, snapshots and the signer's journal. If other processes fill the volume,
 //! the member waits for space instead of stopping.

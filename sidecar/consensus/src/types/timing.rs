@@ -95,6 +95,12 @@ impl Timing {
         self.lease * 2
     }
 
+    /// Time for which a node must be silent before the leader ends its alarm for a full volume. By then the node no
+    /// longer knows a leader, so it does not raise the alarm again while it is cut off.
+    pub(crate) fn alarm_ends_after(self) -> Duration {
+        self.lease * 2
+    }
+
     /// Returns the time limit for a client's request. As in etcd, it leaves enough time to elect a new leader.
     pub(crate) fn request_timeout(self) -> Duration {
         Duration::from_secs(5) + self.lease * 2

@@ -1,9 +1,12 @@
 //! Restarts with existing, wiped and foreign disks.
 
+use std::time::Duration;
+
 use sidecar_consensus::ConsensusError;
 use sidecar_consensus::fake::put;
 use sidecar_store::keyspace::{Delete, KeyRange, KeyspaceError, Operation};
 use sidecar_util::http::GroupRole;
+use tokio::time::{sleep, timeout};
 
 use crate::harness::{Cluster, hotkey};
 
@@ -203,5 +206,55 @@ async fn full_volume_of_one_member_refuses_new_data_until_it_has_space() {
     cluster.until("the alarm is back", |c| !alarms(c, 1).is_empty()).await;
     cluster.edit(|group| group.members.retain(|member| member.hotkey != hotkey(full)));
     cluster.until("the group has two members", |c| alarms(c, 1).is_empty()).await;
+    cluster.end().await;
+}
+
+/// Starts a group in which one follower has a full volume. Returns the leader, that follower and the other one.
+async fn group_with_an_alarm() -> (Cluster, [u8; 3]) {
+    let mut cluster = Cluster::formed(&[1, 2, 3], 3).await;
+    let [leader, full, other] = cluster.leader_and_followers().await;
+    cluster.crash(full).await;
+    cluster.reserve_bytes = u64::MAX;
+    cluster.start(full).await;
+    cluster.until("all members know the alarm", |cluster| (1..=3).all(|seed| has_alarm(cluster, seed))).await;
+    (cluster, [leader, full, other])
+}
+
+fn has_alarm(cluster: &Cluster, seed: u8) -> bool {
+    !cluster.get(seed).replica().alarms().is_empty()
+}
+
+#[tokio::test(start_paused = true)]
+async fn full_volume_blocks_writes_only_while_its_member_answers() {
+    let (mut cluster, [leader, full, other]) = group_with_an_alarm().await;
+    cluster.crash(full).await;
+    cluster.until("the alarm has ended", |cluster| !has_alarm(cluster, leader)).await;
+    cluster.put("a", "1", &[leader, other]).await;
+    cluster.start(full).await;
+    cluster.until("the alarm is back", |cluster| has_alarm(cluster, leader)).await;
+    cluster.end().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn alarm_of_a_member_that_answers_survives_pauses_and_elections() {
+    let (mut cluster, [leader, full, other]) = group_with_an_alarm().await;
+    let faults = async {
+        cluster.isolate(&[full]);
+        sleep(Duration::from_millis(400)).await;
+        cluster.network.heal();
+        sleep(Duration::from_secs(2)).await;
+        cluster.isolate(&[leader]);
+        sleep(Duration::from_secs(5)).await;
+    };
+    tokio::select! {
+        () = faults => {}
+        () = cluster.until("never", |cluster| !has_alarm(cluster, other)) => panic!("the alarm has ended"),
+    }
+    // The member with the full volume keeps its alarm as the leader, too.
+    cluster.network.heal();
+    cluster.set_stakes(&[(full, 10_000), (other, 10), (leader, 1)]).await;
+    cluster.until("the full member leads", |cluster| cluster.leader_of(&[1, 2, 3]) == Some(full)).await;
+    let ended = cluster.until("never", |cluster| !has_alarm(cluster, other));
+    assert!(timeout(Duration::from_secs(5), ended).await.is_err(), "the alarm has ended");
     cluster.end().await;
 }
