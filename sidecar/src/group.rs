@@ -12,6 +12,7 @@
 //! A fault in the group does not stop the signer or the API. It is reported in the status, and the member restarts. The
 //! group has its own directory on the volume, so repairing the group never touches the signer's journal.
 
+mod clocks;
 mod store_clients;
 mod store_tls;
 mod thread;
@@ -244,7 +245,7 @@ impl Run<'_> {
         let (folder, shared) = (self.store_tls_dir.cloned(), self.shared.clone());
         let serving = rpc::serve(listener, tls.clone(), folder, handler, outside.clone(), shared, serving_stop.clone());
         let mut serving = tokio::spawn(serving);
-        let probing = tokio::spawn(peers.clone().probe(followed, serving_stop.clone()));
+        let probing = tokio::spawn(peers.clone().probe(followed, consensus.clone(), serving_stop.clone()));
 
         let outcome = tokio::select! {
             () = stop.cancelled() => Ok(()),
@@ -421,7 +422,12 @@ impl Peers {
         self.subnet.heard_from(&hotkey, SILENCE);
     }
 
-    async fn probe(self: Arc<Self>, mut group: watch::Receiver<GroupConfig>, stop: CancellationToken) {
+    async fn probe(
+        self: Arc<Self>,
+        mut group: watch::Receiver<GroupConfig>,
+        consensus: ConsensusManager,
+        stop: CancellationToken,
+    ) {
         let mut ticks = tokio::time::interval(PROBE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let is_other = |member: &Member| member.id() != self.me;
@@ -438,26 +444,26 @@ impl Peers {
             let members = group.borrow().members.clone();
             let others = members.iter().filter(|member| is_other(member));
             let probes = futures::future::join_all(others.map(|member| self.probe_one(member)));
-            if stop.run_until_cancelled(probes).await.is_none() {
-                return;
-            }
+            let Some(probes) = stop.run_until_cancelled(probes).await else { return };
+            consensus.observe_connections(clocks::problem(&probes));
             self.subnet.mark_silent();
         }
     }
 
-    async fn probe_one(&self, member: &Member) {
+    async fn probe_one(&self, member: &Member) -> (MemberId, Result<(), TransportError>) {
         let answer = self.client.ping(member, PROBE_DEADLINE).await;
         self.subnet.metrics.peer_call("out", "probe", result(answer.as_ref().err()));
         if answer.is_ok() {
             self.heard_from(member.hotkey);
         }
+        (member.id(), answer)
     }
 }
 
 fn result(error: Option<&TransportError>) -> &'static str {
     match error {
         None => "ok",
-        Some(TransportError::Unreachable { .. }) => "unreachable",
+        Some(TransportError::Unreachable { .. } | TransportError::Clock { .. }) => "unreachable",
         Some(TransportError::Timeout { .. }) => "timeout",
         Some(_) => "malformed",
     }

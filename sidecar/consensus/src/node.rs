@@ -129,6 +129,7 @@ impl ConsensusManager {
             group,
             directory,
             obstacles: Arc::default(),
+            connection_problem: Mutex::default(),
             has_turn: Arc::default(),
             contact: Arc::default(),
             transfers: Arc::new(Transfers::new()),
@@ -413,6 +414,12 @@ impl ConsensusManager {
     pub fn observe_access(&self, mut observation: access::Observation) {
         self.cluster_id().clone_into(&mut observation.group);
         self.inner.access.send_replace(Some(Arc::new(observation)));
+    }
+
+    /// Passes the reason why the transport cannot connect to the other members, or `None`. The status reports it while
+    /// this member has no leader.
+    pub fn observe_connections(&self, problem: Option<String>) {
+        *self.inner.connection_problem.lock() = problem;
     }
 
     /// Waits until the member stops, and returns the reason: a disk error, an outdated disk, a bug, or

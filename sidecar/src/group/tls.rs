@@ -18,7 +18,7 @@ use rustls::client::ResolvesClientCert;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, UnixTime};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{ClientConfig, ServerConfig, SignatureScheme};
+use rustls::{AlertDescription, CertificateError, ClientConfig, ServerConfig, SignatureScheme};
 use sidecar_metagraph::keys::verify;
 use sidecar_transport::tls;
 use sidecar_util::{Hotkey, Sign, SignError};
@@ -35,7 +35,7 @@ const RENEWAL: Duration = Duration::from_hours(12);
 const RENEWAL_RETRY: Duration = Duration::from_secs(30);
 
 /// Maximum difference between the clocks of two members.
-const CLOCK_SKEW: Duration = Duration::from_mins(10);
+pub(super) const CLOCK_SKEW: Duration = Duration::from_mins(10);
 
 /// The object identifier of the certificate extension that contains the hotkey. Identifiers under the `2.25` arc need
 /// no registration.
@@ -75,8 +75,23 @@ pub(crate) enum PeerCertError {
 
 impl From<PeerCertError> for rustls::Error {
     fn from(error: PeerCertError) -> Self {
-        Self::General(error.to_string())
+        match error {
+            // This error has its own TLS alert, which tells the peer why it was rejected.
+            PeerCertError::Expired(_) => Self::InvalidCertificate(CertificateError::Expired),
+            error => Self::General(error.to_string()),
+        }
     }
+}
+
+/// Returns whether a connection failed because either side found the other's certificate expired or not valid yet.
+pub(super) fn is_clock_error(error: &std::io::Error) -> bool {
+    matches!(
+        error.get_ref().and_then(|cause| cause.downcast_ref()),
+        Some(
+            rustls::Error::InvalidCertificate(CertificateError::Expired)
+                | rustls::Error::AlertReceived(AlertDescription::CertificateExpired)
+        )
+    )
 }
 
 /// Reason why there is no certificate for this sidecar.
@@ -104,9 +119,17 @@ impl PeerTls {
     /// # Errors
     /// The TLS key cannot be created, or the hotkey is not available.
     pub(crate) async fn new(key: Arc<dyn Sign>, cluster_id: &str, accepts: Accepts) -> Result<Self, IdentityError> {
-        let issued = Mutex::new(Issued::new(&*key, cluster_id).await?);
+        let issued = Mutex::new(Issued::new(&*key, cluster_id, SystemTime::now()).await?);
         let identity = Identity { key, cluster_id: cluster_id.to_owned(), issued, outdated: Notify::new() };
         Ok(Self { identity: Arc::new(identity), accepts })
+    }
+
+    /// Replaces the certificate with one from a clock that is ahead by `lead`.
+    #[cfg(test)]
+    pub(super) async fn issue_ahead(&self, lead: Duration) {
+        let identity = &self.identity;
+        let issued = Issued::new(&*identity.key, &identity.cluster_id, SystemTime::now() + lead).await.unwrap();
+        *identity.issued.lock() = issued;
     }
 
     /// Id of the group.
@@ -127,7 +150,7 @@ impl PeerTls {
             // set back.
             let _ = tokio::time::timeout(RENEWAL, identity.outdated.notified()).await;
             while !identity.is_current() {
-                match Issued::new(&*identity.key, &identity.cluster_id).await {
+                match Issued::new(&*identity.key, &identity.cluster_id, SystemTime::now()).await {
                     Ok(new) => *identity.issued.lock() = new,
                     Err(error) => {
                         let error = format!("{:#}", anyhow::Error::from(error));
@@ -216,8 +239,7 @@ struct Issued {
 }
 
 impl Issued {
-    async fn new(key: &dyn Sign, cluster_id: &str) -> Result<Self, IdentityError> {
-        let at = SystemTime::now();
+    async fn new(key: &dyn Sign, cluster_id: &str, at: SystemTime) -> Result<Self, IdentityError> {
         let (certificate, key) = issue(key, cluster_id, at).await?;
         let key = rustls::crypto::ring::sign::any_supported_type(&key)?;
         Ok(Self { key: Arc::new(CertifiedKey::new(vec![certificate], key)), at })

@@ -64,6 +64,8 @@ pub(super) struct Inner {
     pub(super) group: watch::Receiver<GroupConfig>,
     pub(super) directory: Directory,
     pub(super) obstacles: Arc<Mutex<Obstacles>>,
+    /// See [`crate::ConsensusManager::observe_connections`].
+    pub(super) connection_problem: Mutex<Option<String>>,
     /// Whether this member may restart now: it is first in the restart queue, and the group can spare it.
     pub(super) has_turn: Arc<AtomicBool>,
     pub(super) contact: Arc<Contact>,

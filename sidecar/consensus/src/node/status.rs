@@ -74,6 +74,7 @@ impl Inner {
             (live.index, live.state.hash(), live.state.keyspace().count(), live.state.version())
         };
         let obstacles = self.obstacles.lock().clone();
+        let why_leaderless = self.connection_problem.lock().clone().or(obstacles.own);
         let has_foreign_votes = self
             .directory
             .charter()
@@ -114,7 +115,7 @@ impl Inner {
             role,
             term: metrics.current_term,
             leader,
-            problem: self.outdated_problem().or(obstacles.too_small).or(obstacles.own.filter(|_| leader.is_none())),
+            problem: self.outdated_problem().or(obstacles.too_small).or(why_leaderless.filter(|_| leader.is_none())),
             last_log_index: last_log.map_or(0, |last| last.index()),
             last_log_term: last_log.map_or(0, |last| last.committed_leader_id().term),
             applied_index,

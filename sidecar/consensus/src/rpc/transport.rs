@@ -30,6 +30,10 @@ pub trait PeerTransport: Send + Sync + 'static {
 pub enum TransportError {
     #[error("no connection to {address}: {cause}")]
     Unreachable { address: String, cause: String },
+    #[error(
+        "no connection to {address}: one side finds the other's certificate expired or not valid yet. Check the clocks of both machines"
+    )]
+    Clock { address: String },
     #[error("no reply from {address} within {} ms", timeout.as_millis())]
     Timeout { address: String, timeout: Duration },
     #[error("invalid reply from {address}: {cause}")]

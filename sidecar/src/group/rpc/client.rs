@@ -22,7 +22,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::frame::{FRAMES_MAX, read_frame, write_frames};
 use super::{HANDSHAKE_DEADLINE, KEEP_ALIVE, prepare};
-use crate::group::tls::PeerTls;
+use crate::group::tls::{PeerTls, is_clock_error};
 
 /// Number of consecutive timeouts after which the client reconnects. A single call may just be slow.
 const TIMEOUTS_MAX: u32 = 2;
@@ -40,7 +40,7 @@ struct PeerConnection {
     address: String,
     calls: mpsc::Sender<Call>,
     /// The reason why the connection has ended.
-    cause: Arc<OnceLock<String>>,
+    cause: Arc<OnceLock<TransportError>>,
     /// Number of consecutive timeouts.
     timeouts: u32,
 }
@@ -62,22 +62,34 @@ impl PeerConnection {
             // Keep `open` and the queue alive until the cause has been stored, because dropping them wakes the callers,
             // which then read the cause.
             let open = Mutex::new(HashMap::new());
-            let connecting = tokio::time::timeout(HANDSHAKE_DEADLINE, connect(connector, to));
+            let connecting = tokio::time::timeout(HANDSHAKE_DEADLINE, connect(connector, to.clone()));
             let exchanged = match connecting.await {
                 Ok(Ok(stream)) => exchange(stream, &mut queue, &open).await,
                 Ok(Err(error)) => Err(error),
                 Err(late) => Err(late.into()),
             };
-            let _ = ended.set(exchanged.err().map_or_else(String::new, |error| causes(&error)));
+            if let Err(error) = exchanged {
+                let _ = ended.set(transport_error(to, &error));
+            }
         });
         Self { address, calls, cause, timeouts: 0 }
     }
 
-    async fn call(&self, request: Bytes) -> Result<Bytes, String> {
+    async fn call(&self, request: Bytes) -> Result<Bytes, TransportError> {
         let (caller, reply) = oneshot::channel();
         // If the connection has ended, the reply channel is dropped, and the next line reports the cause.
         let _ = self.calls.send(Call { request, caller }).await;
-        reply.await.map_err(|_| self.cause.get().cloned().unwrap_or_default())
+        let closed =
+            || TransportError::Unreachable { address: self.address.clone(), cause: "connection closed".into() };
+        reply.await.map_err(|_| self.cause.get().cloned().unwrap_or_else(closed))
+    }
+}
+
+fn transport_error(address: String, error: &io::Error) -> TransportError {
+    if is_clock_error(error) {
+        TransportError::Clock { address }
+    } else {
+        TransportError::Unreachable { address, cause: causes(error) }
     }
 }
 
@@ -105,8 +117,9 @@ async fn exchange(
             }
         }
     };
+    // If writing fails, reading fails too, and only reading returns the reason why a peer has rejected the certificate.
     tokio::select! {
-        ended = sending => ended,
+        Ok(()) = sending => Ok(()),
         ended = receiving => ended,
     }
 }
@@ -142,7 +155,7 @@ impl PeerClient {
         let unreachable = |cause| TransportError::Unreachable { address: address(), cause };
         let connection = self.connection(peer, lane).map_err(|error| unreachable(error.to_string()))?;
         let outcome = match tokio::time::timeout(timeout, connection.call(request)).await {
-            Ok(reply) => reply.map_err(unreachable),
+            Ok(reply) => reply,
             Err(_) => Err(TransportError::Timeout { address: address(), timeout }),
         };
         self.note(peer.id(), lane, outcome.as_ref().err());
@@ -167,7 +180,7 @@ impl PeerClient {
         let Some(connection) = connections.get_mut(&(member, lane)) else { return };
         connection.timeouts = match error {
             Some(TransportError::Timeout { .. }) => connection.timeouts + 1,
-            Some(TransportError::Unreachable { .. }) => TIMEOUTS_MAX,
+            Some(TransportError::Unreachable { .. } | TransportError::Clock { .. }) => TIMEOUTS_MAX,
             _ => 0,
         };
         if connection.timeouts >= TIMEOUTS_MAX {
@@ -191,8 +204,13 @@ impl PeerTransport for PeerClient {
 pub(crate) fn channel(tls: ClientConfig, address: String) -> Channel {
     let connector = TlsConnector::from(Arc::new(tls));
     let connect = tower::service_fn(move |_: http::Uri| {
-        let connecting = connect(connector.clone(), address.clone());
-        async { connecting.await.map(TokioIo::new) }
+        let (connector, address) = (connector.clone(), address.clone());
+        async move {
+            match connect(connector, address.clone()).await {
+                Err(error) if is_clock_error(&error) => Err(io::Error::other(TransportError::Clock { address })),
+                connected => connected.map(TokioIo::new),
+            }
+        }
     });
     Endpoint::from_static("http://peer")
         .connect_timeout(HANDSHAKE_DEADLINE)

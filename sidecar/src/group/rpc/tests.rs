@@ -64,6 +64,10 @@ struct Running {
 
 impl Running {
     async fn start(id: u8, address: &str) -> Self {
+        Self::start_with(id, address, tls(id)).await
+    }
+
+    async fn start_with(id: u8, address: &str, tls: PeerTls) -> Self {
         let listener = TcpListener::bind(address).await.unwrap();
         let member = Member::new(pair(id).hotkey(), listener.local_addr().unwrap().to_string());
         let (echo, stop) = (Arc::new(Echo::default()), CancellationToken::new());
@@ -73,7 +77,7 @@ impl Running {
             quota_bytes: 0,
             clients: Clients::Outside,
         }));
-        let task = tokio::spawn(serve(listener, tls(id), None, echo.clone(), store, Handle::current(), stop.clone()));
+        let task = tokio::spawn(serve(listener, tls, None, echo.clone(), store, Handle::current(), stop.clone()));
         Self { member, echo, stop, task }
     }
 
@@ -98,6 +102,21 @@ async fn frame_arrives_with_the_hotkey_of_its_sender() {
     assert_eq!(*server.echo.heard.lock(), vec![pair(1).hotkey(); 2]);
     drop(client);
     server.stop().await;
+}
+
+#[tokio::test]
+async fn both_sides_learn_that_their_clocks_differ() {
+    for (minutes, is_rejected) in [(9, false), (60, true)] {
+        let ahead = tls(2);
+        ahead.issue_ahead(Duration::from_mins(minutes)).await;
+        let servers =
+            [Running::start(1, "127.0.0.1:0").await, Running::start_with(2, "127.0.0.1:0", ahead.clone()).await];
+        for (server, client) in servers.into_iter().zip([ahead, tls(1)]) {
+            let answer = PeerClient::new(client).ping(&server.member, TIMEOUT).await;
+            let address = server.stop().await.address;
+            assert_eq!(answer, if is_rejected { Err(TransportError::Clock { address }) } else { Ok(()) });
+        }
+    }
 }
 
 #[tokio::test]
