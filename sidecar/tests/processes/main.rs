@@ -9,6 +9,7 @@ mod chain;
 mod checkpoints;
 mod cli;
 mod commitments;
+mod damage;
 mod endpoints;
 mod gateway;
 mod group;
