@@ -213,7 +213,7 @@ def test_cancelled_waits_lose_no_change(tmp_path):
 def test_backlog_of_changes_lets_other_tasks_run(tmp_path):
     async def read(store, seen):
         async for event in store.watch(prefix="", after=0):
-            seen.append(event)  # noqa: PERF401
+            seen.append(event)
 
     async def use(store):
         await store.transaction(then=[Put(str(number), "") for number in range(100)])

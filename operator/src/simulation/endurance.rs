@@ -109,7 +109,7 @@ impl Validator {
                 self.working = digest;
             }
             Fate::Crashes | Fate::Idles => {
-                self.until("the rollback", |status| has(status, &digest, "RolledBack")).await
+                self.until("the rollback", |status| has(status, &digest, "RolledBack")).await;
             }
             Fate::Overtaken => self.until("the trial", |status| has(status, &digest, "Trial")).await,
             Fate::Missing => {
