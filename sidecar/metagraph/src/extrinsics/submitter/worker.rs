@@ -646,6 +646,7 @@ impl Worker {
             let error = SubmitError::Unknown { call: job.call(), extrinsic: last.hash, why };
             job.answer(Wait::Finalized, &Err(error));
         }
+        self.prune_journal();
         Ok(Turn::Done)
     }
 
@@ -689,12 +690,17 @@ impl Worker {
         let failed = SubmitError::of(&job.entry.request, &receipt, &result, blocks);
         job.answer(reached(&receipt), &failed.map_or_else(|| Ok(job.entry.submission()), Err));
         if finalized {
-            if let Err(error) = self.journal.prune() {
-                warn!(%error, "could not remove old results from the journal");
-            }
+            self.prune_journal();
             return Ok(Turn::Done);
         }
         Ok(Turn::Wait)
+    }
+
+    /// Removes old results. Call this whenever a request ends, because a hotkey may never get an extrinsic included.
+    fn prune_journal(&mut self) {
+        if let Err(error) = self.journal.prune() {
+            warn!(%error, "could not remove old results from the journal");
+        }
     }
 
     /// Returns the number of blocks to wait before the request can succeed. Returns `None` if `verdict` is not a wait,
@@ -724,6 +730,7 @@ impl Worker {
             Ok(Plan::Unchanged { block }) => {
                 self.record(job, |entry| entry.state = State::Unchanged { block }).await?;
                 job.answer(Wait::Finalized, &Ok(job.entry.submission()));
+                self.prune_journal();
                 return Ok(Turn::Done);
             }
             // Retry if the subtensor node has a newer block that it has not announced, because that block may allow the
