@@ -5,10 +5,11 @@
 //! them. Private addresses and the addresses of verified senders are exempt, because many clients can share them.
 
 use std::future::ready;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt as _;
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use http::Request;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_stream::wrappers::TcpListenerStream;
@@ -37,9 +38,18 @@ pub(crate) async fn serve(listener: TcpListener, gate: Arc<Gate>, stop: Cancella
             }
         }
     };
-    let incoming = TcpListenerStream::new(listener)
-        .filter(|next| ready(next.as_ref().map_or(true, |stream| may_connect(&gate, stream))));
+    let incoming =
+        connections(listener).filter(|next| ready(next.as_ref().map_or(true, |stream| may_connect(&gate, stream))));
     accept(incoming, LIMITS, &stop, |_| {}, serve).await;
+}
+
+/// Accepts connections that send each write immediately. The gate streams a response, so its head and body are often
+/// separate writes. With Nagle's algorithm, the body would wait 40 ms for the client's delayed acknowledgement.
+fn connections(listener: TcpListener) -> impl Stream<Item = io::Result<TcpStream>> {
+    TcpListenerStream::new(listener).inspect_ok(|stream| {
+        // This only fails if the client has already disconnected.
+        let _ = stream.set_nodelay(true);
+    })
 }
 
 /// Whether the client of a new connection may send requests. If not, dropping the stream resets the connection.
@@ -50,4 +60,17 @@ fn may_connect(gate: &Gate, stream: &TcpStream) -> bool {
         let _ = stream.set_zero_linger();
     }
     may_connect
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn responses_do_not_wait_for_acknowledgements() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let accepted = connections(listener).next().await.unwrap().unwrap();
+        assert!(accepted.nodelay().unwrap());
+    }
 }
