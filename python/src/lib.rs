@@ -40,7 +40,7 @@ mod _native {
     #[pymodule_export]
     use crate::keys::{SecretKey, decode_address, encode_address, ethereum_address, new_phrase, phrase_seed, verify};
     #[pymodule_export]
-    use crate::runtime::CancelToken;
+    use crate::runtime::{CancelToken, alive_tasks};
     #[pymodule_export]
     use crate::sidecar::{SidecarClient, SidecarEvents};
     #[pymodule_export]

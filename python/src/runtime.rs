@@ -51,6 +51,12 @@ fn existing_pool() -> Option<&'static Pool> {
     POOL.lock().filter(|pool| pool.process == std::process::id())
 }
 
+/// Number of tasks that are running or waiting. Tests read it to find leaks.
+#[pyfunction]
+pub(crate) fn alive_tasks() -> usize {
+    existing_pool().map_or(0, |pool| pool.runtime.metrics().num_alive_tasks())
+}
+
 #[pyfunction]
 fn halt_threads(py: Python<'_>) {
     if let Some(pool) = existing_pool() {

@@ -164,6 +164,7 @@ async fn run_with_retries(
     shared: Handle,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
+    subnet.metrics.set_group_runtime(Handle::current());
     let mut networks = subnet.network.clone();
     let listener = parts.listener.as_fd().try_clone_to_owned().context("--peer-listen")?.into();
     while let Some(Ok(group)) = stop.run_until_cancelled(named_group(&mut networks)).await {

@@ -1,6 +1,7 @@
 //! Sets up logs (one line per event on standard error), trace export to a collector, and [`metrics`].
 
 mod process;
+mod tasks;
 
 pub(crate) mod metrics;
 

@@ -18,6 +18,7 @@ __all__ = [
     "SymmetricKey",
     "UnsignedExtrinsic",
     "__version__",
+    "alive_tasks",
     "btauth_headers",
     "decode_address",
     "encode_address",
@@ -62,6 +63,8 @@ class _ExecutedFields(TypedDict):
 
 class _Turn(Protocol):
     def release(self) -> None: ...
+
+def alive_tasks() -> int: ...
 
 @final
 class CancelToken:

@@ -127,6 +127,8 @@ impl Backend {
     /// Returns the metrics in the Prometheus text format.
     pub(crate) fn report(&self) -> String {
         self.upstream.measure();
+        let tasks = tokio::runtime::Handle::current().metrics().num_alive_tasks();
+        self.metrics.tasks.set(tasks.try_into().unwrap_or(i64::MAX));
         self.metrics.cache_bytes.set(self.reads.bytes().try_into().unwrap_or(i64::MAX));
         if let Some(heads) = &self.blocks.borrow().heads {
             for (status, block) in [("best", &heads.best), ("final", &heads.finalized)] {

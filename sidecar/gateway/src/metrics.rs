@@ -18,6 +18,7 @@ pub(crate) struct Metrics {
     pub(crate) requests: Counter,
     pub(crate) rejections: Labelled<&'static str, Counter>,
     pub(crate) connections: Gauge,
+    pub(crate) tasks: Gauge,
     pub(crate) closed_connections: Counter,
     pub(crate) upstream_calls: Labelled<&'static str, Counter>,
     pub(crate) clients: Mutex<clients::ClientRates>,
@@ -42,6 +43,7 @@ impl Metrics {
         all.register("requests", "Calls received from clients", self.requests.clone());
         all.register("rejections", "Calls and connections rejected at a gateway limit", self.rejections.clone());
         all.register("connections", "Open client connections", self.connections.clone());
+        all.register("tasks", "Asynchronous tasks that are running or waiting", self.tasks.clone());
         all.register("closed_connections", "WebSockets that the gateway has closed", self.closed_connections.clone());
         all.register("upstream_calls", "Calls sent to chain endpoints", self.upstream_calls.clone());
         all.register("upstream_refusals", "Calls refused by a chain endpoint's rate limit", self.refusals.clone());

@@ -14,6 +14,7 @@ use prometheus_client::registry::{Registry as MetricRegistry, Unit};
 use sidecar_util::http::{EntryEvent, NodeKind, SubmissionState};
 
 use super::process::ProcessCollector;
+use super::tasks::TaskCollector;
 use crate::net::connections::Refusal;
 use crate::signer::SignerMetrics;
 use crate::wallet::WalletMetrics;
@@ -66,6 +67,7 @@ pub(crate) struct Metrics {
     probes: Family<ProbeLabels, Counter>,
     signer: SignerMetrics,
     wallet: WalletMetrics,
+    tasks: TaskCollector,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -173,6 +175,8 @@ impl Metrics {
         let signer = SignerMetrics::register(&mut registry);
         let wallet = WalletMetrics::register(&mut registry);
         registry.register_collector(Box::new(gauges));
+        let tasks = TaskCollector::default();
+        registry.register_collector(Box::new(tasks.clone()));
         let mut process = MetricRegistry::default();
         process.register_collector(Box::new(ProcessCollector { started_at: SystemTime::now() }));
         Self {
@@ -191,7 +195,13 @@ impl Metrics {
             probes,
             signer,
             wallet,
+            tasks,
         }
+    }
+
+    /// Adds the tasks of the group's own runtime to the count of tasks.
+    pub(crate) fn set_group_runtime(&self, runtime: tokio::runtime::Handle) {
+        self.tasks.set_group_runtime(runtime);
     }
 
     /// The counters of the signer.
