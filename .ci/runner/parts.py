@@ -24,6 +24,8 @@ STEPS: dict[str, Callable[[Step], object]] = {
     "compatibility": python.compatibility,
     "subnet": partial(python.subnet, marks="not slow"),
     "subnet-slow": partial(python.subnet, marks="slow"),
+    "endurance-short": partial(python.endurance, percent=0),
+    "endurance-full": partial(python.endurance, percent=100),
     "sdk": python.sdk,
     "schemathesis": python.schemathesis,
     "soak": python.soak,
@@ -53,7 +55,7 @@ PRIVILEGED = {*cluster.STEPS, "judges-all", "two-clusters", "upgrade", "installs
 # The parts of `make test-all`. `.ci/run` runs the first three, and has a fixed budget: a test that enters them pushes
 # another one out.
 ALL = {
-    "quick": ["rust", "python", "compatibility", "subnet"],
+    "quick": ["rust", "python", "compatibility", "subnet", "endurance-short"],
     "runner": ["runner"],
     "tour": ["tour"],
     "weights": ["rust-weights"],
@@ -82,7 +84,7 @@ LONG = {
     "clients-long": ["conformance-gateway", "subnets", "newest", "behaviour"],
     "python-long": ["python-versions", "system-pythons"],
     "soak": ["soak"],
-    "endurance": ["simulate-releases"],
+    "endurance": ["endurance-full", "simulate-releases"],
     "wheels": ["wheels"],
     "packages": ["installs", "publish"],
     "upgrade": ["upgrade"],

@@ -63,6 +63,13 @@ def subnet(step: Step, *, marks: str) -> None:
     step.pytest("e2e/subnet", "-n", "3", "--dist=worksteal", "-m", f"not long and {marks}", PYTHONPATH=path)
 
 
+def endurance(step: Step, *, percent: int) -> None:
+    """Repeat each operation, and check that no process grows. With 0 percent, the tests run in their short form."""
+    # The tests of one file share their processes.
+    arguments = ["-n", "3", "--dist=loadfile"]
+    step.pytest("e2e/endurance", *arguments, PYTHONPATH=f"{BIN}/package", TEST_ENDURANCE_PERCENT=str(percent))
+
+
 def soak(step: Step) -> None:
     """The long forms of three Python tests: a validator under faults, exits with waiting threads, and forks."""
     install(PYTHON, BIN / "wheels", "mycelium-bittensor")

@@ -120,6 +120,7 @@ class Process:
 
     def __init__(self, log: Path, command: list[object], env: Mapping[str, str], *, piped: bool = False) -> None:
         self.log = log
+        self.command = command
         with log.open("ab") as file:
             self.popen = subprocess.Popen(
                 list(map(str, command)),
@@ -338,11 +339,11 @@ class World:
         """The URL that new sidecars and programs get."""
         return self.gateway or self.chain.url
 
-    def start_gateway(self) -> None:
+    def start_gateway(self, *flags: object) -> Process:
         """Put a gateway in front of the chain."""
         port = free_port()
         command: list[object] = [SIDECAR, "gateway", "--listen", f"127.0.0.1:{port}", "--endpoint", self.chain.url]
-        gateway = self.start("gateway", command, {})
+        gateway = self.start("gateway", [*command, *flags], {})
 
         def ready() -> bool:
             assert gateway.popen.poll() is None, "the gateway has ended"
@@ -353,6 +354,7 @@ class World:
 
         until("the gateway", ready)
         self.gateway = f"ws://127.0.0.1:{port}"
+        return gateway
 
     def node(self, key: Key, *flags: object, mode: str = "sidecar", netuid: int = 1) -> Node:
         """Start a sidecar."""
