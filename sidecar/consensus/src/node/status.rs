@@ -115,7 +115,11 @@ impl Inner {
             role,
             term: metrics.current_term,
             leader,
-            problem: self.outdated_problem().or(obstacles.too_small).or(why_leaderless.filter(|_| leader.is_none())),
+            problem: self
+                .outdated_problem()
+                .or(self.space_problem())
+                .or(obstacles.too_small)
+                .or(why_leaderless.filter(|_| leader.is_none())),
             last_log_index: last_log.map_or(0, |last| last.index()),
             last_log_term: last_log.map_or(0, |last| last.committed_leader_id().term),
             applied_index,
@@ -137,6 +141,18 @@ impl Inner {
             return None;
         }
         Some(ConsensusError::Outdated { kept: folder::outdated_path(&self.folder) }.to_string())
+    }
+
+    /// Describes the problem if this member cannot write its log.
+    fn space_problem(&self) -> Option<String> {
+        if !self.link().is_ok_and(|link| link.disk.log.waits_for_space()) {
+            return None;
+        }
+        Some(format!(
+            "the volume of `{}` is full, so this member receives no new data: enlarge the volume, or delete files outside \
+             that folder and `signer`",
+            self.folder.display()
+        ))
     }
 
     /// Returns the replication progress of each member. Empty unless this member is the leader.

@@ -288,6 +288,29 @@ async fn hanging_disk_does_not_separate_a_member_from_its_leader() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn member_that_answers_but_cannot_write_is_not_caught_up() {
+    let group = formed().await;
+    let (leader, [stuck, _]) = group.leader_and_followers().await;
+    let caught_up = |group: &Group| {
+        let progress = group.get(leader).progress();
+        progress.iter().filter(|(id, progress)| *id != group.get(leader).node_id && progress.is_caught_up()).count()
+    };
+    let link = group.get(stuck).link().unwrap();
+    link.disk.log.hang_for_test(true);
+    group.members[&leader].1.execute(put("a", "1")).await.unwrap().unwrap();
+    assert_eq!(caught_up(&group), 2, "a short delay is normal");
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    let while_stuck = caught_up(&group);
+    link.disk.log.hang_for_test(false);
+    assert_eq!(while_stuck, 1);
+    group.until(|group| caught_up(group) == 2).await;
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    assert_eq!(caught_up(&group), 2, "an idle member owes nothing");
+    drop(link);
+    group.end().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn member_with_a_disk_error_stops_and_reports_the_cause() {
     let group = formed().await;
     let (leader, [one, other]) = group.leader_and_followers().await;

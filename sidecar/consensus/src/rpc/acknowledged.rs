@@ -8,15 +8,24 @@
 //! A member acknowledges only what is on its disk, and only a later leader can make it remove those entries. So a
 //! restart, a slow disk or a lost message never makes a member look outdated. A new leader starts without any records,
 //! and cannot tell an outdated member from one that is behind.
+//!
+//! A member can also answer heartbeats without being able to write, as on a full volume. It then stops acknowledging
+//! entries, and does not count as caught up, however few it lacks.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use openraft::metrics::RaftMetrics;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::rpc::messages::Appended;
 use crate::rpc::progress::Progress;
 use crate::types::type_config::{LeaderId, LogId, NodeId, TypeConfig};
+
+/// Time without a new acknowledgement after which a member that lacks entries no longer counts as caught up. Even a slow
+/// disk flushes sooner.
+const STALLED_AFTER: Duration = Duration::from_secs(3);
 
 /// The records of this member's latest term as the leader.
 #[derive(Default)]
@@ -29,6 +38,8 @@ pub(crate) struct Acknowledged {
     pub(crate) last: Option<LogId>,
     /// Whether the member has since denied an entry that it had acknowledged.
     pub(crate) is_outdated: bool,
+    /// When the leader first sent later entries than `last`.
+    awaited_since: Option<Instant>,
 }
 
 /// An append request that has received a reply.
@@ -53,7 +64,18 @@ impl Acknowledgements {
         let mut all = self.0.lock();
         all.retain(|(of, _), _| *of >= leader);
         let known = all.entry((leader, member)).or_default();
-        known.last = known.last.max(last);
+        if last > known.last {
+            (known.last, known.awaited_since) = (last, None);
+        }
+    }
+
+    /// Records that the leader is sending the log up to `last` to a member.
+    pub(crate) fn await_up_to(&self, leader: LeaderId, member: NodeId, last: Option<LogId>) {
+        let mut all = self.0.lock();
+        let known = all.entry((leader, member)).or_default();
+        if last > known.last {
+            known.awaited_since.get_or_insert_with(Instant::now);
+        }
     }
 
     /// Records the reply to an append, and returns whether openraft may see it.
@@ -78,8 +100,11 @@ impl Acknowledgements {
 
     /// Returns the replication progress of a member. openraft's figures for an outdated member no longer apply.
     pub(crate) fn progress(&self, member: NodeId, metrics: &RaftMetrics<TypeConfig>) -> Progress {
-        if self.of(metrics.vote.leader_id, member).is_outdated {
+        let known = self.of(metrics.vote.leader_id, member);
+        if known.is_outdated {
             Progress::default()
+        } else if known.awaited_since.is_some_and(|since| since.elapsed() > STALLED_AFTER) {
+            Progress { missing: None, ..Progress::of(member, metrics) }
         } else {
             Progress::of(member, metrics)
         }

@@ -283,6 +283,9 @@ impl Peer {
         let timeout = if rpc.entries.is_empty() { heartbeat_timeout } else { self.link.timing.lease };
         let (vote, previous, last) = (rpc.vote, rpc.prev_log_id, rpc.last_log_id());
         let known = self.link.acknowledgements.of(vote.leader_id, self.target);
+        if !rpc.entries.is_empty() {
+            self.link.acknowledgements.await_up_to(vote.leader_id, self.target, last);
+        }
         let request = if known.is_outdated { RequestBody::Outdated(vote) } else { RequestBody::Append(rpc) };
         let reply = self.call(RPCTypes::AppendEntries, request, timeout).await?;
         let ReplyBody::Append(appended) = reply else { return Err(unexpected(&reply)) };
@@ -324,6 +327,7 @@ impl Peer {
         chunk_timeout: Duration,
     ) -> Result<SnapshotResponse, StreamingError<TypeConfig>> {
         self.check_acknowledged(vote).await?;
+        self.link.acknowledgements.await_up_to(vote.leader_id, self.target, snapshot.meta.last_log_id);
         let total = snapshot.snapshot.size;
         let (mut offset, mut rewinds) = (0, 0);
         loop {

@@ -17,7 +17,7 @@ pub(crate) const LAG_MAX: u64 = 64;
 pub(crate) struct Progress {
     /// Time since the last reply, in milliseconds.
     pub(crate) silence_ms: Option<u64>,
-    /// Number of log entries that the member lacks.
+    /// Number of log entries that the member lacks. `None` if that is unknown, or if it has stopped writing them.
     pub(crate) missing: Option<u64>,
 }
 

@@ -101,6 +101,8 @@ struct State {
     is_closed: bool,
     /// Whether the writer has taken work and not finished it.
     is_writing: bool,
+    /// Whether the writer cannot continue, because the volume has no space for the next file.
+    waits_for_space: bool,
     /// The first write error.
     error: Option<String>,
 }
@@ -179,6 +181,11 @@ impl Log {
     /// Returns a receiver for whether the volume is full. The log updates the value after each flush.
     pub(crate) fn full(&self) -> watch::Receiver<bool> {
         self.shared.is_full.subscribe()
+    }
+
+    /// Returns whether the log cannot be written until the volume has more space.
+    pub(crate) fn waits_for_space(&self) -> bool {
+        self.shared.state.lock().waits_for_space
     }
 
     pub(crate) fn check_space(&self) {

@@ -7,7 +7,8 @@ use sidecar_util::Hotkey;
 
 /// How to repair a member whose disk has lost data.
 const REPAIR: &str = "check the volume, then delete the folder `group` on it. The member joins again and gets all data \
-    from the others, if their majority is online. If several members are damaged, restore one at a time";
+    from the others, if their majority is online. If several members are damaged, restore one at a time. A member without others \
+    loses the store, and needs a backup";
 
 /// An error of [`crate::ConsensusManager`].
 #[derive(Debug, thiserror::Error)]

@@ -130,12 +130,18 @@ impl Writer {
         Ok(())
     }
 
-    /// Fails if a file of the log was deleted. Writing to such a file still succeeds, but a restart loses its records.
+    /// Fails if a file of the log was deleted or emptied. Writing to such a file still succeeds, but a restart loses its
+    /// records.
     fn check_files(&self) -> io::Result<()> {
         for segment in self.old.iter().chain([&self.segment]) {
-            if !segment.path.try_exists()? {
-                return Err(io::Error::other(ConsensusError::Missing { file: segment.path.clone() }));
-            }
+            let file = || segment.path.clone();
+            let loss = match segment.path.metadata() {
+                Ok(metadata) if metadata.len() == SEGMENT_BYTES as u64 => continue,
+                Ok(_) => ConsensusError::Damaged { file: file(), offset: 0 },
+                Err(error) if error.kind() == io::ErrorKind::NotFound => ConsensusError::Missing { file: file() },
+                Err(error) => return Err(error),
+            };
+            return Err(io::Error::other(loss));
         }
         Ok(())
     }
@@ -165,7 +171,11 @@ impl Writer {
     /// Writes the batch, and continues it in the next file.
     fn start_next(&mut self, batch: &mut Batch, mark: Mark) -> io::Result<()> {
         let prepared = self.next.take().and_then(|next| next.join().ok()?.ok());
-        let next = prepared.map_or_else(|| self.create_next(), Ok)?;
+        let next = match prepared {
+            // Somebody may have deleted the file, which has no records yet.
+            Some(prepared) if prepared.path.exists() => prepared,
+            _ => self.create_next()?,
+        };
         self.segment.encode(&mut batch.bytes, batch.start, Kind::End, &());
         self.flush(batch)?;
         self.segment.sync()?;
@@ -183,9 +193,13 @@ impl Writer {
             match Segment::create(&self.folder, self.segment.number + 1) {
                 Err(error) if is_full(&error) && !self.shared.state.lock().is_closed => {
                     tracing::warn!(folder = %self.folder.display(), "the volume is full: the log waits for space");
+                    self.shared.state.lock().waits_for_space = true;
                     std::thread::sleep(FULL_PAUSE);
                 }
-                created => return created,
+                created => {
+                    self.shared.state.lock().waits_for_space = false;
+                    return created;
+                }
             }
         }
     }

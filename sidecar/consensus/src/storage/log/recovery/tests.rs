@@ -104,6 +104,30 @@ fn running_log_confirms_nothing_after_its_file_was_deleted() {
 }
 
 #[test]
+fn running_log_confirms_nothing_after_its_file_was_emptied() {
+    let folder = folder_with(1, |_| {});
+    let disk = open_disk(folder.path()).unwrap();
+    fs::write(file(&folder, 1), "").unwrap();
+    let error = futures::executor::block_on(disk.log.save_vote(Vote::new(2, 1))).unwrap_err();
+    assert!(error.to_string().contains("0001.log` is damaged"), "{error}");
+}
+
+#[test]
+fn running_log_replaces_a_deleted_file_that_had_no_records() {
+    let folder = folder_with(0, |_| {});
+    let disk = open_disk(folder.path()).unwrap();
+    append(&disk.log, (0..5).map(|index| put(1, index, ENTRY_BYTES)));
+    let deadline = std::time::Instant::now() + std::time::Duration::from_mins(1);
+    while fs::remove_file(file(&folder, 2)).is_err() {
+        assert!(std::time::Instant::now() < deadline, "the next file is not created in advance");
+        std::thread::yield_now();
+    }
+    append(&disk.log, (5..9).map(|index| put(1, index, ENTRY_BYTES)));
+    drop(disk);
+    assert_eq!(all(&open_disk(folder.path()).unwrap().log).len(), 9);
+}
+
+#[test]
 fn crash_during_the_first_start_is_not_damage() {
     let steps: [fn(&Path); 4] = [
         |_| {},
