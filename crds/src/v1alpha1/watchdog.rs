@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// When the operator replaces a pod that runs but does not work. Epochs count only while chain, endpoint and signer work.
 ///
-/// Example: `{restartBeforeCutoff: true}`
+/// Example: `{restartAfterEpochs: 3}`
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct WatchdogSpec {
@@ -23,7 +23,8 @@ pub struct WatchdogSpec {
     #[schemars(range(min = 1, max = 100))]
     pub restart_after_epochs: Option<u32>,
     /// Restart a validator that has stopped setting weights, in time for it to set new ones before the activity cutoff. It is not
-    /// restarted again until it has set weights or a full cutoff has passed. Only for validators. Default: false.
+    /// restarted again until it has set weights or a full cutoff has passed. Only for validators. Default: true
+    /// if the pod has a state volume or another PersistentVolumeClaim, because a restart then keeps its scores.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart_before_cutoff: Option<bool>,
     /// Restart the pod after the `Serving` condition has been false for this many seconds, 60 to 86400. Choose a value

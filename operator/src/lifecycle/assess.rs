@@ -378,7 +378,7 @@ impl Judge<'_> {
     /// Returns the deadline of `watchdog.restartBeforeCutoff`, which only applies to a validator that has set weights
     /// before.
     fn before_cutoff(&self, metagraph: &Metagraph, since: u64) -> Option<Deadline<u64>> {
-        let is_enabled = self.facts.workload.spec.watchdog.restart_before_cutoff == Some(true);
+        let is_enabled = self.facts.workload.spec.watchdog.restart_before_cutoff.unwrap_or(self.facts.keeps_data());
         let has_set_weights = self.history.working.as_ref()?.proof == Proof::Weights;
         if !is_enabled || !has_set_weights {
             return None;

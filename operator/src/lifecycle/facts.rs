@@ -15,6 +15,7 @@ use crate::model::workload::Workload;
 use crate::probes::chains::ChainState;
 use crate::probes::registries::Checks;
 use crate::probes::sidecars::PollResult;
+use crate::resources::claim;
 use crate::rollout::decide::DisruptionReason;
 
 #[derive(Clone, Copy)]
@@ -92,6 +93,12 @@ impl<'a> Facts<'a> {
     /// Returns whether the program's files are copied before an update (`watchdog.copyFiles`, true by default).
     pub(super) fn copies_files(&self) -> bool {
         self.workload.spec.watchdog.copy_files.unwrap_or(true)
+    }
+
+    /// Returns whether the running pod has a volume for its data, so that a restart keeps its scores.
+    pub(super) fn keeps_data(&self) -> bool {
+        let mut own = self.workload.spec.template.spec.read().volumes.into_iter().flatten();
+        self.pod.and_then(claim::mounted_by_program).is_some() || own.any(|one| one.persistent_volume_claim.is_some())
     }
 
     /// Returns whether the user has made a request, such as a restart, by putting `annotation` on the running pod.

@@ -195,7 +195,6 @@ pub(super) fn hang(registry: &Registry) -> Result<()> {
         json!({ "tempo": 40, "weights_rate_limit": 1, "commit_reveal": false, "activity_cutoff_factor_milli": 8000 });
     let follower = Follower::with(Subnet::start_with("hang", &rules)?, registry, &program(setup), |spec| {
         spec["state"] = json!({ "path": "/state" });
-        spec["watchdog"] = json!({ "restartBeforeCutoff": true });
     })?;
     let subnet = &follower.subnet;
     until_verdict(&follower, "restarts the pod unless it sets weights")?;
