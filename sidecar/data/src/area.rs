@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 /// Name of the directory on the state volume that contains Mycelium's own files.
 pub const INTERNAL: &str = ".mycelium-state";
-/// The directory of the volume that is mounted at `/code`.
+/// The directory of the volume that is mounted at `/code`. Without `spec.source`, it contains only [`Area::Bittensor`].
 pub const SOURCE: &str = ".mycelium-state/source";
 /// Path of the marker file that tells the installer that the checkout was restored without its code.
 pub const NEEDS_CODE: &str = "/code/subnet/.mycelium-needs-code";
@@ -31,7 +31,7 @@ pub enum Area {
     Replaced,
     /// The home directory.
     Home,
-    /// `~/.bittensor`.
+    /// `~/.bittensor`. A validator with a wallet also has this area if it runs from an image.
     Bittensor,
 }
 
@@ -129,10 +129,16 @@ impl Tree {
         if relative.ancestors().any(is_blocked) { None } else { Some(self.root.join(relative)) }
     }
 
-    /// Returns the areas that a copy of this tree covers: all areas if the tree has a git checkout, and otherwise only
-    /// the state directory.
+    /// Returns the areas that a copy of this tree covers: all areas if the tree has a git checkout, and otherwise the
+    /// state directory, with `~/.bittensor` if the tree has it.
     pub fn areas(&self) -> Vec<Area> {
-        let has_checkout = self.directory(Area::Checkout.path()).is_some_and(|checkout| checkout.exists());
-        if has_checkout { Area::ALL.into() } else { vec![Area::State] }
+        let has = |area: Area| self.directory(area.path()).is_some_and(|directory| directory.exists());
+        if has(Area::Checkout) {
+            Area::ALL.into()
+        } else if has(Area::Bittensor) {
+            vec![Area::State, Area::Bittensor]
+        } else {
+            vec![Area::State]
+        }
     }
 }

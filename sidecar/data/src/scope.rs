@@ -70,4 +70,10 @@ pub struct Settings {
 impl Settings {
     /// Name of the environment variable that contains the settings.
     pub const VARIABLE: &str = "MYCELIUM_STATE_SETTINGS";
+
+    /// Removes the areas that this pod's checkpoints neither save nor restore.
+    pub fn in_checkpoint(&self, mut areas: Vec<Area>) -> Vec<Area> {
+        areas.retain(|area| self.has_source || matches!(area, Area::State | Area::Bittensor));
+        areas
+    }
 }

@@ -45,7 +45,7 @@ pub(crate) fn apply(directory: &Directory, snapshot: &Snapshot, settings: &Setti
 fn restored_scope(files: &Files, settings: &Settings) -> Scope {
     let mut scope = files.scope.clone();
     scope.omitted.retain(|class| *class != Class::Code);
-    scope.areas.retain(|area| *area == Area::State || settings.has_source);
+    scope.areas = settings.in_checkpoint(scope.areas);
     scope
 }
 

@@ -54,13 +54,13 @@ impl Planner {
     }
 
     fn scope(&self) -> Scope {
-        let areas = if self.settings.has_source { self.volume.areas() } else { vec![Area::State] };
+        let areas = self.settings.in_checkpoint(self.volume.areas());
         Scope { has_whole_state: true, ..Scope::new(areas, &OMITTED, &self.settings.exclude) }
     }
 
     /// Whether a checkpoint can contain more than `state.path`.
     pub(super) fn has_more_than_state(&self) -> bool {
-        self.settings.has_source || self.settings.update.is_some()
+        self.scope().areas != [Area::State] || self.settings.update.is_some()
     }
 
     /// Reads the files for the next checkpoint. `is_last` marks the final checkpoint of a stopping pod, which has no
@@ -165,7 +165,7 @@ impl Planner {
         }
         let Description { revision, mut scope, .. } = Description::read(&sets.tree(COPY)).ok()?;
         scope.omitted.push(Class::Code);
-        scope.areas.retain(|area| *area == Area::State || self.settings.has_source);
+        scope.areas = self.settings.in_checkpoint(scope.areas);
         let mut selection = Selection::new(&sets.tree(COPY), scope).ok()?;
         present.scope.skipped.iter().for_each(|one| selection.skip(one.clone()));
         Some((revision, scan::read_unused(&selection, self.limit.bytes.saturating_sub(present.bytes())).ok()?))

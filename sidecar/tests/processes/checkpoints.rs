@@ -177,6 +177,40 @@ fn files_follow_the_active_replica() {
 }
 
 #[test]
+fn bittensor_directory_of_an_image_is_part_of_every_copy() {
+    const FILE: &str = ".mycelium-state/source/home/.bittensor/subnet/scores";
+    let chain = Devchain::start(&STAKES);
+    let replicas = Replicas::start(&chain, 1);
+    let pod = &replicas.pods[0];
+    let volume = restore(pod);
+    fs::create_dir_all(volume.join(FILE).parent().unwrap()).unwrap();
+    fs::write(volume.join(FILE), "old").unwrap();
+    let read = |volume: &Path| fs::read_to_string(volume.join(FILE)).unwrap();
+    let state = |volume: &Path, args: &[&str], input: Stdio| {
+        let output = command(pod, &["state"]).args(args).arg("--dir").arg(volume).stdin(input).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        output.stdout
+    };
+
+    let saver = save_often(pod);
+    assert_eq!(saved(pod).reason, None);
+    drop(saver);
+    assert_eq!(read(restored(pod).path()), "old", "the checkpoint");
+
+    for flags in [&[][..], &["--all"]] {
+        fs::write(pod.path("archive"), state(&volume, &[&["export"], flags].concat(), Stdio::null())).unwrap();
+        let new = tempfile::tempdir().unwrap();
+        state(new.path(), &[&["import"], flags].concat(), File::open(pod.path("archive")).unwrap().into());
+        assert_eq!(read(new.path()), "old", "the backup with {flags:?}");
+    }
+
+    state(&volume, &["switch", "--to=new", "--id=1"], Stdio::null());
+    fs::write(volume.join(FILE), "new").unwrap();
+    state(&volume, &["switch", "--to=old", "--id=1"], Stdio::null());
+    assert_eq!(read(&volume), "old", "the rollback");
+}
+
+#[test]
 fn database_of_a_busy_writer_is_consistent() {
     const CHECKPOINTS: usize = 4;
     let bank = || {

@@ -33,7 +33,7 @@ async fn restore(directory: &Directory, client: &Client, settings: &Settings) ->
     let unwritable = || directory.unwritable();
     directory.finish().with_context(unwritable)?;
     let own_run = directory.run()?;
-    let has_files = directory.has_data(if settings.has_source { &Area::ALL } else { &[Area::State] });
+    let has_files = directory.has_data(&settings.in_checkpoint(Area::ALL.into()));
     // Never replace files without a run number: they predate the first checkpoint, so no other copy exists.
     let is_newer = |checkpoint: &Checkpoint| !has_files || own_run.is_some_and(|run| run < checkpoint.run);
 
