@@ -7,12 +7,9 @@ spec:
   hotkeySecretRef:
     name: val-git-hotkey
   wallet: {}
-  state: {}
   source:
     repository: https://git.example/my-subnet.git
   updates: {}
-  watchdog:
-    restartBeforeCutoff: true
   template:
     spec:
       containers:

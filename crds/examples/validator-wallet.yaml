@@ -7,9 +7,6 @@ spec:
   hotkeySecretRef:
     name: val-4-hotkey
   wallet: {}
-  state: {}
-  watchdog:
-    restartBeforeCutoff: true
   template:
     spec:
       containers:

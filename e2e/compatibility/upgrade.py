@@ -316,3 +316,65 @@ def test_validator_keeps_its_pod_scores_and_history_and_takes_an_update(
     until("an update by the new operator", lambda: has_set_weights_with(digest))
     assert int(in_program(starts)) == starts_before + 1
     assert revisions(status()["history"]) > revisions(kept)
+
+
+def containers() -> dict[str, object]:
+    """Pod, process and restart count of each container of the subnets' code, by its name and its pod's name."""
+    found: dict[str, object] = {}
+    for one in json.loads(cluster("kubectl", "get", "pods", "--output=json"))["items"]:
+        for container in one["status"].get("containerStatuses", []):
+            life = (one["metadata"]["uid"], container.get("containerID"), container["restartCount"])
+            found[f"{one['metadata']['name']}/{container['name']}"] = life
+    return found
+
+
+def has_settled(sidecar_tag: str) -> bool:
+    """Whether each validator and miner is up to date, and its sidecar has this tag."""
+    for workload in json.loads(cluster("kubectl", "get", "validators,miners", "--output=json"))["items"]:
+        conditions = workload.get("status", {}).get("conditions", [])
+        if not {one["type"] for one in conditions if one["status"] == "True"} >= {"Ready", "UpToDate"}:
+            return False
+    images = cluster("kubectl", "get", "pods", "--output=jsonpath={.items[*].status.initContainerStatuses[0].image}")
+    return all(sidecar_tag in image for image in images.split())
+
+
+@pytest.mark.usefixtures("_empty_cluster")
+def test_fleet_of_the_last_release_gets_new_defaults_only_with_its_next_pods() -> None:
+    earlier = build_release(LATER[-1])
+    earlier_tag = install(earlier, earlier / "target", has_gateway=True)
+    miner_key = re.findall(r'{"accountId.*', (ROOT / "e2e/quickstart.yaml").read_text())[3]
+    cluster("kubectl", "create", "secret", "generic", "miner", f"--from-literal=hotkey={miner_key}")
+    for name, netuid in (("second", 2), ("third", 3)):
+        apply("Network", name, {"netuid": netuid, "allowPrivateAddresses": True})
+    image = "localhost/mycelium/example:dev"
+    main = {"name": "main", "image": image, "args": ["-c", VALIDATOR.replace("/scores/starts", "/dev/null")]}
+    server = {"name": "server", "image": image, "args": ["-m", "http.server", "8091"]}
+
+    def spec(secret: str, *programs: object, **fields: object) -> dict[str, object]:
+        template = {"spec": {"containers": programs, "terminationGracePeriodSeconds": 1}}
+        return {"hotkeySecretRef": {"name": secret}, "template": template, **fields}
+
+    apply("Validator", "first", spec("hotkey", main, wallet={}))
+    apply("Validator", "second", spec("hotkey", main, server, networkRef={"name": "second"}, wallet={}, state={}))
+    apply("Validator", "third", spec("hotkey", main, networkRef={"name": "third"}))
+    apply("Miner", "first", spec("miner", server, wallet={}, axon={"exposure": "ClusterIP"}))
+    until("the fleet", lambda: has_settled(earlier_tag) and status().get("watchdog", {}).get("proof") == "Weights")
+    before = containers()
+    assert len(before) == 5
+
+    tag = install(ROOT, BUILT.parent, has_gateway=True)
+    until("the new sidecars", lambda: has_settled(tag))
+    block = status()["neuron"]["lastWeightsBlock"]
+    until("new weights", lambda: status()["neuron"]["lastWeightsBlock"] > block and has_settled(tag))
+    assert containers() == before
+
+    def replace_pod() -> None:
+        uid = pod("first")["metadata"]["uid"]
+        cluster("kubectl", "delete", "pod", "validator-first")
+        until("the next pod", lambda: pod("first")["metadata"]["uid"] != uid and in_program("print(1)") == "1")
+
+    files = "[pathlib.Path.home() / '.bittensor' / name for name in ('miners/scores', 'scores')]"
+    replace_pod()
+    in_program(f"import pathlib; [file.write_text('7') for file in {files}]")
+    replace_pod()
+    assert in_program(f"import pathlib; print(*[file.read_text() for file in {files}])") == "7 7"

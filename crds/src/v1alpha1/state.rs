@@ -11,14 +11,14 @@ use super::CheckpointSpec;
 /// Example: `{path: /app/data, size: 10Gi}`
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(validation = Rule::new("has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)")
-    .message("state.storageClassName cannot be changed: remove state, delete its PersistentVolumeClaim, and add state again"))]
+    .message("state.storageClassName cannot be changed: remove state, add it again with the new class, and then delete its PersistentVolumeClaim"))]
 #[x_kube(validation = Rule::new("!isQuantity(string(oldSelf.size)) || isQuantity(string(self.size))")
     .message("state.size is not a valid quantity: enter a size such as 10Gi"))]
 #[serde(rename_all = "camelCase")]
 pub struct StateSpec {
     /// Path of the volume in your container. Must start with `/` or `~/`, where `~` is the container's `HOME`
     /// environment variable in `template`, or `/root` if unset. Default: `~/.bittensor/miners`, where code based on the
-    /// subnet template stores its scores.
+    /// subnet template stores its scores. If you change the path, the volume's files move with it.
     #[serde(default = "StateSpec::default_path")]
     #[schemars(length(min = 1, max = 512))]
     pub path: String,
@@ -45,14 +45,19 @@ pub struct StateSpec {
 }
 
 impl StateSpec {
+    /// Returns the settings of the state volume that `source` or a Validator's `wallet` implies. Its user has not
+    /// chosen a size, so it has room for Python environments, or for the subnet template's 20 GB of logs.
+    pub fn implied() -> Self {
+        let size = Quantity("30Gi".into());
+        Self { path: Self::default_path(), size, storage_class_name: None, checkpoint: None, exclude: Vec::new() }
+    }
+
     /// Returns the state volume settings for a workload with `source`. The API server fills in the default size, so
     /// that value counts as not set.
     pub fn with_source(own: Option<Self>) -> Self {
-        let (path, size) = (Self::default_path(), Self::default_size());
-        let mut state =
-            own.unwrap_or(Self { path, size, storage_class_name: None, checkpoint: None, exclude: Vec::new() });
+        let mut state = own.unwrap_or_else(Self::implied);
         if state.size == Self::default_size() {
-            state.size = Quantity("30Gi".into());
+            state.size = Self::implied().size;
         }
         state
     }

@@ -105,7 +105,8 @@ pub struct ValidatorSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wallet: Option<WalletSpec>,
     /// Persistent volume for your own files, such as scores. It is mounted in the containers in `sidecar.containers`
-    /// and follows `storage.retention`. Default: files are lost when the pod is replaced.
+    /// and follows `storage.retention`. With `wallet`, it also stores the rest of `~/.bittensor`. Default: a 30Gi volume
+    /// if `wallet` or `source` is set, and otherwise none.
     ///
     /// Example: `{}`
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -371,6 +371,15 @@ impl Next<'_> {
         let Finding::Works(proof) = finding else { return };
         working.proof = working.proof.max(*proof);
         working.images.extend(images::of(pod));
+        // The revision may have been recreated with newer defaults. A rollback to the earlier manifest would then start
+        // without the volume that now contains the scores.
+        let defaults = |pod: &Pod| pod.metadata.annotations.as_ref()?.get(labels::POD_DEFAULTS).cloned();
+        if let Some(source) = self.target.source_of(pod)
+            && defaults(source) == defaults(pod)
+            && defaults(source) != defaults(&working.pod)
+        {
+            working.pod = source.clone().into();
+        }
         // An entry for a tag that had moved to another image no longer applies once the tag resolves to the working
         // image again. If that entry has failed, only a pod that was created since can show this.
         for entry in &mut self.history.entries {

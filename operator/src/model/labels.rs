@@ -57,6 +57,8 @@ pub(crate) const UPDATE: &str = "mycelium.network/update";
 pub(crate) const EMPTY_ENVIRONMENT: &str = "mycelium.network/empty-environment";
 /// Pod annotation: marks a pod whose checkpoints include the data of `spec.source`.
 pub(crate) const CHECKPOINTS_SOURCE: &str = "mycelium.network/checkpoints-source";
+/// Pod annotation: the version of the operator's defaults that the pod was built with.
+pub(crate) const POD_DEFAULTS: &str = "mycelium.network/pod-defaults";
 /// Pod annotation: the port on which the pod receives requests from peers.
 pub(crate) const AXON_PORT: &str = "mycelium.network/axon-port";
 /// Annotation: name of the signing Lease that the pod may hold.

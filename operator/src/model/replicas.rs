@@ -15,6 +15,7 @@ use kube::ResourceExt as _;
 
 use crate::model::kube_node::KubeNode;
 use crate::model::labels;
+use crate::model::workload::Workload;
 
 /// Returns the numbers of a workload's `count` replicas, in ascending order. They always include `active`, so that
 /// reducing `count` never removes the active replica.
@@ -203,6 +204,13 @@ impl Placement {
 
     pub(crate) fn replicas(&self) -> impl Iterator<Item = &Replica> {
         [&self.active].into_iter().chain(&self.standbys)
+    }
+
+    /// Returns whether the standbys depend on checkpoints. They do not while the volume that `wallet` implies has never
+    /// been mounted, because a pod of an earlier release lacks that volume, and saves no checkpoint.
+    pub(crate) fn has_files_to_copy(&self, workload: &Workload) -> bool {
+        let is_used = self.replicas().any(|replica| replica.program.as_ref().is_some_and(|one| one.home.is_some()));
+        workload.spec.checkpoint().is_some() && (is_used || !workload.spec.is_state_implied)
     }
 
     /// Returns the pod's Kubernetes node, or `None` if the pod has not been scheduled.

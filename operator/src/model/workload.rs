@@ -6,7 +6,7 @@ use std::time::Duration;
 use crds::v1alpha1::{
     AxonSpec, CheckpointSpec, FailoverSpec, KeyRef, Miner, Network, PodTemplate, ReservationHolder, SecretKeyRef,
     SidecarOverrides, SignerSpec, SourceSpec, StateSpec, StorageSpec, UpdatesSpec, Validator, WalletMode, WalletSpec,
-    WatchdogSpec, WorkloadStatus,
+    WatchdogSpec, WorkloadStatus, home,
 };
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{ObjectReference, PodSpec};
@@ -87,6 +87,7 @@ impl fmt::Display for WorkloadKey {
 
 /// The spec of a Validator or a Miner, in a common form.
 #[derive(Debug, Clone, PartialEq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent settings")]
 pub(crate) struct WorkloadSpec {
     pub(crate) network: String,
     /// Secret with the hotkey, unless the hotkey is outside the cluster.
@@ -99,6 +100,8 @@ pub(crate) struct WorkloadSpec {
     pub(crate) source: Option<SourceSpec>,
     pub(crate) wallet: Option<WalletSpec>,
     pub(crate) state: Option<StateSpec>,
+    /// Whether only a Validator's `wallet` implies `state`. The volume is then not part of the pod's revision.
+    pub(crate) is_state_implied: bool,
     pub(crate) watchdog: WatchdogSpec,
     pub(crate) updates: Option<UpdatesSpec>,
     pub(crate) allow_host_access: bool,
@@ -237,6 +240,12 @@ impl Workload {
         self.key.kind == Kind::Miner && self.spec.axon.exposure != crds::v1alpha1::AxonExposure::None
     }
 
+    /// Returns whether the state volume stores all of `~/.bittensor`, besides `state.path`.
+    pub(crate) fn keeps_bittensor(&self) -> bool {
+        let spec = &self.spec;
+        spec.source.is_some() || (self.key.kind == Kind::Validator && spec.wallet.is_some() && spec.state.is_some())
+    }
+
     /// Returns the hotkey that is recorded in the status.
     pub(crate) fn recorded_hotkey(&self) -> Option<Hotkey> {
         self.status.hotkey.as_ref()?.parse().ok()
@@ -304,6 +313,13 @@ impl WorkloadResource for Validator {
 
     fn workload_spec(&self) -> WorkloadSpec {
         let spec = &self.spec;
+        let mut state = state_of(spec.state.as_ref(), spec.source.as_ref());
+        let programs = spec.sidecar.as_ref().and_then(|sidecar| sidecar.containers.as_deref());
+        let is_state_implied =
+            state.is_none() && spec.wallet.is_some() && home::needs_state_volume(&spec.template.spec.read(), programs);
+        if is_state_implied {
+            state = Some(StateSpec::implied());
+        }
         WorkloadSpec {
             network: spec.network_ref.name.clone(),
             secret: spec.hotkey_secret_ref.clone(),
@@ -313,7 +329,8 @@ impl WorkloadResource for Validator {
             template: spec.template.clone(),
             wallet: spec.wallet.clone(),
             source: spec.source.clone(),
-            state: state_of(spec.state.as_ref(), spec.source.as_ref()),
+            state,
+            is_state_implied,
             watchdog: spec.watchdog.clone().unwrap_or_default(),
             updates: spec.updates.clone(),
             allow_host_access: spec.allow_host_access,
@@ -352,6 +369,7 @@ impl WorkloadResource for Miner {
             wallet: spec.wallet.clone(),
             source: spec.source.clone(),
             state: state_of(spec.state.as_ref(), spec.source.as_ref()),
+            is_state_implied: false,
             watchdog: spec.watchdog.clone().unwrap_or_default(),
             updates: spec.updates.clone(),
             allow_host_access: spec.allow_host_access,

@@ -5,11 +5,14 @@
 //! users to these files.
 //!
 //! The container runtime creates the parent directories of a mount, and only root can write to them. Each directory
-//! that must be writable is therefore a separate emptyDir.
+//! that must be writable is therefore a separate mount. For a validator, and with `source`, those in `.bittensor` are
+//! subdirectories of the state volume, apart from the wallets. All others are emptyDirs.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+pub(super) use crds::v1alpha1::home::variable as home_variable;
+use crds::v1alpha1::home::{self, BITTENSOR};
 use k8s_openapi::api::core::v1::{
     Container, EmptyDirVolumeSource, EnvVar, PersistentVolumeClaimVolumeSource, PodSpec, Volume, VolumeMount,
 };
@@ -23,8 +26,6 @@ use crate::model::workload::{Workload, WorkloadSpec};
 
 /// A directory that can serve as the home directory of any user.
 pub(super) const HOME_DIR: &str = "/var/run/mycelium-home";
-/// The directory of the Bittensor SDK's files, relative to a home directory.
-const BITTENSOR: &str = ".bittensor";
 /// The directory of the wallets, relative to a home directory.
 pub(super) const WALLETS: &str = ".bittensor/wallets";
 
@@ -46,16 +47,32 @@ struct Mount {
     path: PathBuf,
     volume: String,
     field: &'static str,
+    /// The directory of the volume to mount, instead of its root.
+    sub_path: Option<String>,
 }
 
 impl Mount {
     fn new(path: impl Into<PathBuf>, volume: &str, field: &'static str) -> Self {
-        Self { path: path.into(), volume: volume.into(), field }
+        Self { path: path.into(), volume: volume.into(), field, sub_path: None }
+    }
+
+    /// Returns the mount that makes the directory `path` writable. The path is relative to the home directory.
+    fn in_home(path: &Path, is_kept: bool, field: &'static str) -> Self {
+        if is_kept && path.starts_with(BITTENSOR) && !path.starts_with(WALLETS) {
+            let path: PathBuf = path.components().collect();
+            let sub_path = Some(format!("{SOURCE_SUB_PATH}/home/{}", path.display()));
+            return Self { sub_path, ..Self::new(path, DATA_VOLUME, field) };
+        }
+        Self::new(path, &home_volume(path), field)
     }
 
     /// Returns whether this mounts the emptyDir for `~/.bittensor`.
     fn is_bittensor(&self) -> bool {
         self.volume == home_volume(Path::new(BITTENSOR))
+    }
+
+    fn is_state(&self) -> bool {
+        self.volume == DATA_VOLUME && self.sub_path.is_none()
     }
 
     fn is_read_only(&self) -> bool {
@@ -69,10 +86,10 @@ pub(super) fn add(workload: &Workload, spec: &mut PodSpec) {
         wallet::volumes(&workload.spec).map(|volume| (volume.name.clone(), volume)).collect();
     let user = spec.security_context.as_ref().map(|security| (security.run_as_user, security.run_as_non_root));
     let names = workload.spec.programs(spec);
-    let claims = claims(spec);
+    let template = spec.clone();
     for container in named(spec, &names) {
-        let own = own_bittensor(&workload.spec, container, &claims);
-        for wanted in mounts(&workload.spec, container) {
+        let own = own_bittensor(&workload.spec, &template, container).cloned();
+        for wanted in mounts(workload, &template, container) {
             if let Some(own) = &own
                 && wanted.is_bittensor()
             {
@@ -83,10 +100,7 @@ pub(super) fn add(workload: &Workload, spec: &mut PodSpec) {
                 continue;
             }
             let mut added = mount(&wanted.volume, &wanted.path.to_string_lossy(), wanted.is_read_only());
-            if workload.spec.source.is_some() && wanted.is_bittensor() {
-                (added.name, added.sub_path) =
-                    (DATA_VOLUME.into(), Some(format!("{SOURCE_SUB_PATH}/home/{BITTENSOR}")));
-            }
+            added.sub_path = wanted.sub_path;
             volumes.entry(added.name.clone()).or_insert_with_key(|name| volume(workload, name));
             container.volume_mounts.get_or_insert_default().push(added);
         }
@@ -100,18 +114,10 @@ pub(super) fn add(workload: &Workload, spec: &mut PodSpec) {
     spec.volumes.get_or_insert_default().extend(volumes.into_values());
 }
 
-/// Returns the names of the template's PVC volumes.
-fn claims(template: &PodSpec) -> Vec<String> {
-    let claims = template.volumes.iter().flatten().filter(|volume| volume.persistent_volume_claim.is_some());
-    claims.map(|volume| volume.name.clone()).collect()
-}
-
 /// Returns the template's PVC mount at `~/.bittensor`, if any. It replaces the emptyDir, and the wallet and state are
 /// mounted inside it.
-fn own_bittensor(spec: &WorkloadSpec, container: &Container, claims: &[String]) -> Option<VolumeMount> {
-    let path = home(spec, container).join(BITTENSOR);
-    let mut mounts = container.volume_mounts.iter().flatten();
-    mounts.find(|mount| Path::new(&mount.mount_path) == path && claims.contains(&mount.name)).cloned()
+fn own_bittensor<'a>(spec: &WorkloadSpec, template: &PodSpec, container: &'a Container) -> Option<&'a VolumeMount> {
+    home::own_bittensor(template, container, home(spec, container))
 }
 
 fn volume(workload: &Workload, name: &str) -> Volume {
@@ -133,21 +139,16 @@ pub(super) fn is_not_root(container: &Container, of_pod: Option<(Option<i64>, Op
     }
 }
 
-pub(super) fn home_variable(container: &Container) -> Option<&EnvVar> {
-    container.env.iter().flatten().rfind(|variable| variable.name == "HOME")
-}
-
 /// Returns a container's home directory, as far as it can be determined from the template.
 fn home<'a>(spec: &WorkloadSpec, container: &'a Container) -> &'a Path {
-    let default = if spec.source.is_some() { SOURCE_HOME } else { "/root" };
-    let value = home_variable(container).and_then(|variable| variable.value.as_deref());
-    // The kubelet expands `$(NAME)` in variables, but not in the paths of mounts.
-    Path::new(value.filter(|path| path.starts_with('/') && !path.contains('$') && is_plain(path)).unwrap_or(default))
+    home::of(container, if spec.source.is_some() { SOURCE_HOME } else { home::OF_IMAGE })
 }
 
 /// Returns the mounts for one container, with each parent directory before its children.
-fn mounts(spec: &WorkloadSpec, container: &Container) -> Vec<Mount> {
+fn mounts(workload: &Workload, template: &PodSpec, container: &Container) -> Vec<Mount> {
+    let spec = &workload.spec;
     let home = home(spec, container);
+    let is_kept = workload.keeps_bittensor() && own_bittensor(spec, template, container).is_none();
     let mut asked = Vec::new();
     if let Some(wallet) = &spec.wallet {
         asked.push(Mount::new(Path::new("~").join(WALLETS).join(&wallet.name), WALLET_VOLUME, "wallet"));
@@ -166,7 +167,7 @@ fn mounts(spec: &WorkloadSpec, container: &Container) -> Vec<Mount> {
     }
     for mount in &in_home {
         let above = mount.path.ancestors().skip(1).filter(|path| !in_home.iter().any(|other| other.path == *path));
-        let above = above.map(|path| Mount::new(path, &home_volume(path), mount.field));
+        let above = above.map(|path| Mount::in_home(path, is_kept, mount.field));
         for part in above.chain([mount.clone()]) {
             // An emptyDir outside of `.bittensor` would hide files of the image.
             if part.path.starts_with(BITTENSOR) || !part.volume.starts_with(HOME_VOLUME) {
@@ -175,11 +176,17 @@ fn mounts(spec: &WorkloadSpec, container: &Container) -> Vec<Mount> {
             all.push(Mount { path: Path::new(HOME_DIR).join(&part.path), ..part });
         }
     }
-    if spec.source.is_some() {
-        // Hide the source directory, so that code that empties its state directory cannot delete itself.
-        let states = all.iter().filter(|mount| mount.volume == DATA_VOLUME);
+    if spec.is_state_implied {
+        // The template may have its own volume for the scores, or something else in their place.
+        let is_taken =
+            |path: &Path| container.volume_mounts.iter().flatten().any(|own| Path::new(&own.mount_path) == path);
+        all.retain(|mount| !(mount.is_state() && is_taken(&mount.path)));
+    }
+    if spec.source.is_some() || all.iter().any(|mount| mount.sub_path.is_some()) {
+        // Hide the checkout and the home directory, so that code that empties its state directory cannot delete them.
+        let states = all.iter().filter(|mount| mount.is_state());
         let covers: Vec<_> =
-            states.map(|state| Mount::new(state.path.join(SOURCE_SUB_PATH), COVER_VOLUME, "source")).collect();
+            states.map(|state| Mount::new(state.path.join(SOURCE_SUB_PATH), COVER_VOLUME, state.field)).collect();
         all.extend(covers);
     }
     all.extend(hook_mounts(spec));
@@ -214,16 +221,12 @@ fn hook_mounts(spec: &WorkloadSpec) -> Vec<Mount> {
 }
 
 /// Describes the first path in `wallet` or `state` that is invalid or collides with another mount.
-pub(crate) fn problem(spec: &WorkloadSpec, template: &PodSpec) -> Option<String> {
+pub(crate) fn problem(workload: &Workload, template: &PodSpec) -> Option<String> {
+    let spec = &workload.spec;
     let names = spec.programs(template);
     let containers = template.containers.iter().chain(template.init_containers.iter().flatten());
     let mut programs = containers.filter(|container| names.contains(&container.name));
-    path_problem(spec).or_else(|| programs.find_map(|container| collision(spec, template, container)))
-}
-
-fn is_plain(path: &str) -> bool {
-    !path.contains(|sign: char| sign == ':' || sign.is_control())
-        && !path.split('/').any(|part| part == "." || part == "..")
+    path_problem(spec).or_else(|| programs.find_map(|container| collision(workload, template, container)))
 }
 
 fn path_problem(spec: &WorkloadSpec) -> Option<String> {
@@ -235,7 +238,7 @@ fn path_problem(spec: &WorkloadSpec) -> Option<String> {
     paths.extend(spec.state.iter().map(|state| ("state.path", &state.path, true)));
     paths.into_iter().find_map(|(field, path, allows_home)| {
         let below = path.strip_prefix('/').or_else(|| path.strip_prefix("~/").filter(|_| allows_home));
-        let is_valid = below.is_some_and(|below| !below.trim_matches('/').is_empty()) && is_plain(path) && !path.contains('$');
+        let is_valid = below.is_some_and(|below| !below.trim_matches('/').is_empty()) && home::is_mountable(path);
         let start = if allows_home { "`/` or `~/`" } else { "`/`" };
         (!is_valid).then(|| {
             format!("{field}: `{path}` cannot be mounted: enter a directory below {start}, without variables, colons, `.` and `..`")
@@ -243,9 +246,9 @@ fn path_problem(spec: &WorkloadSpec) -> Option<String> {
     })
 }
 
-fn collision(spec: &WorkloadSpec, template: &PodSpec, container: &Container) -> Option<String> {
-    let mut ours = mounts(spec, container);
-    if own_bittensor(spec, container, &claims(template)).is_some() {
+fn collision(workload: &Workload, template: &PodSpec, container: &Container) -> Option<String> {
+    let mut ours = mounts(workload, template, container);
+    if own_bittensor(&workload.spec, template, container).is_some() {
         ours.retain(|mount| !mount.is_bittensor());
     }
     let socket = Mount::new(SOCKET_DIR, SOCKET_VOLUME, "the socket");

@@ -57,6 +57,9 @@ pub(crate) struct PodContext<'a> {
 /// Version of the pod layout, which is part of the settings hash. Increase it if running pods must be replaced to
 /// receive something that a new operator version adds.
 const FORM: u32 = 1;
+/// Version of what the operator adds to a pod without changing its revision, such as an implied volume. Increase it if a
+/// rollback must not return to a manifest without the addition, once the same revision has run with it.
+const DEFAULTS: &str = "1";
 
 /// Returns whether a pod created by an earlier release matches the workload's spec. That release left the template's
 /// annotations out of the hash, and updated them in the running pod instead.
@@ -77,6 +80,7 @@ fn asked(workload: &Workload, context: PodContext<'_>, annotations: &BTreeMap<St
     if workload.is_in_first_start {
         first_start::remove_instructions(&mut lasting);
     }
+    let has_own_state = !workload.spec.is_state_implied;
     // Only the checkpoint container reads the patterns while the pod runs.
     let has_exclude = workload.spec.checkpoint().is_some() && !workload.spec.exclude().is_empty();
     let asked = json!({
@@ -104,10 +108,10 @@ fn asked(workload: &Workload, context: PodContext<'_>, annotations: &BTreeMap<St
         ("peerPort", json!(sidecar.peer_port)),
         ("chainPort", json!(sidecar.chain_port)),
         ("wallet", json!(wallet.as_ref().map(|wallet| (wallet, axon.program_port())))),
-        ("state", json!(state.as_ref().map(|state| &state.path))),
+        ("state", json!(state.as_ref().filter(|_| has_own_state).map(|state| &state.path))),
         ("source", lasting["source"].take()),
         ("exclude", json!(has_exclude.then(|| workload.spec.exclude()))),
-        ("checkpoint", json!(workload.spec.checkpoint())),
+        ("checkpoint", json!(workload.spec.checkpoint().filter(|_| has_own_state))),
         ("drainSeconds", json!(axon.drain_seconds.filter(|_| workload.serves_axon()))),
     ];
     hash(with_present(asked, later))
@@ -191,6 +195,7 @@ pub(crate) fn pod(workload: &Workload, context: PodContext<'_>) -> Pod {
     annotations.insert(labels::SPEC_HASH.into(), asked(workload, context, &template_annotations(workload)));
     annotations.insert(labels::SETTINGS_HASH.into(), made(workload, context));
     annotations.insert(labels::SIDECAR_IMAGE.into(), sidecar_image(workload, context.network, context.default_image));
+    annotations.insert(labels::POD_DEFAULTS.into(), DEFAULTS.into());
     annotations.insert(labels::AXON_PORT.into(), workload.spec.axon.pod_port().to_string());
     if workload.spec.checkpoint().is_some() && workload.spec.source.is_some() {
         annotations.insert(labels::CHECKPOINTS_SOURCE.into(), "true".into());

@@ -20,6 +20,7 @@ enum Setup {
     /// Standbys, with a state that is too large for checkpoints.
     Uncopied,
     NoFailover,
+    /// A mounted hotkey, and no scores to wait for.
     Mounted,
 }
 
@@ -41,7 +42,13 @@ impl Setup {
                 (spec["state"], spec["replicas"]) = (json!({ "checkpoint": { "maxMiB": 1 } }), json!(3));
             }
             Self::NoFailover => spec["failover"] = json!({ "enabled": false }),
-            Self::Mounted => spec["wallet"] = json!({ "mode": "Mounted" }),
+            Self::Mounted => {
+                spec["wallet"] = json!({ "mode": "Mounted" });
+                let pod = &mut spec["template"]["spec"];
+                pod["volumes"] = json!([{ "name": "scores", "emptyDir": {} }]);
+                pod["containers"][0]["volumeMounts"] =
+                    json!([{ "name": "scores", "mountPath": "/root/.bittensor/miners" }]);
+            }
         }
         spec
     }

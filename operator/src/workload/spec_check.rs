@@ -36,7 +36,7 @@ pub(crate) fn spec_problem(workload: &Workload, network: &Network) -> Option<Str
     template_problem(template, spec)
         .or_else(|| host_problem(template, spec))
         .or_else(|| source::problem(spec))
-        .or_else(|| mounts::problem(spec, template))
+        .or_else(|| mounts::problem(workload, template))
         .or_else(|| port_problem(workload))
         .or_else(|| memory_problem(workload, network))
         .or_else(|| unknown_container_problem(template, spec))

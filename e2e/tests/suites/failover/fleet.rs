@@ -152,7 +152,8 @@ impl Fleet {
         format!("ws://{}:{CHAIN_PORT}", self.machines.cluster.addresses().link_inside())
     }
 
-    /// Creates a Validator of [`SUBNETS`] with its Network. `fields` replace those of the default spec.
+    /// Creates a Validator of [`SUBNETS`] with its Network. `fields` replace those of the default spec. Without
+    /// `state`, the validator keeps no scores, and so never waits for a disk.
     pub(super) fn deploy(&self, name: &str, fields: &Value) -> Result<()> {
         let network = self.create_network(name)?;
         let program =
@@ -165,6 +166,12 @@ impl Fleet {
         });
         for (field, value) in fields.as_object().into_iter().flatten() {
             spec[field] = value.clone();
+        }
+        if spec["state"].is_null() {
+            let pod = &mut spec["template"]["spec"];
+            pod["volumes"] = json!([{ "name": "scores", "emptyDir": {} }]);
+            pod["containers"][0]["volumeMounts"] =
+                json!([{ "name": "scores", "mountPath": "/root/.bittensor/miners" }]);
         }
         self.apply("Validator", name, &spec)
     }

@@ -63,10 +63,16 @@ pub(crate) fn template_images(workload: &Workload) -> BTreeMap<String, String> {
 /// Returns the names of the PVCs that contain a workload's data, keyed by volume name.
 pub(crate) fn data_claims(target: &Target) -> Result<BTreeMap<String, String>> {
     let mut all = template_claims(&target.workload);
-    if target.workload.has_state() {
+    if target.workload.has_state() && !lacks_implied_state(target) {
         all.insert(DATA_VOLUME.into(), state_claim(target)?);
     }
     Ok(all)
+}
+
+/// Returns whether the pod is from an earlier release, which did not give a validator a volume for its wallet alone.
+pub(crate) fn lacks_implied_state(target: &Target) -> bool {
+    let spec = target.pod.as_ref().and_then(|pod| pod.spec.as_ref());
+    target.workload.is_state_implied() && spec.is_some_and(|spec| volume_pod::state_volume(spec).is_none())
 }
 
 pub(crate) fn first_state_claim(target: &Target) -> String {

@@ -1,13 +1,14 @@
 //! A common representation of Validator and Miner resources.
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use crds::v1alpha1::{GROUP, WorkloadStatus};
+use crds::v1alpha1::{GROUP, WorkloadStatus, home};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::cluster::kubectl::{Kubectl, List};
+use crate::cluster::storage;
 
 /// A Validator or a Miner.
 #[derive(Debug, Clone, Deserialize)]
@@ -74,9 +75,19 @@ impl Workload {
         self.kind == "Validator"
     }
 
-    /// Returns whether the workload has a `spec.state` volume, which `spec.source` implies.
+    /// Returns whether the workload has a `spec.state` volume, which `spec.source` and a Validator's `wallet` imply.
     pub(crate) fn has_state(&self) -> bool {
-        self.spec["state"].is_object() || self.has_source()
+        self.spec["state"].is_object() || self.has_source() || self.is_state_implied()
+    }
+
+    /// Returns whether the workload has a state volume only because of its wallet.
+    pub(crate) fn is_state_implied(&self) -> bool {
+        let spec = &self.spec;
+        if !self.is_validator() || !spec["wallet"].is_object() || spec["state"].is_object() || self.has_source() {
+            return false;
+        }
+        let programs: Option<Vec<String>> = serde_json::from_value(spec["sidecar"]["containers"].clone()).ok();
+        home::needs_state_volume(&storage::template(self), programs.as_deref())
     }
 
     pub(crate) fn has_source(&self) -> bool {

@@ -356,7 +356,7 @@ fn volumes_to_leave<'a>(
 ///
 /// Readiness is not required: no standby is ready while the group lacks a majority, and signing must not wait for that.
 fn successor(workload: &Workload, observed: &Observed, since: Timestamp, now: Timestamp) -> Option<u8> {
-    if lacks_checkpoint(workload) && !has_waited(workload, observed, since, now) {
+    if lacks_checkpoint(workload, observed) && !has_waited(workload, observed, since, now) {
         return None;
     }
 
@@ -385,7 +385,7 @@ fn obstacle(workload: &Workload, observed: &Observed, since: Timestamp, now: Tim
         return None;
     }
     let is_wait_over = has_waited(workload, observed, since, now);
-    let waits_for_checkpoint = lacks_checkpoint(workload) && !is_wait_over;
+    let waits_for_checkpoint = lacks_checkpoint(workload, observed) && !is_wait_over;
     if !placement.has_spare_kube_node && !waits_for_checkpoint {
         return Some("no other Kubernetes node is available: add one".into());
     }
@@ -412,8 +412,8 @@ fn obstacle(workload: &Workload, observed: &Observed, since: Timestamp, now: Tim
 }
 
 /// Returns whether a promoted standby would start the user's code with an empty or outdated state.
-fn lacks_checkpoint(workload: &Workload) -> bool {
-    workload.spec.checkpoint().is_some()
+fn lacks_checkpoint(workload: &Workload, observed: &Observed) -> bool {
+    observed.placement.has_files_to_copy(workload)
         && workload.status.checkpoint.as_ref().is_none_or(|checkpoint| checkpoint.outdated)
 }
 

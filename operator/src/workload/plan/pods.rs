@@ -68,6 +68,7 @@ fn patchable_annotations(live: &Pod, desired: &Pod, is_replaced: bool) -> BTreeM
     annotations.remove(labels::LEASE);
     annotations.remove(labels::EMPTY_ENVIRONMENT);
     annotations.remove(labels::CHECKPOINTS_SOURCE);
+    annotations.remove(labels::POD_DEFAULTS);
     if pod_ip(live).is_none() {
         // The kubelet reads the current files when it starts the pod. These annotations are only needed later, to make
         // it refresh them.

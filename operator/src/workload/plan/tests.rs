@@ -28,6 +28,7 @@ mod records;
 mod requests;
 mod restored;
 mod rollbacks;
+mod scores;
 mod source;
 mod trial;
 mod updates;

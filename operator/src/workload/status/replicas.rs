@@ -46,7 +46,7 @@ pub(super) fn verdicts(workload: &Workload, observed: &Observed) -> Vec<(&'stati
     if !observed.placement.standbys.is_empty() {
         verdicts.push((c::STANDBYS_READY, standbys_ready(workload, &observed.placement)));
     }
-    if workload.spec.checkpoint().is_some() {
+    if observed.placement.has_files_to_copy(workload) {
         verdicts.push((c::STATE_COPIED, state_copied(workload, observed)));
     }
     if let Some(verdict) = data_left_behind(workload, observed) {

@@ -53,12 +53,11 @@ pub(super) fn causes(workload: &Workload, now: Timestamp) -> Vec<String> {
         ));
     }
 
-    let has_volume = !workload.spec["state"].is_null() || !workload.spec["source"].is_null();
     let is_first = status.revision.is_none_or(|revision| revision == 1);
     if let Some(started) = week.pod.as_ref().and_then(|pod| pod.started_time.as_ref()).filter(|time| time.0 >= near) {
         let scores = match status.outdated_start {
             Some(_) => "from an outdated copy of its scores",
-            None if !has_volume => "without a volume for its scores: set spec.state",
+            None if !workload.has_state() => "without a volume for its scores: set spec.state",
             None if is_first => "for the first time: check that it found the previous validator's scores",
             None => "again: check in its log that it has loaded its scores",
         };

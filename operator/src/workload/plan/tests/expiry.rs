@@ -11,13 +11,13 @@ use crate::probes::chains::Problem;
 const CUTOFF: u64 = 560;
 
 impl Run {
-    fn with_cutoff(mut self, blocks: u64) -> Self {
+    pub(super) fn with_cutoff(mut self, blocks: u64) -> Self {
         self.chain().limits.activity_cutoff = blocks;
         self
     }
 
     /// Returns the block of the pod's deadline, and the rule that set it.
-    fn deadline_and_rule(&self) -> (u64, DeadlineRule) {
+    pub(super) fn deadline_and_rule(&self) -> (u64, DeadlineRule) {
         (self.deadline().unwrap(), self.workload.status.watchdog.as_ref().unwrap().deadline_rule.unwrap())
     }
 

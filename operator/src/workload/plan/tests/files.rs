@@ -16,7 +16,7 @@ fn working(watchdog: &Value) -> Run {
 }
 
 impl Run {
-    fn edit_image(&mut self, tag: u8) {
+    pub(super) fn edit_image(&mut self, tag: u8) {
         let containers = json!({ "containers": [{ "name": "main", "image": format!("example/validator:{tag}") }] });
         self.workload.spec.template.spec = serde_json::from_value(containers).unwrap();
     }

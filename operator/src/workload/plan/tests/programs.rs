@@ -8,7 +8,7 @@ use crate::workload::observe::sidecar_address;
 const HOME: &str = "/var/run/mycelium-home";
 
 /// Returns a validator with `spec` merged into its spec, and `container` merged into its container.
-fn program(spec: &Value, container: &Value) -> Workload {
+pub(super) fn program(spec: &Value, container: &Value) -> Workload {
     fn merge(target: &mut Value, fields: &Value) {
         match fields {
             Value::Object(fields) if target.is_object() => {
@@ -23,7 +23,7 @@ fn program(spec: &Value, container: &Value) -> Workload {
     })
 }
 
-fn with(spec: &Value) -> Workload {
+pub(super) fn with(spec: &Value) -> Workload {
     program(spec, &json!({}))
 }
 
@@ -125,7 +125,8 @@ fn any_user_can_write_each_directory_between_home_and_mount() {
             assert_eq!(volumes.iter().filter(|volume| volume.name == mount.name).count(), 1, "{mount:?}");
             assert_eq!(mounts.iter().filter(|other| other.mount_path == mount.mount_path).count(), 1, "{mount:?}");
             let parent = Path::new(&mount.mount_path).parent().unwrap();
-            if parent.starts_with(HOME) || parent.starts_with("/home/app/.bittensor") {
+            let is_in_home = parent.starts_with(HOME) || parent.starts_with("/home/app/.bittensor");
+            if is_in_home && !parent.ends_with(sidecar_data::INTERNAL) {
                 assert!(matches!(mount_at(main, parent.to_str().unwrap()), Some((_, false))), "{mount:?}");
             }
             if let Some(rest) = mount.mount_path.strip_prefix(HOME).filter(|rest| rest.starts_with("/.bittensor")) {
