@@ -30,7 +30,7 @@ runner: ## Prepare a new machine with rustup for builds: Debian as root, or macO
 	@rustup show active-toolchain || rustup toolchain install
 
 # Programs that only tests start, and those of the local cluster.
-TEST_PACKAGES := buildah chromium curl procps redis-server catatonit containerd containernetworking-plugins iproute2 iptables python3 runc
+TEST_PACKAGES := buildah chromium curl procps redis-server catatonit containerd containernetworking-plugins iproute2 ipset iptables python3 runc
 
 # Install the Debian packages that `make test-all` needs, as root.
 .PHONY: test-packages

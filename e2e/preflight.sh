@@ -69,7 +69,7 @@ if needs_cluster; then
     miss 'root cannot create network namespaces here' 'use a virtual machine, or a privileged container'
   fi
   packages=
-  for pair in containerd:containerd runc:runc iptables:iptables catatonit:catatonit ip:iproute2; do
+  for pair in containerd:containerd runc:runc iptables:iptables ipset:ipset catatonit:catatonit ip:iproute2; do
     installed "${pair%%:*}" || packages="$packages ${pair##*:}"
   done
   [ -x /usr/bin/python3 ] || packages="$packages python3"

@@ -188,7 +188,8 @@ impl Cluster {
             }
             Ok(())
         })?;
-        progress.step("nodes ready", |step| self.wait_for_nodes(step))
+        progress.step("nodes ready", |step| self.wait_for_nodes(step))?;
+        progress.step("network policies", |step| self.ensure(step, &[control_plane::policies(site, &pki)?]))
     }
 
     /// containerd sockets of the nodes.

@@ -17,7 +17,7 @@ struct Need {
     version: Option<(&'static str, (u32, u32))>,
 }
 
-const NEEDS: [Need; 11] = [
+const NEEDS: [Need; 12] = [
     Need { program: "containerd", package: "containerd", version: Some(("--version", (1, 6))) },
     Need { program: "ctr", package: "containerd", version: None },
     Need { program: "containerd-shim-runc-v2", package: "containerd", version: None },
@@ -25,6 +25,7 @@ const NEEDS: [Need; 11] = [
     Need { program: "/usr/lib/cni/bridge", package: "containernetworking-plugins", version: None },
     Need { program: "/usr/lib/cni/portmap", package: "containernetworking-plugins", version: None },
     Need { program: "iptables", package: "iptables", version: Some(("--version", (1, 8))) },
+    Need { program: "ipset", package: "ipset", version: None },
     Need { program: "catatonit", package: "catatonit", version: None },
     Need { program: "ip", package: "iproute2", version: None },
     // Images contain Debian's Python, and this interpreter selects their packages.

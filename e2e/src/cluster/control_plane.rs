@@ -1,5 +1,5 @@
 //! The processes that run once per cluster: etcd (or the store that replaces it), the API server, controllers,
-//! scheduler, Service proxy, DNS and volume provisioner.
+//! scheduler, Service proxy, network policy controller, DNS and volume provisioner.
 
 use std::{
     fs,
@@ -31,8 +31,9 @@ const PROXY_HEALTH_PORT: u16 = 10256;
 const DNS_HEALTH_PORT: u16 = 8053;
 const DNS_READY_PORT: u16 = 8153;
 
-/// Kubernetes users of the DNS and volume processes. [`super::objects`] creates their permissions.
+/// Kubernetes users of the DNS, policy and volume processes. [`super::objects`] creates their permissions.
 pub(super) const DNS_USER: &str = "mycelium:dns";
+pub(super) const POLICIES_USER: &str = "mycelium:policies";
 pub(super) const VOLUMES_USER: &str = "mycelium:volumes";
 
 /// URL of the API server for users, pods and processes.
@@ -203,6 +204,18 @@ pub(super) fn proxy(site: &Site, pki: &Pki) -> Result<Member> {
     let mut daemon = site.program("kube-proxy", "kube-proxy").file("config", file);
     daemon.inputs.push(kubeconfig);
     Ok(Member { daemon, health: Health::Http(format!("{gateway}:{PROXY_METRICS_PORT}"), "/healthz") })
+}
+
+/// kube-router's network policy controller, which k3s also uses. Like kube-proxy, one process serves all nodes. It
+/// exits unless the first node is registered.
+pub(super) fn policies(site: &Site, pki: &Pki) -> Result<Member> {
+    let daemon = site
+        .program("policies", "policies")
+        .file("kubeconfig", client(site, pki, "policies", POLICIES_USER)?)
+        .flag("node", site.nodes.first().context("the cluster has no node")?)
+        .flag("node-ip", site.addresses.node(1).to_string())
+        .flag("services", site.addresses.service_range());
+    Ok(Member { daemon, health: Health::Alive })
 }
 
 /// CoreDNS. It has no upstream resolver: the cluster has no internet access, and an immediate error is better than a

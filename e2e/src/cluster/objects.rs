@@ -1,9 +1,9 @@
 //! Kubernetes objects that users expect in every cluster, such as a default StorageClass and the DNS Service, and the
-//! permissions of the DNS and volume processes.
+//! permissions of the DNS, policy and volume processes.
 
 use serde_json::{Value, json};
 
-use super::control_plane::{DNS_USER, VOLUMES_USER};
+use super::control_plane::{DNS_USER, POLICIES_USER, VOLUMES_USER};
 use crate::{cluster::addresses::Addresses, cluster::provisioner};
 
 /// All objects, as one list.
@@ -15,6 +15,13 @@ pub(super) fn base(addresses: Addresses) -> Value {
         &json!([
             { "apiGroups": [""], "resources": ["endpoints", "services", "pods", "namespaces"], "verbs": ["list", "watch"] },
             { "apiGroups": ["discovery.k8s.io"], "resources": ["endpointslices"], "verbs": ["list", "watch"] },
+        ]),
+    ));
+    items.extend(rights(
+        POLICIES_USER,
+        &json!([
+            { "apiGroups": [""], "resources": ["nodes", "pods", "namespaces"], "verbs": ["get", "list", "watch"] },
+            { "apiGroups": ["networking.k8s.io"], "resources": ["networkpolicies"], "verbs": ["list", "watch"] },
         ]),
     ));
     items.extend(rights(

@@ -1,4 +1,4 @@
-//! Installs Kubernetes, Helm and Go from conda-forge, and compiles etcd and CoreDNS.
+//! Installs Kubernetes, Helm and Go from conda-forge, and compiles etcd, CoreDNS and the network policy controller.
 //!
 //! Each set of binaries is stored in a directory that is named after a hash of all its inputs. An existing directory is
 //! therefore always up to date, and an upgrade creates a new directory.
@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// Go packages to compile.
-const TARGETS: [&str; 2] = ["./etcd", "./coredns"];
+const TARGETS: [&str; 3] = ["./etcd", "./coredns", "./policies"];
 
 /// Heap growth in percent before the compiler collects garbage, instead of 100. Compiling a package is short, so the
 /// time for garbage collection matters more than the memory.
