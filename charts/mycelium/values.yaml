@@ -53,8 +53,8 @@ caBundle:
 # The gateway shares one chain's endpoints among all Networks that do not set their own. It is deployed if you configure an
 # endpoint or set `devchain.enabled`. See docs/gateway.md.
 gateway:
-  # Up to 8 WebSocket chain endpoints (`wss://` or `ws://`), in order of preference. Pods connect to them directly when no gateway
-  # is available, so do not put secret URLs here.
+  # Up to 8 WebSocket chain endpoints (`wss://` or `ws://`), in order of preference. Pods connect to the `wss://` endpoints directly
+  # when no gateway is available, so do not put secret URLs here.
   endpoints: []
   # Secret in the release namespace for endpoint URLs that contain an API key, one per line. These take priority over `endpoints`,
   # and only the gateways read them.
@@ -62,7 +62,7 @@ gateway:
     name: ""
     key: endpoints
   # Deploy a standby gateway, on a different Kubernetes node where possible. Pods use it only while the primary is down. Always
-  # enabled if `endpointsSecret` is set.
+  # enabled if `endpointsSecret` is set, or if `endpoints` has no `wss://` endpoint.
   standby: true
   # Expected genesis hash of the chain. Default: the hash reported by the first endpoint that responds.
   genesisHash: ""
@@ -79,7 +79,7 @@ gateway:
   # Pod tolerations, with the same default behaviour as `operator.tolerations`.
   tolerations: []
 
-# NetworkPolicies that allow the traffic Mycelium's pods need and deny all other ingress. See docs/network-policy.md.
+# Stricter NetworkPolicies, which allow the traffic Mycelium's pods need and deny all other ingress. See docs/network-policy.md.
 networkPolicy:
   enabled: false
   # Every namespace that contains validators or miners. The namespaces must already exist. Default: `operator.namespaces`.

@@ -42,8 +42,21 @@ app.kubernetes.io/component: gateway
 {{- end }}
 
 {{/*
+The gateway's endpoints that sidecars may use directly, separated by commas. Whoever impersonates a sidecar's endpoint can get any call
+signed, so they must have TLS. The chart's development chain holds nothing of value.
+*/}}
+{{- define "mycelium.gateway.fallbacks" -}}
+{{- $named := dig "endpoints" list (.Values.gateway | default dict) }}
+{{- $fallbacks := list }}
+{{- range include "mycelium.gateway.endpoints" . | splitList "," }}
+{{- if or (hasPrefix "wss://" .) (contains "#id=" .) (not $named) }}{{ $fallbacks = append $fallbacks . }}{{ end }}
+{{- end }}
+{{- join "," $fallbacks }}
+{{- end }}
+
+{{/*
 JSON list of the gateways. The standby has its own Service, because replicas behind one Service would share the clients, and each
-would spend the whole budget of the endpoint. Sidecars cannot fall back on secret endpoints, so these always get a standby.
+would spend the whole budget of the endpoint. There is always a standby if the endpoints are secret, or if sidecars have no fallback.
 */}}
 {{- define "mycelium.gateway.names" -}}
 {{- $gateway := .Values.gateway | default dict }}
@@ -51,7 +64,7 @@ would spend the whole budget of the endpoint. Sidecars cannot fall back on secre
 {{- $names := list }}
 {{- if or $secret (include "mycelium.gateway.endpoints" .) }}
 {{- $names = append $names (printf "%s-gateway" .Release.Name) }}
-{{- if or $secret (dig "standby" true $gateway) }}
+{{- if or $secret (dig "standby" true $gateway) (not (include "mycelium.gateway.fallbacks" .)) }}
 {{- $names = append $names (printf "%s-gateway-standby" .Release.Name) }}
 {{- end }}
 {{- end }}
@@ -72,9 +85,9 @@ would spend the whole budget of the endpoint. Sidecars cannot fall back on secre
 {{ .Release.Name }}-gateway-identity
 {{- end }}
 
-{{/* Endpoints of Networks that name none, separated by commas: the gateways, and then their endpoints. */}}
+{{/* Endpoints of Networks that name none, separated by commas: the gateways, and then the fallbacks. */}}
 {{- define "mycelium.defaultEndpoints" -}}
-{{- list (include "mycelium.gateway.urls" .) (include "mycelium.gateway.endpoints" .) | compact | join "," }}
+{{- list (include "mycelium.gateway.urls" .) (include "mycelium.gateway.fallbacks" .) | compact | join "," }}
 {{- end }}
 
 {{- define "mycelium.operator.name" -}}
