@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crds::v1alpha1::{HotkeyReservation, Miner, Network, Validator, WorkloadStatus};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{ConfigMap, Node, PersistentVolumeClaim, Pod, Service, ServiceAccount};
+use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -60,6 +61,8 @@ impl Dispatcher {
         dispatcher.watch_owned::<Role>();
         dispatcher.watch_owned::<RoleBinding>();
         dispatcher.watch_owned::<PodDisruptionBudget>();
+        dispatcher.watch_owned::<NetworkPolicy>();
+        dispatcher.watch_foreign();
         dispatcher.tasks
     }
 
@@ -132,6 +135,16 @@ impl Dispatcher {
         });
     }
 
+    /// Watches the Services and network policies of others, on which the operator's own policies depend.
+    fn watch_foreign(&mut self) {
+        self.watch(self.in_namespaces(), watcher::Config::default(), |ctx, event: Event<Service>| {
+            ctx.caches.foreign_services.handle_foreign(event, |change| trigger_namespace(ctx, &change));
+        });
+        self.watch(self.in_namespaces(), watcher::Config::default(), |ctx, event: Event<NetworkPolicy>| {
+            ctx.caches.foreign_policies.handle_foreign(event, |change| trigger_namespace(ctx, &change));
+        });
+    }
+
     /// Watches a kind that the operator creates. A change to an object triggers a reconcile of its workload or Network.
     fn watch_owned<K: Cached + kube::Resource<Scope = NamespaceResourceScope>>(&mut self) {
         let managed = watcher::Config::default().labels(labels::MANAGED);
@@ -159,6 +172,16 @@ fn trigger_owner(triggers: &Triggers, object: &ObjectMeta) {
             triggers.workload(&WorkloadKey { kind, namespace: namespace.clone(), name: name.clone() });
         }
         _ => label(labels::NETWORK).into_iter().for_each(|network| triggers.network(network)),
+    }
+}
+
+/// Triggers a reconcile of every workload in the namespace of a changed object.
+fn trigger_namespace<K: kube::Resource>(ctx: &Context, change: &CacheEvent<'_, K>) {
+    let (CacheEvent::Changed(object) | CacheEvent::Deleted(object)) = change else { return trigger_all(ctx) };
+    for key in ctx.stores.all_keys() {
+        if object.meta().namespace.as_ref() == Some(&key.namespace) {
+            ctx.triggers.workload(&key);
+        }
     }
 }
 

@@ -10,6 +10,7 @@ mod drain;
 pub(crate) mod files;
 pub(crate) mod lease;
 pub(crate) mod mounts;
+pub(crate) mod network_policy;
 pub(crate) mod pod;
 pub(crate) mod ports;
 pub(crate) mod preparation;

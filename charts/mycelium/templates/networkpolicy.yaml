@@ -33,10 +33,24 @@
 {{- end }}
 {{- $_ := set $calls "downloads" list }}
 
-{{- range $part, $destinations := $calls }}
+{{- /*
+Nodes have two policies. The operator labels each pod that has a policy of its own, in which it opens the published ports to the nodes in
+`peer-namespaces`. So "isolated-nodes" admits no node. The other pods, which are from earlier releases, accept nodes on all ports.
+*/}}
+{{- $policies := dict "isolated-nodes" "nodes" }}
+{{- range $part := keys $calls }}{{ $_ := set $policies $part $part }}{{ end }}
+{{- $selected := deepCopy $selectors }}
+{{- range $name, $operator := dict "nodes" "DoesNotExist" "isolated-nodes" "Exists" }}
+{{- $expressions := list $hasNetwork (dict "key" "mycelium.network/policy" "operator" $operator) }}
+{{- $_ := set $selected $name (dict "matchLabels" $selectors.nodes.matchLabels "matchExpressions" $expressions) }}
+{{- end }}
+
+{{- range $name, $part := $policies }}
+{{- $destinations := get $calls $part }}
+{{- $isIsolated := eq $name "isolated-nodes" }}
 {{- $sources := $policy.trustedPeers | default list }}
 {{- range $source, $called := $calls }}
-{{- if has $part $called }}{{ $sources = append $sources (get $peers $source) }}{{ end }}
+{{- if and (has $part $called) (not (and $isIsolated (eq $source "nodes"))) }}{{ $sources = append $sources (get $peers $source) }}{{ end }}
 {{- end }}
 {{- $ingress := list }}
 {{- with $sources }}{{ $ingress = append $ingress (dict "from" .) }}{{ end }}
@@ -52,11 +66,15 @@
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ $.Release.Name }}-{{ $part }}
+  name: {{ $.Release.Name }}-{{ $name }}
   namespace: {{ $namespace | quote }}
   labels: {{- include "mycelium.labels" $ | nindent 4 }}
+  {{- if $isIsolated }}
+  annotations:
+    mycelium.network/peer-namespaces: {{ join "," $namespaces | quote }}
+  {{- end }}
 spec:
-  podSelector: {{- get $selectors $part | toYaml | nindent 4 }}
+  podSelector: {{- get $selected $name | toYaml | nindent 4 }}
   policyTypes: [Ingress, Egress]
   {{- with $ingress }}
   ingress: {{- toYaml . | nindent 4 }}

@@ -18,6 +18,9 @@
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [get, list, watch, create, patch]
+  - apiGroups: [networking.k8s.io]
+    resources: [networkpolicies]
+    verbs: [get, list, watch, create, patch]
   # The operator gives each sidecar the right to renew the Lease of its hotkey and subnet. Kubernetes only lets the operator grant
   # rights that the operator has, so the rule for Leases includes `update`, which the operator does not use.
   - apiGroups: [rbac.authorization.k8s.io]

@@ -28,7 +28,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(4);
 const CONVERGED_AFTER: Duration = Duration::from_mins(6);
 
 /// Kinds that the operator creates.
-const CREATED: &str = "services,serviceaccounts,roles,rolebindings,persistentvolumeclaims,poddisruptionbudgets,pods";
+const CREATED: &str =
+    "services,serviceaccounts,roles,rolebindings,persistentvolumeclaims,poddisruptionbudgets,networkpolicies,pods";
 
 struct Schedule<'a> {
     world: &'a World,

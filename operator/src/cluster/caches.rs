@@ -14,6 +14,7 @@ use std::fmt::Debug;
 
 use crds::v1alpha1::HotkeyReservation;
 use k8s_openapi::api::core::v1::{ConfigMap, Node, PersistentVolumeClaim, Pod, Service, ServiceAccount};
+use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use kube::{Resource, ResourceExt as _};
@@ -24,6 +25,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::SetOnce;
 
 use crate::model::kube_node::KubeNode;
+use crate::resources::network_policy::ForeignObjects;
 
 mod facts;
 mod fields;
@@ -59,6 +61,11 @@ pub(crate) struct Caches {
     pub(crate) roles: Cache<Role>,
     pub(crate) role_bindings: Cache<RoleBinding>,
     pub(crate) budgets: Cache<PodDisruptionBudget>,
+    pub(crate) policies: Cache<NetworkPolicy>,
+    /// Services and policies that others have created. They have their own caches, so that the operator can never
+    /// mistake them for its own objects.
+    pub(crate) foreign_services: Cache<Service>,
+    pub(crate) foreign_policies: Cache<NetworkPolicy>,
     pub(crate) reservations: Cache<HotkeyReservation>,
     pub(crate) kube_nodes: Cache<Node>,
 }
@@ -75,9 +82,22 @@ impl Caches {
             self.roles.read.wait(),
             self.role_bindings.read.wait(),
             self.budgets.read.wait(),
+            self.policies.read.wait(),
+            self.foreign_services.read.wait(),
+            self.foreign_policies.read.wait(),
             self.reservations.read.wait(),
             self.kube_nodes.read.wait(),
         );
+    }
+
+    /// Returns the Services and network policies that others have created in a namespace.
+    pub(crate) fn foreign_objects(&self, namespace: &str) -> ForeignObjects {
+        let services = self.foreign_services.with_prefix(namespace, "").into_iter().flatten();
+        let policies = self.foreign_policies.with_prefix(namespace, "").into_iter().flatten();
+        ForeignObjects {
+            services: services.map(|service| service.read()).collect(),
+            policies: policies.map(|policy| policy.read()).collect(),
+        }
     }
 
     /// Returns a Kubernetes node by name, or a placeholder if its Node object was deleted. If the Kubernetes node is
@@ -174,6 +194,15 @@ impl<K: Cached> Cache<K> {
                     notify(CacheEvent::Deleted(object));
                 }
             }
+        }
+    }
+
+    /// Like [`Self::handle`], but treats the operator's own objects as absent.
+    pub(crate) fn handle_foreign(&self, event: Event<K>, notify: impl Fn(CacheEvent<'_, K>)) {
+        match event {
+            Event::InitApply(object) if !facts::is_foreign(&object) => {}
+            Event::Apply(object) if !facts::is_foreign(&object) => self.handle(&Event::Delete(object), notify),
+            event => self.handle(&event, notify),
         }
     }
 

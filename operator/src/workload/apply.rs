@@ -60,7 +60,7 @@ pub(crate) struct Outcome {
 
 /// Applies the steps of a plan.
 ///
-/// 1. Label the PVC of an earlier hotkey, if the plan asks for that.
+/// 1. Label the PVC of an earlier hotkey, if the plan asks for that, and write the network policies.
 /// 2. Drop the steps that need a port which is in use.
 /// 3. Write the objects that the pod depends on, concurrently, and then the `RoleBinding`.
 /// 4. Apply the remaining steps one by one, in the order of the plan.
@@ -73,7 +73,7 @@ pub(crate) async fn apply(
     observed: &Observed,
     plan: Plan,
 ) -> Result<Outcome, Error> {
-    let Plan { label_claim, steps, lifecycle, waits_for_kube_node, requeue_after } = plan;
+    let Plan { label_claim, policies, steps, lifecycle, waits_for_kube_node, requeue_after } = plan;
     let rejected = observed.config_problem.clone();
     let behind = lifecycle.behind.clone();
     let mut outcome = Outcome { rejected, behind, waits_for_kube_node, requeue_after, lifecycle, ..Outcome::default() };
@@ -88,6 +88,11 @@ pub(crate) async fn apply(
     if let Some((claim, hotkey)) = &label_claim {
         let patch = json!({ "metadata": { "labels": { labels::HOTKEY: hotkey.to_string() } } });
         ctx.writer().patch_claim(&workload.key.namespace, claim, &patch).await?;
+    }
+
+    for policy in policies {
+        let result = Box::pin(ctx.writer().apply_if_needed(&workload.key.namespace, policy)).await;
+        unless_refused(result, &mut outcome)?;
     }
 
     let mut steps = without_port_conflicts(ctx, observed, steps, &mut outcome).await;

@@ -24,6 +24,7 @@ use crate::model::workload::{Kind, Workload};
 use crate::probes::chains::ChainState;
 use crate::probes::registries::Checks;
 use crate::probes::sidecars::PollResult;
+use crate::resources::network_policy::ForeignObjects;
 use crate::resources::ports::SidecarPorts;
 use crate::resources::{service, settings};
 use crate::workload::axon_address;
@@ -64,6 +65,8 @@ pub(crate) struct Observed {
     /// When the workload's ServiceAccount was created.
     pub(crate) account_created: Option<Timestamp>,
     pub(crate) axon_service: Option<Service>,
+    /// The Services and network policies that others have created in the namespace.
+    pub(crate) foreign: ForeignObjects,
     /// The sidecar's PVC: the one that the pod mounts or, if there is no pod, that the next pod will mount.
     pub(crate) claim: Option<PersistentVolumeClaim>,
     /// Base name of the PVCs for the hotkey that the spec asks for.
@@ -203,6 +206,7 @@ pub(crate) async fn observe(ctx: &Context, workload: &Workload) -> Result<Observ
     }
 
     let observed = Observed {
+        foreign: ctx.caches.foreign_objects(namespace),
         unlabelled_claim: volumes::unlabelled_claim(ctx, workload, wanted.as_ref()),
         chain: network.as_ref().map(|network| ctx.chains.state(network)).unwrap_or_default(),
         hotkey: Some(hotkey),

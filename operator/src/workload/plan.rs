@@ -10,6 +10,7 @@ use std::time::Duration;
 use crds::v1alpha1::conditions::reason;
 use crds::v1alpha1::{Network, Phase};
 use jiff::Timestamp;
+use k8s_openapi::api::networking::v1::NetworkPolicy;
 use serde_json::json;
 use sidecar_util::Hotkey;
 
@@ -29,6 +30,7 @@ mod failover;
 mod objects;
 mod owners;
 mod pods;
+mod policies;
 mod standbys;
 
 /// The actions that one reconcile takes for a workload.
@@ -37,6 +39,8 @@ pub(crate) struct Plan {
     /// A PVC and the hotkey to label it with, before any step runs. The status is about to name a different hotkey,
     /// after which nothing else would record which hotkey the volume belongs to.
     pub(crate) label_claim: Option<(String, Hotkey)>,
+    /// The policies of the pods, including the pods that `steps` create. They are written before any step runs.
+    pub(crate) policies: Vec<NetworkPolicy>,
     /// The changes that bring the workload closer to its spec. Empty if there is nothing to do.
     pub(crate) steps: Vec<Step>,
     /// What the lifecycle reports about updates and rollbacks, for the status.
@@ -55,11 +59,13 @@ pub(crate) struct Plan {
 /// 4. Plan the objects that the pods depend on.
 /// 5. Build the pod that the spec asks for, and plan the active pod and the standbys in [`plan_pods`].
 /// 6. Make the hotkey's reservation a second owner of a validator's pods and Services.
+/// 7. Plan each pod's network policy.
 pub(crate) fn plan(workload: &Workload, observed: &Observed, default_image: &DefaultImage, now: Timestamp) -> Plan {
-    Plan { label_claim: observed.unlabelled_claim.clone(), ..plan_steps(workload, observed, default_image, now) }
+    let plan = policies::add(plan_steps(workload, observed, default_image, now), workload, observed);
+    Plan { label_claim: observed.unlabelled_claim.clone(), ..plan }
 }
 
-/// Computes everything in the plan except [`Plan::label_claim`].
+/// Computes everything in the plan except [`Plan::label_claim`] and [`Plan::policies`].
 fn plan_steps(workload: &Workload, observed: &Observed, default_image: &DefaultImage, now: Timestamp) -> Plan {
     let facts = active::facts(workload, observed, now);
     let blocked = blocked_reason(workload, observed);
@@ -209,6 +215,7 @@ fn plan_pods(mut steps: Vec<Step>, facts: &Facts<'_>, observed: &Observed, lease
         waits_for_kube_node: failover.waits,
         requeue_after: delays.into_iter().flatten().min(),
         label_claim: None,
+        policies: Vec::new(),
     }
 }
 

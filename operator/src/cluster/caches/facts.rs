@@ -9,6 +9,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     ConfigMap, Container, ContainerStatus, Node, PersistentVolumeClaim, Pod, Service, ServiceAccount,
 };
+use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use kube::{Resource, ResourceExt as _};
@@ -117,17 +118,36 @@ impl Cached for ConfigMap {
 }
 
 impl Cached for Service {
-    /// Only axon Services are stored, because they contain the address that peers connect to. `None` for other
-    /// Services.
+    /// Axon Services are stored, because they contain the address that peers connect to. So are foreign Services, which
+    /// publish ports. `None` for other Services.
     type Facts = Option<Json<Self>>;
 
     fn facts(&self) -> Self::Facts {
-        service::is_of_axon(&self.name_any()).then(|| text(self.clone()))
+        (service::is_of_axon(&self.name_any()) || is_foreign(self)).then(|| text(self.clone()))
     }
 
     fn cache(caches: &Caches) -> &Cache<Self> {
         &caches.services
     }
+}
+
+impl Cached for NetworkPolicy {
+    /// Only foreign policies are stored.
+    type Facts = Option<Json<Self>>;
+
+    fn facts(&self) -> Self::Facts {
+        is_foreign(self).then(|| text(self.clone()))
+    }
+
+    fn cache(caches: &Caches) -> &Cache<Self> {
+        &caches.policies
+    }
+}
+
+/// Returns whether somebody other than the operator has created an object. Its labels do not tell, because
+/// `kubectl expose` copies them from a pod.
+pub(super) fn is_foreign(object: &impl Resource) -> bool {
+    !object.annotations().contains_key(labels::APPLIED)
 }
 
 /// A HotkeyReservation without most of its metadata, which is several times larger than its spec.

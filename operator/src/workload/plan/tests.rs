@@ -22,6 +22,7 @@ use crate::workload::step::ApplyPhase;
 mod cannot_start;
 mod expiry;
 mod files;
+mod isolation;
 mod mechanisms;
 mod programs;
 mod records;

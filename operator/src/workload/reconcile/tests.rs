@@ -2,6 +2,7 @@ use std::sync::Arc;
 
 use crds::v1alpha1::{HotkeyReservation, Miner, Validator};
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service, ServiceAccount};
+use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use kube_runtime::events::Reporter;
@@ -124,6 +125,7 @@ impl World {
         self.sync_cache::<Role>("roles");
         self.sync_cache::<RoleBinding>("rolebindings");
         self.sync_cache::<PodDisruptionBudget>("poddisruptionbudgets");
+        self.sync_cache::<NetworkPolicy>("networkpolicies");
         self.sync_cache::<HotkeyReservation>("hotkeyreservations");
     }
 
@@ -175,10 +177,11 @@ async fn a_validator_is_reserved_then_made_and_then_left_alone() {
     assert_eq!(world.reconcile(&world.stored()).await, [finalizer, reserve]);
     let mut made = world.reconcile(&world.stored()).await;
     // These are written concurrently.
-    made[..5].sort();
+    made[1..6].sort();
     assert_eq!(
         made,
         [
+            "PATCH /apis/networking.k8s.io/v1/namespaces/default/networkpolicies/validator-v1",
             "PATCH /api/v1/namespaces/default/services/validator-v1",
             "POST /api/v1/namespaces/default/persistentvolumeclaims",
             "POST /api/v1/namespaces/default/serviceaccounts",
