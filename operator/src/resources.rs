@@ -14,6 +14,7 @@ pub(crate) mod network_policy;
 pub(crate) mod pod;
 pub(crate) mod ports;
 pub(crate) mod preparation;
+pub(crate) mod raw_sockets;
 pub(crate) mod record;
 pub(crate) mod reservation;
 pub(crate) mod role;

@@ -16,7 +16,7 @@ use crate::model::images::{self, Images};
 use crate::model::revision::{Revision, SharedRevision};
 use crate::model::{feed, labels};
 use crate::resources::pod::program_containers;
-use crate::resources::{files, source};
+use crate::resources::{files, raw_sockets, source};
 
 /// Maximum number of finished revisions in the history. The same limit applies separately to revisions that the user
 /// has undone. Only the newest release is tried, so older failures rarely matter.
@@ -169,7 +169,12 @@ impl Working {
     }
 
     pub(super) fn has_container(&self, other: &Container) -> bool {
-        let settings = |one: &Container| Container { image: None, image_pull_policy: None, ..one.clone() };
+        let settings = |one: &Container| {
+            let mut settings = Container { image: None, image_pull_policy: None, ..one.clone() };
+            // The pods of earlier releases lack this default, which is not a change by the user.
+            raw_sockets::drop_capability(&mut settings);
+            settings
+        };
         self.has_image_of(other) && self.container(&other.name).map(settings) == Some(settings(other))
     }
 

@@ -21,7 +21,7 @@ use super::sidecar::{
     SIDECAR_ID, SOCKET_DIR, SOCKET_VOLUME, mount, own_socket, sidecar, sidecar_image, snapshot_claim, store_tls_secret,
     volumes,
 };
-use super::{checkpoint, drain, mounts, owned_meta, service_account, settings, source, variables};
+use super::{checkpoint, drain, mounts, owned_meta, raw_sockets, service_account, settings, source, variables};
 use crate::model::labels;
 use crate::model::revision::Revision;
 use crate::model::workload::{Workload, WorkloadSpec};
@@ -165,6 +165,7 @@ pub(crate) fn hash(mut value: Value) -> String {
 pub(crate) fn pod(workload: &Workload, context: PodContext<'_>) -> Pod {
     let mut spec = workload.spec.template.spec.read();
     add_defaults(workload, &mut spec);
+    raw_sockets::forbid(&mut spec);
     add_spread(workload, &mut spec);
     add_tolerations(workload, &mut spec);
     source::add(workload, &mut spec);

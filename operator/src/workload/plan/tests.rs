@@ -20,6 +20,7 @@ use crate::workload::observe::FileCause;
 use crate::workload::step::ApplyPhase;
 
 mod cannot_start;
+mod capabilities;
 mod expiry;
 mod files;
 mod isolation;
