@@ -29,6 +29,9 @@ _MODULES = {
     "turbobt",
 }
 
+# The bit of this capability in a set of capabilities.
+_NET_RAW = 1 << 13
+
 
 class HookError(RuntimeError):
     """The hook cannot work with a library. No `ImportError`, which programs ignore for optional packages."""
@@ -39,6 +42,7 @@ def start() -> None:
     if _Finder not in sys.meta_path:
         sys.meta_path.insert(0, _Finder)
         _find_home()
+        _provide_ping()
         _stop_on_sigterm()
         _run_hidden_sitecustomize()
 
@@ -93,6 +97,34 @@ def _find_home() -> None:
         # Child processes must still find the packages of `pip install --user`.
         os.environ.setdefault("PYTHONUSERBASE", os.path.expanduser("~/.local"))
         os.environ["HOME"] = home
+
+
+def _provide_ping() -> None:
+    """Put a copy of `ping` first in PATH, if the kernel refuses to run the original in this pod.
+
+    Debian 12 and Ubuntu give `ping` the file capability NET_RAW, which the container lacks. The copy does not need it.
+    """
+    if not os.environ.get("MYCELIUM_HOME_DIR"):
+        return
+    directory = f"/tmp/mycelium-ping-{os.getuid()}"  # noqa: S108 (only the pod can write there)
+    path = os.environ.get("PATH", os.defpath)
+    if directory in path.split(":"):
+        return
+    try:
+        os.getxattr("/bin/ping", "security.capability")
+        with open("/proc/self/status") as status:
+            bounding_set = int(status.read().partition("CapBnd:")[2].split()[0], 16)
+        if bounding_set & _NET_RAW:
+            return
+        import shutil
+
+        os.makedirs(directory, exist_ok=True)
+        # Another process may be running an earlier copy.
+        os.replace(shutil.copy("/bin/ping", f"{directory}/{os.getpid()}"), f"{directory}/ping")
+    except (OSError, AttributeError):
+        # Usually the image has no `ping`, or one without capabilities. Only Linux has `getxattr`.
+        return
+    os.environ["PATH"] = f"{directory}:{path}"
 
 
 def _stop_on_sigterm() -> None:
