@@ -50,7 +50,7 @@ STEPS = {
         Batch(["failover::day::"], on=On.MACHINES),
     ],
     "operator": [
-        Batch(["isolated::"], threads=4),
+        Batch(["isolated::", "neighbours::"], threads=4),
         Batch(["install::", "local_cluster::", "monitoring::", "python::", "repair::", "schedules::"]),
         Batch(["updates::income"]),
         Batch(["gateway::identity::"]),

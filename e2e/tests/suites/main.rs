@@ -20,6 +20,7 @@ mod isolated;
 mod local_cluster;
 mod miners;
 mod monitoring;
+mod neighbours;
 mod page;
 mod plugin;
 mod python;
