@@ -11,6 +11,8 @@ mod compose;
 mod docker;
 #[path = "import/dotenv.rs"]
 mod dotenv;
+#[path = "import/firewall.rs"]
+mod firewall;
 #[path = "import/git.rs"]
 mod git;
 #[path = "import/host_services.rs"]
@@ -91,6 +93,7 @@ impl Project {
         let mut command = Command::new(env!("CARGO_BIN_EXE_kubectl-mycelium"));
         command.args(["import", "--output=json"]).args(args).current_dir(&self.0);
         command.env_clear().env("HOME", self.0.path()).env("OF_SHELL", "hidden-shell");
+        command.env("MYCELIUM_ETC", self.0.path().join("etc"));
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
         let output = child.wait_with_output().unwrap();

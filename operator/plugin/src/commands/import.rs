@@ -12,6 +12,7 @@ mod compose;
 mod copied;
 mod docker;
 mod dotenv;
+mod firewall;
 mod flags;
 mod git;
 mod guard;

@@ -22,6 +22,7 @@ pub(super) enum AcceptedLimitation {
     NoGpu,
     NoLocalhost,
     NoPm2,
+    NoUfw,
 }
 
 /// Generate Kubernetes manifests from a Compose file or a pm2 configuration.

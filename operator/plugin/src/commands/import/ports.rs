@@ -6,7 +6,8 @@ use std::ops::RangeInclusive;
 use anyhow::Result;
 use serde_json::{Value, json};
 
-use super::args::{Args, Role};
+use super::args::{AcceptedLimitation, Args, Role};
+use super::firewall::Ufw;
 use super::host_services;
 use super::service::{Port, Service};
 use super::settings::AXON_PORT;
@@ -79,6 +80,7 @@ pub(super) fn open(services: &mut [Service], role: Role, args: &Args) -> Result<
         tidy(service, args);
     }
     host_services::check(services, args);
+    check_firewall(services, args)?;
     warn_of_host_network(services);
 
     let (program, Some(axon)) = (&mut services[0], axon) else { return Ok(None) };
@@ -124,6 +126,27 @@ fn tidy(service: &mut Service, args: &Args) {
     let key = |port: &Port| (port.target, !is_plain(port), port.is_udp, port.published, port.address);
     service.ports.sort_by_key(key);
     service.ports.dedup_by_key(|port| key(port));
+}
+
+/// Fails if a host port would admit clients whom ufw keeps away from the process today. Docker's published ports
+/// already bypass ufw, so this only concerns services on the host network.
+fn check_firewall(services: &[Service], args: &Args) -> Result<()> {
+    if args.accept.contains(&AcceptedLimitation::NoUfw) {
+        return Ok(());
+    }
+    let Some(ufw) = Ufw::read() else { return Ok(()) };
+    let ports = services.iter().filter(|service| service.is_on_host_network).flat_map(|service| &service.ports);
+    for port in ports.filter(|port| !port.address.is_some_and(|address| address.is_loopback())) {
+        if let Some(number) = port.published
+            && let Some(restriction) = ufw.restriction(number, if port.is_udp { "udp" } else { "tcp" })
+        {
+            return Err(port.place.error(format!(
+                "{restriction}, but it does not filter connections to a pod: \
+                 to open the port to everybody, pass --accept=no-ufw, and to close it, pass `--close-port {number}`"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Warns that services from the host network lose their access to `localhost` and their open ports. Ports named in
