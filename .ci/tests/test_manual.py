@@ -108,3 +108,16 @@ def test_book_has_the_pages_from_outside():
         "project-readme.md": "[a](x/a.md#b) license `f[0](x)` [c](#c) [web](https://example.org)",
         "x/a.md": "[`home`](../project-readme.md#c)",
     }
+
+
+def test_k3s_upgrade_installs_the_next_minor_version():
+    blocks = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/k3s.md").read_text(), re.DOTALL)
+    commands = next(block for block in blocks if "get.k3s.io" in block)
+
+    def channel(version):
+        stand_ins = f"k3s() {{ printf '{version}'; }}; curl() {{ echo 'echo $INSTALL_K3S_CHANNEL'; }}"
+        shell = ["bash", "-c", f"{stand_ins}\n{commands}"]
+        return subprocess.run(shell, capture_output=True, text=True, check=False).stdout.strip()
+
+    assert channel(r"k3s version v1.36.4+k3s1 (3dd98cc5)\ngo version go1.26.3\n") == "v1.37"
+    assert channel("") == ""
