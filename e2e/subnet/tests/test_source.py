@@ -414,6 +414,57 @@ def test_program_is_stopped_with_sigint(node):
     assert node.step("run", "python", "-c", program) == "saved"
 
 
+# Asks the launcher to stop, and then needs some seconds to save.
+SAVER = """
+import os, sys, time
+try:
+    os.kill(int(sys.argv[1]), 15)
+    time.sleep(60)
+except KeyboardInterrupt:
+    os.kill(int(sys.argv[1]), 15)
+    time.sleep(float(sys.argv[2]))
+    open("scores", "w").write("saved")
+"""
+# Ends at SIGINT without waiting for its child, whose output is not a pipe that the test would wait for.
+START_SCRIPT = """
+import os, subprocess, sys, time
+command = [sys.executable, "-c", sys.argv[1], str(os.getppid()), "1"]
+quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
+try:
+    subprocess.Popen(command, start_new_session=sys.argv[2] == "session", **quiet)
+    time.sleep(60)
+except KeyboardInterrupt:
+    pass
+"""
+
+
+@pytest.mark.slow
+def test_long_save_is_not_interrupted(node):
+    node.start(node.commit("touch a"))
+    node.step("run", "sh", "-c", 'exec python -c "$0" $PPID 17', SAVER)
+    assert (node.tree / "scores").read_text() == "saved"
+
+
+@pytest.mark.parametrize("child", ["group", "session"])
+def test_stop_waits_for_the_child_of_a_start_script(node, child):
+    node.start(node.commit("touch a"))
+    node.step("run", "python", "-c", START_SCRIPT, SAVER, child)
+    assert (node.tree / "scores").read_text() == "saved"
+
+
+def test_sigterm_follows_at_the_end_of_the_grace_period(node):
+    node.start(node.commit("touch a"))
+    script = "trap '' INT; trap 'echo terminated; exit 0' TERM; kill $PPID; sleep 10 & wait"
+    assert node.step("run", "sh", "-c", script, SOURCE_GRACE_SECONDS="0") == "terminated"
+
+
+def test_crash_does_not_wait_for_other_processes(node):
+    node.start(node.commit("touch a"))
+    with pytest.raises(RuntimeError, match="3"):
+        node.run("(sleep 3; touch late) >/dev/null 2>&1 & exit 3")
+    assert not (node.tree / "late").exists()
+
+
 def test_rollback_repairs_a_checkout_that_has_stopped_half_way(node):
     first = node.start(node.commit("echo 1 >code"))
     (node.tree / ".git/hooks/reference-transaction").write_text("#!/bin/sh\n! grep -q HEAD || kill -9 $PPID\n")

@@ -11,7 +11,7 @@ use crate::model::workload::Workload;
 /// the SDK wait 12 seconds for a response by default, and longer on many subnets.
 const DEFAULT_SECONDS: u32 = 30;
 /// Kubernetes' default termination grace period.
-const GRACE_SECONDS: i64 = 30;
+pub(super) const GRACE_SECONDS: i64 = 30;
 
 /// Adds a `preStop` hook that waits until the axon is idle. All containers wait, because the miner may need the others
 /// in order to respond. An existing `preStop` hook in the template is kept.

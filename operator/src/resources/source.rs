@@ -17,6 +17,7 @@ use k8s_openapi::api::core::v1::{
 use kube::ResourceExt as _;
 use serde_json::json;
 
+use super::drain::GRACE_SECONDS;
 use super::mounts::{DATA_VOLUME, SOURCE_HOME, SOURCE_SUB_PATH, home_variable};
 use super::owned_meta;
 use super::pod::{hash, named};
@@ -53,6 +54,9 @@ const INSTALLER_DIR: &str = "/var/run/mycelium-installer";
 const FETCHED_VOLUME: &str = "mycelium-fetched";
 const FETCHED_DIR: &str = "/var/run/mycelium-fetched";
 pub(super) const ORIGIN_ENV: &str = "SOURCE_ORIGIN";
+/// The time that a pod gets beyond its template's grace period, which belongs to the program alone. In this time, the
+/// launcher sends SIGTERM to the remaining processes, the last checkpoint is saved, and the sidecar releases its Lease.
+const AFTER_GRACE_SECONDS: i64 = 15;
 
 /// Whether the Python environment for a new git commit starts as a copy of the working environment, or empty.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -83,11 +87,14 @@ pub(crate) fn config_map(workload: &Workload) -> Option<ConfigMap> {
 pub(super) fn add(workload: &Workload, spec: &mut PodSpec) {
     let Some(source) = &workload.spec.source else { return };
     let (names, mut steps) = (workload.spec.programs(spec), None);
+    let grace = spec.termination_grace_period_seconds.unwrap_or(GRACE_SECONDS);
+    spec.termination_grace_period_seconds = Some(grace.saturating_add(AFTER_GRACE_SECONDS));
     for program in named(spec, &names) {
         if home_variable(program).is_none() {
             set(program, "HOME", SOURCE_HOME);
         }
         steps.get_or_insert_with(|| [fetch(source, program), install(source, program)]);
+        set(program, "SOURCE_GRACE_SECONDS", &grace.to_string());
         program.command.get_or_insert_default().splice(0..0, command("run", source, ROOT));
         program.working_dir = Some(match &program.working_dir {
             Some(own) => Path::new(WORK_TREE).join(own).to_string_lossy().into(),

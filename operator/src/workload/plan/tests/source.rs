@@ -447,3 +447,27 @@ fn a_bad_source_names_its_field_and_never_its_login() {
         assert!(message.contains(words) && !message.contains("hidden"), "{message}");
     }
 }
+
+#[test]
+fn program_gets_the_whole_grace_period_of_its_template() {
+    for (own, of_program, of_pod) in [(json!(null), "30", 45), (json!(60), "60", 75)] {
+        let workload = with_source(|spec| spec["template"]["spec"]["terminationGracePeriodSeconds"] = own);
+        let mut run = proven(json!({}));
+        run.workload.spec = workload.spec;
+        let spec = run.next_pod().unwrap().spec.unwrap();
+        let variable = spec.containers[0].env.iter().flatten().find(|one| one.name == "SOURCE_GRACE_SECONDS");
+        assert_eq!(variable.unwrap().value.as_deref(), Some(of_program));
+        assert_eq!(spec.termination_grace_period_seconds, Some(of_pod));
+    }
+}
+
+#[test]
+fn pod_with_an_earlier_installer_keeps_running() {
+    let mut run = proven(json!({}));
+    let spec = run.observed.pod.as_mut().unwrap().spec.as_mut().unwrap();
+    spec.termination_grace_period_seconds = None;
+    spec.containers[0].env.as_mut().unwrap().retain(|one| one.name != "SOURCE_GRACE_SECONDS");
+    let installer = spec.volumes.iter_mut().flatten().find(|volume| volume.name == "mycelium-installer").unwrap();
+    installer.config_map.as_mut().unwrap().name = "validator-v-installer-earlier".into();
+    assert_eq!(run.reconcile_at_block(101), Effect::None);
+}
