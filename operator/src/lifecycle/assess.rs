@@ -197,7 +197,7 @@ type DatedFinding = (Timestamp, Finding);
 /// Decides whether one running pod works, and what its deadlines are.
 pub(super) struct Judge<'a> {
     pub(super) facts: &'a Facts<'a>,
-    history: &'a History,
+    pub(super) history: &'a History,
     pub(super) pod: &'a Pod,
     pub(super) phase: Phase,
     pub(super) required: Proof,

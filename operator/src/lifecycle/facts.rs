@@ -10,6 +10,7 @@ use sidecar_util::http::SubmissionsStatus;
 use sidecar_util::{Metagraph, Neuron};
 
 use super::deadline;
+use crate::model::kube_node::KubeNode;
 use crate::model::revision::Refusal;
 use crate::model::workload::Workload;
 use crate::probes::chains::ChainState;
@@ -32,6 +33,8 @@ pub(crate) struct Facts<'a> {
     pub(crate) repair: Option<DisruptionReason>,
     /// Whether the pod is waiting for its Kubernetes node to come back, or is failing over.
     pub(crate) is_lost: bool,
+    /// The pod's Kubernetes node. Until the pod is scheduled, this is the one that last mounted its volumes.
+    pub(crate) kube_node: Option<&'a KubeNode>,
     /// The Kubernetes node on which the program last ran, if the pod has moved and the program has not run since.
     pub(crate) moved_from: Option<&'a String>,
     /// Whether the workload has settings that the sidecar reads from a ConfigMap.

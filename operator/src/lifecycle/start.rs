@@ -9,13 +9,18 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::assess::{Judge, STARTING_BLOCKS};
 use super::deadline::Deadline;
-use super::known::latest;
+use super::known::{earliest, latest};
 use super::watchdog;
 use crate::model::revision::Revision;
 use crate::model::{labels, pod_health};
 
 /// How long a pod on trial may have a container that crashes or cannot start.
 const FAILING_MAX: Duration = Duration::from_mins(1);
+/// How long a pod on trial may keep crashing, if a short restart delay makes it ready again within [`FAILING_MAX`]. With
+/// the default delay, the same crashes end the trial sooner.
+const CRASHING_MAX: Duration = Duration::from_mins(5);
+/// How long the cluster's DNS, the gateway and other services may take to start after a reboot.
+const BOOT_MAX: Duration = Duration::from_mins(5);
 /// How long a pod on trial may be unschedulable. This allows time for a new Kubernetes node to be started.
 const UNSCHEDULABLE_MAX: Duration = Duration::from_mins(5);
 /// How long a pod on trial may take to become ready. Some validators load large models.
@@ -33,6 +38,10 @@ impl Judge<'_> {
     /// Returns the time at which a pod that is not ready fails its trial, and why the pod is not ready.
     pub(super) fn start_deadline(&self) -> Option<(Deadline<Timestamp>, String)> {
         let (cause, mut why) = pod_health::fault(self.pod)?;
+        // A graceful shutdown ends the pod, and the next one cannot start until the Kubernetes node is back.
+        if self.facts.kube_node.is_some_and(|kube_node| kube_node.silent_since.is_some()) {
+            return None;
+        }
         let (rule, wait) = match cause {
             reason::POD_FAILING if self.phase == Phase::RollbackOnTrial && pod_health::cannot_pull(self.pod) => {
                 (DeadlineRule::Starting, STARTING_MAX * self.factor())
@@ -52,12 +61,18 @@ impl Judge<'_> {
             _ => (DeadlineRule::Starting, STARTING_MAX * self.factor()),
         };
 
-        // The timeout starts when the pod's readiness last changed. A retry, a sidecar rollback or an outage delays it.
-        let mut since = self.since();
-        if let Some(later) = latest([self.after_retries(rule), self.after_sidecar(), self.after_outage()]) {
-            since = since.max(later);
+        // The timeout starts when the pod's readiness last changed, or at the first crash of a crash loop. A retry, a
+        // sidecar rollback, an outage or a reboot delays it.
+        let delayed = latest([self.after_retries(rule), self.after_sidecar(), self.after_outage(), self.after_boot()]);
+        let timeout = |since: Timestamp, wait: Duration| since.max(delayed.unwrap_or(since)) + wait * self.slowness();
+        let mut at = timeout(self.since(), wait);
+        if rule == DeadlineRule::Failing
+            && let Some(crashes) = pod_health::crashes::waiting(self.pod)
+        {
+            let since = crashes.since.max(self.started().unwrap_or(crashes.since));
+            at = at.min(timeout(since, CRASHING_MAX));
         }
-        Some((Deadline { at: since + wait * self.slowness(), rule }, why))
+        Some((Deadline { at, rule }, why))
     }
 
     /// Returns whether the trial depends on weights alone. A running validator is judged by its weights, regardless of
@@ -94,7 +109,16 @@ impl Judge<'_> {
         Some(watchdog::sidecar_changed(self.pod)? + BACKOFF_MAX)
     }
 
-    /// Returns the time by which the program has had one more start after an outage of the chain or the operator.
+    /// Returns the time by which the cluster works again, if the pod's Kubernetes node has come back during the trial.
+    fn after_boot(&self) -> Option<Timestamp> {
+        let ready = self.facts.kube_node?.ready_since?;
+        let recorded = self.history.entry_of(self.pod).and_then(|entry| entry.time);
+        let trial_began = earliest([recorded, pod_health::created(self.pod)])?;
+        if trial_began < ready { Some(ready + BOOT_MAX) } else { None }
+    }
+
+    /// Returns the time by which the program has had one more start after an outage of the chain or the operator. If it
+    /// has had that start, returns the end of the outage, because earlier crashes do not count.
     fn after_outage(&self) -> Option<Timestamp> {
         let chain_outage_end = match self.facts.workload.status.condition(c::CHAIN_SYNCED) {
             Some(synced) if synced.status == "True" => Some(synced.last_transition_time.0),
@@ -107,7 +131,7 @@ impl Judge<'_> {
         if let Some(last_start) = latest([self.started(), pod_health::last_failed_start(self.pod)])
             && last_start >= outage_end
         {
-            return None;
+            return Some(outage_end);
         }
         Some(outage_end + BACKOFF_MAX)
     }

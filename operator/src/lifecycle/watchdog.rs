@@ -54,6 +54,10 @@ pub(super) fn measure(facts: &Facts<'_>, history: &History) -> WatchdogStatus {
         status.hindrance = hindrance(facts, history).map(str::to_owned);
         count(&mut status, metagraph, block);
     }
+    // The pod cannot work while its Kubernetes node reboots, and its program starts afresh afterwards.
+    if facts.is_lost {
+        status.counting_since_block = None;
+    }
     if facts.workload.key.kind == Kind::Validator {
         track_weights(&mut status, facts, history, metagraph);
     }

@@ -47,6 +47,8 @@ pub(crate) const GROUP: &str = "mycelium.network/group";
 pub(crate) const APPLIED: &str = "mycelium.network/applied";
 /// Pod annotation: when the sidecar image was changed in the running pod.
 pub(crate) const SIDECAR_CHANGED: &str = "mycelium.network/sidecar-changed";
+/// Pod annotation: when each container's current series of crashes began, as JSON.
+pub(crate) const CRASHES: &str = "mycelium.network/crashes";
 /// Pod annotation: marks a pod that was created from the last working pod, because the spec is invalid or a Network or
 /// sidecar change must not be used yet.
 pub(crate) const RESTORED: &str = "mycelium.network/restored";

@@ -1,5 +1,7 @@
 //! Reads a pod's status to find out whether the pod is healthy, and if not, why. This module has no I/O.
 
+pub(crate) mod crashes;
+
 use crds::redact::{REASONS_WITHOUT_OUTPUT, container_fault};
 use crds::v1alpha1::conditions::reason;
 use jiff::{SignedDuration, Timestamp};
@@ -102,6 +104,16 @@ fn duration(end: &ContainerStateTerminated) -> Option<SignedDuration> {
     Some(end.finished_at.as_ref()?.0.duration_since(end.started_at.as_ref()?.0))
 }
 
+/// Returns whether a run was a round of work. Some validators exit after each round. The kubelet delays their next
+/// start too, but they have not failed.
+fn is_round(end: &ContainerStateTerminated) -> bool {
+    end.exit_code == 0 && duration(end) >= Some(RECOVERED_AFTER)
+}
+
+fn running_since(container: &ContainerStatus) -> Option<Timestamp> {
+    Some(container.state.as_ref()?.running.as_ref()?.started_at.as_ref()?.0)
+}
+
 /// Returns whether a container cannot start or keeps crashing. This stays true while the container briefly runs between
 /// two crashes.
 pub(crate) fn is_in_crash_loop(pod: &Pod, now: Timestamp) -> bool {
@@ -155,9 +167,7 @@ pub(crate) fn lacks_image(container: &ContainerStatus) -> bool {
 
 /// Returns the latest start time among the program's running containers.
 pub(crate) fn program_started(pod: &Pod) -> Option<Timestamp> {
-    main_containers(pod)
-        .filter_map(|container| Some(container.state.as_ref()?.running.as_ref()?.started_at.as_ref()?.0))
-        .max()
+    main_containers(pod).filter_map(running_since).max()
 }
 
 /// Returns the start time of the most recent terminated run of the program or its installation.
@@ -204,6 +214,9 @@ pub(crate) fn fault(pod: &Pod) -> Option<(&'static str, String)> {
     let containers: Vec<&ContainerStatus> = all_containers(pod).collect();
     if let Some(message) = containers.iter().find_map(|container| failure(container)) {
         return Some((reason::POD_FAILING, message));
+    }
+    if let Some(crashed) = crashes::waiting(pod) {
+        return Some((reason::POD_FAILING, crashed.message));
     }
     if let Some(fault) = containers.iter().find_map(|container| installation(pod, container)) {
         return Some(fault);
@@ -271,8 +284,6 @@ fn failure(container: &ContainerStatus) -> Option<String> {
         return None;
     }
     let last_end = container.last_state.as_ref().and_then(|state| state.terminated.as_ref());
-    // Some validators exit after each round. The kubelet delays their next start too, but they have not failed.
-    let is_round = |end: &ContainerStateTerminated| end.exit_code == 0 && duration(end) >= Some(RECOVERED_AFTER);
     if why == "CrashLoopBackOff" && last_end.is_some_and(is_round) {
         return None;
     }

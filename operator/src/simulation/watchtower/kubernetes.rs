@@ -200,6 +200,7 @@ impl Kubernetes {
             may_replace: true,
             repair: None,
             is_lost: false,
+            kube_node: None,
             moved_from: None,
             needs_settings: false,
             download: download.as_ref(),

@@ -28,6 +28,7 @@ use crate::workload::step::{Disruption, DisruptionMethod, Step};
 pub(super) fn facts<'a>(workload: &'a Workload, observed: &'a Observed, now: Timestamp) -> Facts<'a> {
     let has_spec_settings = settings::config_map(workload, ObservedSettings::default()).is_some();
     let has_axon_address = matches!(observed.axon, Some(Ok(_)));
+    let scheduled_on = observed.pod.as_ref().and_then(|pod| observed.placement.kube_node_of(pod));
     Facts {
         workload,
         now,
@@ -36,6 +37,7 @@ pub(super) fn facts<'a>(workload: &'a Workload, observed: &'a Observed, now: Tim
         may_replace: false,
         repair: None,
         is_lost: false,
+        kube_node: scheduled_on.or(observed.placement.active.sidecar.home.as_ref()),
         moved_from: observed.placement.active.sidecar.moved_from.as_ref().map(|kube_node| &kube_node.name),
         needs_settings: has_spec_settings || has_axon_address,
         download: observed.download.as_deref(),
@@ -178,7 +180,7 @@ pub(super) fn steps(
         return Vec::new();
     }
 
-    let mut steps = Vec::new();
+    let mut steps = Vec::from_iter(pod_health::crashes::patch(live, facts.now).map(Step::PatchPod));
     let is_spec_valid = facts.asked.is_some();
     if is_spec_valid && workload.active_replica.is_none() && replicas::of_pod(live) > 0 {
         steps.push(Step::Activate(placement.active.number));

@@ -28,6 +28,7 @@ mod mechanisms;
 mod programs;
 mod records;
 mod requests;
+mod restarts;
 mod restored;
 mod rollbacks;
 mod scores;

@@ -46,7 +46,7 @@ pub(super) fn ready(
     now: Timestamp,
 ) -> Verdict {
     let by_type: BTreeMap<&str, &Verdict> = verdicts.iter().map(|(type_, verdict)| (*type_, verdict)).collect();
-    let pod = pod_ready(workload, observed.pod.as_ref());
+    let pod = pod_ready(workload, observed.pod.as_ref(), now);
 
     if let Some(invalid) = by_type.get(c::INVALID_SPEC)
         && invalid.holds()
@@ -127,9 +127,16 @@ fn unsigned_for(workload: &Workload, now: Timestamp) -> Duration {
     Duration::try_from(now.duration_since(before.last_transition_time.0)).unwrap_or_default()
 }
 
-fn pod_ready(workload: &Workload, pod: Option<&Pod>) -> Verdict {
+fn pod_ready(workload: &Workload, pod: Option<&Pod>, now: Timestamp) -> Verdict {
     let Some(pod) = pod else { return Verdict::no(reason::POD_STARTING, "the pod is being created") };
-    match pod_health::fault(pod) {
+    let mut fault = pod_health::fault(pod);
+    // A pod that is ready after each start would otherwise never fail for long enough to cause a notification.
+    if !pod_health::is_failing(pod)
+        && let Some(crashes) = pod_health::crashes::ongoing(pod, now)
+    {
+        fault = Some((reason::POD_FAILING, crashes.message));
+    }
+    match fault {
         None => Verdict::yes("the pod is ready and the hotkey is registered"),
         Some((reason::POD_FAILING, message)) if only_side_containers_fail(workload, pod) => {
             Verdict::no(reason::SIDE_CONTAINER_FAILING, message)
