@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use crds::v1alpha1::annotations::{SETTINGS_HASH, SIDECAR_IMAGE, SOURCE, SPEC_HASH};
 use crds::v1alpha1::conditions::{INVALID_SPEC, UP_TO_DATE, reason};
 use crds::v1alpha1::{GROUP, Phase};
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde_json::{Value, json};
@@ -22,6 +22,8 @@ use crate::output;
 /// The number of container restarts after which a wait fails. A few are allowed, because a program may crash while its
 /// chain or database is starting.
 const RESTARTS_MAX: i32 = 3;
+/// The age below which a pod's restarts do not fail a wait. With a short restart delay, they add up sooner.
+const CRASHING_MIN: SignedDuration = SignedDuration::from_mins(1);
 
 #[derive(Clone)]
 pub(crate) struct Target {
@@ -254,6 +256,10 @@ impl Target {
 /// Returns why a pod is not ready, or `None` if it is ready. Fails if a container keeps crashing.
 pub(crate) fn fault(pod: &Pod) -> Result<Option<String>> {
     let Some(reason) = unready_reason(pod) else { return Ok(None) };
+    let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
+    if started.is_some_and(|started| Timestamp::now().duration_since(started.0) < CRASHING_MIN) {
+        return Ok(Some(reason));
+    }
     if let Some(container) = statuses(pod).find(|container| !container.ready && container.restart_count >= RESTARTS_MAX)
     {
         bail!("{}", keeps_failing(pod, container));
@@ -330,5 +336,12 @@ mod tests {
         assert_eq!(after(2, "False"), Ok(Some("container `main`: back-off".into())));
         assert!(after(3, "False").unwrap_err().contains("-c main --previous"));
         assert_eq!(after(3, "True"), Ok(None));
+    }
+
+    #[test]
+    fn quick_restarts_of_a_new_pod_do_not_end_the_wait() {
+        let container = json!({ "name": "main", "ready": false, "restartCount": 4 });
+        let status = json!({ "startTime": Timestamp::now(), "containerStatuses": [container] });
+        assert!(fault(&serde_json::from_value(json!({ "status": status })).unwrap()).is_ok());
     }
 }

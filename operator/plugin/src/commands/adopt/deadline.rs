@@ -3,6 +3,7 @@
 //! After a revert, the old validator may need as long as the pod to set its first weights. Each therefore gets half of
 //! the time until the activity cutoff.
 
+use std::fs;
 use std::time::{Duration, Instant};
 
 use crds::v1alpha1::WorkloadStatus;
@@ -67,6 +68,19 @@ impl Deadline {
     }
 }
 
+/// Returns whether this server has rebooted during the migration, and the pod has not had its full time since. After a
+/// revert, the old validator would have to warm up from the beginning too.
+fn is_extended_by_reboot(baseline: &Baseline, booted: Timestamp, now: Timestamp) -> bool {
+    let Some(deadline) = baseline.deadline else { return false };
+    booted > baseline.time && now.duration_since(booted) < deadline.time.duration_since(baseline.time)
+}
+
+fn boot_time() -> Option<Timestamp> {
+    let text = fs::read_to_string("/proc/stat").ok()?;
+    let second = text.lines().find_map(|line| line.strip_prefix("btime "))?;
+    Timestamp::from_second(second.parse().ok()?).ok()
+}
+
 /// Returns the reason to keep waiting for a pod whose deadline has passed, if there is one.
 fn excuse(baseline: &Baseline, now: &HotkeyState, status: &WorkloadStatus) -> Option<&'static str> {
     if now.mechanisms.is_empty() {
@@ -119,8 +133,8 @@ impl Watch {
     ///
     /// 1. Returns `false` if the chain was read less than [`READ_INTERVAL`] ago.
     /// 2. If the migration has no baseline, and so no deadline, tries to read one and returns `false`.
-    /// 3. Once the deadline has passed, reads the chain. Only [`FAILED_READS_MAX`] failed reads in a row count against
-    ///    the pod.
+    /// 3. Once the deadline has passed, and no reboot extends it, reads the chain. Only [`FAILED_READS_MAX`] failed
+    ///    reads in a row count against the pod.
     /// 4. Looks for a reason to keep waiting, and prints it if it has changed.
     pub(super) fn is_overdue(
         &mut self,
@@ -148,6 +162,10 @@ impl Watch {
         }
 
         self.last_read = Some(Instant::now());
+        if boot_time().is_some_and(|booted| is_extended_by_reboot(baseline, booted, Timestamp::now())) {
+            self.keep_waiting("the server has rebooted, and the pod's time counts from then");
+            return false;
+        }
         let now = match baseline.subject.read(kubectl) {
             Ok(now) => now,
             Err(error) => {
@@ -161,11 +179,15 @@ impl Watch {
 
         let status = workload.map(|workload| workload.status.clone()).unwrap_or_default();
         let Some(reason) = excuse(baseline, &now, &status) else { return true };
+        self.keep_waiting(reason);
+        false
+    }
+
+    fn keep_waiting(&mut self, reason: &'static str) {
         if self.excuse != Some(reason) {
             self.excuse = Some(reason);
             say(&format!("The deadline has passed, but the migration is not reverted yet, because {reason}."));
         }
-        false
     }
 }
 
@@ -192,6 +214,16 @@ mod tests {
         };
         assert_eq!([Some(9800), Some(5001), None].map(|last| block(last, None)), [Some(12_400), Some(10_100), None]);
         assert_eq!([0, 1].map(|hours| block(Some(9800), Some(hours))), [None, Some(10_300)]);
+    }
+
+    #[test]
+    fn pod_gets_its_full_time_again_after_a_reboot() {
+        let hour = |number: i64| Timestamp::from_second(number * 3600).unwrap();
+        let subject = Subject { network: String::new(), netuid: 7, hotkey: String::new(), is_validator: true };
+        let deadline = Deadline::after(hour(10), 0, Duration::from_hours(8));
+        let baseline = Baseline { subject, time: hour(10), block: 0, weights: Vec::new(), deadline };
+        let is_extended = |(booted, now)| is_extended_by_reboot(&baseline, hour(booted), hour(now));
+        assert_eq!([(9, 18), (17, 18), (17, 24), (17, 25)].map(is_extended), [false, true, true, false]);
     }
 
     #[test]

@@ -40,8 +40,9 @@ pub(super) fn report(kubectl: &Kubectl, workloads: &[Workload]) -> Option<String
 
     let pods = |labels: &str| {
         let selector = format!("--selector=app.kubernetes.io/name=mycelium{labels}");
+        // Pods that ended at a reboot remain listed, with addresses that other pods may now have.
         in_time()
-            .get::<List<Value>>(&["pods", "--all-namespaces", &selector])
+            .get::<List<Value>>(&["pods", "--all-namespaces", &selector, "--field-selector=status.phase=Running"])
             .map(|list| list.items)
             .unwrap_or_default()
     };

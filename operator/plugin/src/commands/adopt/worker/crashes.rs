@@ -16,15 +16,16 @@ const CRASH_LOOP_MAX: SignedDuration = SignedDuration::from_mins(5);
 pub(super) struct Crashes(BTreeMap<String, Timestamp>);
 
 impl Crashes {
-    /// Returns whether the container has crashed again at least five minutes after its first crash. It therefore always
-    /// gets one more attempt after that time, however long the kubelet's backoff is.
+    /// Returns whether a run has crashed that began at least five minutes after the first crash. The container therefore
+    /// always gets one more attempt after that time, however long or short the kubelet's backoff is.
     pub(super) fn is_looping(&mut self, container: &ContainerStatus, now: Timestamp) -> bool {
         let Some(crashed) = last_crash(container, now) else {
             self.0.remove(&container.name);
             return false;
         };
         let first = *self.0.entry(container.name.clone()).or_insert(crashed);
-        crashed.duration_since(first) >= CRASH_LOOP_MAX
+        let began = last_end(container).and_then(started).unwrap_or(crashed);
+        began.duration_since(first) >= CRASH_LOOP_MAX
     }
 }
 
@@ -58,11 +59,14 @@ fn is_crash(end: &ContainerStateTerminated) -> bool {
     if end.exit_code == 0 {
         return false;
     }
-    let Some(started) = &end.started_at else { return true };
+    let Some(started) = started(end) else { return true };
     let Some(finished) = &end.finished_at else { return true };
-    // If the process could not be created, its start time is the Unix epoch.
-    let was_never_created = started.0 <= Timestamp::UNIX_EPOCH;
-    was_never_created || finished.0.duration_since(started.0) < STABLE_AFTER
+    finished.0.duration_since(started) < STABLE_AFTER
+}
+
+/// Returns when a run began. If its process could not be created, the kubelet reports the Unix epoch, which is ignored.
+fn started(end: &ContainerStateTerminated) -> Option<Timestamp> {
+    Some(end.started_at.as_ref()?.0).filter(|time| *time > Timestamp::UNIX_EPOCH)
 }
 
 #[cfg(test)]
@@ -74,6 +78,10 @@ mod tests {
     /// Simulates an hour with the kubelet's backoff, and returns the second at which the migration is reverted. `run`
     /// maps a run's start time to its duration and exit code.
     fn reverted_at(run: impl Fn(i64) -> (i64, i32)) -> Option<i64> {
+        with_backoff(300, run)
+    }
+
+    fn with_backoff(backoff_max: i64, run: impl Fn(i64) -> (i64, i32)) -> Option<i64> {
         let time = |second: i64| Timestamp::from_second(1_000_000 + second).unwrap();
         let (mut crashes, mut last, mut start, mut backoff) = (Crashes::default(), json!(null), 0, 0);
         while start < 3600 {
@@ -90,7 +98,7 @@ mod tests {
                 }
             }
             start += seconds + backoff.max(1);
-            backoff = (backoff * 2).clamp(10, 300);
+            backoff = (backoff * 2).clamp(10, backoff_max);
         }
         None
     }
@@ -103,5 +111,11 @@ mod tests {
         assert_eq!(reverted_at(|start| if start < 290 { (2, 1) } else { (3600, 0) }), None, "is refused at first");
         assert!(matches!(reverted_at(|_| (2, 1)), Some(300..360)));
         assert!(matches!(reverted_at(|start| if start == 0 { (1000, 0) } else { (2, 1) }), Some(1300..1700)));
+    }
+
+    #[test]
+    fn short_restart_delay_leaves_the_whole_five_minutes() {
+        assert_eq!(with_backoff(10, |start| if start < 340 { (40, 1) } else { (3600, 0) }), None);
+        assert!(matches!(with_backoff(10, |_| (2, 1)), Some(300..320)));
     }
 }
