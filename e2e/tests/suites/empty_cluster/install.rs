@@ -114,6 +114,21 @@ fn inotify_limit_is_raised(server: &Server) -> Result<()> {
     server.run(&format!("{} && {is_raised}", fix.replace("sudo ", ""))).map(drop)
 }
 
+/// A new k3s gets the settings. The kubelet of the local cluster has not read them, so the installer then prints a
+/// command that writes the same files.
+fn shutdown_is_graceful(server: &Server) -> Result<()> {
+    let directory = "$K3S_DATA_DIR/agent/etc/kubelet.conf.d";
+    server.prints(&format!("cat {directory}/*.conf"), r#""maxContainerRestartPeriod":"10s""#)?;
+    let files = format!("{directory}/50-mycelium-shutdown.conf ~/logind.conf.d/zz-mycelium.conf");
+    server.run(&format!("cat {files} >~/shutdown && grep InhibitDelayMaxSec=330 ~/shutdown && rm {files}"))?;
+
+    let output = server.run("kubectl mycelium install --check")?;
+    let warning = output.lines().find(|line| line.starts_with("warning  shutdown")).context("there is no warning")?;
+    let (_, fix) = warning.split_once(": ").context("the warning has no command")?;
+    let fix = fix.replace("sudo systemctl restart k3s", "true").replace("sudo ", "");
+    server.run(&format!("{fix} && cat {files} | cmp - ~/shutdown")).map(drop)
+}
+
 /// After `make install`, the plugin knows no release from which it could get images.
 fn settings_change_without_images(server: &Server) -> Result<()> {
     server.run("rm -r ~/.local/share/mycelium")?;
@@ -146,7 +161,7 @@ fn two_commands_install_and_later_runs_restart_no_program() -> Result<()> {
     // Nothing of this may change the machine.
     let install = "kubectl-mycelium install --set devchain.enabled=true";
     server.prints(&format!("{install} --check"), "2. Raise fs.inotify.max_user_instances from 128 to 8192")?;
-    server.prints(&format!("{install} --check"), "3. Install k3s v1.")?;
+    server.prints(&format!("{install} --check"), "4. Install k3s v1.")?;
     server.refuses(&format!("echo n | {install}"), "nothing was changed")?;
     server.refuses(install, "pass --yes")?;
     server.refuses(&format!("{install} --yes --set netwrok.netuid=1"), "netwrok")?;
@@ -159,6 +174,7 @@ fn two_commands_install_and_later_runs_restart_no_program() -> Result<()> {
 
     server.first_weights()?;
     inotify_limit_is_raised(&server)?;
+    shutdown_is_graceful(&server)?;
     k3s_settings_are_in_a_file(&server)?;
     server.prints("stat --format=%a ~/.kube/k3s.yaml", "600")?;
     server.run(

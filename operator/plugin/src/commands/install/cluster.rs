@@ -140,8 +140,16 @@ impl Cluster {
         });
         if self.is_only_this_host() {
             checks.extend(k3s::advice(&self.kube_nodes[0], fullest.map(|(_, disk)| disk)));
+            checks.extend(self.kubelet_config(&self.kube_nodes[0]).iter().flat_map(k3s::kubelet_advice));
         }
         checks
+    }
+
+    /// Returns the configuration with which a kubelet is running, or `None` if it does not answer.
+    fn kubelet_config(&self, kube_node: &Node) -> Option<Value> {
+        let url = format!("--raw=/api/v1/nodes/{}/proxy/configz", name(kube_node));
+        let text = self.kubectl.run(&["get", &url, "--request-timeout=10s"]).ok()?;
+        serde_json::from_str::<Value>(&text).ok()?.get("kubeletconfig").cloned()
     }
 
     fn version_check(&self) -> Check {

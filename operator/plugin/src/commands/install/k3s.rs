@@ -5,6 +5,8 @@
 
 mod config;
 mod inotify;
+mod kubelet;
+mod resolver;
 
 use std::fmt::{self, Write as _};
 use std::io::Write as _;
@@ -16,11 +18,12 @@ use std::{env, fs};
 
 use anyhow::{Context as _, Result, ensure};
 use k8s_openapi::api::core::v1::Node;
-use serde_json::json;
+use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 pub(super) use self::config::{Config, ServiceFlags};
 pub(super) use self::inotify::LowInotifyLimit;
+use self::kubelet::Change;
 use super::check::Check;
 use super::release;
 use super::server::Server;
@@ -77,22 +80,17 @@ pub(super) fn data_directory() -> PathBuf {
     path("K3S_DATA_DIR", "/var/lib/rancher/k3s")
 }
 
-fn kubelet_settings() -> PathBuf {
-    data_directory().join("agent/etc/kubelet.conf.d/50-mycelium.conf")
+fn config_file() -> PathBuf {
+    path("K3S_CONFIG_FILE", "/etc/rancher/k3s/config.yaml")
+}
+
+fn unit_directory() -> PathBuf {
+    path("INSTALL_K3S_SYSTEMD_DIR", "/etc/systemd/system")
 }
 
 /// The systemd unit and the init script of a k3s server.
 fn service_files() -> [PathBuf; 2] {
-    [path("INSTALL_K3S_SYSTEMD_DIR", "/etc/systemd/system").join("k3s.service"), "/etc/init.d/k3s".into()]
-}
-
-fn disk_limits() -> String {
-    let both = |size: String| json!({ "imagefs.available": size, "nodefs.available": size });
-    let settings = json!({
-        "apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration",
-        "evictionHard": both(format!("{DISK_LIMIT_GIB}Gi")), "evictionMinimumReclaim": both("1Gi".into()),
-    });
-    settings.to_string()
+    [unit_directory().join("k3s.service"), "/etc/init.d/k3s".into()]
 }
 
 /// Returns the path of the k3s binary, if it is installed on this host.
@@ -185,12 +183,7 @@ pub(super) fn advice(kube_node: &Node, disk: Option<Disk>) -> Vec<Check> {
         ));
     }
     if disk.is_some_and(|disk| disk.is_share) {
-        let (text, file) = (disk_limits(), kubelet_settings());
-        let fix = format!(
-            "echo '{text}' | sudo tee {} && sudo systemctl restart k3s",
-            output::shell([&*file.to_string_lossy()])
-        );
-        checks.push(Check::warning("eviction", format!("the eviction thresholds are percentages of the disk: {fix}")));
+        checks.push(Change::disk_limits().check());
     }
     if has("flannel.alpha.coreos.com/backend-type", "vxlan") {
         let text = "8472/udp gives access to the pod network: block it from the internet, like 6443/tcp and 10250/tcp";
@@ -199,19 +192,36 @@ pub(super) fn advice(kube_node: &Node, disk: Option<Disk>) -> Vec<Check> {
     checks
 }
 
+/// Returns warnings about the kubelet of this host's k3s, whose running configuration is `config`.
+pub(super) fn kubelet_advice(config: &Value) -> Vec<Check> {
+    let mut changes = Change::missing_from(config, has_logind());
+    if let Some(file) = config["resolvConf"].as_str() {
+        changes.extend(resolver::without_wildcards(Path::new(file)));
+    }
+    changes.iter().map(Change::check).collect()
+}
+
+/// Returns whether the host uses systemd, whose logind lets the kubelet delay a shutdown.
+fn has_logind() -> bool {
+    host::find("systemctl").is_some()
+}
+
 /// A k3s that is about to be installed.
 pub(super) struct Installation {
     server: Server,
     network: PodNetwork,
     script: PathBuf,
     inotify_limit: Option<LowInotifyLimit>,
+    kubelet: Vec<Change>,
 }
 
 impl Installation {
     pub(super) fn download(server: Server, network: PodNetwork, scratch: &Path) -> Result<Self> {
         let script = scratch.join("install-k3s.sh");
         release::download(INSTALLER, &script)?;
-        Ok(Self { server, network, script, inotify_limit: LowInotifyLimit::read() })
+        let mut kubelet = Change::defaults(has_logind());
+        kubelet.extend(resolver::file_of_new_k3s().and_then(resolver::without_wildcards));
+        Ok(Self { server, network, script, inotify_limit: LowInotifyLimit::read(), kubelet })
     }
 
     fn config(&self) -> Config {
@@ -235,6 +245,7 @@ impl Installation {
         if let Some(limit) = self.inotify_limit {
             steps.push(limit.describe());
         }
+        steps.push(kubelet::describe(&self.kubelet));
         steps.push(format!("Install k3s {VERSION} with the script from {INSTALLER}"));
         steps
     }
@@ -262,7 +273,7 @@ impl Installation {
     /// Writes the settings and runs the k3s installer, which calls sudo itself and verifies the checksum of its
     /// download.
     pub(super) fn run(&self) -> Result<()> {
-        write_file(&disk_limits(), &kubelet_settings())?;
+        self.kubelet.iter().try_for_each(Change::write)?;
         self.config().write()?;
         if let Some(limit) = self.inotify_limit {
             limit.raise();
@@ -292,6 +303,8 @@ fn node_name(host_name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -303,7 +316,8 @@ mod tests {
     fn other_network_is_split_between_pods_and_services() {
         let flags = |network: &str| {
             let network = network.parse().unwrap();
-            Installation { server: Server::default(), network, script: PathBuf::new(), inotify_limit: None }
+            let (script, kubelet) = (PathBuf::new(), Vec::new());
+            Installation { server: Server::default(), network, script, inotify_limit: None, kubelet }
                 .config()
                 .describe()
         };

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use serde_json::json;
 
-use super::{path, service_files, write_file};
+use super::{config_file, service_files, write_file};
 use crate::commands::install::check::Check;
 
 /// The flags of every k3s that Mycelium installs.
@@ -32,7 +32,7 @@ pub(crate) struct Config {
 
 impl Config {
     fn file() -> PathBuf {
-        path("K3S_CONFIG_FILE", "/etc/rancher/k3s/config.yaml").with_added_extension("d").join("50-mycelium.yaml")
+        config_file().with_added_extension("d").join("50-mycelium.yaml")
     }
 
     fn yaml(&self) -> String {
