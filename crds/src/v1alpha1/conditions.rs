@@ -37,8 +37,8 @@ pub const STATE_COPIED: &str = "StateCopied";
 /// A failover or switchover left volumes or newer files on another Kubernetes node. The message describes the data and
 /// how to recover it. Present only when true.
 pub const DATA_LEFT_BEHIND: &str = "DataLeftBehind";
-/// Funds are at risk: your code can have a hash signed, and the hotkey is its own coldkey or its account holds more
-/// than 1 TAO. Present only when true.
+/// Funds are at risk: the hotkey is its own coldkey or its account holds more than 1 TAO including stake, and your code
+/// can still have hashes signed. The message says why. Present only when true.
 pub const FUNDS_EXPOSED: &str = "FundsExposed";
 /// The sidecar holds the hotkey's signing Lease. When false, the reason and message come from the sidecar's signer.
 pub const SIGNING: &str = "Signing";
@@ -228,6 +228,8 @@ pub mod reason {
     /// The sidecar is signing, but the previous pod appears to be setting weights as well, from an unreachable
     /// Kubernetes node.
     pub const PREVIOUS_POD_ACTIVE: &str = "PreviousPodActive";
+    /// The sidecar is signing, but another process has used the hotkey on this subnet within the last day.
+    pub const FOREIGN_SIGNER_SEEN: &str = "ForeignSignerSeen";
     /// The chain runtime does not provide everything needed to read the metagraph. Signing is not affected.
     pub const METAGRAPH_UNREADABLE: &str = "MetagraphUnreadable";
     /// The sidecar is signing, but cannot write its journal to disk.

@@ -22,8 +22,11 @@ pub const BLOCK_SECONDS: u64 = 12;
 /// How long a pod may take to start before it counts as failed. Subnet images are gigabytes in size.
 pub const START: SignedDuration = SignedDuration::from_mins(15);
 
-/// The sidecar has detected another process signing with its hotkey.
+/// The sidecar has paused or stopped, because another process signs with its hotkey.
 pub const FOREIGN_SIGNER: &str = "ForeignSigner";
+/// The reasons with which a sidecar that is signing reports a problem.
+pub const SIGNER_WARNINGS: [&str; 3] =
+    [reason::PREVIOUS_POD_ACTIVE, reason::JOURNAL_IN_MEMORY, reason::FOREIGN_SIGNER_SEEN];
 /// The operator has written no status.
 pub const NO_STATUS: &str = "NoStatus";
 /// The operator reads the chain, but the sidecar does not.
@@ -189,6 +192,8 @@ pub fn rank(workload: &WorkloadStatus, is_validator: bool, now: Timestamp) -> Ve
     let of_pod = [reason::POD_FAILING, reason::POD_STARTING, reason::REPLACING, reason::INSTALLING];
     let unreadable = only(c::CHAIN_SYNCED, Warning, &[reason::METAGRAPH_UNREADABLE]);
     let is_cut_off = sidecar.is_some_and(|sidecar| !sidecar.synced) && unreadable.is_none();
+    let signer_warning =
+        with_status(c::SIGNING, "True", Warning).filter(|problem| SIGNER_WARNINGS.contains(&&*problem.reason));
     let candidates = [
         ready.clone().filter(|ready| !is_about_weights(ready) && !of_pod.contains(&&*ready.reason)),
         rollback(workload),
@@ -201,8 +206,7 @@ pub fn rank(workload: &WorkloadStatus, is_validator: bool, now: Timestamp) -> Ve
         sidecar.filter(|sidecar| sidecar.fee_unpaid).map(|_| Problem::new(Failing, FEE_UNPAID, fee_unpaid)),
         only(c::WEIGHTS_CURRENT, Failing, &[reason::COMMIT_LOST, reason::RUNTIME_UNSUPPORTED]),
         unmet(c::SIGNING, Warning),
-        with_status(c::SIGNING, "True", Warning)
-            .filter(|problem| [reason::PREVIOUS_POD_ACTIVE, reason::JOURNAL_IN_MEMORY].contains(&&*problem.reason)),
+        signer_warning.clone().filter(|problem| problem.reason != reason::FOREIGN_SIGNER_SEEN),
         // `Signing` shows whether the second signer is still there.
         unmet(c::WALLET_REQUESTS, Warning).filter(|refusal| !refusal.message.starts_with(FOREIGN_SIGNER)),
         unreadable,
@@ -219,6 +223,8 @@ pub fn rank(workload: &WorkloadStatus, is_validator: bool, now: Timestamp) -> Ve
         miner::unreachable(workload, now),
         if is_validator { None } else { miner::no_incentive(workload, now) },
         close_to_pruning(workload),
+        // A second signer that may be long gone must not hide why the weights are missing now.
+        signer_warning,
         with_status(c::INVALID_SPEC, "True", Warning),
         only(
             c::UP_TO_DATE,

@@ -26,17 +26,18 @@ pub struct SignerSpec {
     /// Example: `{name: signer-policy}`
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy_ref: Option<KeyRef>,
-    /// Resumes signing after another process has used this hotkey, provided that the sidecar detected it before this
-    /// block. Stop the other process first, then enter the block shown in the `Signing` condition. Default: the sidecar
-    /// stops signing when it detects another signer.
+    /// Acknowledges what another process has signed with this hotkey before this block, like
+    /// `kubectl mycelium acknowledge`. Default: the sidecar resumes once the other process has been silent for two
+    /// epochs, unless `strictLease` is set.
     ///
     /// Example: `4512345`
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 9_007_199_254_740_991_u64))]
     pub accept_foreign_before: Option<u64>,
     /// Stop submitting weights whenever the sidecar cannot renew its Lease, so that two pods never set weights at the
-    /// same time. Changing this field restarts the pod. Default: weights are still submitted while the API server is
-    /// unreachable.
+    /// same time. A second signer then also stops the sidecar until you acknowledge it. Changing this field restarts
+    /// the pod. Default: weights are still submitted while the API server is unreachable, and a second signer only
+    /// causes a pause.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub strict_lease: bool,
     /// Account that submits extrinsics on the hotkey's behalf, so that you can store the hotkey outside the cluster.
@@ -129,6 +130,10 @@ pub struct SignerPolicy {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), inner(length(max = 512)))]
     pub message_patterns: Option<Vec<String>>,
+    /// Sign 32-byte hashes even if the hotkey is its own coldkey, or its account holds more than 1 TAO. Such a hash
+    /// could be a limit order that spends those funds. Default: false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_hashes: bool,
     /// Up to 32 calls that can be submitted through `wallet` in addition to `calls`. Default: none.
     ///
     /// Example: `[{name: System.remark}]`

@@ -72,7 +72,8 @@ fn data(
 
 /// Converts the policy to the sidecar's file format. Unset fields are omitted, so that the sidecar uses its defaults.
 fn policy_file(policy: &SignerPolicy) -> Value {
-    let SignerPolicy { calls, domains, message_bytes_max, message_patterns, other_calls, rates, weights } = policy;
+    let SignerPolicy { calls, domains, message_bytes_max, message_patterns, allow_hashes, other_calls, rates, weights } =
+        policy;
     let call = |call: &SignedCall| match call {
         SignedCall::SetWeights => "set_weights",
         SignedCall::CommitWeights => "commit_weights",
@@ -95,6 +96,7 @@ fn policy_file(policy: &SignerPolicy) -> Value {
         }),
         "message_bytes_max": message_bytes_max,
         "message_patterns": message_patterns,
+        "allow_hashes": allow_hashes.then_some(true),
         "other_calls": other_calls,
         "rates": rates.as_ref().map(|rates| json!({
             "message": rates.message.map(rate),
@@ -129,6 +131,12 @@ fn remove_nulls(value: &mut Value) {
 mod tests {
     use super::*;
     use crate::fixtures::validator;
+
+    #[test]
+    fn hashes_are_only_mentioned_if_allowed_because_older_sidecars_reject_the_field() {
+        let file = |allow_hashes| policy_file(&SignerPolicy { allow_hashes, ..SignerPolicy::default() });
+        assert_eq!([false, true].map(file), [json!({}), json!({ "allow_hashes": true })]);
+    }
 
     #[test]
     fn a_policy_becomes_the_file_that_a_test_of_the_sidecar_reads() {

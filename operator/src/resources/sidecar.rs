@@ -297,6 +297,8 @@ fn env(workload: &Workload, network: &Network) -> Vec<EnvVar> {
     if workload.spec.signer.strict_lease {
         env.push(set("MYCELIUM_STRICT_LEASE", "true".into()));
     }
+    // Pods of earlier releases lack this variable, so a new sidecar image does not change what they may sign.
+    env.push(set("MYCELIUM_PROTECT_FUNDS", "true".into()));
     env.push(field_variable("MYCELIUM_MACHINE", "spec.nodeName"));
     match &workload.spec.axon.gate {
         Some(gate) => env.extend(gate.max_body_mib.map(|size| set("MYCELIUM_AXON_BODY_MAX_MIB", size.to_string()))),

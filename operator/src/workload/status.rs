@@ -525,7 +525,7 @@ fn signer_verdict(observed: &Observed) -> Verdict {
     let Some(signer) = &sidecar.signer else { return Verdict::unknown("the sidecar is starting") };
     let message = signer.detail.clone().unwrap_or_default();
     match signer.state {
-        SignerState::Held if [reason::PREVIOUS_POD_ACTIVE, reason::JOURNAL_IN_MEMORY].contains(&&*signer.reason) => {
+        SignerState::Held if problems::SIGNER_WARNINGS.contains(&&*signer.reason) => {
             Verdict { reason: signer.reason.clone(), ..Verdict::yes(message) }
         }
         // In this state, the detail describes a signer policy that is not in force.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crds::v1alpha1::conditions::{self as c, reason};
+use crds::v1alpha1::problems::FOREIGN_SIGNER;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
@@ -14,10 +15,6 @@ use super::Verdict;
 use crate::model::pod_health;
 use crate::model::workload::{Kind, Workload};
 use crate::workload::observe::Observed;
-
-/// The reason that a sidecar reports when it has detected another signer of its hotkey. It stops signing until an
-/// administrator acknowledges this.
-const FOREIGN_SIGNER: &str = "ForeignSigner";
 
 /// How long a workload may be unable to sign before it is no longer ready. The causes usually resolve themselves, such
 /// as an API server restart. This delay does not apply if another process signs with the hotkey.

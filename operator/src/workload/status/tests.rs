@@ -299,6 +299,14 @@ fn what_keeps_a_sidecar_from_signing_is_told_in_its_words() {
         let said = expect(status, "StorageUnavailable", "`/x` cannot be written: make it writable");
         assert_eq!(reported(Some(signer(state, &said.1, Some(&said.2)))), said, "{state:?}");
     }
+    let seen = expect("True", "ForeignSignerSeen", "another process has set weights");
+    assert_eq!(reported(Some(signer(SignerState::Held, &seen.1, Some(&seen.2)))), seen);
+    let body =
+        sidecar_util::http::StatusBody { signer: Some(signer(SignerState::Held, &seen.1, None)), ..status_body() };
+    let sidecar = PollResult::Status(Arc::new(body));
+    let problems = status_of(&validator(|_| {}), &Observed { sidecar, ..observed() }).problems;
+    let health = problems.iter().find(|problem| problem.reason == seen.1).map(|problem| problem.health);
+    assert_eq!(health, Some(crds::v1alpha1::problems::Health::Warning));
     assert_eq!(reported(None), expect("Unknown", "Unknown", "the sidecar is starting"));
     check(&status_of(&validator(|_| {}), &observed()), c::SIGNING, ("Unknown", "Unknown"));
     let silent = Observed { sidecar: PollResult::Unreachable, ..observed() };

@@ -73,7 +73,9 @@ pub(super) fn command(kubectl: &Kubectl, workload: &Workload, evidence: &Evidenc
         (problems::FEE_UNPAID, _) => {
             format!("btcli wallet transfer --wallet-name WALLET --dest {}", evidence.payer().unwrap_or("ACCOUNT"))
         }
-        (problems::FOREIGN_SIGNER | reason::PREVIOUS_POD_ACTIVE, _) => with_flags(&["mycelium", "acknowledge", &name]),
+        (problems::FOREIGN_SIGNER | reason::FOREIGN_SIGNER_SEEN | reason::PREVIOUS_POD_ACTIVE, _) => {
+            with_flags(&["mycelium", "acknowledge", &name])
+        }
         (reason::SUSPENDED, _) => with_flags(&["mycelium", "start", &name]),
         // A new release usually fixes these problems.
         (reason::AWAITING_APPROVAL | PROGRAM_OUTDATED | reason::COMMIT_LOST, _)
