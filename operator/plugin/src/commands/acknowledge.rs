@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, Result, bail};
 use crds::v1alpha1::conditions::SIGNING;
-use crds::v1alpha1::conditions::reason::PREVIOUS_POD_ACTIVE;
+use crds::v1alpha1::conditions::reason::{FOREIGN_SIGNER_SEEN, PREVIOUS_POD_ACTIVE};
 use sidecar_util::http::{SignerState, SignerStatus};
 
 use crate::cluster::kubectl::Kubectl;
@@ -12,8 +12,9 @@ use crate::output;
 
 /// Resume signing after a second signer was detected.
 ///
-/// The sidecar stops signing when another process uses the same hotkey on the same subnet. Stop that process before you
-/// run this command, or its next signature will stop the sidecar again.
+/// When another process uses the same hotkey on the same subnet, the sidecar pauses whatever they compete for, and
+/// warns for a day. This command ends both at once. Stop that process first, or its next signature will pause the
+/// sidecar again.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   kubectl mycelium acknowledge val-1")]
@@ -28,7 +29,9 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     let target = Target::find(kubectl, &args.name)?;
     target.pod()?;
     let before = signer(&target)?;
-    if before.state != SignerState::ForeignSigner && before.reason != PREVIOUS_POD_ACTIVE {
+    if before.state != SignerState::ForeignSigner
+        && ![FOREIGN_SIGNER_SEEN, PREVIOUS_POD_ACTIVE].contains(&&*before.reason)
+    {
         return target.say("has not detected a second signer, so nothing was changed");
     }
     output::note(&format!("acknowledging: {}", before.detail.unwrap_or_default()));
@@ -38,11 +41,12 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     }
     target.until(&args.wait.timeout, |now| {
         let signer = signer(&now)?;
-        let is_shown = now.workload.condition(SIGNING).is_some_and(|signing| signing.status == "True");
+        if signer.state == SignerState::ForeignSigner || signer.reason == FOREIGN_SIGNER_SEEN {
+            bail!("the other process is still signing: {}", signer.detail.unwrap_or_default());
+        }
+        let signing = now.workload.condition(SIGNING);
+        let is_shown = signing.is_some_and(|signing| signing.status == "True" && signing.reason != FOREIGN_SIGNER_SEEN);
         Ok(match signer.state {
-            SignerState::ForeignSigner => {
-                bail!("the other process is still signing: {}", signer.detail.unwrap_or_default())
-            }
             SignerState::Held if is_shown => Progress::Done(()),
             SignerState::Held => {
                 Progress::Pending("the sidecar is signing, but the status does not show it yet".into())

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use crds::v1alpha1::WatchdogStatus;
+use crds::v1alpha1::conditions::{SIGNING, reason};
+use crds::v1alpha1::problems::FOREIGN_SIGNER;
 use serde::{Deserialize, Serialize};
 
 use super::baseline::{Baseline, HotkeyState, Mechanism, Subject};
@@ -73,7 +75,24 @@ pub(super) fn run(kubectl: &Kubectl, record: &Migration) -> Verdict {
     }
 
     let Ok(workload) = READ.retry(|| Workload::find(kubectl, &record.node)) else { return Verdict::Unknown };
-    compare(&hotkey_state, baseline, &workload.status.watchdog.unwrap_or_default())
+    let watchdog = workload.status.watchdog.clone().unwrap_or_default();
+    if let Some(signing) = workload.condition(SIGNING)
+        && are_foreign(&hotkey_state, &watchdog, &signing.reason)
+    {
+        say(&format!("The newest weights are not the pod's, so they are not compared: {}", signing.message));
+        return Verdict::Unknown;
+    }
+    compare(&hotkey_state, baseline, &watchdog)
+}
+
+/// Returns whether a second signer has replaced the pod's weights. `signing` is the reason of the `Signing` condition.
+fn are_foreign(hotkey_state: &HotkeyState, watchdog: &WatchdogStatus, signing: &str) -> bool {
+    let mut served = hotkey_state.numbered().filter(|(number, _)| watchdog.serves(*number));
+    match signing {
+        FOREIGN_SIGNER => true,
+        reason::FOREIGN_SIGNER_SEEN => served.any(|(_, now)| now.last_update > watchdog.sent_block),
+        _ => false,
+    }
 }
 
 /// Reads the chain state of the migration's hotkey. A migration that an earlier release began has no baseline to name
@@ -258,6 +277,21 @@ mod tests {
             let hotkey_state = HotkeyState { mechanisms: vec![set_at(120), second], ..HotkeyState::default() };
             let watchdog = WatchdogStatus { mechanisms: Some(served), ..WatchdogStatus::default() };
             assert_eq!(compare(&hotkey_state, Some(&baseline), &watchdog), expected, "{watchdog:?}");
+        }
+    }
+
+    #[test]
+    fn weights_of_a_second_signer_are_not_compared() {
+        let mechanisms = vec![Mechanism { last_update: Some(120), ..Mechanism::default() }];
+        let hotkey_state = HotkeyState { mechanisms, ..HotkeyState::default() };
+        for (signing, sent_block, expected) in [
+            (FOREIGN_SIGNER, 120, true),
+            (reason::FOREIGN_SIGNER_SEEN, 110, true),
+            (reason::FOREIGN_SIGNER_SEEN, 120, false),
+            ("AsExpected", 110, false),
+        ] {
+            let watchdog = WatchdogStatus { sent_block: Some(sent_block), ..WatchdogStatus::default() };
+            assert_eq!(are_foreign(&hotkey_state, &watchdog, signing), expected, "{signing} {sent_block}");
         }
     }
 
