@@ -97,7 +97,7 @@ class Validator:
 
         def signs() -> bool:
             signer = self.get("/v1/signer")
-            if signer["reason"] == "ForeignSigner":
+            if signer["reason"].startswith("ForeignSigner"):
                 raise RuntimeError(signer["detail"])
             return bool(signer["state"] == "held")
 

@@ -156,10 +156,14 @@ pub struct RunArgs {
     /// Kubernetes Lease that the sidecar must hold to sign, as NAMESPACE/NAME
     #[arg(long, env = "MYCELIUM_LEASE", conflicts_with = "lease_file")]
     pub lease: Option<String>,
-    /// Stop setting weights while the Kubernetes API server is unreachable. By default, the last holder of --lease
-    /// continues to set weights
+    /// Stop setting weights while the Kubernetes API server is unreachable, and stop signing for a second signer until
+    /// it is acknowledged. By default, the last holder of --lease continues, and a second signer only causes a pause
     #[arg(long, env = "MYCELIUM_STRICT_LEASE")]
     pub strict_lease: bool,
+    /// Refuse hashes while the hotkey's account has funds. The operator sets this for new pods, and it is implied
+    /// without --lease
+    #[arg(long, env = "MYCELIUM_PROTECT_FUNDS", hide = true)]
+    pub protect_funds: bool,
     /// Name of the Kubernetes node that this sidecar runs on. If this sidecar still sets weights after losing --lease,
     /// the new holder reports this name
     #[arg(long, env = "MYCELIUM_MACHINE")]

@@ -57,6 +57,9 @@ pub struct Config {
     pub probe_interval: Option<Duration>,
     /// Where the signing lease is stored. `None` selects this machine's default lock file for the hotkey.
     pub(crate) lease: Option<LeaseLocation>,
+    pub is_strict: bool,
+    /// False in a pod that an earlier operator created, whose code must keep working when its sidecar is upgraded.
+    pub protects_funds: bool,
     pub signer_policy: Option<PathBuf>,
     pub settings: Option<PathBuf>,
     pub accept_foreign_signer_before: Option<u64>,
@@ -107,6 +110,8 @@ impl TryFrom<&RunArgs> for Config {
             probe_interval: (is_active && args.probe_interval_s > 0)
                 .then(|| Duration::from_secs(args.probe_interval_s)),
             lease: lease_location(args)?,
+            is_strict: args.strict_lease,
+            protects_funds: args.protect_funds || args.lease.is_none(),
             signer_policy: args.signer_policy.clone(),
             settings: args.settings.clone(),
             accept_foreign_signer_before: args.accept_foreign_signer_before,
@@ -285,7 +290,6 @@ fn lease_location(args: &RunArgs) -> Result<Option<LeaseLocation>, ValueError> {
             namespace: namespace.to_owned(),
             name: name.to_owned(),
             machine: args.machine.clone(),
-            is_strict: args.strict_lease,
         })),
         _ => Err(ValueError::new(
             "--lease",
@@ -358,8 +362,7 @@ mod tests {
     #[test]
     fn lease_is_a_kubernetes_lease_or_a_file() {
         let place = |flags: &[&str]| Config::try_from(&args(flags)).unwrap().lease;
-        let kubernetes =
-            LeaseLocation::Kubernetes { namespace: "a".into(), name: "b-c".into(), machine: None, is_strict: false };
+        let kubernetes = LeaseLocation::Kubernetes { namespace: "a".into(), name: "b-c".into(), machine: None };
         assert_eq!(place(&["--lease=a/b-c"]), Some(kubernetes));
         assert_eq!(place(&["--data-dir=/x"]), None);
         assert_eq!(place(&["--data-dir=/x", "--lease-file=/y"]), Some(LeaseLocation::File("/y".into())));

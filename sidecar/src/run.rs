@@ -271,6 +271,9 @@ fn signer_parts(
         network: app.subnet.network.clone(),
         metrics: app.subnet.metrics.signer(),
         wallet: config.wallet.as_ref().map(|wallet| wallet.mode),
+        is_validator: config.kind == NodeKind::Validator,
+        is_strict: config.is_strict,
+        protects_funds: config.protects_funds,
     }
 }
 

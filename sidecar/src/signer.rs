@@ -2,10 +2,10 @@
 //! signs for the user's containers.
 //!
 //! A signature must pass four checks, in this order: the policy allows it ([`policy`]), this process is the active one
-//! ([`guard`]), no foreign signer has been detected ([`foreign`]), and the caller is within its rate limit
+//! ([`guard`]), no second signer competes for it ([`pause`], [`foreign`]), and the caller is within its rate limit
 //! ([`limits`]). While the lease cannot be written, only messages and weights are signed. Messages from subnet code
 //! with a wallet only need to pass the policy and the rate limit ([`wallet`]). Certificates, peer records and probes
-//! are signed outside this module, without a lease.
+//! are signed outside this module, without a lease. A hash is only signed if it cannot spend the hotkey's [`funds`].
 //!
 //! The key is read once, is held in memory that is wiped afterwards, and never leaves the process. Each signature is
 //! logged with the lease epoch, but without the signed content. Wallet messages are logged at `debug` level.
@@ -21,6 +21,7 @@ mod lease;
 mod limits;
 mod metrics;
 mod other_weights;
+mod pause;
 mod policy;
 mod predecessor;
 mod remote;
@@ -40,7 +41,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use sidecar_metagraph::extrinsics::{OpenRequest, SubmitError};
-use sidecar_metagraph::{ChainProblem, QuerierHandle};
+use sidecar_metagraph::{ChainProblem, QuerierHandle, with_purpose};
 use sidecar_peer::handshake::UnixTime;
 use sidecar_util::config::{NetworkConfig, NodeSettings};
 use sidecar_util::http::{HotkeySwapped, SignerState, SignerStatus};
@@ -53,7 +54,8 @@ use tracing::{info, warn};
 pub(crate) use cipher::Cipher;
 use clock::{MachineClock, Moment};
 use foreign::{ForeignSignature, ForeignState};
-pub(crate) use funds::{BALANCE_MAX, funds_warning};
+pub(crate) use funds::{BALANCE_MAX, Funded};
+use funds::{Funds, LONG_WAIT, SignedHashes};
 pub(crate) use guard::NotHeld;
 use guard::Rules;
 use keys::Keys;
@@ -61,6 +63,7 @@ use lease::{FileStore, KubernetesStore, Lease, LeaseStore};
 use limits::Limits;
 pub(crate) use metrics::{Kind, SignerMetrics};
 use other_weights::OtherWeights;
+use pause::{Pause, Pauses};
 use policy::{Operation, Rates};
 pub(crate) use policy::{Policy, innermost};
 pub(crate) use remote::{RemoteConfig, RemoteSigner, WALLET_BODY_BYTES_MAX, create_identity, parse_identity};
@@ -85,8 +88,6 @@ pub(crate) enum LeaseLocation {
         name: String,
         /// The Kubernetes node of this pod.
         machine: Option<String>,
-        /// Whether the signer also stops setting weights while the API server is unreachable.
-        is_strict: bool,
     },
     /// A lock on a file.
     File(PathBuf),
@@ -121,6 +122,12 @@ pub(crate) struct SignerParts {
     pub(crate) metrics: SignerMetrics,
     /// The mode of the wallet that is provided to the subnet's code, if any.
     pub(crate) wallet: Option<WalletMode>,
+    /// Whether the signer belongs to a validator.
+    pub(crate) is_validator: bool,
+    /// Whether a second signer stops the signer until it is acknowledged, and weights stop without the lease.
+    pub(crate) is_strict: bool,
+    /// Whether hashes are refused while the hotkey's account has funds.
+    pub(crate) protects_funds: bool,
 }
 
 /// A message that was signed.
@@ -149,9 +156,12 @@ pub(crate) enum Refusal {
         /// Time until the operation is allowed again.
         wait: Duration,
     },
-    /// Somebody else signs with the hotkey.
+    /// Somebody else has signed with the hotkey, which stops a strict signer.
     #[error("{0}")]
     Foreign(ForeignSignature),
+    /// Somebody else is changing the same part of the neuron.
+    #[error("{0}")]
+    Paused(Pause),
     /// The chain has not been read yet.
     #[error("{0}")]
     ChainNotChecked(String),
@@ -196,7 +206,7 @@ impl Refusal {
         match self {
             Self::Policy(_) => "policy_denied",
             Self::Rate { .. } => "rate_limited",
-            Self::Foreign(_) => "foreign_signer",
+            Self::Foreign(_) | Self::Paused(_) => "foreign_signer",
             Self::ChainNotChecked(_) | Self::Chain(_) => "chain_not_checked",
             Self::NotHeld(_) => "not_held",
             Self::Key(_) => "key_unavailable",
@@ -212,7 +222,7 @@ impl Refusal {
         match self {
             Self::Policy(_) => "PolicyDenied",
             Self::Rate { .. } => "RateLimited",
-            Self::Foreign(_) => "ForeignSigner",
+            Self::Foreign(_) | Self::Paused(_) => "ForeignSigner",
             Self::ChainNotChecked(_) => "ChainNotChecked",
             Self::Chain(problem) => problem.reason(),
             Self::NotHeld(cause) => cause.reason(),
@@ -234,7 +244,10 @@ pub(crate) struct Signer {
     settings: watch::Receiver<Arc<NodeSettings>>,
     accept_foreign_before: Option<u64>,
     foreign: Mutex<ForeignState>,
+    pauses: Mutex<Pauses>,
     other_weights: Mutex<OtherWeights>,
+    funds: Funds,
+    signed_hashes: SignedHashes,
     folder: PathBuf,
     /// The running submitter, or the reason why none is running.
     submitter: Mutex<Result<Running, String>>,
@@ -250,6 +263,9 @@ pub(crate) struct Signer {
     network: watch::Receiver<Arc<NetworkConfig>>,
     metrics: SignerMetrics,
     wallet: Option<WalletMode>,
+    is_validator: bool,
+    is_strict: bool,
+    protects_funds: bool,
 }
 
 impl Signer {
@@ -258,15 +274,26 @@ impl Signer {
     /// # Errors
     /// `signer.json` exists, but cannot be read or parsed.
     pub(crate) fn new(parts: SignerParts, place: &LeaseLocation) -> anyhow::Result<Arc<Self>> {
-        let SignerParts { keys, policy, settings, accept_foreign_before, folder, chain, network, metrics, wallet } =
-            parts;
+        let SignerParts {
+            keys,
+            policy,
+            settings,
+            accept_foreign_before,
+            folder,
+            chain,
+            network,
+            metrics,
+            wallet,
+            is_validator,
+            is_strict,
+            protects_funds,
+        } = parts;
         let subject = subject(keys.signatory.account(), &network.borrow());
         let other_weights = OtherWeights::open(folder.join("other-weights.json"), subject.clone());
+        let pauses = Pauses::open(folder.join("second-signer.json"), subject.clone());
         let foreign = ForeignState::open(folder.join("signer.json"), subject)?;
         let (rules, machine) = match place {
-            LeaseLocation::Kubernetes { machine, is_strict, .. } => {
-                (Rules { is_strict: *is_strict, ..Rules::KUBERNETES }, machine.as_deref())
-            }
+            LeaseLocation::Kubernetes { machine, .. } => (Rules { is_strict, ..Rules::KUBERNETES }, machine.as_deref()),
             LeaseLocation::File(_) => (Rules::FILE, None),
         };
         let rates = policy.content.borrow().rates;
@@ -274,7 +301,10 @@ impl Signer {
             lease: Lease::new(rules, lease::identity(machine), Arc::new(MachineClock)),
             limits: Mutex::new(Arc::new(Limits::new(rates, wallet == Some(WalletMode::Sidecar)))),
             foreign: Mutex::new(foreign),
+            pauses: Mutex::new(pauses),
             other_weights: Mutex::new(other_weights),
+            funds: Funds::default(),
+            signed_hashes: SignedHashes::open(folder.join(format!("signed-hashes-{}", keys.hotkey()))),
             keys,
             policy,
             settings,
@@ -289,6 +319,9 @@ impl Signer {
             network,
             metrics,
             wallet,
+            is_validator,
+            is_strict,
+            protects_funds,
         });
         let weak = Arc::downgrade(&signer);
         signer.metrics.read_from(move || weak.upgrade().map(|signer| signer.gauges()).unwrap_or_default());
@@ -331,9 +364,15 @@ impl Signer {
                 }
             }
         };
+        let read_funds = || async {
+            let funds = with_purpose("read", self.chain.reads().hotkey_funds(self.hotkey())).await;
+            funds.map_err(|error| error.chain())
+        };
+        let funds = stop.run_until_cancelled(Box::pin(self.funds.serve(read_funds)));
         if self.is_mounted() {
             *self.submitter.lock() = Err("the subnet's code holds the hotkey (--wallet-mode mounted)".to_owned());
-            return self.lease.keep(&*store, stop).await;
+            tokio::join!(self.lease.keep(&*store, stop.clone()), funds);
+            return;
         }
         // Release the lease only after the submitter has stopped, because the release stores its open requests.
         let release = CancellationToken::new();
@@ -341,7 +380,7 @@ impl Signer {
             self.hand_over(self.run_submitter(&stop).await);
             release.cancel();
         };
-        tokio::join!(self.lease.keep(&*store, release.clone()), self.watch_chain(stop.clone()), submitting);
+        tokio::join!(self.lease.keep(&*store, release.clone()), self.watch_chain(stop.clone()), submitting, funds);
     }
 
     /// Runs a submitter, and restarts it when its Network settings change. Returns the requests that are still open at
@@ -446,11 +485,6 @@ impl Signer {
         self.keys.signatory.payer(coldkey)
     }
 
-    /// Returns whether the subnet's code could obtain a signature that moves funds out of the hotkey's account.
-    pub(crate) fn exposes_funds(&self) -> bool {
-        self.is_mounted() || (self.keys.hotkey.has_key() && self.policy().signs_hashes(self.wallet.is_some()))
-    }
-
     /// Returns the current signing policy.
     pub(crate) fn policy(&self) -> Arc<Policy> {
         self.policy.content.borrow().clone()
@@ -497,30 +531,31 @@ impl Signer {
         scheme: &'static str,
         make: impl Future<Output = Result<T, SignError>>,
     ) -> Result<T, Refusal> {
-        let signed = self.if_permitted(caller, make).await;
+        let signed = async {
+            let permit = self.permit_message(caller).await?;
+            Ok((make.await.map_err(Refusal::Key)?, permit))
+        };
+        let signed = signed.await;
         self.account(Kind::Request, caller, scheme, 0, signed.as_ref().map(|(_, permit)| permit.epoch));
         signed.map(|(headers, _)| headers)
     }
 
     async fn sign(&self, caller: Caller, bytes: Vec<u8>) -> Result<Signed, Refusal> {
         let key = &self.keys.hotkey;
-        let (signature, permit) = self.if_permitted(caller, key.sign(&bytes)).await?;
+        let permit = self.permit_message(caller).await?;
+        self.check_funds(&bytes, LONG_WAIT).await?;
+        let signature = key.sign(&bytes).await.map_err(Refusal::Key)?;
         Ok(Signed { hotkey: key.hotkey(), crypto: key.crypto(), signature, bytes, epoch: permit.epoch })
     }
 
-    /// Awaits the signing future `make` if the lease, the foreign signer check and the caller's rate limit all allow
-    /// it.
-    async fn if_permitted<T>(
-        &self,
-        caller: Caller,
-        make: impl Future<Output = Result<T, SignError>>,
-    ) -> Result<(T, guard::Permit), Refusal> {
+    /// Checks that the lease, the search for a second signer and the caller's rate limit all allow a message.
+    async fn permit_message(&self, caller: Caller) -> Result<guard::Permit, Refusal> {
         // Check the lease first, because "another process holds the lease" tells the caller what to do.
         let permit = self.lease.permit_message().await.map_err(Refusal::NotHeld)?;
         self.clear()?;
         // Check the rate limit last, so that requests that are refused for another reason do not use it up.
         self.take(caller, Operation::Message)?;
-        Ok((make.await.map_err(Refusal::Key)?, permit))
+        Ok(permit)
     }
 
     fn take(&self, caller: Caller, operation: Operation) -> Result<(), Refusal> {
@@ -528,13 +563,15 @@ impl Signer {
         taken.map_err(|wait| Refusal::Rate { operation: operation.name(), wait })
     }
 
-    /// Checks that no foreign signer has been detected, and that the chain has been read at least once. The metagraph
-    /// may be outdated or unreadable, because the submitter reads what it needs itself.
+    /// Checks that no second signer has stopped this signer, and that the chain has been read at least once. The
+    /// metagraph may be outdated or unreadable, because the submitter reads what it needs itself.
     fn clear(&self) -> Result<(), Refusal> {
         if self.is_mounted() {
             return Ok(());
         }
-        if let Some(finding) = self.foreign.lock().finding() {
+        if self.is_strict
+            && let Some(finding) = self.foreign.lock().finding()
+        {
             return Err(Refusal::Foreign(finding));
         }
         let view = self.chain.view();
@@ -585,20 +622,29 @@ impl Signer {
     /// A later foreign signature was detected, or `signer.json` cannot be written.
     pub(crate) fn acknowledge(&self, before: Option<u64>) -> Result<(), Refusal> {
         self.lease.acknowledge_predecessor();
-        self.other_weights.lock().acknowledge(before);
-        let Some(finding) = self.foreign.lock().finding() else { return Ok(()) };
-        if before.is_some_and(|before| finding.block >= before) {
-            return Err(Refusal::Foreign(finding));
+        self.forget_foreign(before)?;
+        let time = self.subnet_time();
+        if let Some(pause) = self.pauses.lock().newest(time) {
+            return Err(Refusal::Paused(pause));
         }
-        warn!(before, block = finding.block, "foreign signatures acknowledged");
-        self.set_finding(None)
+        self.foreign.lock().finding().map_or(Ok(()), |finding| Err(Refusal::Foreign(finding)))
+    }
+
+    fn forget_foreign(&self, before: Option<u64>) -> Result<(), Refusal> {
+        self.other_weights.lock().acknowledge(before);
+        let had_pause = self.pauses.lock().acknowledge(before);
+        let finding = self.foreign.lock().finding();
+        let had_stop = finding.is_some_and(|finding| before.is_none_or(|before| finding.block < before));
+        if had_pause || had_stop {
+            warn!(before, "foreign signatures acknowledged");
+        }
+        if had_stop { self.set_finding(None) } else { Ok(()) }
     }
 
     /// Acknowledges the foreign signatures that `accept_foreign_before` covers.
     fn accept_configured(&self) {
         let Some(before) = self.settings.borrow().accept_foreign_before.max(self.accept_foreign_before) else { return };
-        let is_accepted = self.foreign.lock().finding().is_some_and(|finding| finding.block < before);
-        if is_accepted && let Err(refusal) = self.acknowledge(Some(before)) {
+        if let Err(refusal) = self.forget_foreign(Some(before)) {
             warn!(%refusal, before, "cannot accept all foreign signatures");
         }
     }
@@ -607,10 +653,10 @@ impl Signer {
     pub(crate) fn status(&self) -> SignerStatus {
         let tenure = self.lease.tenure();
         let refusal = self.lease.held().map_err(Refusal::NotHeld).and_then(|_| self.clear());
-        let refusal = refusal.and_then(|()| self.can_submit()).err();
+        let refusal = refusal.and_then(|()| self.can_submit()).and_then(|()| self.can_work()).err();
         let state = match &refusal {
             None => SignerState::Held,
-            Some(Refusal::Foreign(_)) => SignerState::ForeignSigner,
+            Some(Refusal::Foreign(_) | Refusal::Paused(_)) => SignerState::ForeignSigner,
             Some(
                 Refusal::NoSubmitter { .. }
                 | Refusal::Memory { .. }
@@ -650,7 +696,26 @@ impl Signer {
         if let Some(problem) = &*self.journal_problem.lock() {
             return ("JournalInMemory", Some(format!("extrinsics are sent, but {problem}")));
         }
-        ("Held", self.policy.error.borrow().clone())
+        let policy_error = self.policy.error.borrow().clone();
+        match (self.second_signer_warning(), policy_error) {
+            (Some(warning), Some(error)) => ("ForeignSignerSeen", Some(format!("{warning}. Also, {error}"))),
+            (Some(warning), None) => ("ForeignSignerSeen", Some(warning)),
+            (None, error) => ("Held", error),
+        }
+    }
+
+    fn second_signer_warning(&self) -> Option<String> {
+        let time = self.subnet_time();
+        if self.is_mounted() { None } else { self.pauses.lock().warning(time) }
+    }
+
+    /// Checks that no pause keeps this validator or miner from doing its job.
+    fn can_work(&self) -> Result<(), Refusal> {
+        if self.is_mounted() {
+            return Ok(());
+        }
+        let time = self.subnet_time();
+        self.pauses.lock().blocking(time, self.is_validator).map_or(Ok(()), |pause| Err(Refusal::Paused(pause)))
     }
 
     /// Checks that extrinsics can be submitted.
@@ -670,7 +735,7 @@ impl Signer {
             held: self.lease.held().is_ok(),
             lease_left_s: self.lease.time_left().as_secs_f64(),
             epoch: self.lease.tenure().map_or(0, |(_, epoch)| epoch),
-            foreign: matches!(self.clear(), Err(Refusal::Foreign(_))),
+            foreign: matches!(self.clear(), Err(Refusal::Foreign(_))) || self.second_signer_warning().is_some(),
             reason,
         }
     }

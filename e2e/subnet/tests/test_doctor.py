@@ -117,7 +117,7 @@ def test_table_has_a_line_for_each_check(doctor: Doctor) -> None:
     assert re.search(r"\nversion_key +skipped +not checked.* at least 7\n", done.stdout)
     assert re.search(r"\nsubmissions +skipped +not checked", done.stdout)
     assert done.stdout.endswith("6 passed, 0 failed, 0 blocked, 4 skipped, 1 warning. Nothing was submitted.\n")
-    assert re.search(r"\nfunds +warning +the hotkey's account has more than 1 TAO.*messagePatterns", done.stdout)
+    assert re.search(r"\nfunds +warning +the hotkey's account has more than 1 TAO.*allowHashes", done.stdout)
     assert len(doctor.signed()) == 1
 
 

@@ -1,14 +1,17 @@
 """Each failure names its cause and fix, or waits with a limit. Nothing is submitted twice or under another address."""
 
+import contextlib
 import json
 import os
 import signal
+import threading
 import time
 from pathlib import Path
 
 import pytest
 
 from mycelium_devchain import Devchain
+from recorder import Recorder
 from world import TESTS, Key, Node, World, free_port, python, until
 
 long = pytest.mark.long
@@ -32,6 +35,33 @@ def test_signature_waits_for_the_sidecar_with_a_limit(validator: Node) -> None:
     validator.start()
     assert program("signs('after')") is True
     validator.refusal("a message was not signed")
+
+
+@pytest.mark.slow
+def test_hash_waits_for_the_first_balance(world: World) -> None:
+    miner = world.node(world.miner)
+    program = miner.driver("bittensor-10", "blocking")
+    assert program("signs('before')") is True
+    miner.sidecar.stop(signal.SIGTERM)
+    with contextlib.closing(Recorder(world.chain.url)) as proxy:
+        is_open = threading.Event()
+
+        def hold(text: str) -> str:
+            is_open.wait()
+            return text
+
+        proxy.change = hold
+        world.gateway = proxy.url
+        starting = threading.Thread(target=miner.start)
+        starting.start()
+        until("the sidecar", miner.socket.exists)
+        program.send("signs(bytes(range(32)))")
+        # Longer than a signature waits for a sidecar that is down.
+        time.sleep(8)
+        is_open.set()
+        starting.join()
+        assert program.receive() is True
+        assert miner.wallet()["refusals"] == 0
 
 
 @long

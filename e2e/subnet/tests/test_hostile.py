@@ -17,7 +17,8 @@ def test_hostile_release_gets_nothing(world: World, validator: Node, environment
     assert "Balances.transfer_keep_alive" in transfers["extrinsic"]
     assert "Utility.batch_all" in transfers["batch"]
     assert "genesis hash" in transfers["message"]
-    assert "Utility.batch_all" in transfers["batch_message"]
+    # A long payload is signed as a hash, and the hotkey's account has funds.
+    assert "limit order" in transfers["batch_message"]
     assert world.extrinsics(world.validator) == 0
     assert validator.wallet()["refusals"] == 4
 

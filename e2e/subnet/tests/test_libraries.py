@@ -29,7 +29,7 @@ def test_library_signs_and_submits(world: World, validator: Node, environment: s
 
 def check_signs_and_submits(world: World, validator: Node, program: Process, library: str) -> None:
     assert program("hotkey.ss58_address") == world.validator.address
-    for message in ("'text'", "'0x00ff'", "b''", "bytes(range(32))", "b'long' * 300_000"):
+    for message in ("'text'", "'0x00ff'", "b''", "b'ab' * 16", "b'long' * 300_000"):
         assert program(f"signs({message})") is True, message
     assert program("in_threads()") == [True] * 4
     assert program("in_processes('fork')") == [True] * 3

@@ -73,7 +73,7 @@ def test_second_signer_is_found_without_a_metagraph(upgraded):
     node.world.chain.make_blocks(20)
     flags = ["--netuid=1", "--ip=127.1.2.3", "--port=8091", f"--from=0x{node.key.seed.hex()}"]
     output(node.world.devchain, "tx", "serve-axon", *flags, "--url", node.world.chain.url)
-    until("the second signer", lambda: node.get("/v1/status")["signer"]["state"] == "foreign_signer")
+    until("the second signer", lambda: node.get("/v1/status")["signer"]["reason"] == "ForeignSignerSeen")
 
 
 @pytest.mark.slow

@@ -30,6 +30,7 @@ mod dropped;
 mod dry_run;
 mod facts;
 mod failure;
+mod hotkey_funds;
 mod hotkey_weights;
 mod inspect;
 mod journal;
@@ -55,12 +56,13 @@ pub use decoded::{CALLS, CallName, CallPurpose, DecodedCall};
 pub use dropped::DropCause;
 pub use dry_run::{DryRun, DryRunError, DryRunVerdict, Encryption, TestWeights};
 pub use failure::{FailureClass, Limit, SubmitError};
+pub use hotkey_funds::HotkeyFunds;
 pub use inspect::{ExtrinsicInspector, Inspected};
 pub use journal::{ChainEvent, ExtrinsicHash, JournalError, Receipt, Submission};
 pub use open_request::OpenRequest;
 pub use record::AttemptRecord;
 pub use request::{AxonInfo, CommitmentField, Request, Weights, mechanism_index};
-pub use second_signer::{ForeignExtrinsic, Watched};
+pub use second_signer::{ForeignExtrinsic, NeuronPart, Watched};
 pub use simulated_chain::{Inclusion, Line, SimulatedChain, SimulatedClient};
 pub use submitter::{
     Gate, GateError, Intent, OpenGate, Probe, Step, SubmitConfig, Submitter, SubmitterHandle, SubnetCheck, Wait,

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use sidecar_metagraph::extrinsics::Submission;
 use sidecar_util::chain::is_weights_call;
-use sidecar_util::http::{CheckpointStatus, LimitsStatus, SnapshotsStatus, SubmissionState, SubmissionsStatus};
+use sidecar_util::http::{
+    CheckpointStatus, LimitsStatus, MechanismStatus, SnapshotsStatus, SubmissionState, SubmissionsStatus,
+};
 use sidecar_util::{Metagraph, Neuron, Tao};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -18,7 +20,7 @@ use tracing::warn;
 
 use super::commits::{self, Commits};
 use super::reads::ChainReads;
-use crate::signer::{Signer, funds_warning};
+use crate::signer::Signer;
 use crate::subnet::Subnet;
 
 /// Number of blocks (five minutes on the public chain) before a rarely changing value is read again, or a failed read
@@ -42,6 +44,8 @@ pub(crate) struct NodeStatus {
     funds_warning: Option<String>,
     /// A summary of the submissions, or `None` until the submitter has started.
     submissions: Option<SubmissionsStatus>,
+    /// The mechanism and block of all weights that this sidecar has recently set, committed or revealed.
+    own_weights: BTreeSet<(u8, u64)>,
     /// Why the sidecar cannot set weights on the chain's current runtime, if it cannot.
     unsupported: Option<String>,
     pub(crate) commits: Commits,
@@ -63,6 +67,20 @@ impl NodeStatus {
             hotkey_balance: self.hotkey_balance,
             funds_warning: self.funds_warning.clone(),
         }
+    }
+
+    /// Returns the state of this validator or miner in each mechanism.
+    ///
+    /// The chain does not say which process set a hotkey's weights. Once this sidecar has sent weights, only its own
+    /// count as applied, so that those of a second signer cannot prove that its validator works.
+    pub(crate) fn mechanisms(&self, metagraph: &Metagraph, own: &Neuron) -> Vec<MechanismStatus> {
+        let mut all = self.commits.mechanisms(metagraph, own);
+        for MechanismStatus { mechanism, applied_block, .. } in &mut all {
+            if self.own_weights.iter().any(|(own, _)| own == mechanism) {
+                applied_block.take_if(|block| !self.own_weights.contains(&(*mechanism, *block)));
+            }
+        }
+        all
     }
 
     /// Returns the submissions and weight commits of this validator or miner, or `None` until the submitter has
@@ -94,7 +112,7 @@ pub(crate) async fn run(
     let following = async {
         tokio::join!(
             follow(&subnet, &signer, &*reads, &node),
-            follow_funds(&subnet, &signer, &*reads, &node),
+            follow_funds(&subnet, &signer, &node),
             commits::follow(&subnet, &node),
             follow_runtime(&subnet, &node)
         )
@@ -121,7 +139,11 @@ async fn follow(subnet: &Subnet, signer: &Signer, reads: &dyn ChainReads, node: 
         }
         if let Ok(submissions) = signer.submissions().await {
             count_results(subnet, &mut known, &submissions);
-            node.send_modify(|node| node.submissions = Some(summary(&submissions)));
+            let weights = submissions.iter().filter(|one| is_weights_call(&one.call) && is_sent(one));
+            node.send_modify(|node| {
+                node.submissions = Some(summary(&submissions));
+                node.own_weights = weights.filter_map(|one| Some((one.mechanism, one.block?))).collect();
+            });
         }
         if let Ok(Err(_ended)) = timeout(SUBMISSIONS_INTERVAL, chain.changed()).await {
             return;
@@ -129,24 +151,24 @@ async fn follow(subnet: &Subnet, signer: &Signer, reads: &dyn ChainReads, node: 
     }
 }
 
-async fn follow_funds(subnet: &Subnet, signer: &Signer, reads: &dyn ChainReads, node: &watch::Sender<NodeStatus>) {
+async fn follow_funds(subnet: &Subnet, signer: &Signer, node: &watch::Sender<NodeStatus>) {
     let mut chain = subnet.chain.watch();
     let mut read_at = None;
     loop {
         let view = chain.borrow_and_update().clone();
         if let Some(metagraph) = view.metagraph.as_ref().filter(|_| view.is_synced())
-            && let Some(own) = metagraph.by_hotkey(&subnet.hotkey)
+            && metagraph.by_hotkey(&subnet.hotkey).is_some()
         {
             // Check more often while there is a warning, so that it clears soon after the user fixes the cause.
             let interval = if node.borrow().funds_warning.is_some() { READ_BLOCKS } else { FUNDS_BLOCKS };
             let mut balance = node.borrow().hotkey_balance;
             if read_at.is_none_or(|block| metagraph.block.abs_diff(block) >= interval)
-                && let Ok(read) = reads.balance((*own.hotkey.as_bytes()).into(), None).await
+                && let Some(read) = signer.read_funds().await
             {
                 read_at = Some(metagraph.block);
                 balance = Some(read.free);
             }
-            let warning = if signer.exposes_funds() { funds_warning(own, balance.unwrap_or_default()) } else { None };
+            let warning = signer.funds_warning();
             node.send_modify(|node| {
                 node.hotkey_balance = balance;
                 node.funds_warning = warning;
@@ -198,6 +220,10 @@ fn is_open(state: SubmissionState) -> bool {
     matches!(state, SubmissionState::Queued | SubmissionState::Sent | SubmissionState::Included)
 }
 
+fn is_sent(submission: &Submission) -> bool {
+    matches!(submission.state, SubmissionState::Included | SubmissionState::Finalized)
+}
+
 /// Updates the metrics for submissions that have finished since the last call. The first call counts nothing, so
 /// results from an earlier process are ignored.
 fn count_results(subnet: &Subnet, known: &mut Option<BTreeMap<String, SubmissionState>>, submissions: &[Submission]) {
@@ -213,12 +239,11 @@ fn count_results(subnet: &Subnet, known: &mut Option<BTreeMap<String, Submission
 fn summary(submissions: &[Submission]) -> SubmissionsStatus {
     let open = submissions.iter().filter(|one| is_open(one.state));
     let weights = submissions.iter().filter(|one| is_weights_call(&one.call));
-    let is_sent = |one: &&Submission| matches!(one.state, SubmissionState::Included | SubmissionState::Finalized);
     let is_refused =
         |one: &&Submission| one.problem.as_ref().is_some_and(|(reason, _)| reason == "IncorrectWeightVersionKey");
     let last = weights.clone().filter(|one| is_sent(one) || is_refused(one)).max_by_key(|one| one.made_at_s);
     let mechanisms: BTreeSet<u8> = weights.clone().map(|one| one.mechanism).collect();
-    let newest = weights.filter(is_sent).filter_map(|one| Some((one.block?, one.made_at_s))).max();
+    let newest = weights.filter(|one| is_sent(one)).filter_map(|one| Some((one.block?, one.made_at_s))).max();
     SubmissionsStatus {
         weights_block: Some(newest.map_or(0, |(block, _)| block)),
         weights_mechanisms: Some(mechanisms.into_iter().collect()),

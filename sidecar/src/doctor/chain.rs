@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::report::{Check, Checked, Found, NotPassed, Report};
 use super::{Doctor, Subject};
-use crate::signer::{BALANCE_MAX, funds_warning};
+use crate::signer::{BALANCE_MAX, Funded};
 
 /// Maximum number of blocks by which the finalised block may lag behind the best block: five minutes. Two or three
 /// blocks are usual.
@@ -100,9 +100,13 @@ async fn hotkey<'a>(
 }
 
 async fn funds(connection: &ChainConnection, neuron: &Neuron) -> Checked {
-    let balance = Reads::over(connection.clone()).balance((*neuron.hotkey.as_bytes()).into(), At::Head).await?;
-    match funds_warning(neuron, balance.value.free) {
-        Some(warning) => Err(NotPassed::warning(warning)),
+    let funds = Reads::over(connection.clone()).hotkey_funds(neuron.hotkey).await?;
+    match Funded::of(funds) {
+        Some(funded) => Err(NotPassed::warning(format!(
+            "{}, so the sidecar will refuse to sign 32-byte hashes, which a few subnets need: {}",
+            funded.state(),
+            funded.remedies()
+        ))),
         None => Ok(format!("the hotkey is separate from its coldkey, and holds at most {BALANCE_MAX} TAO")),
     }
 }

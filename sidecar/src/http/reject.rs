@@ -350,7 +350,7 @@ impl SignerProblem {
             Self::Refused { refusal, .. } => match refusal {
                 Refusal::Policy(_) => POLICY_DENIED,
                 Refusal::Rate { .. } => RATE_LIMITED,
-                Refusal::Foreign(_) => FOREIGN_SIGNER,
+                Refusal::Foreign(_) | Refusal::Paused(_) => FOREIGN_SIGNER,
                 Refusal::NotHeld(_)
                 | Refusal::ChainNotChecked(_)
                 | Refusal::Memory { .. }

@@ -51,7 +51,13 @@ pub(crate) async fn sign(call: Call) -> Outcome<WalletSignBody> {
         Ok(()) => held(&call.app)?.sign_for_wallet(call.principal.caller(), message).await,
         Err(error) => Err(Refusal::Policy(error)),
     };
-    let (signature, wrapped) = signed.inspect_err(|refusal| record(wallet, Refused::Message, refusal))?;
+    // The hook repeats a request that has to wait, and reports the refusal itself if it gives up.
+    if let Err(refusal) = &signed
+        && !matches!(refusal, Refusal::ChainNotChecked(_) | Refusal::NotHeld(_))
+    {
+        record(wallet, Refused::Message, refusal);
+    }
+    let (signature, wrapped) = signed?;
     Ok(WalletSignBody { signature: hex::encode_prefixed(signature), wrapped })
 }
 

@@ -4,14 +4,15 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use sidecar_metagraph::extrinsics::{Authority, ForeignExtrinsic, Request, SubnetCheck, Watched};
+use sidecar_metagraph::extrinsics::{Authority, ForeignExtrinsic, NeuronPart, Request, SubnetCheck, Watched};
 use sidecar_util::Metagraph;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
 use super::guard::Permit;
-use super::{ForeignSignature, Running, Signer};
+use super::pause::SubnetTime;
+use super::{ForeignSignature, Refusal, Running, Signer};
 
 /// Number of blocks between checks for a second signer while the neuron's weights and axon are unchanged. Each check
 /// costs two RPC calls.
@@ -40,6 +41,9 @@ impl Signer {
         loop {
             heard.mark_unchanged();
             let view = views.borrow_and_update().clone();
+            if view.has_found_subnet() {
+                self.turn_stop_into_pause(view.roles().map(AsRef::as_ref));
+            }
             if let (Some(read), Ok(Permit { epoch })) = (view.block, self.lease.held())
                 && view.has_found_subnet()
             {
@@ -103,19 +107,69 @@ impl Signer {
             (Some(_), None) => info!("the hotkey allows this sidecar to submit extrinsics"),
             _ => {}
         }
-        if let Some(ForeignExtrinsic { block, .. }) = foreign {
+        for ForeignExtrinsic { block, part } in foreign.into_iter().rev() {
+            self.give_way(part, block);
+        }
+    }
+
+    /// Returns the current block, with the subnet's limits from the last metagraph that could be read.
+    pub(super) fn subnet_time(&self) -> SubnetTime {
+        let view = self.chain.view();
+        let metagraph = view.metagraph.as_ref().or(view.roles());
+        SubnetTime {
+            netuid: self.network.borrow().netuid,
+            block: view.finalized_block.max(view.block).unwrap_or(0),
+            tempo: metagraph.map_or(0, |metagraph| metagraph.tempo.into()),
+            activity_cutoff: metagraph.map_or(0, |metagraph| metagraph.limits.activity_cutoff),
+        }
+    }
+
+    /// Checks that no other process is competing for the part of the neuron that this request changes.
+    pub(super) fn check_pause(&self, request: &Request) -> Result<(), Refusal> {
+        let Some(part) = NeuronPart::of_request(request) else { return Ok(()) };
+        let time = self.subnet_time();
+        // Weights in a mechanism that this validator did not serve become a conflict with this request.
+        let other = match part {
+            NeuronPart::Weights(mechanism) => self.other_weights.lock().block_in(time.netuid, mechanism, time.block),
+            NeuronPart::Axon | NeuronPart::Commitment => None,
+        };
+        if let Some(block) = other
+            && (self.is_strict || time.pause(part, block).is_some())
+        {
+            self.give_way(part, block);
+            self.accept_configured();
+        }
+        self.pauses.lock().admit(time, part).map_err(Refusal::Paused)
+    }
+
+    /// Pauses or stops, because another process has changed `part` in `block`.
+    fn give_way(&self, part: NeuronPart, block: u64) {
+        if !self.is_strict {
+            warn!(block, ?part, "another process signs with this hotkey on this subnet");
+            let time = self.subnet_time();
+            self.pauses.lock().add(time, part, block);
+        } else if self.foreign.lock().finding().is_none_or(|finding| finding.block < block) {
             self.stop_for(ForeignSignature { block });
         }
     }
 
-    /// Stops signing if another process has already set weights for the mechanism of this request.
-    pub(super) fn check_mechanism(&self, request: &Request) {
-        let Some(mechanism) = request.weights_mechanism() else { return };
-        let now = self.chain.view().block.unwrap_or(0);
-        let Some(block) = self.other_weights.lock().block_in(request.netuid(), mechanism, now) else { return };
-        if self.foreign.lock().finding().is_none() {
-            self.stop_for(ForeignSignature { block });
-            self.accept_configured();
+    /// Ends a stop that an earlier release or a strict sidecar has stored. The stop does not say what the other process
+    /// changed, so only weights from the same block are paused.
+    fn turn_stop_into_pause(&self, metagraph: Option<&Metagraph>) {
+        if self.is_strict {
+            return;
+        }
+        let Some(ForeignSignature { block }) = self.foreign.lock().finding() else { return };
+        if let Some(metagraph) = metagraph
+            && let Some(own) = metagraph.by_hotkey(&self.hotkey())
+        {
+            for values in metagraph.mechanisms_of(own).filter(|values| values.last_update == block) {
+                self.give_way(NeuronPart::Weights(values.mechanism), block);
+            }
+        }
+        info!(block, "a second signer no longer stops this sidecar");
+        if let Err(cause) = self.set_finding(None) {
+            warn!(%cause, "cannot remove the stored stop");
         }
     }
 

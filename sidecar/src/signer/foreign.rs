@@ -1,9 +1,9 @@
-//! Records that another process has signed with this account on this subnet, as detected by [`super::chain_watch`].
+//! Records that another process has stopped this signer, as detected by [`super::chain_watch`].
 //!
-//! A lease only binds the processes that request it, which a copy of the key in another cluster does not do. After such
-//! a process has submitted an extrinsic, the sidecar stops signing until an administrator acknowledges it, because two
-//! active signers do more harm than one that stops. The finding is stored in `signer.json`, so that it survives a
-//! restart.
+//! A lease only binds the processes that request it, which a copy of the key in another cluster does not do. With
+//! `--strict-lease`, an extrinsic from such a process stops the sidecar until an administrator acknowledges it. The
+//! finding is stored in `signer.json`, so that it survives a restart. Without that flag, the sidecar only pauses (see
+//! [`super::pause`]), and turns a stored finding into a pause.
 //!
 //! The file has version 1, which is written without a version number: earlier releases reject unknown fields, and could
 //! not start after a rollback. Later versions have a `version` field. Files from release 77bb755 have the same two
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn signer_that_an_earlier_release_has_stopped_stays_stopped() {
+    fn stop_of_an_earlier_release_is_read() {
         assert_eq!(open(SAMPLE, SUBJECT).unwrap(), None);
         let stopped =
             SAMPLE.replace(r#""finding":null"#, r#""finding":{"trace":"nonce","block":50,"found":9,"known":6}"#);

@@ -91,6 +91,8 @@ pub(crate) struct LeaseRecord {
     pub(crate) handover: Option<String>,
     /// An earlier holder that may still set weights. See [`super::predecessor`].
     pub(crate) predecessor: Option<String>,
+    /// Whether a holder has signed a hash while the hotkey's account was empty. See [`super::funds`].
+    pub(crate) has_signed_hashes: bool,
     /// Identifies this version of the record. The lease store assigns it.
     pub(crate) version: String,
     /// Whether the lease store knows that the holder is alive, as the kernel does for a file lock. Such a lease does
@@ -226,6 +228,7 @@ struct Tenure {
 
 /// The lease state of one process. The module documentation lists the invariants.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(crate) struct Guard {
     rules: Rules,
     identity: String,
@@ -252,6 +255,8 @@ pub(crate) struct Guard {
     predecessor: Option<Predecessor>,
     /// The blocks that this process has yet to search for a second signer.
     watched: Option<Watched>,
+    /// See [`LeaseRecord::has_signed_hashes`]. The next renewal stores a change.
+    pub(super) has_signed_hashes: bool,
     stopping: bool,
 }
 
@@ -274,6 +279,7 @@ impl Guard {
             contact: Contact::Working,
             predecessor: None,
             watched: None,
+            has_signed_hashes: false,
             stopping: false,
         }
     }
@@ -498,7 +504,17 @@ impl Guard {
             let handover = self.handover.clone().filter(|_| holder.is_none());
             let predecessor = self.predecessor.as_ref().and_then(Predecessor::for_next_holder);
             Request::Write {
-                record: LeaseRecord { holder, duration, epoch, attempts, handover, predecessor, version, alive: false },
+                record: LeaseRecord {
+                    holder,
+                    duration,
+                    epoch,
+                    attempts,
+                    handover,
+                    predecessor,
+                    has_signed_hashes: self.has_signed_hashes,
+                    version,
+                    alive: false,
+                },
                 over: over.map(|record| record.version.clone()),
             }
         };
@@ -554,6 +570,7 @@ impl Guard {
             return;
         };
         self.epoch_max = self.epoch_max.max(record.epoch);
+        self.has_signed_hashes |= record.has_signed_hashes;
         if !self.lapse(&record).is_zero() {
             self.acquire_error = None;
         }

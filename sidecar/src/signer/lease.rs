@@ -195,6 +195,16 @@ impl Lease {
         self.guard.lock().hand_over(requests);
     }
 
+    /// See [`LeaseRecord::has_signed_hashes`].
+    pub(crate) fn has_signed_hashes(&self) -> bool {
+        self.guard.lock().has_signed_hashes
+    }
+
+    /// Tells later holders that a hash was signed while the hotkey's account was empty.
+    pub(crate) fn note_signed_hashes(&self) {
+        self.guard.lock().has_signed_hashes = true;
+    }
+
     /// See [`Guard::stand_by`].
     pub(crate) fn stand_by(&self) {
         self.guard.lock().stand_by();

@@ -95,7 +95,7 @@ impl Collector for SignerMetrics {
         for (name, help, value) in [
             ("signer_held", "1 if this process holds the signing lease, otherwise 0", u64::from(held)),
             ("signer_epoch", "Lease epoch, or 0 if this process does not hold the signing lease", epoch),
-            ("signer_foreign_seen", "1 if another process signed with the hotkey, otherwise 0", u64::from(foreign)),
+            ("signer_foreign_seen", "1 while the sidecar reports a second signer, otherwise 0", u64::from(foreign)),
         ] {
             let gauge = ConstGauge::new(value);
             gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;

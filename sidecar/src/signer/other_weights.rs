@@ -1,6 +1,6 @@
 //! Records weights that another process has set for mechanisms for which this validator has not requested any.
 //!
-//! That process is usually the subnet's validator for another mechanism, and must not stop this validator. It could
+//! That process is usually the subnet's validator for another mechanism, and must not pause this validator. It could
 //! also be an old copy of this validator, which becomes apparent as soon as this validator requests weights for the
 //! same mechanism. A file lets that check survive a restart. It is separate from `signer.json`, in which earlier
 //! releases reject unknown fields.

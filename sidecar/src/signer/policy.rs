@@ -23,6 +23,7 @@ use sidecar_metagraph::extrinsics::CallPurpose;
 use sidecar_peer::handshake::{UnixTime, encrypted};
 use sidecar_util::{BlockHash, Hotkey, Metagraph, NetUid, ValueError};
 
+pub(crate) use orders::can_be_order_hash;
 use orders::no_order;
 pub(crate) use wallet::innermost;
 use wallet::{OtherCall, Pattern};
@@ -268,6 +269,8 @@ pub(crate) struct Policy {
     /// Patterns for messages from subnet code with a wallet. Each message must match at least one. `None` allows all
     /// messages.
     pub(crate) message_patterns: Option<Vec<Pattern>>,
+    /// Whether hashes are signed even if they could be limit orders that spend the hotkey's funds.
+    pub(crate) allow_hashes: bool,
     /// The calls that subnet code with a wallet may submit in addition to `calls`.
     pub(crate) other_calls: Vec<OtherCall>,
     /// Rate limits for each operation.
@@ -289,6 +292,7 @@ impl Default for Policy {
             domains: vec![domain("bytes", Form::Bytes), domain("app", Form::Prefixed)],
             message_bytes_max: None,
             message_patterns: None,
+            allow_hashes: false,
             other_calls: Vec::new(),
             rates: Rates::default(),
             weights: WeightLimits::default(),
@@ -412,8 +416,8 @@ impl Policy {
         Ok(signed)
     }
 
-    /// Returns whether the subnet's code could get the hash of a limit order signed. If `message_patterns` is set, the
-    /// patterns are trusted to exclude such hashes.
+    /// Returns whether any route accepts messages that could be the hash of a limit order. If `message_patterns` is set,
+    /// the patterns are trusted to exclude such hashes.
     pub(crate) fn signs_hashes(&self, has_wallet: bool) -> bool {
         (has_wallet && self.message_patterns.is_none()) || self.domains.iter().any(|domain| domain.form == Form::Bytes)
     }

@@ -1,7 +1,7 @@
 //! Tracks a previous holder that did not release the lease. It may be cut off from the API server and still be setting
 //! weights.
 //!
-//! Such a predecessor stops when it sees its successor's weights. If the successor also stopped at unknown weights, no
+//! Such a predecessor stops when it sees its successor's weights. If the successor also paused at unknown weights, no
 //! signer would be left, so the successor only reports them. The lease passes the predecessor on to later holders until
 //! one of them has set weights and the predecessor has been silent for two epochs (720 blocks). The wait is needed
 //! because a predecessor that has a predecessor of its own does not stop.
@@ -51,14 +51,15 @@ impl Predecessor {
         self.is_superseded
     }
 
-    /// Attributes the foreign weights in `check` to the predecessor and removes them, so that they do not stop this
+    /// Attributes the foreign weights in `check` to the predecessor and removes them, so that they do not pause this
     /// signer. This process has held the lease since block `since`.
     pub(super) fn explain(&mut self, check: &mut SubnetCheck, since: u64) {
         // The predecessor may have set these weights before this process's first request, and they must not block that
         // request.
         check.other_weights.clear();
-        if let Some(foreign) = check.foreign.take_if(|foreign| foreign.has_weights)
-            && self.weights.replace(foreign.block) != Some(foreign.block)
+        let weights = check.foreign.extract_if(.., |foreign| foreign.part.is_weights());
+        if let Some(block) = weights.map(|foreign| foreign.block).max()
+            && self.weights.replace(block) != Some(block)
         {
             self.seen = Timestamp::now();
         }
@@ -100,7 +101,7 @@ fn place(identity: &str) -> Option<(&str, &str)> {
 
 #[cfg(test)]
 mod tests {
-    use sidecar_metagraph::extrinsics::ForeignExtrinsic;
+    use sidecar_metagraph::extrinsics::{ForeignExtrinsic, NeuronPart};
 
     use super::*;
 
@@ -114,7 +115,7 @@ mod tests {
             (1000, None, Some(900), true),
             (1300, None, Some(1290), false),
         ] {
-            let foreign = foreign.map(|block| ForeignExtrinsic { block, has_weights: true });
+            let foreign = Vec::from_iter(foreign.map(|block| ForeignExtrinsic { block, part: NeuronPart::Weights(0) }));
             let mut check = SubnetCheck {
                 block,
                 foreign,
@@ -125,7 +126,7 @@ mod tests {
                 has_grant: true,
             };
             predecessor.explain(&mut check, 10);
-            assert!(check.foreign.is_none() && check.other_weights.is_empty(), "{block}");
+            assert!(check.foreign.is_empty() && check.other_weights.is_empty(), "{block}");
             assert_eq!(predecessor.for_next_holder().is_some(), is_expected, "{block}");
             let machine = predecessor.status().map(|status| status.machine);
             assert_eq!(machine.as_deref(), predecessor.report().map(|_| "a"), "{block}");

@@ -199,7 +199,7 @@ impl Signer {
         if !can_commit && !matches!(request, Request::Call { .. }) {
             policy.call(request.name(), request.netuid(), request.netuid()).map_err(Refusal::Policy)?;
         }
-        self.check_mechanism(request);
+        self.check_pause(request)?;
         self.clear()?;
         self.check_chain()?;
         self.lease.permit_call(request.name()).map_err(Refusal::NotHeld)?;

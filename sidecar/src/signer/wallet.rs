@@ -7,6 +7,7 @@ use sidecar_util::ValueError;
 use tokio::time::{Instant, timeout};
 use tracing::debug;
 
+use super::funds::SHORT_WAIT;
 use super::{Caller, Kind, NotHeld, Operation, Refusal, Signer};
 
 /// Maximum time that a wallet's call waits for the signer to become ready. Subnet code publishes its axon only once, at
@@ -24,12 +25,14 @@ impl Signer {
     /// failed, and would do so during each restart of the API server.
     ///
     /// # Errors
-    /// The policy refuses the message, the rate limit is exceeded, or the key is unavailable.
+    /// The policy refuses the message, it could spend the hotkey's funds, the rate limit is exceeded, or the key is
+    /// unavailable.
     pub(crate) async fn sign_for_wallet(&self, caller: Caller, message: Vec<u8>) -> Result<([u8; 64], bool), Refusal> {
         let length = message.len();
         let signed = async {
             let bytes = self.policy().wallet_message(message, self.genesis().as_ref()).map_err(Refusal::Policy)?;
             self.take(caller, Operation::Message)?;
+            self.check_funds(&bytes, SHORT_WAIT).await?;
             let signature = self.keys.hotkey.sign(&bytes).await.map_err(Refusal::Key)?;
             Ok((signature, bytes.len() != length))
         };

@@ -24,6 +24,7 @@ mod replicas;
 mod reused_netuid;
 mod rpc;
 mod runtime;
+mod second_signer;
 mod settings;
 mod signer;
 mod single;

@@ -76,7 +76,8 @@ impl Replicas {
 pub(crate) fn signs_without_a_wait(pod: &Pod) {
     pod.until("a signer", |status| {
         let state = status.signer.as_ref().map(|signer| signer.state);
-        assert!(!matches!(state, Some(SignerState::Waiting | SignerState::ForeignSigner)), "{:?}", status.signer);
+        let has_seen = status.signer.as_ref().is_some_and(|signer| signer.reason.starts_with("ForeignSigner"));
+        assert!(state != Some(SignerState::Waiting) && !has_seen, "{:?}", status.signer);
         state == Some(SignerState::Held)
     });
 }

@@ -7,7 +7,8 @@ use sidecar_util::http::SignerState;
 
 use super::chain::Devchain;
 use super::pod::{Pod, network};
-use super::signer::{set_weights, state, wait_until_watching};
+use super::second_signer::until_reason;
+use super::signer::{set_weights, wait_until_watching};
 use super::until;
 
 fn start(chain: &Devchain, flags: &[(&str, &Path)]) -> Pod {
@@ -52,15 +53,14 @@ fn foreign_signatures_before_a_block_of_the_settings_are_accepted() {
     let (here, there) = (start(&chain, &[("settings", &settings)]), start(&chain, &[]));
     wait_until_watching(&here);
     assert_eq!(set_weights(&there, "there").status, 200);
-    let is_foreign = || (state(&here) == Some(SignerState::ForeignSigner)).then_some(());
-    until("the foreign signer in the status", is_foreign);
+    until_reason(&here, "ForeignSignerSeen");
     write(&settings, &json!({ "accept_foreign_before": 1 }));
     let seen = here.status().unwrap().chain.block;
     here.until("some more blocks", |status| status.chain.block > seen.map(|seen| seen + 5));
-    assert_eq!(state(&here), Some(SignerState::ForeignSigner), "the signature was found later");
+    assert_eq!(here.status().unwrap().signer.unwrap().reason, "ForeignSignerSeen", "the signature was found later");
     let head = here.status().unwrap().chain.block.unwrap();
     write(&settings, &json!({ "accept_foreign_before": head + 1 }));
-    until("signing again", || (state(&here) == Some(SignerState::Held)).then_some(()));
+    until_reason(&here, "Held");
 }
 
 #[test]

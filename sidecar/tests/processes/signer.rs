@@ -271,10 +271,10 @@ pub(crate) fn acknowledge(pod: &Pod) {
 }
 
 #[test]
-fn foreign_signer_stops_signing_until_it_is_acknowledged() {
+fn foreign_signer_stops_a_strict_sidecar_until_it_is_acknowledged() {
     let chain = Devchain::start(&[(1, 5000)]);
     // Each sidecar has its own lease, as in two clusters.
-    let (here, there) = (start(&chain, &[]), start(&chain, &[]));
+    let (here, there) = (start(&chain, &["--strict-lease"]), start(&chain, &[]));
     for pod in [&here, &there] {
         wait_until_watching(pod);
     }
@@ -285,6 +285,7 @@ fn foreign_signer_stops_signing_until_it_is_acknowledged() {
     });
     let detail = status.signer.unwrap().detail.unwrap();
     assert!(detail.contains("stop that process") && detail.contains("mycelium-sidecar signer acknowledge"), "{detail}");
+    super::subnets::pass_blocks(&chain, &here);
     let answer = sign(&here, "hello");
     assert_eq!((answer.status, &answer.body["type"]), (409, &json!("urn:mycelium:foreign-signer")));
     assert_eq!(sign(&there, "hello").status, 200);
@@ -313,7 +314,7 @@ fn weights_that_the_chain_or_a_delegate_changes_do_not_stop_the_signer() {
     });
     let seen = pod.status().unwrap().chain.block.unwrap();
     pod.until("some more blocks", |status| status.chain.block > Some(seen + 10));
-    assert_eq!(state(&pod), Some(SignerState::Held));
+    assert_eq!(pod.status().unwrap().signer.unwrap().reason, "Held");
     assert_eq!(sign(&pod, "hello").status, 200);
 }
 

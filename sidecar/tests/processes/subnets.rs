@@ -11,6 +11,7 @@ use sidecar_util::http::SignerState;
 use super::chain::Devchain;
 use super::pod::{Pod, network};
 use super::rpc::numbers;
+use super::second_signer::until_reason;
 use super::signer::{acknowledge, set_weights, state, submit, wait_until_watching};
 use super::{pair, until};
 
@@ -49,7 +50,7 @@ pub(crate) fn pass_blocks(chain: &Devchain, pod: &Pod) {
 }
 
 /// Weights of a program that is not Mycelium.
-fn set_weights_elsewhere(chain: &Devchain, netuid: u16) {
+pub(crate) fn set_weights_elsewhere(chain: &Devchain, netuid: u16) {
     let arguments = [&netuid.to_le_bytes()[..], &numbers(&[0]), &numbers(&[1]), &0_u64.to_le_bytes()].concat();
     let account = pair(1).hotkey().to_string();
     let before = chain.rpc().nonce(&account);
@@ -75,13 +76,13 @@ fn all_subnets_of_a_hotkey_set_weights_at_once() {
     });
     for pod in &pods {
         pass_blocks(&chain, pod);
-        assert_eq!(state(pod), Some(SignerState::Held));
+        assert_eq!(pod.status().unwrap().signer.unwrap().reason, "Held");
     }
     assert_eq!(chain.rpc().nonce(&pods[0].hotkey.to_string()), 6);
 }
 
 #[test]
-fn program_elsewhere_stops_only_the_subnet_on_which_it_signs() {
+fn program_elsewhere_pauses_only_the_subnet_on_which_it_signs() {
     let chain = chain_with(2, "250ms");
     let directory = tempfile::tempdir().unwrap();
     let lease = directory.path().join("lease");
@@ -96,7 +97,7 @@ fn program_elsewhere_stops_only_the_subnet_on_which_it_signs() {
     wait_until_watching(&second);
     assert_eq!(set_weights(&second, "a").status, 200);
     set_weights_elsewhere(&chain, 2);
-    wait_for(&second, SignerState::ForeignSigner);
+    until_reason(&second, "ForeignSignerSeen");
     assert_eq!((set_weights(&first, "b").status, set_weights(&second, "b").status), (200, 409));
     acknowledge(&second);
     assert_eq!(set_weights(&second, "b").status, 200);

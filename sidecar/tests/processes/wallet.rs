@@ -3,6 +3,7 @@
 mod calls;
 mod files;
 mod funds;
+mod hashes;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;

@@ -10,6 +10,7 @@ use sidecar_util::{Metagraph, Score};
 use super::chain::Devchain;
 use super::monitoring::value;
 use super::pod::{Pod, network};
+use super::second_signer::until_reason;
 use super::signer::{acknowledge, submit, wait_until_watching};
 use super::wallet::{self, Program};
 use super::{pair, until};
@@ -285,12 +286,8 @@ fn commit_needs_its_permit_only_at_the_reveal() {
     assert_eq!(reveal_after(&chain, &pod, "with-stake", &stake(2, 10)).state, RevealState::Revealed);
 }
 
-fn signer_state(pod: &Pod) -> Option<SignerState> {
-    Some(pod.status()?.signer?.state)
-}
-
-fn until_foreign_signer(pod: &Pod) {
-    until("the second signer in the status", || (signer_state(pod) == Some(SignerState::ForeignSigner)).then_some(()));
+fn signer_reason(pod: &Pod) -> Option<String> {
+    Some(pod.status()?.signer?.reason)
 }
 
 fn restart(pod: &mut Pod) {
@@ -301,8 +298,10 @@ fn restart(pod: &mut Pod) {
 
 /// Each sidecar has its own lease, so the other one is a process outside of the cluster.
 #[test]
-fn program_for_another_mechanism_stops_nothing_but_an_old_copy_does() {
-    let chain = start_chain(&json!({}));
+fn program_for_another_mechanism_pauses_nothing_but_an_old_copy_does() {
+    // The pause must outlast a restart, and the validator needs the first epoch for its permit.
+    let chain = start_chain(&json!({"tempo": 200}));
+    chain.make_blocks(200);
     let (mut pod, other) = (start(&network(&chain), &[]), start(&network(&chain), &[]));
     for pod in [&pod, &other] {
         wait_until_watching(pod);
@@ -312,19 +311,33 @@ fn program_for_another_mechanism_stops_nothing_but_an_old_copy_does() {
         commit(&pod, round, 0);
         wait_blocks(&pod, 10);
     }
-    assert_eq!([&pod, &other].map(signer_state), [Some(SignerState::Held); 2]);
+    assert_eq!([&pod, &other].map(|pod| signer_reason(pod).unwrap()), ["Held"; 2]);
     assert_eq!(pod.status().unwrap().submissions.unwrap().weights_mechanisms, Some(vec![0]));
 
     // The other process turns out to be an old copy, because this validator serves both mechanisms.
     restart(&mut pod);
     let body = json!({"uids": [1], "weights": [1], "mechanism": 1});
     assert_eq!(submit(&pod, "/v1/weights", "both", &body).body["type"], "urn:mycelium:foreign-signer");
-    until_foreign_signer(&pod);
+    until_reason(&pod, "ForeignSigner");
+    commit(&pod, "own mechanism", 0);
     acknowledge(&pod);
 
     // After a restart, the journal still shows which mechanism is this validator's.
     restart(&mut pod);
     assert_eq!(other.post("/v1/signer/acknowledge", &[], &json!({})).unwrap().status, 200);
     commit(&other, "copy", 0);
-    until_foreign_signer(&pod);
+    until_reason(&pod, "ForeignSignerSeen");
+}
+
+#[test]
+fn revealed_commit_of_a_second_signer_does_not_count_as_applied() {
+    let chain = start_chain(&json!({}));
+    let (pod, other) = (start(&network(&chain), &[]), start(&network(&chain), &[]));
+    let own = commit(&pod, "own", 0).block;
+    assert_eq!(result(&pod, 0, own).1.applied_block, own);
+
+    assert_eq!(other.post("/v1/signer/acknowledge", &[], &json!({})).unwrap().status, 200);
+    let foreign = commit(&other, "other", 0).block;
+    let (revealed, status) = result(&pod, 0, foreign);
+    assert_eq!((revealed.state, status.applied_block), (RevealState::Revealed, None));
 }

@@ -71,10 +71,26 @@ def sign(message: bytes) -> bytes:
     body = b'{"message":"%b"}' % binascii.b2a_base64(message, newline=False)
     wait_s = SIGN_WAIT_S if time.monotonic() >= _no_wait_before else 0.0
     try:
-        return bytes.fromhex(_request(b"/v1/wallet/sign", body, wait_s, SIGN_WAIT_S)["signature"][2:])
+        return bytes.fromhex(_request_signature(body, wait_s)[2:])
     except _DownError as error:
         _no_wait_before = time.monotonic() + SIGN_WAIT_S
         raise refuse("SidecarDown", f"a message was not signed: {error}") from None
+
+
+def _request_signature(body: bytes, wait_s: float) -> str:
+    """Request a signature. A hash also waits until the sidecar has read the hotkey's balance for the first time."""
+    global _no_wait_before  # noqa: PLW0603
+    deadline = time.monotonic() + (CALL_WAIT_S if wait_s else 0.0)
+    while True:
+        try:
+            return str(_request(b"/v1/wallet/sign", body, wait_s, SIGN_WAIT_S)["signature"])
+        except RefusalError as error:
+            if error.reason != "ChainNotChecked":
+                raise
+            if time.monotonic() >= deadline:
+                _no_wait_before = time.monotonic() + SIGN_WAIT_S
+                raise refuse(error.reason, error.detail) from None
+        time.sleep(_RETRY_S)
 
 
 def submit(call: Call, wait: str, genesis_hash: str) -> dict[str, Any]:

@@ -37,6 +37,11 @@ impl ExtrinsicInspector {
         self.1.is_open()
     }
 
+    /// Returns a reader that uses this inspector's connection.
+    pub fn reads(&self) -> crate::Reads {
+        crate::Reads::over(self.1.clone())
+    }
+
     /// Genesis hash of the node's chain.
     pub fn genesis_hash(&self) -> BlockHash {
         self.0.genesis_hash()

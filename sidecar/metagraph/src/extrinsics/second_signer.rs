@@ -7,22 +7,22 @@
 //! search continues in the state before it.
 //!
 //! Some subnets run a separate validator process for each mechanism. Weights for a mechanism that this signer has not
-//! been asked to serve are therefore only reported, and do not end the search.
+//! been asked to serve are therefore reported separately.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
-use sidecar_util::chain::is_weights_call;
 use sidecar_util::{Hotkey, NetUid};
 use subxt::ext::codec::{Compact, Decode as _};
 use subxt::utils::Era;
 use tracing::{debug, warn};
 
 use super::authority::Signatory;
-use super::decoded::DecodedCall;
+use super::decoded::{CallPurpose, DecodedCall};
 use super::journal::ExtrinsicHash;
 use super::link::RpcLink;
-use super::request::{MECHANISMS, mechanism_index};
+use super::request::{MECHANISMS, Request, mechanism_index};
 use crate::queries::MECHANISM_COUNT;
 use crate::reads::block::{Block, Encoded, Name};
 use crate::source::Head;
@@ -56,13 +56,51 @@ pub struct Watched {
     pub for_successor: bool,
 }
 
+/// The part of a neuron that an extrinsic changes. Two processes only compete if they change the same part.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NeuronPart {
+    /// The weights in the mechanism with this number.
+    Weights(u8),
+    /// The axon.
+    Axon,
+    /// The commitment.
+    Commitment,
+}
+
+impl NeuronPart {
+    /// Returns the part that a request changes, if any.
+    pub fn of_request(request: &Request) -> Option<Self> {
+        match request {
+            Request::Weights(_) => Some(Self::Weights(request.mecid())),
+            Request::Axon(_) => Some(Self::Axon),
+            Request::Commitment { .. } => Some(Self::Commitment),
+            Request::Call { call, .. } => Self::of_call(call),
+        }
+    }
+
+    fn of_call(call: &DecodedCall) -> Option<Self> {
+        match call.name.purpose {
+            CallPurpose::SetWeights | CallPurpose::CommitWeights => Some(Self::Weights(call.mechanism())),
+            CallPurpose::Serve if call.name.call.starts_with("serve_axon") => Some(Self::Axon),
+            CallPurpose::Commitment => Some(Self::Commitment),
+            CallPurpose::Serve | CallPurpose::Other => None,
+        }
+    }
+
+    /// Returns whether this part is the weights in any mechanism.
+    pub fn is_weights(self) -> bool {
+        matches!(self, Self::Weights(_))
+    }
+}
+
 /// An extrinsic that another process has signed with the same account.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ForeignExtrinsic {
     /// The block that contains it.
     pub block: u64,
-    /// Whether it sets, commits or reveals weights.
-    pub has_weights: bool,
+    /// What it changes.
+    pub part: NeuronPart,
 }
 
 /// This process's own extrinsics and mechanisms, which a search uses to tell them from those of a second signer.
@@ -75,23 +113,14 @@ pub(crate) struct OwnActivity {
 /// The result of a search for another process that signs with the same account.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
-    /// The newest extrinsic that conflicts with this signer.
-    pub(crate) foreign: Option<ForeignExtrinsic>,
+    /// The extrinsics that can conflict with this signer, newest first.
+    pub(crate) foreign: Vec<ForeignExtrinsic>,
     /// The block of another process's newest weights, for each mechanism that this signer has not requested.
     pub(crate) other_weights: BTreeMap<u8, u64>,
 }
 
-/// What an extrinsic that this process did not sign changes on the subnet.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Change {
-    Weights {
-        mechanism: u8,
-    },
-    /// A call that contains other calls, and may set weights in any mechanism.
-    Nested,
-    /// An axon or a commitment.
-    Other,
-}
+/// The parts of a neuron that were last changed in each block.
+type Changes = BTreeMap<u64, Vec<NeuronPart>>;
 
 /// The extrinsics that one account has signed in a block, divided into this signer's own and unknown ones.
 pub(super) struct SignedInBlock {
@@ -113,25 +142,30 @@ pub(super) async fn find(
     let mut findings = Findings::default();
     let mut changes = last_changes(block, watched.netuid, &signatory.hotkey).await?;
     for _ in 0..CHANGES_MAX {
-        let Some(number) = changes.pop_last().filter(|number| *number > watched.checked) else { break };
+        let Some((number, parts)) = changes.pop_last().filter(|(number, _)| *number > watched.checked) else { break };
         let SignedInBlock { parent, has_known, unknown } =
             match link.signed_in(number, signatory.account(), &own.extrinsics).await {
                 Err(ChainError::NoBlock { .. }) => break,
                 signed => signed?,
             };
         let mut is_explained = has_known;
+        // If a known extrinsic explains the neuron's change, a call that wraps other calls was for something else.
+        let unexplained = if has_known { &[][..] } else { &parts };
         for bytes in unknown {
-            let Some(change) = foreign_change(block, bytes, number, watched, has_known).await? else { continue };
-            if let Change::Weights { mechanism } = change
-                && !own.mechanisms.contains(&mechanism)
-                && has_several_mechanisms(block, watched.netuid).await?
-            {
-                findings.other_weights.entry(mechanism).or_insert(number);
+            for part in changed_parts(block, bytes, number, watched, unexplained).await? {
                 is_explained = true;
-                continue;
+                if let NeuronPart::Weights(mechanism) = part
+                    && !own.mechanisms.contains(&mechanism)
+                    && has_several_mechanisms(block, watched.netuid).await?
+                {
+                    findings.other_weights.entry(mechanism).or_insert(number);
+                } else if part.is_weights() || !watched.for_successor {
+                    findings.foreign.push(ForeignExtrinsic { block: number, part });
+                }
             }
-            findings.foreign = Some(ForeignExtrinsic { block: number, has_weights: change != Change::Other });
-            return Ok(findings);
+        }
+        if watched.for_successor && !findings.foreign.is_empty() {
+            break;
         }
         if !is_explained {
             warn!(block = number, "an earlier program, another account or the chain has changed this neuron");
@@ -159,9 +193,8 @@ async fn has_several_mechanisms(block: &Block, netuid: NetUid) -> Result<bool, C
     Ok(Encoded::or_default::<u8>(values.first().and_then(Option::as_ref), what)? > 1)
 }
 
-/// Returns the numbers of the blocks in which the neuron last changed its weights (in each mechanism), its axon and its
-/// commitment.
-async fn last_changes(block: &Block, netuid: NetUid, hotkey: &Hotkey) -> Result<BTreeSet<u64>, ChainError> {
+/// Returns the blocks in which the neuron last changed its weights (in each mechanism), its axon and its commitment.
+async fn last_changes(block: &Block, netuid: NetUid, hotkey: &Hotkey) -> Result<Changes, ChainError> {
     let what = "the last changes of the neuron";
     let neuron = [json!(netuid), json!(hotkey)];
     let mechanisms: Vec<[Json; 1]> = (0..MECHANISMS).map(|mecid| [json!(mechanism_index(netuid, mecid))]).collect();
@@ -169,20 +202,32 @@ async fn last_changes(block: &Block, netuid: NetUid, hotkey: &Hotkey) -> Result<
     let entries = of_neuron.into_iter().map(|name| (name, &neuron[..]));
     let entries = entries.chain(mechanisms.iter().map(|index| (LAST_UPDATE, &index[..])));
     let entries: Vec<_> = entries.filter(|(name, _)| block.has_entry(*name)).collect();
-    let (mut uid, mut changes) = (None, BTreeSet::new());
+    let (mut uid, mut changes) = (None, Changes::new());
+    let mut mechanisms = 0..MECHANISMS;
     for (((_, entry), _), value) in entries.iter().zip(block.values(what, &entries).await?) {
+        let part = match *entry {
+            "LastUpdate" => mechanisms.next().map(NeuronPart::Weights),
+            "Axons" => Some(NeuronPart::Axon),
+            "CommitmentOf" => Some(NeuronPart::Commitment),
+            _ => None,
+        };
         let Some(value) = value else { continue };
-        match *entry {
-            "Uids" => uid = Some(usize::from(value.decode::<u16>(what)?)),
-            "LastUpdate" => {
-                let by_uid: Vec<u64> = value.decode(what)?;
-                changes.extend(uid.and_then(|uid| by_uid.get(uid)));
-            }
-            _ => changes.extend(value.json(what)?["block"].as_u64()),
+        let Some(part) = part else {
+            uid = Some(usize::from(value.decode::<u16>(what)?));
+            continue;
+        };
+        let number = if part.is_weights() {
+            let by_uid: Vec<u64> = value.decode(what)?;
+            uid.and_then(|uid| by_uid.get(uid).copied())
+        } else {
+            value.json(what)?["block"].as_u64()
+        };
+        if let Some(number) = number {
+            changes.entry(number).or_default().push(part);
         }
     }
     // Ignore future block numbers, because the chain's root account can write any value into storage.
-    changes.retain(|number| *number <= block.head.number);
+    changes.retain(|number, _| *number <= block.head.number);
     Ok(changes)
 }
 
@@ -193,27 +238,24 @@ pub(super) fn signer(mut extrinsic: &[u8]) -> Option<Hotkey> {
     Some(Hotkey::from(*account))
 }
 
-/// Returns what an unknown extrinsic changed, if it is recent and its call could have affected the subnet. `number` is
-/// the block that contains the extrinsic.
-async fn foreign_change(
+/// Returns the parts of the neuron that an unknown extrinsic changed, if it is recent. `number` is the block that
+/// contains the extrinsic, and `unexplained` are the parts that changed in that block without a known cause.
+async fn changed_parts(
     block: &Block,
     bytes: Vec<u8>,
     number: u64,
     watched: Watched,
-    has_known: bool,
-) -> Result<Option<Change>, ChainError> {
+    unexplained: &[NeuronPart],
+) -> Result<Vec<NeuronPart>, ChainError> {
     let at = block.runtimes.calls.at(block.head).await?;
     let decoded = at.extrinsics().from_bytes(vec![bytes]).await;
     // An extrinsic from before a runtime upgrade may not decode. A real second signer is caught by its next extrinsic.
-    let Some(Ok(extrinsic)) = nesting::collect(decoded.iter()).pop() else { return Ok(None) };
-    let change = match DecodedCall::of(block, extrinsic.call_data_bytes()) {
-        Ok(call) if !call.netuids().contains(&watched.netuid) => return Ok(None),
-        Ok(call) if is_weights_call(call.name.call) => Change::Weights { mechanism: call.mechanism() },
-        Ok(_) => Change::Other,
-        // Calls of these pallets wrap other calls. Count one only if no known extrinsic in the block explains the
-        // neuron's change.
-        Err(_) if !has_known && ["Utility", "Proxy"].contains(&extrinsic.pallet_name()) => Change::Nested,
-        Err(_) => return Ok(None),
+    let Some(Ok(extrinsic)) = nesting::collect(decoded.iter()).pop() else { return Ok(Vec::new()) };
+    let parts = match DecodedCall::of(block, extrinsic.call_data_bytes()) {
+        Ok(call) if call.netuids().contains(&watched.netuid) => Vec::from_iter(NeuronPart::of_call(&call)),
+        // Calls of these pallets wrap other calls.
+        Err(_) if ["Utility", "Proxy"].contains(&extrinsic.pallet_name()) => unexplained.to_vec(),
+        _ => Vec::new(),
     };
     let extensions = extrinsic.transaction_extensions();
     let era = extensions.and_then(|all| all.iter().find(|extension| extension.name() == "CheckMortality"));
@@ -221,6 +263,5 @@ async fn foreign_change(
         Some(Era::Mortal { period, phase }) => number - number.saturating_sub(phase) % period,
         _ => number,
     };
-    let counts = birth >= watched.since && (change != Change::Other || !watched.for_successor);
-    Ok(counts.then_some(change))
+    Ok(if birth >= watched.since { parts } else { Vec::new() })
 }

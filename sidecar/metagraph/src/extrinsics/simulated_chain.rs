@@ -31,7 +31,7 @@ use super::journal::{CallResult, ChainEvent, ExtrinsicHash};
 use super::link::{Era, Found, SignError, Tips};
 use super::plan::{Plan, Planned};
 use super::request::Request;
-use super::second_signer::{Findings, ForeignExtrinsic, OwnActivity, Watched};
+use super::second_signer::{Findings, ForeignExtrinsic, NeuronPart, OwnActivity, Watched};
 use super::unsigned::Signed;
 use crate::ChainError;
 use crate::source::Head;
@@ -654,20 +654,21 @@ impl ChainLink for SimulatedLink {
         own: &OwnActivity,
     ) -> Result<Findings, ChainError> {
         let search = |state: &mut State| {
+            let mut foreign = Vec::new();
             for block in state.ancestors(index_of(at.hash)).take_while(|block| block.number > watched.checked) {
                 for (id, _) in block.extrinsics.iter().filter(|(_, has_succeeded)| *has_succeeded) {
                     let Extrinsic { request, birth, .. } = &state.extrinsics[*id];
                     let is_watched = request.netuid() == watched.netuid && state.blocks[*birth].number >= watched.since;
-                    let has_weights = matches!(request, Request::Weights(_));
+                    let Some(part) = NeuronPart::of_request(request) else { continue };
                     if is_watched
-                        && (has_weights || !watched.for_successor)
+                        && (part.is_weights() || !watched.for_successor)
                         && !own.extrinsics.contains(&ExtrinsicHash(hash_of(*id)))
                     {
-                        return Some(ForeignExtrinsic { block: block.number, has_weights });
+                        foreign.push(ForeignExtrinsic { block: block.number, part });
                     }
                 }
             }
-            None
+            foreign
         };
         // The simulated subnets have one mechanism.
         Ok(Findings { foreign: self.call(search).await?, ..Findings::default() })

@@ -28,8 +28,8 @@ pub(crate) struct ServeArgs {
     /// repeated
     #[arg(long = "client", env = "MYCELIUM_SIGNER_CLIENTS", value_delimiter = ',', required = true)]
     clients: Vec<String>,
-    /// Chain endpoint that the signer uses to decode extrinsics. Without an endpoint, the signer refuses to sign
-    /// extrinsics
+    /// Chain endpoint that the signer uses to decode extrinsics and to read the hotkey's balance. Without an endpoint,
+    /// the signer refuses to sign extrinsics and 32-byte hashes
     #[arg(long, env = "MYCELIUM_SIGNER_ENDPOINT")]
     endpoint: Option<Endpoint>,
     /// Only sign calls for this subnet. Can be repeated. Default: all subnets

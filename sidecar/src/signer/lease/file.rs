@@ -282,6 +282,7 @@ fn record(content: Content, ended: bool, own_chain: Option<BlockHash>) -> LeaseR
         attempts,
         handover: None,
         predecessor: None,
+        has_signed_hashes: false,
         version: version.to_string(),
         alive: false,
     }
@@ -306,6 +307,7 @@ mod tests {
             attempts: vec![attempt(7)],
             handover: None,
             predecessor: None,
+            has_signed_hashes: false,
             version,
             alive: false,
         }

@@ -28,6 +28,9 @@ const HANDOVER: &str = "mycelium.network/handover";
 /// The Lease annotation that names an earlier holder that did not release the lease, and may still set weights.
 const PREDECESSOR: &str = "mycelium.network/predecessor";
 
+/// The Lease annotation that is present once a holder has signed a hash while the hotkey's account was empty.
+const SIGNED_HASHES: &str = "mycelium.network/signed-hashes";
+
 /// Label with the hotkey that the lease is for. The operator sets it.
 const HOTKEY: &str = "mycelium.network/hotkey";
 
@@ -119,6 +122,7 @@ impl KubernetesStore {
             epoch: spec.lease_transitions.and_then(|count| u64::try_from(count).ok()).unwrap_or_default(),
             attempts,
             predecessor: lease.metadata.annotations.as_ref().and_then(|all| all.get(PREDECESSOR)).cloned(),
+            has_signed_hashes: lease.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(SIGNED_HASHES)),
             handover: lease.metadata.annotations.and_then(|mut all| all.remove(HANDOVER)),
             version,
             alive: false,
@@ -151,6 +155,9 @@ impl KubernetesStore {
         annotations.insert(ATTEMPTS.to_owned(), attempts);
         annotations.remove(PREDECESSOR);
         annotations.extend(record.predecessor.clone().map(|holder| (PREDECESSOR.to_owned(), holder)));
+        if record.has_signed_hashes {
+            annotations.insert(SIGNED_HASHES.to_owned(), "true".to_owned());
+        }
         annotations.remove(HANDOVER);
         annotations.extend(record.handover.clone().map(|requests| (HANDOVER.to_owned(), requests)));
         lease

@@ -6,7 +6,7 @@ use http::{Method, Response, StatusCode};
 use kube::Client;
 use kube::client::Body;
 use serde_json::{Value, json};
-use sidecar_metagraph::extrinsics::ForeignExtrinsic;
+use sidecar_metagraph::extrinsics::{ForeignExtrinsic, NeuronPart};
 use sidecar_util::{Hotkey, NetUid};
 
 use super::*;
@@ -160,11 +160,11 @@ impl Sidecar {
         Self { lease, stop, task }
     }
 
-    /// Passes a check of the chain to the lease, and returns whether it stops the signer.
+    /// Passes a check of the chain to the lease, and returns whether it reveals a second signer.
     fn check(&self, foreign: Option<ForeignExtrinsic>) -> bool {
         let mut check = SubnetCheck {
             block: 20,
-            foreign,
+            foreign: Vec::from_iter(foreign),
             other_weights: <_>::default(),
             own_weights: None,
             journal_problem: None,
@@ -172,7 +172,7 @@ impl Sidecar {
             has_grant: true,
         };
         self.lease.note_check(Watched { netuid: NetUid(1), since: 8, checked: 20, for_successor: false }, &mut check);
-        check.foreign.is_some()
+        !check.foreign.is_empty()
     }
 
     fn reason(&self) -> &'static str {
@@ -302,12 +302,28 @@ async fn only_weights_of_a_predecessor_that_can_still_run_do_not_stop_later_hold
         for name in ["p_2@y", "p_3@y"] {
             let sidecar = Sidecar::start(&client, name);
             sidecar.held().await;
-            assert_eq!(sidecar.check(Some(ForeignExtrinsic { block: 19, has_weights })), stops, "{holder} {name}");
+            let part = if has_weights { NeuronPart::Weights(0) } else { NeuronPart::Axon };
+            assert_eq!(sidecar.check(Some(ForeignExtrinsic { block: 19, part })), stops, "{holder} {name}");
             assert_eq!(sidecar.lease.predecessor_report().is_none(), stops);
             sidecar.lease.acknowledge_predecessor();
             assert_eq!(sidecar.lease.predecessor_report(), None);
             sidecar.stop.cancel();
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn later_holders_learn_that_hashes_were_signed() {
+    let (_server, client) = ApiServer::start();
+    for (name, expected) in [("a", false), ("b", true), ("c", true)] {
+        let sidecar = Sidecar::start(&client, name);
+        sidecar.held().await;
+        assert_eq!(sidecar.lease.has_signed_hashes(), expected, "{name}");
+        if name == "a" {
+            sidecar.lease.note_signed_hashes();
+        }
+        seconds(20).await;
+        sidecar.task.abort();
     }
 }
 

@@ -2,14 +2,15 @@
 //!
 //! Anybody can submit an order that an account has signed. The order trades on behalf of that account, and can pay any
 //! share to any recipient as a fee. The chain accepts a signature of the encoded order, of its text form, or of its
-//! hash wrapped in `<Bytes>` and `</Bytes>`. The hash looks like the hashes that subnets sign, so the policy cannot
-//! refuse it.
+//! hash wrapped in `<Bytes>` and `</Bytes>`. The hash looks like the hashes that subnets sign, so it is only refused
+//! if the account has something to lose (see [`crate::signer::funds`]).
 //!
 //! Only an exact match counts as an order, because a subnet's own binary messages must still be signed.
 
-use sidecar_util::ValueError;
+use sidecar_util::{Hotkey, ValueError};
 
-use super::innermost;
+use super::wallet::unwrapped;
+use super::{HASH_BYTES, innermost};
 
 /// The prefix of a limit order's text form, which hardware wallets display and sign.
 const TEXT_PREFIX: &[u8] = b"TAO.com order v";
@@ -29,6 +30,16 @@ pub(super) fn no_order(message: &[u8]) -> Result<(), ValueError> {
         return Err(ValueError::new("message", message.len(), expected));
     }
     Ok(())
+}
+
+/// Returns whether a signature of exactly these bytes could authorise a limit order.
+///
+/// An attacker can vary an order until its hash is printable text, but not until it equals a public key or consists of
+/// hex digits.
+pub(crate) fn can_be_order_hash(signed: &[u8], own: &Hotkey) -> bool {
+    let Some(hash) = unwrapped(signed).filter(|hash| hash.len() == HASH_BYTES) else { return false };
+    let is_hex = hash.strip_prefix(b"0x").unwrap_or(hash).iter().all(u8::is_ascii_hexdigit);
+    hash != own.as_bytes() && !is_hex
 }
 
 /// A cursor over the unread bytes of a SCALE-encoded message.

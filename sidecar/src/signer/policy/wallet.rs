@@ -236,7 +236,7 @@ fn can_be_payload(bytes: &[u8]) -> bool {
         || PAYLOAD_BYTES.contains(&bytes.len()) && bytes.contains(&0) && unwrapped(bytes).is_none()
 }
 
-fn unwrapped(bytes: &[u8]) -> Option<&[u8]> {
+pub(super) fn unwrapped(bytes: &[u8]) -> Option<&[u8]> {
     bytes.strip_prefix(OPEN)?.strip_suffix(CLOSE)
 }
 

@@ -1,4 +1,5 @@
-//! The remote signer's own chain connection, which provides the metadata to decode extrinsics.
+//! The remote signer's own chain connection, which provides the metadata to decode extrinsics, and the
+//! hotkey's funds.
 //!
 //! On a rate-limited endpoint, connecting or downloading a new runtime's metadata takes longer than a client waits.
 //! Both therefore run independently of any request.
@@ -7,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sidecar_metagraph::RequestLimiters;
-use sidecar_metagraph::extrinsics::{ExtrinsicInspector, Inspected};
-use sidecar_util::{Endpoint, UnsignedExtrinsic, ValueError};
+use sidecar_metagraph::extrinsics::{ExtrinsicInspector, HotkeyFunds, Inspected};
+use sidecar_util::{Endpoint, Hotkey, UnsignedExtrinsic, ValueError};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::{info, warn};
@@ -50,13 +51,22 @@ impl Chain {
         }
     }
 
+    /// Reads the funds in the hotkey's account, as soon as there is a connection.
+    pub(super) async fn funds(&self, hotkey: Hotkey) -> Result<HotkeyFunds, String> {
+        self.connected().await?.reads().hotkey_funds(hotkey).await.map_err(|error| error.chain())
+    }
+
+    async fn connected(&self) -> Result<Arc<ExtrinsicInspector>, String> {
+        let mut inspectors = self.inspector.subscribe();
+        let open = inspectors.wait_for(|found| found.as_ref().is_ok_and(|inspector| inspector.is_open()));
+        open.await.map_err(|error| error.to_string()).and_then(|open| (*open).clone())
+    }
+
     /// Decodes an extrinsic and derives its payload. The outer error means that the chain cannot be read, and the inner
     /// error means that the call must never be signed.
     pub(super) async fn inspect(&self, extrinsic: UnsignedExtrinsic) -> Result<Result<Inspected, ValueError>, String> {
         let inspected = async {
-            let mut inspectors = self.inspector.subscribe();
-            let open = inspectors.wait_for(|found| found.as_ref().is_ok_and(|inspector| inspector.is_open()));
-            let inspector = open.await.map_err(|error| error.to_string()).and_then(|open| (*open).clone())?;
+            let inspector = self.connected().await?;
             // The task outlives the deadline, so that the next request finds the metadata of a new runtime.
             let task = tokio::spawn(async move { inspector.inspect(&extrinsic).await });
             task.await.map_err(|error| error.to_string())?.map_err(|error| error.chain())

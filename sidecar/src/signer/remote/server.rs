@@ -34,8 +34,9 @@ use crate::net::connections::{HTTP1, Limits, RequestBody, accept, serve_http};
 use crate::signals::stop_token;
 use crate::signer;
 use crate::signer::clock::{Clock as _, MachineClock};
+use crate::signer::funds::{ALLOW, Funds, HashRefusal, SHORT_WAIT, SignedHashes};
 use crate::signer::keys;
-use crate::signer::policy::{Operation, Policy};
+use crate::signer::policy::{Operation, Policy, can_be_order_hash};
 
 /// Connection limits of the remote signer. Clients keep their connections open between requests, and idle connections
 /// are closed when room is needed.
@@ -95,7 +96,13 @@ pub(crate) async fn serve_signer(config: &ServerConfig) -> anyhow::Result<()> {
         None => Err(rustls::Error::General("the client's certificate is malformed".to_owned())),
     });
     let acceptor = TlsAcceptor::from(Arc::new(tls::server(check, identity.key, tls::HTTP)?));
+    let signed_hashes = |id| {
+        let path = config.identity_file.with_added_extension(format!("signed-hashes-{}-{id}", pair.hotkey()));
+        (id, SignedHashes::open(path))
+    };
     let server = Arc::new(Server {
+        signed_hashes: clients.keys().copied().map(signed_hashes).collect(),
+        funds: Funds::default(),
         limits: signer::Limits::new(policy.rates, has_wallet),
         has_wallet,
         pair,
@@ -107,7 +114,10 @@ pub(crate) async fn serve_signer(config: &ServerConfig) -> anyhow::Result<()> {
     let stop = stop_token()?;
     let connecting = async {
         if let Some(chain) = &server.chain {
-            stop.run_until_cancelled(Box::pin(chain.stay_connected())).await;
+            let funds = server.funds.serve(|| chain.funds(server.pair.hotkey()));
+            // Read the funds at the start, so that the first hash does not depend on a slow endpoint.
+            let all = async { tokio::join!(chain.stay_connected(), funds, server.funds.read(Duration::ZERO)) };
+            stop.run_until_cancelled(Box::pin(all)).await;
         }
     };
     tokio::join!(serve(listener, acceptor, server.clone(), &stop), connecting);
@@ -160,10 +170,14 @@ struct Server {
     netuids: Vec<NetUid>,
     chain: Option<Chain>,
     clients: BTreeMap<KeyId, String>,
+    funds: Funds,
+    /// For each client, whether it has had a hash signed while the hotkey's account was empty.
+    signed_hashes: BTreeMap<KeyId, SignedHashes>,
 }
 
 /// A client that has proven its identity.
 struct Client {
+    id: KeyId,
     name: String,
     /// The client's index, which selects its rate limiters.
     number: u64,
@@ -180,8 +194,8 @@ impl Server {
         let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
         let id = certificate.and_then(KeyId::of_certificate);
         let found = (0..).zip(&self.clients).find(|(_, (known, _))| Some(**known) == id);
-        let (number, (_, name)) = found.ok_or_else(|| io::Error::other("unknown client"))?;
-        Ok((stream, Client { name: name.clone(), number }))
+        let (number, (id, name)) = found.ok_or_else(|| io::Error::other("unknown client"))?;
+        Ok((stream, Client { id: *id, name: name.clone(), number }))
     }
 
     async fn answer(&self, client: &Client, request: Request<RequestBody>) -> Response<Full<Bytes>> {
@@ -244,8 +258,33 @@ impl Server {
             let detail = format!("{}: rate limit exceeded: try again in {} s", operation.name(), wait.as_secs() + 1);
             Denied(StatusCode::TOO_MANY_REQUESTS, "rate-limited", detail)
         })?;
+        if can_be_order_hash(&payload, &own.0) {
+            self.check_funds(client).await?;
+        }
         info!(client = client.name, purpose, bytes = payload.len(), "signed");
         Ok(self.pair.sign(&payload))
+    }
+
+    /// Checks that a hash for this client cannot spend the hotkey's funds.
+    async fn check_funds(&self, client: &Client) -> Result<(), Denied> {
+        let signed_hashes = &self.signed_hashes[&client.id];
+        if self.policy.allow_hashes || signed_hashes.is_set() {
+            return Ok(());
+        }
+        let denied = |detail: String| Denied(StatusCode::FORBIDDEN, "policy-denied", detail);
+        if self.chain.is_none() {
+            return Err(denied(format!(
+                "a hash could be a limit order, and this signer cannot read the hotkey's balance: set --endpoint, or {ALLOW}"
+            )));
+        }
+        self.funds.check_empty(SHORT_WAIT).await.map_err(|refusal| match refusal {
+            HashRefusal::Funded(error) => denied(error.to_string()),
+            HashRefusal::BalanceUnknown => {
+                Denied(StatusCode::SERVICE_UNAVAILABLE, "chain-unavailable", refusal.to_string())
+            }
+        })?;
+        signed_hashes.set();
+        Ok(())
     }
 
     /// Checks a message, and returns its purpose for the log.

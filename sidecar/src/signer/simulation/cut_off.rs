@@ -2,7 +2,7 @@
 //! the Kubernetes node later returns.
 //!
 //! The successor needs time to warm up, and may be replaced in the meantime. Weights must continue at every stage, no
-//! pod may stop because of a foreign signer, and in the end only the newest pod sets weights.
+//! pod may take the other for a second signer, and in the end only the newest pod sets weights.
 
 use std::path::Path;
 
@@ -67,7 +67,7 @@ async fn work(submitter: Submitter, lease: Arc<Lease>, seen: Arc<Seen>, line: Li
         if lease.held().is_ok() {
             watched = Watched { since: watched.since.min(check.block), checked: check.block, ..watched };
             lease.note_check(watched, &mut check);
-            seen.has_stopped.store(check.foreign.is_some(), Ordering::Relaxed);
+            seen.has_stopped.store(!check.foreign.is_empty(), Ordering::Relaxed);
         }
         if seen.is_warm.load(Ordering::Relaxed) {
             let request = Request::Weights(Weights::from_scores(NETUID, None, &[1], &[1.0], 0).unwrap());

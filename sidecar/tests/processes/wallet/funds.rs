@@ -85,11 +85,22 @@ fn assert_nothing_is_stolen(program: &Program, pod: &Pod, cases: u32) {
     assert!(lengths.contains(&32) && lengths.iter().any(|length| *length > 32), "both forms of payloads: {lengths:?}");
 }
 
+/// Starts a sidecar whose policy allows hashes, so that only the wrapper protects the funds.
+fn start_with_hashes(chain: &Devchain) -> Pod {
+    let mut pod = Pod::new("miner", 1);
+    pod.configure(&network(chain));
+    let policy = pod.path("policy.json");
+    std::fs::write(&policy, r#"{"allow_hashes": true}"#).unwrap();
+    pod.run_with(&["--wallet-mode=sidecar", "--signer-policy", policy.to_str().unwrap()]);
+    pod.until("a status", |_| true);
+    pod
+}
+
 #[test]
 fn no_message_or_call_gets_the_signature_of_a_theft() {
     let chain = funded_chain();
     let program = Program::connect(&chain);
-    let pod = super::start(&chain, &["--wallet-mode=sidecar"]);
+    let pod = start_with_hashes(&chain);
     assert_nothing_is_stolen(&program, &pod, 128);
 
     // The chain rejects what the sidecar signs for a long payload, and accepts the hotkey's signature of it.
@@ -108,38 +119,11 @@ fn no_message_or_call_gets_the_signature_of_a_theft() {
 }
 
 #[test]
-fn status_warns_of_funds_that_a_signed_hash_can_move() {
-    let neuron = |key, coldkey| json!({"hotkey": pair(key).hotkey(), "coldkey": pair(coldkey).hotkey()});
-    let account = |key, balance| json!({"account": pair(key).hotkey(), "balance": balance});
-    let mut chain = Devchain::with_genesis(&json!({
-        "accounts": [account(1, "1"), account(2, "1.000000001")],
-        "subnets": [{"netuid": 1, "neurons": [neuron(1, 9), neuron(2, 9), neuron(3, 3)]}],
-    }));
-    chain.run();
-    let warning = |key, policy: Value| {
-        let mut pod = Pod::new("miner", key);
-        pod.configure(&network(&chain));
-        let file = pod.path("policy.json");
-        std::fs::write(&file, policy.to_string()).unwrap();
-        pod.run_with(&["--wallet-mode=sidecar", "--signer-policy", file.to_str().unwrap()]);
-        let limits = until("the balance", || pod.status()?.limits.filter(|limits| limits.hotkey_balance.is_some()));
-        let signs_hash = sign(&pod, &[1; 32]).status == 200
-            || pod.post("/v1/sign", &[], &json!({"domain": "bytes", "text": "a".repeat(32)})).unwrap().status != 403;
-        assert_refused(&sign(&pod, b"TAO.com order v1: Limit buy 1"), "limit order");
-        (limits.funds_warning.unwrap_or_default(), signs_hash)
-    };
-    assert_eq!(warning(1, json!({})), (String::new(), true));
-    assert!(warning(2, json!({})).0.contains("more than 1 TAO"));
-    assert!(warning(3, json!({"message_patterns": ["login.*"]})).0.contains("its own coldkey"));
-    assert_eq!(warning(3, json!({"message_patterns": ["login \\d+"], "domains": []})), (String::new(), false));
-}
-
-#[test]
 fn payloads_are_not_signed_before_the_genesis_hash_is_known() {
     let chain = funded_chain();
     let program = Program::connect(&chain);
     // This sidecar never reaches its chain.
-    let pod = super::start(&Devchain::new(&[]), &["--wallet-mode=sidecar"]);
+    let pod = start_with_hashes(&Devchain::new(&[]));
     let mut runner = TestRunner::new(Config { cases: 64, failure_persistence: None, ..Config::default() });
     let outcome = runner.run(&(theft(), any::<u32>()), |((pallet, name, arguments), nonce)| {
         let call = program.encode(&format!("{pallet}.{name}"), &arguments);

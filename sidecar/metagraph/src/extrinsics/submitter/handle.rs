@@ -38,8 +38,8 @@ pub struct Intent {
 pub struct SubnetCheck {
     /// The final block that was read.
     pub block: u64,
-    /// The newest extrinsic that another process has signed for the subnet with the same account.
-    pub foreign: Option<ForeignExtrinsic>,
+    /// The extrinsics that another process has signed for the subnet with the same account, newest first.
+    pub foreign: Vec<ForeignExtrinsic>,
     /// The block of another process's newest weights, for each mechanism that this submitter was not asked to serve. These
     /// do not count for `foreign`.
     pub other_weights: BTreeMap<u8, u64>,

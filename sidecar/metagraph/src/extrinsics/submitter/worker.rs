@@ -565,7 +565,7 @@ impl Worker {
                 warn!(error = error.chain(), "cannot search for a successor: setting weights anyway");
                 Ok(None)
             }
-            findings => Ok(findings?.foreign),
+            findings => Ok(findings?.foreign.first().copied()),
         }
     }
 

@@ -5,13 +5,16 @@ use std::sync::Arc;
 
 use serde_json::json;
 use sidecar_metagraph::extrinsics::{
-    AttemptRecord, ForeignExtrinsic, Gate, GateError, Intent, OpenGate, SubmitConfig, Submitter, Wait, Watched,
+    AttemptRecord, ForeignExtrinsic, Gate, GateError, Intent, NeuronPart, OpenGate, SubmitConfig, Submitter, Wait,
+    Watched,
 };
 use sidecar_util::NetUid;
 use subxt::dynamic::Value;
 use subxt_signer::sr25519::dev;
 
 use super::lab::{Lab, WATCHED, alice, commit, intent, set_weights, submit};
+
+const WEIGHTS: NeuronPart = NeuronPart::Weights(0);
 
 fn second_signer(lab: &Lab) -> Submitter {
     let config = SubmitConfig::new(vec![lab.endpoint.as_str().into()], lab.directory.path().join("other"));
@@ -26,8 +29,18 @@ async fn second_signer_is_found_behind_newer_own_weights() {
     for key in ["b", "c"] {
         submit(&own, key, set_weights(&[2], &[1])).await.unwrap();
     }
-    assert_eq!(own.handle().check(WATCHED).await.unwrap().foreign, Some(ForeignExtrinsic { block, has_weights: true }));
-    assert_eq!(own.handle().check(Watched { checked: block, ..WATCHED }).await.unwrap().foreign, None);
+    assert_eq!(own.handle().check(WATCHED).await.unwrap().foreign, [ForeignExtrinsic { block, part: WEIGHTS }]);
+    assert_eq!(own.handle().check(Watched { checked: block, ..WATCHED }).await.unwrap().foreign, []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn newer_commitment_does_not_hide_the_weights_of_a_second_signer() {
+    let lab = Lab::start(&json!({}), &[]);
+    let (own, other) = (lab.submitter(), second_signer(&lab));
+    submit(&other, "a", set_weights(&[1], &[1])).await.unwrap();
+    submit(&other, "b", commit("newer")).await.unwrap();
+    let foreign = own.handle().check(WATCHED).await.unwrap().foreign;
+    assert_eq!(foreign.iter().map(|one| one.part).collect::<Vec<_>>(), [NeuronPart::Commitment, WEIGHTS]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -39,7 +52,7 @@ async fn second_signer_is_found_in_the_block_of_own_weights() {
     }
     lab.blocks(5);
     let block = submit(&own, "a", set_weights(&[1], &[1])).await.unwrap().block;
-    assert_eq!(own.handle().check(WATCHED).await.unwrap().foreign, Some(ForeignExtrinsic { block, has_weights: true }));
+    assert_eq!(own.handle().check(WATCHED).await.unwrap().foreign, [ForeignExtrinsic { block, part: WEIGHTS }]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -63,7 +76,7 @@ async fn second_signer_is_found_in_deeply_nested_calls() {
         runtime.block_on(sent.wait_for_finalized()).unwrap();
     };
     std::thread::Builder::new().stack_size(256 << 20).spawn(send).unwrap().join().unwrap();
-    assert!(own.handle().check(WATCHED).await.unwrap().foreign.unwrap().has_weights);
+    assert_eq!(own.handle().check(WATCHED).await.unwrap().foreign[0].part, WEIGHTS);
 }
 
 /// The gate of a sidecar without its API server.
