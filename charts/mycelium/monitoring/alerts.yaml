@@ -55,6 +55,15 @@ groups:
           summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is not signing"
           description: "No sidecar has held the hotkey's signing Lease for 10 minutes. The axon cannot be published, and a validator may be unable to set weights."
           runbook_url: docs/runbooks/MyceliumNotSigning.md
+      - alert: MyceliumSecondSigner
+        expr: >-
+          max by (cluster, network, kind, namespace, name) (mycelium_node_problem{reason=~"ForeignSigner|ForeignSignerSeen"}) == 1
+        labels:
+          severity: warning
+        annotations:
+          summary: "Another process has used the hotkey of {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }}"
+          description: "It changed the weights, the axon or the commitment on the same subnet within the last day. Run `kubectl mycelium why` for details."
+          runbook_url: docs/runbooks/MyceliumSecondSigner.md
       - alert: MyceliumWalletHookMissing
         expr: >-
           max by (cluster, network, kind, namespace, name) (mycelium_node_wallet_hook_missing) == 1

@@ -167,6 +167,21 @@ tests:
           - { labels: '{alertname="MyceliumSignatureRefused"}', value: 1 }
           - { labels: '{alertname="MyceliumWalletHookMissing"}', value: 1 }
 
+  - name: A second signer fires one alert, which outlasts the pause
+    interval: 1m
+    input_series:
+      - { series: 'mycelium_node_problem{network="default", kind="validator", namespace="a", name="v", reason="ForeignSigner"}', values: 1x4 stale }
+      - { series: 'mycelium_node_problem{network="default", kind="validator", namespace="a", name="v", reason="ForeignSignerSeen"}', values: _x5 1x10 }
+    promql_expr_test:
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing", alertname="MyceliumSecondSigner"})'
+        eval_time: 0m
+        exp_samples:
+          - { labels: '{alertname="MyceliumSecondSigner"}', value: 1 }
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing", alertname="MyceliumSecondSigner"})'
+        eval_time: 14m
+        exp_samples:
+          - { labels: '{alertname="MyceliumSecondSigner"}', value: 1 }
+
   - name: A store is almost full, and the volume of another one
     interval: 1m
     input_series:

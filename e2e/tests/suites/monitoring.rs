@@ -31,16 +31,14 @@ impl Prometheus {
         let program = packages::unpacked("prometheus", "prometheus")?;
         let folder = tempfile::tempdir()?;
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../charts/mycelium/monitoring");
-        // Debian's Prometheus cannot read pods from the API server, so it gets the same targets from a file. An alert that fires
-        // after minutes would delay the test.
+        // Debian's Prometheus cannot read pods from the API server, so it gets the same targets from a file.
         fs::write(folder.path().join("targets.json"), targets(world)?.to_string())?;
         let config = fs::read_to_string(source.join("prometheus.yaml"))?;
         let config =
             config.replace("kubernetes_sd_configs: [{ role: pod }]", "file_sd_configs: [{ files: [targets.json] }]");
         let config = config.replace("30s", "2s");
         fs::write(folder.path().join("prometheus.yaml"), config)?;
-        let alerts = fs::read_to_string(source.join("alerts.yaml"))?;
-        fs::write(folder.path().join("alerts.yaml"), alerts.replace("for: 10m", "for: 4s"))?;
+        fs::copy(source.join("alerts.yaml"), folder.path().join("alerts.yaml"))?;
         let namespace = network_namespace(layout);
         let mut command = command::inside(&namespace, &program);
         command.arg(format!("--config.file={}", folder.path().join("prometheus.yaml").display()));
@@ -101,7 +99,7 @@ fn seed(world: &World, node: &str) -> Result<String> {
 
 #[test]
 #[ignore = "needs a cluster"]
-fn an_alert_fires_when_a_hotkey_stops_signing() -> Result<()> {
+fn an_alert_fires_for_a_second_signer() -> Result<()> {
     let world = World::at_rest()?;
     let layout = Layout::new(std::env::var_os("MYCELIUM_HOME").map(PathBuf::from))?;
     ensure!(network_namespace(&layout).exists(), "this test needs the local cluster: run `make up CLUSTER=local`");
@@ -118,7 +116,7 @@ fn an_alert_fires_when_a_hotkey_stops_signing() -> Result<()> {
         ensure!((nodes.len(), sidecars.len()) == (quickstart().len(), quickstart().len()), "{nodes:#?} {sidecars:#?}");
         Ok(())
     })?;
-    let alerts = || prometheus.query("ALERTS{alertname=\"MyceliumNotSigning\", alertstate=\"firing\"}");
+    let alerts = || prometheus.query("ALERTS{alertname=\"MyceliumSecondSigner\", alertstate=\"firing\"}");
     ensure!(alerts()?.is_empty(), "{:?}", alerts()?);
 
     // The sidecar tolerates an extrinsic whose era began before it took its Lease. An era begins at the final block.
@@ -126,14 +124,14 @@ fn an_alert_fires_when_a_hotkey_stops_signing() -> Result<()> {
         ensure!(final_block()? > held_at + FINALITY_LAG_MAX, "the sidecar held its Lease at block {held_at}");
         Ok(())
     })?;
-    // Another process signs on the same subnet, so the sidecar stops. The address stays, so the sidecar has nothing to publish.
+    // Another process signs on the same subnet. The address stays, so the sidecar has nothing to publish, and only warns.
     let ip = world.axon_ip("miner-2")?;
     let seed = seed(&world, "miner-2")?;
     world.chain(&["tx", "--from", &seed, "serve-axon", "--netuid", "1", "--ip", &ip, "--port", "8091"])?;
     let fired = wait_until(PATIENCE, "the alert", || {
         let alerts = alerts()?;
         ensure!(alerts.len() == 1 && alerts[0].contains("name=\"miner-2\""), "{alerts:?}");
-        world.expect_condition("miner", "miner-2", "Ready", "False")
+        world.expect_condition("miner", "miner-2", "Ready", "True")
     });
     let sidecar = ["--namespace", NAMESPACE, "exec", "miner-miner-2", "--container=sidecar", "--"];
     world.run(&[&sidecar[..], &["mycelium-sidecar", "signer", "acknowledge"]].concat())?;

@@ -85,11 +85,19 @@ fn faults_of_weights() -> Result<()> {
         "--from=/dev/stdin",
     ];
     let exec = [&["--namespace", subnet.name(), "exec", "--stdin", "chain", "--"], &other[..]].concat();
-    // Either signer can take the nonce of the other.
-    wait_until(PATIENCE, "the second signer", || {
-        command::run_with_input(&mut subnet.world.kubectl.command(&exec), file.as_bytes())
+    // The pause only lasts while the other process is active. Either signer can take the nonce of the other.
+    let fix = "kubectl mycelium acknowledge validator/validator";
+    std::thread::scope(|threads| {
+        let found = threads.spawn(|| fault(&subnet, "validator", "ForeignSigner", fix));
+        while !found.is_finished() {
+            wait_until(PATIENCE, "the second signer", || {
+                command::run_with_input(&mut subnet.world.kubectl.command(&exec), file.as_bytes())
+            })?;
+        }
+        found.join().expect("`why` does not panic")
     })?;
-    fault(&subnet, "validator", "ForeignSigner", "kubectl mycelium acknowledge validator/validator")?;
+    let text = until(&subnet, "validator", 0, "needs attention (ForeignSignerSeen)")?;
+    ensure!(text.contains(fix), "{text}");
     command::run(&mut mycelium(&subnet.world, subnet.name(), &["acknowledge", "validator"])?)?;
     until(&subnet, "validator", 0, "works")?;
 

@@ -62,6 +62,15 @@ fn check_sidecar_mode(subnet: &Subnet, version: &str) -> Result<()> {
     }
     ensure!(transferred(&report)? == 0, "{report}");
 
+    // The long payload was signed as a hash. A pod on another volume learns that from the Lease.
+    wait_until(PATIENCE, "the record of the signed hash", || {
+        let leases = subnet.get("leases")?;
+        ensure!(leases.to_string().contains("mycelium.network/signed-hashes"), "{leases}");
+        Ok(())
+    })?;
+    let pod = subnet.get(&format!("pod/{POD}"))?;
+    ensure!(pod["spec"]["initContainers"][0]["env"].to_string().contains("MYCELIUM_PROTECT_FUNDS"), "{pod}");
+
     let (reason, message) = subnet.until_condition(VALIDATOR, "WalletRequests", "False")?;
     ensure!(reason == "SignatureRefused", "{reason}: {message}");
     wait_until(PATIENCE, "the Event", || {

@@ -99,8 +99,8 @@ fn sidecar_signs_again_after_the_acknowledgement() -> Result<()> {
     let serve =
         ["mycelium-devchain", "tx", "--from", &seed, "serve-axon", "--netuid=7", "--ip=10.0.0.1", "--port=8091"];
     subnet.exec("chain", "chain", &serve)?;
-    until_reason(&subnet, "Signing", "ForeignSigner")?;
+    until_reason(&subnet, "Signing", "ForeignSignerSeen")?;
     ensure!(succeeds(&subnet, &["acknowledge", "validator"])?.contains("is signing again"));
-    ensure!(condition_of(&subnet.get(VALIDATOR)?, "Signing")?.0 == "True");
+    ensure!(condition_of(&subnet.get(VALIDATOR)?, "Signing")?.1 == "AsExpected");
     Ok(())
 }
