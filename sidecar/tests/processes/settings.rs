@@ -8,7 +8,7 @@ use sidecar_util::http::SignerState;
 use super::chain::Devchain;
 use super::pod::{Pod, network};
 use super::second_signer::until_reason;
-use super::signer::{set_weights, wait_until_watching};
+use super::signer::{set_weights, state, wait_until_watching};
 use super::until;
 
 fn start(chain: &Devchain, flags: &[(&str, &Path)]) -> Pod {
