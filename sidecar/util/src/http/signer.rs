@@ -20,7 +20,8 @@ pub enum SignerState {
     /// This process holds the lease and signs messages, but no extrinsics: the directory of the journal cannot be used, or the
     /// hotkey has not allowed its delegate to act for it.
     MessagesOnly,
-    /// Another process signed with this hotkey. Nothing is signed until an administrator acknowledges that.
+    /// The signer has paused what the validator or miner needs, because another process signs with this hotkey. With
+    /// `--strict-lease`, it has stopped until an administrator acknowledges that.
     ForeignSigner,
     /// This process released the lease, because the sidecar is stopping.
     Released,
