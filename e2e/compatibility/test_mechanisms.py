@@ -253,6 +253,23 @@ def test_standby_gets_its_code_back_and_can_roll_back(lab: Lab) -> None:
         assert shell(lab.new, f"cat {files} $CODE/subnet/neurons/validator.py").split() == [*[scores] * 3, "code"]
 
 
+def test_rollback_restores_the_scores_beside_a_model_in_the_checkout(lab: Lab) -> None:
+    lab.install(lab.old)
+    shell(lab.old, "echo old | tee scores $CODE/subnet/scores; truncate -s 3G $CODE/subnet/model")
+    state(lab.old, "switch", "--to=new", "--id=1")
+    old_commit = lab.commit
+    script = "echo new >neurons/validator.py; git -c user.name=owner -c user.email=owner@git.example commit -qam second"
+    lab.commit = shell(lab.directory / "repository", f"{script}; git rev-parse HEAD")
+    lab.install(lab.old)
+    shell(lab.old, "echo converted | tee scores $CODE/subnet/scores")
+    assert b"were restored" in state(lab.old, "switch", "--to=old", "--id=1").stdout
+    lab.commit = old_commit
+    lab.install(lab.old)
+    files = "scores $CODE/subnet/scores $CODE/subnet/neurons/validator.py"
+    assert shell(lab.old, f"cat {files}").split() == ["old", "old", "code"]
+    assert (lab.old / SOURCE / "subnet/model").stat().st_size == 3 << 30
+
+
 def test_standby_without_the_old_files_says_so(lab: Lab) -> None:
     with lab.saving(lab.old, update="1"):
         assert lab.saved()["reason"] == "NoRollbackCopy"

@@ -16,7 +16,7 @@ const FILE: &str = "set.json";
 
 /// The classes of files that rollback copies, checkpoints and backups all leave out.
 pub(super) const NEVER_COPIED: [Class; 4] = [Class::Environment, Class::Cache, Class::Log, Class::Special];
-/// The areas of the volume that a copy for a rollback must always include. Version 1 file sets contain exactly these
+/// The areas of the volume that a copy for a rollback includes first. Version 1 file sets contain exactly these
 /// areas.
 pub(super) const CORE_AREAS: [Area; 4] = [Area::State, Area::Checkout, Area::Replaced, Area::Bittensor];
 

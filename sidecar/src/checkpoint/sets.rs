@@ -8,7 +8,7 @@
 //! | `NAME-TIME` | An earlier set with one of these names. [`retention`] decides how many are kept |
 //!
 //! A set contains a directory for each area, a [`Description`], and an `id` file, which prevents a rollback from
-//! restoring the copy of an earlier update. The names show how to resume an exchange after a crash:
+//! restoring the copy of an earlier update. [`skipped`] watches the data that was too large for it. The names show how to resume an exchange after a crash:
 //!
 //! | name | meaning | next step |
 //! |---|---|---|
@@ -17,6 +17,7 @@
 //! | `moving` | The validator's files are gone | Move the set in, take back what it omits, and rename `NAME.new` |
 
 mod retention;
+mod skipped;
 
 use std::fs::{self, File};
 use std::io;
@@ -24,7 +25,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use anyhow::{Context as _, ensure};
-use sidecar_data::{Area, Exclusions, Layout, SOURCE, Selection, Skipped, Tree, format_size};
+use sidecar_data::{Area, Exclusions, Layout, Reason, SOURCE, Selection, Skipped, Tree, format_size};
 use sidecar_util::rename_durably;
 
 use super::description::Description;
@@ -105,8 +106,17 @@ impl Sets {
         self.shelve(set)?;
         let (selection, bytes) = self.make_room(exclude)?;
         let description = Description::new(revision, selection.scope().clone());
-        self.save(set, id, &description, |staging| copy_all(&selection, staging))?;
+        self.save(set, id, &description, |staging| {
+            copy_all(&selection, staging)?;
+            skipped::record(&Tree::volume(&self.root), selection.scope(), &self.tree(PARTIAL))
+        })?;
         Ok((bytes, description.scope.skipped))
+    }
+
+    /// Returns the data that was too large for `set`, and has changed since. Restoring the set would mix it with older
+    /// files.
+    pub(crate) fn changed_beside(&self, set: &str) -> anyhow::Result<Vec<Skipped>> {
+        skipped::changed(&Tree::volume(&self.root), &self.tree(set))
     }
 
     /// Saves the files that `fill` provides as a set.
@@ -151,6 +161,7 @@ impl Sets {
             provide(&spare, area.path(), &Tree::volume(&self.root))?;
         }
         Description::new(revision, scope).write(&spare)?;
+        skipped::pass_on(&self.tree(from), &spare)?;
         write_record(&spare.root.join(ID), id.as_bytes())?;
         Ok(sync(&spare.root)?)
     }
@@ -258,7 +269,8 @@ impl Sets {
 }
 
 fn copy_all(selection: &Selection, staging: &mut Staging) -> anyhow::Result<()> {
-    ensure!(selection.scope().areas.contains(&Area::State), "state.path is not accessible");
+    let is_inaccessible = |one: &Skipped| Path::new(&one.path) == Area::State.path() && one.reason != Reason::TooLarge;
+    ensure!(!selection.scope().skipped.iter().any(is_inaccessible), "state.path is not accessible");
     selection.walk(|entry| {
         staging.copy(entry, Layout::Set).with_context(|| format!("`{}` cannot be copied", entry.path.display()))
     })

@@ -7,20 +7,23 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 
-use anyhow::ensure;
 use jiff::Timestamp;
-use sidecar_data::{Area, Class, Entry, Need, ReadError, Reason, Scope, Selection, SetSummary, Size, Tree};
+use sidecar_data::{
+    Area, Class, Entry, Need, ReadError, Reason, Scope, Selection, SetSummary, Size, Tree, database_file,
+};
 use sidecar_util::rename_durably;
 
+use super::skipped::is_in_cache;
 use super::{ASIDE, BEFORE_RESTORE, COPY, SETS, Sets};
 use crate::checkpoint::description::{CORE_AREAS, Description, NEVER_COPIED};
 use crate::checkpoint::directory::{Directory, PREVIOUS};
 use crate::checkpoint::files::{discard, exists, is_directory, is_foreign};
-use crate::checkpoint::mebibytes;
 
 /// Maximum size of a new file set, because the validator is down while it is copied. The byte limit also applies to the
 /// total of all earlier sets, which have a time in their name.
-const LIMIT: Size = Size { bytes: 2 << 30, entries: 100_000 };
+const LIMIT: Size = Size { bytes: 2 << 30, entries: 500_000 };
+/// The disk space that even the smallest file occupies.
+const BLOCK_BYTES: u64 = 4096;
 const EARLIER_SETS_MAX: usize = 5;
 /// A copy should leave half of the volume free, but may always use the free space divided by this number. Local volumes
 /// share the disk of their Kubernetes node, so they can be more than half full anyway.
@@ -95,50 +98,78 @@ impl Sets {
         Ok((volume.f_bavail * volume.f_frsize, volume.f_blocks * volume.f_frsize))
     }
 
+    /// Returns how many files a copy may have, so that it leaves half of the free blocks and inodes.
+    fn entries_max(&self) -> io::Result<u64> {
+        let volume = rustix::fs::statvfs(&self.root)?;
+        // A file system without a fixed number of inodes reports that it has none.
+        let inodes = if volume.f_files == 0 { u64::MAX } else { volume.f_favail };
+        let blocks = volume.f_bavail * volume.f_frsize / BLOCK_BYTES;
+        Ok(LIMIT.entries.min(inodes.min(blocks) / 2))
+    }
+
     /// Selects the files for a new copy, and deletes earlier sets if the copy needs their space. Also returns the
     /// copy's size.
     pub(super) fn make_room(&self, exclude: &[String]) -> anyhow::Result<(Selection, u64)> {
-        let select = |bytes: u64| {
-            let volume = Tree::volume(&self.root);
-            let mut selection = Selection::new(&volume, Scope::new(volume.areas(), &NEVER_COPIED, exclude))?;
-            let size = selection.fit(&Area::ALL, Size { bytes, ..LIMIT }, &need)?;
-            ensure!(size.entries <= LIMIT.entries, "there are more than {} of them", LIMIT.entries);
-            ensure!(size.bytes <= LIMIT.bytes, "they have {}, and the limit is 2 GiB", mebibytes(size.bytes));
-            Ok((selection, size.bytes))
-        };
+        let volume = Tree::volume(&self.root);
+        let choose = |bytes: u64| Choice::within(&volume, exclude, Size { bytes, entries: self.entries_max()? });
         let room_with = |freed: u64| self.space().map(|(free, total)| room(free + freed, total));
-        let (selection, wanted) = select(LIMIT.bytes)?;
-        if wanted <= room_with(0)? {
-            return Ok((selection, wanted));
+        let wanted = choose(LIMIT.bytes)?;
+        if wanted.bytes <= room_with(0)? {
+            return Ok((wanted.selection, wanted.bytes));
         }
-        let ((_, required), earlier) = (select(0)?, self.earlier());
-        let can_fit = required <= room_with(earlier.iter().map(|set| set.bytes).sum())?;
+        let earlier = self.earlier();
+        let can_fit = wanted.core_bytes <= room_with(earlier.iter().map(|set| set.bytes).sum())?;
         for set in earlier {
             let is_copy = former_name(&set.name) == Some(COPY);
-            if (is_copy && wanted > room_with(0)?) || (can_fit && required > room_with(0)?) {
+            if (is_copy && wanted.bytes > room_with(0)?) || (can_fit && wanted.core_bytes > room_with(0)?) {
                 discard(&self.own(&set.name))?;
             }
         }
-        ensure!(
-            required <= room_with(0)?,
-            "they have {}, and less than half of the volume would stay free: raise state.size",
-            mebibytes(required)
-        );
-        select(room_with(0)?)
+        let Choice { selection, bytes, .. } = choose(room_with(0)?)?;
+        Ok((selection, bytes))
     }
 }
 
-/// Decides whether a copy for a rollback must include an entry. The home directory and `.cache` are optional, because
-/// they often contain large models, which must not prevent a copy of the rest.
-fn need(entry: &Entry) -> Need {
-    let is_in_cache = entry.class != Class::Code && entry.path.iter().any(|part| part == ".cache");
-    if entry.metadata.is_dir() && is_foreign(&entry.local) {
-        Need::Impossible(Reason::Inaccessible)
-    } else if CORE_AREAS.contains(&Area::of(&entry.path)) && !is_in_cache {
-        Need::Required
-    } else {
-        Need::Optional
+/// The files that fit into a copy.
+struct Choice {
+    selection: Selection,
+    bytes: u64,
+    /// The size of the selected files for which [`is_core`] holds.
+    core_bytes: u64,
+}
+
+impl Choice {
+    /// Selects the smallest of the core files first, and fills the remaining room with the others.
+    fn within(volume: &Tree, exclude: &[String], limit: Size) -> anyhow::Result<Self> {
+        let mut selection = Selection::new(volume, Scope::new(volume.areas(), &NEVER_COPIED, exclude))?;
+        let need = |entry: &Entry, of_core: Need, of_others: Need| match obstacle(entry, limit) {
+            Some(reason) => Need::Impossible(reason),
+            None if is_core(entry) => of_core,
+            None => of_others,
+        };
+        let core = selection.fit(&CORE_AREAS, limit, &|entry| need(entry, Need::Optional, Need::Uncounted))?;
+        let all = selection.fit(&Area::ALL, limit, &|entry| need(entry, Need::Required, Need::Optional))?;
+        Ok(Self { selection, bytes: all.bytes, core_bytes: core.bytes })
     }
+}
+
+/// Returns whether an entry is where validators usually keep their scores. The rest of the home directory and `.cache`
+/// often contain models, which must not crowd out a larger database.
+fn is_core(entry: &Entry) -> bool {
+    CORE_AREAS.contains(&Area::of(&entry.path)) && (entry.class == Class::Code || !is_in_cache(&entry.path))
+}
+
+/// Returns why no copy within `limit` can contain an entry.
+fn obstacle(entry: &Entry, limit: Size) -> Option<Reason> {
+    if entry.metadata.is_dir() && is_foreign(&entry.local) {
+        return Some(Reason::Inaccessible);
+    }
+    // Skip an oversized file at once, because a directory with thousands of files is only taken or skipped as a whole.
+    let is_part_of_database = entry.database.is_some() || database_file(&entry.path) != entry.path;
+    if entry.bytes() > limit.bytes && !is_part_of_database {
+        return Some(Reason::TooLarge);
+    }
+    None
 }
 
 /// Returns the maximum size of a copy in bytes, given the volume's free and total space.
@@ -188,5 +219,22 @@ mod tests {
             [(2048, 20_000), (2049, 29_000), (1000, 16_000), (1000, 15_999), (50, 1000)].map(fits),
             [true, false, true, false, true]
         );
+    }
+
+    #[test]
+    fn scores_come_before_a_dataset_and_before_smaller_files_in_the_home_directory() {
+        let root = tempfile::tempdir().unwrap();
+        let volume = Tree::volume(root.path());
+        let dataset = (0..2100).map(|number| (format!("dataset/{number}"), 0));
+        let others = [("scores", 800), ("/code/subnet/db", 100), ("/code/home/model", 500), (".cache/model", 500)];
+        for (path, bytes) in dataset.chain(others.map(|(path, bytes)| (path.into(), bytes))) {
+            let path = volume.locate(path.as_ref());
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::File::create(path).unwrap().set_len(bytes).unwrap();
+        }
+        let choice = Choice::within(&volume, &[], Size { bytes: 1000, entries: 100 }).unwrap();
+        let mut skipped: Vec<_> = choice.selection.scope().skipped.iter().map(|one| &*one.path).collect();
+        skipped.sort_unstable();
+        assert_eq!((skipped, choice.bytes), (vec![".cache/model", "/code/home/model", "dataset"], 900));
     }
 }

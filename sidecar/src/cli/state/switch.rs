@@ -38,7 +38,8 @@ pub(crate) struct SwitchArgs {
 enum Code {
     /// The new version. Saves a copy of the files, once per update
     New,
-    /// The old version. Restores the saved copy, and moves the newer files aside
+    /// The old version. Restores the saved copy and moves the newer files aside, unless data that was too large for
+    /// the copy has changed
     Old,
     /// The old version. Leaves the newer files in place, and saves a copy of them
     Undone,
@@ -102,18 +103,19 @@ fn begin(sets: &Sets, code: Code, id: &str, settings: &Settings) -> String {
     let copied = format!("a rollback gets the copy of the files in {SHOWN}/{COPY}");
     let restored = format!("the files from before the update were restored, and the newer ones are in {SHOWN}/{ASIDE}");
     let kept = format!("the container keeps the newer files, and a copy is in {SHOWN}/{ASIDE}");
+    let keep = || if sets.has(ASIDE, id) { kept.clone() } else { copy(ASIDE, &kept) };
+    // If the old code has changed data that the set lacks, the new code continues from its files, as in an update.
+    let can_return = || sets.has(ASIDE, id) && sets.changed_beside(ASIDE).is_ok_and(|changed| changed.is_empty());
     match code {
-        Code::Returning if sets.has(ASIDE, id) => {
-            exchange(ASIDE, COPY, "this revision's own files were restored".into())
-        }
+        Code::Returning if can_return() => exchange(ASIDE, COPY, "this revision's own files were restored".into()),
         Code::New | Code::Returning => {
+            // The files that were set aside are not those that this code is about to write.
+            let _ = sets.retire(ASIDE);
             let result = if sets.has(COPY, id) {
                 copied
             } else if sets.has_missed_copy(id) {
                 "there is no copy of the files, because the update has already run without one".into()
             } else {
-                // The files that were set aside do not belong to this code.
-                let _ = sets.retire(ASIDE);
                 copy(COPY, &copied)
             };
             // A full disk must not stop the update.
@@ -124,11 +126,19 @@ fn begin(sets: &Sets, code: Code, id: &str, settings: &Settings) -> String {
             }
             result
         }
-        Code::Old if sets.has(COPY, id) => exchange(COPY, ASIDE, restored),
+        Code::Old if sets.has(COPY, id) => match sets.changed_beside(COPY) {
+            Ok(changed) if changed.is_empty() => exchange(COPY, ASIDE, restored),
+            Ok(changed) => format!(
+                "the files from before the update stay in {SHOWN}/{COPY}, because the new code has changed data that \
+                 was too large to copy: {}; {}",
+                describe(&changed),
+                keep()
+            ),
+            Err(error) => not_exchanged(&error),
+        },
         Code::Old if sets.has(ASIDE, id) => restored,
         Code::Old => "the container keeps the newer files, because there is no copy from before the update".into(),
-        Code::Undone if sets.has(ASIDE, id) => kept,
-        Code::Undone => copy(ASIDE, &kept),
+        Code::Undone => keep(),
     }
 }
 

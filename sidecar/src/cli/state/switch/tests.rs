@@ -1,5 +1,6 @@
 use std::fs;
-use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::os::unix::fs::{FileExt as _, PermissionsExt as _, symlink};
+use std::time::Duration;
 
 use super::*;
 
@@ -25,6 +26,21 @@ impl Volume {
     fn write(&self, path: &str, text: &str) {
         fs::create_dir_all(self.path(path).parent().unwrap()).unwrap();
         fs::write(self.path(path), text).unwrap();
+    }
+
+    /// Creates a sparse file that no copy has room for.
+    fn write_large(&self, path: &str) {
+        self.write(path, "");
+        fs::File::create(self.path(path)).unwrap().set_len(3 << 30).unwrap();
+    }
+
+    /// Overwrites the first byte of a file, as a database does without changing its size.
+    fn alter(&self, path: &str) {
+        let file = fs::File::options().write(true).open(self.path(path)).unwrap();
+        let modified = file.metadata().unwrap().modified().unwrap();
+        file.write_all_at(b"x", 0).unwrap();
+        // The clock of the file system may not have advanced.
+        file.set_modified(modified + Duration::from_millis(1)).unwrap();
     }
 
     /// The contents, with `-` for a missing file.
@@ -104,14 +120,126 @@ fn environments_caches_and_logs_are_not_copied_and_stay() {
 }
 
 #[test]
-fn files_above_the_limit_do_not_stop_the_update() {
-    let volume = Volume::with(&[]);
-    fs::File::create(volume.path("sparse")).unwrap().set_len(3 << 30).unwrap();
-    assert!(volume.switch(Some(Code::New), "1", None).contains("no copy of the files, because they have 3072.0 MiB"));
-    // A copy after a restart would contain what the new code has written.
-    volume.write("sparse", "converted");
+fn scores_beside_a_model_of_any_size_are_rolled_back() {
+    for directory in ["", "deep/er/", "T/", ".mycelium-state/source/home/.bittensor/"] {
+        let [scores, model] = ["scores", "model"].map(|name| format!("{directory}{name}"));
+        let volume = Volume::with(&[(&scores, "a"), ("T/code", "a")]);
+        volume.write_large(&model);
+        assert!(volume.switch(Some(Code::New), "1", None).ends_with("model` (3.0 GiB, over the limit)"));
+        volume.write(&scores, "b");
+        for (code, expected) in [(Code::Old, "a"), (Code::Returning, "b"), (Code::Old, "a")] {
+            assert!(volume.start(code, "1").contains(if expected == "a" { "were restored" } else { "gets the copy" }));
+            assert_eq!(volume.read(&scores), expected, "{directory}");
+            assert_eq!(fs::metadata(volume.path(&model)).unwrap().len(), 3 << 30);
+        }
+    }
+}
+
+#[test]
+fn scores_among_100_100_small_files_and_a_model_are_rolled_back() {
+    let volume = Volume::with(&[("deep/scores", "a")]);
+    volume.write_large("deep/model");
+    for number in 0..100_100 {
+        fs::File::create(volume.path(&format!("deep/{number}"))).unwrap();
+    }
+    volume.switch(Some(Code::New), "1", None);
+    volume.write("deep/scores", "b");
+    volume.write("deep/100100", "b");
+    volume.switch(Some(Code::Old), "1", None);
+    assert_eq!(volume.read("deep/scores deep/100099 deep/100100"), "a-");
+    assert!(volume.path("deep/model").exists());
+}
+
+#[test]
+fn changed_data_that_was_too_large_keeps_all_newer_files() {
+    type Change = fn(&Volume);
+    let changes: [(&str, Change); 5] = [
+        ("db", |volume| volume.alter("db")),
+        ("db", |volume| volume.write("db-wal", "commit")),
+        ("db", |volume| fs::rename(volume.path("db"), volume.path("db.v1")).unwrap()),
+        ("level", |volume| volume.write("level/000013.log", "commit")),
+        ("/code/home/db", |volume| volume.alter(".mycelium-state/source/home/db")),
+    ];
+    for (path, change) in changes {
+        let volume = Volume::with(&[("scores", "a"), ("T/code", "a"), ("level/CURRENT", ""), ("level/LOCK", "")]);
+        for large in ["db", "level/000012.sst", ".mycelium-state/source/home/db"] {
+            volume.write_large(large);
+        }
+        volume.start(Code::New, "1");
+        volume.write("scores", "b");
+        change(&volume);
+        let result = volume.start(Code::Old, "1");
+        let expected = format!("too large to copy: `{path}` (3.0 GiB, over the limit); the container keeps the newer");
+        assert!(result.contains(&expected), "{result}");
+        assert_eq!(volume.read("scores S/aside/state/scores S/copy/state/scores"), "bba");
+
+        // The files of a hotfix are saved too, before the old code runs on them.
+        volume.start(Code::New, "1");
+        volume.write("scores", "c");
+        volume.start(Code::Old, "1");
+        assert_eq!(volume.read("scores S/aside/state/scores S/copy/state/scores"), "cca");
+    }
+}
+
+#[test]
+fn reading_large_data_and_filling_a_cache_do_not_prevent_a_rollback() {
+    let volume = Volume::with(&[("scores", "a"), ("level/CURRENT", ""), ("level/LOCK", "")]);
+    for large in ["db", "level/000012.sst", ".cache/subnet/model"] {
+        volume.write_large(large);
+    }
+    volume.start(Code::New, "1");
+    for (path, text) in [("scores", "b"), ("db-shm", "index"), ("db-wal", ""), ("level/events.log", "opened")] {
+        volume.write(path, text);
+    }
+    volume.alter(".cache/subnet/model");
+    volume.start(Code::Old, "1");
+    assert_eq!(volume.read("scores"), "a");
+}
+
+#[test]
+fn newer_files_do_not_return_beside_large_data_that_the_old_code_has_changed() {
+    let volume = Volume::with(&[("scores", "a")]);
+    volume.write_large("db");
+    volume.start(Code::New, "1");
+    volume.write("scores", "b");
+    volume.start(Code::Old, "1");
+    volume.alter("db");
+    volume.start(Code::Returning, "1");
+    assert_eq!(volume.read("scores S/aside/state/scores S/copy/state/scores"), "aba");
+}
+
+#[test]
+fn state_directory_that_is_one_large_database_does_not_prevent_a_copy_of_the_checkout() {
+    let volume = Volume::with(&[("CURRENT", ""), ("LOCK", ""), ("T/scores", "a")]);
+    volume.write_large("000012.sst");
+    volume.start(Code::New, "1");
+    volume.write("T/scores", "b");
+    volume.start(Code::Old, "1");
+    assert_eq!(volume.read("T/scores CURRENT"), "a");
+}
+
+#[test]
+fn record_of_skipped_data_in_version_1_opens() {
+    const SET: &str = r#"{"version":2,"revision":null,"scope":{"areas":["state"],"omitted":[],"hasWholeState":false,
+        "exclude":[],"skipped":[{"path":"model","bytes":1,"reason":"tooLarge"}]}}"#;
+    const SKIPPED: &str =
+        r#"{"version":1,"digests":{"model":"80818244ce74332bcad6bd65a5c744c20ba7002c8a332e59e0592fc2dfc35830"}}"#;
+    for (seconds, scores) in [(100, "a"), (101, "b")] {
+        let set = [("S/copy/id", "1"), ("S/copy/set.json", SET), ("S/copy/skipped.json", SKIPPED)];
+        let volume =
+            Volume::with(&[&set[..], &[("S/copy/state/scores", "a"), ("scores", "b"), ("model", "x")]].concat());
+        let modified = std::time::UNIX_EPOCH + Duration::from_secs(seconds);
+        fs::File::open(volume.path("model")).unwrap().set_modified(modified).unwrap();
+        volume.start(Code::Old, "1");
+        assert_eq!(volume.read("scores"), scores);
+    }
+}
+
+#[test]
+fn update_that_has_run_without_a_copy_gets_none_later() {
+    let volume = Volume::with(&[("scores", "converted"), ("S/no-copy", "1")]);
     assert!(volume.start(Code::New, "1").contains("has already run without one"));
-    assert!(volume.start(Code::Old, "1").contains("keeps the newer files") && volume.path("sparse").exists());
+    assert!(volume.start(Code::Old, "1").contains("keeps the newer files"));
 }
 
 /// These are also the samples of the format.
@@ -175,11 +303,12 @@ fn large_home_directory_is_reported_and_survives_the_rollback() {
     fs::File::create(volume.path(&model)).unwrap().set_len(3 << 30).unwrap();
     let result = volume.switch(Some(Code::New), "1", None);
     assert!(result.ends_with("without `/code/home/models/large` (3.0 GiB, over the limit)"), "{result}");
-    for path in ["T/db", &scores, &model] {
+    for path in ["T/db", &scores] {
         volume.write(path, "b");
     }
     volume.start(Code::Old, "1");
-    assert_eq!(volume.read(&format!("T/db {scores} {model}")), "aab");
+    assert_eq!(volume.read(&format!("T/db {scores}")), "aa");
+    assert!(volume.path(&model).exists());
 }
 
 #[test]
