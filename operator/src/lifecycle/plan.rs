@@ -273,8 +273,12 @@ impl Next<'_> {
     }
 
     /// Rolls back the running pod's revision for good. If that revision had passed its trial, the one before it becomes
-    /// the last working pod again.
+    /// the last working pod again, and continues with the current files, because the copy may be weeks old. Otherwise
+    /// the files are treated as in an automatic rollback.
     fn undo(&mut self, pod: &Pod, change: Change) {
+        let has_unproven_code =
+            self.history.working.as_ref().is_some_and(|working| !working.is_of(pod) && !working.has_code_of(pod));
+        let restores_files = has_unproven_code && self.facts.workload.spec.watchdog.restore_files.unwrap_or(true);
         if let Some(working) = &self.history.working
             && working.is_of(pod)
         {
@@ -289,7 +293,7 @@ impl Next<'_> {
         if let Some(working) = &mut self.history.working
             && let Some(copy) = &mut working.copy
         {
-            copy.is_restored = self.facts.is_requested(labels::RESTORE_FILES);
+            copy.is_restored = restores_files || self.facts.is_requested(labels::RESTORE_FILES);
         }
         self.event =
             Some(EventMessage::warning(reason::ROLLED_BACK, format!("rolling back to the last working pod: {UNDONE}")));

@@ -1,6 +1,7 @@
 //! `undo`: rolls back to the pod from before the last change. The operator decides whether such a pod exists.
 
 use anyhow::{Result, bail};
+use crds::v1alpha1::Phase;
 use crds::v1alpha1::annotations::{CLEAN, RESTORE_FILES, UNDO, UNDO_REFUSED};
 use crds::v1alpha1::conditions::UP_TO_DATE;
 use jiff::Timestamp;
@@ -17,19 +18,22 @@ use crate::view::files;
 /// The operator restores the previous working revision, and marks the change as failed even if it passed its trial.
 /// Auto-update will not install that release again, and a rolled-back edit has no effect until you edit the spec again.
 ///
-/// The command does not modify the spec, and by default does not restore any files. Use `retry` to apply the change
-/// again.
+/// During a trial, the files from before the update are restored, as in an automatic rollback. Once the update has
+/// passed its trial, the old code continues with the current files.
+///
+/// The command does not modify the spec. Use `retry` to apply the change again.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
-  # Roll back, keeping the current files
+  # Roll back the last change
   kubectl mycelium undo val-1
 
-  # Roll back, and restore the files from before the change
+  # Roll back an update that has passed its trial, and restore the files from before it
   kubectl mycelium undo val-1 --restore-files")]
 pub(crate) struct Args {
     /// Validator or miner, as NAME, validator/NAME or miner/NAME.
     name: String,
-    /// Also restore the files saved before the change, however old they are. The current files are moved aside.
+    /// Restore the files saved before the change even after its trial, however old they are. The current files are
+    /// moved aside.
     #[arg(long)]
     restore_files: bool,
     /// Reinstall from scratch, for example after a malicious git commit. Only state.path stays in place. All other
@@ -64,7 +68,8 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     })?;
     target.say(&format!("rolled back to its last working pod, with {}", images(&pod)))?;
     files::report(&target, &pod, args.clean || args.restore_files)?;
-    if !args.restore_files && !args.clean && files::result(&pod).is_some() {
+    let was_proven = target.workload.status.phase == Some(Phase::Working);
+    if was_proven && !args.restore_files && !args.clean && files::result(&pod).is_some() {
         let name = target.workload.reference();
         output::note(&format!(
             "If the old code cannot read the newer files, restore those from before the update: kubectl mycelium restore state {name} --from copy"

@@ -60,7 +60,20 @@ fn a_retry_gets_a_new_copy() {
 }
 
 #[test]
-fn undo_restores_files_only_on_request() {
+fn undo_during_a_trial_treats_the_files_as_a_rollback_does() {
+    for (watchdog, code) in [(json!({}), "old"), (json!({ "restoreFiles": false }), "undone")] {
+        let mut run = working(&watchdog);
+        run.edit_image(2);
+        let (_, id) = run.next_state_switch(0).unwrap();
+        run.start_next_pod();
+        run.settle(0);
+        run.request(labels::UNDO);
+        assert_eq!(run.next_state_switch(1), Some((code.into(), id)));
+    }
+}
+
+#[test]
+fn undo_after_the_trial_restores_files_only_on_request() {
     for (setting, restores, code) in [(true, false, "undone"), (true, true, "old"), (false, true, "old")] {
         let mut run = working(&json!({ "restoreFiles": setting }));
         run.edit_image(2);
