@@ -282,7 +282,7 @@ fn late_weights(workload: &WorkloadStatus, now: Timestamp) -> Option<Problem> {
     let (_, age) = weights_age(neuron, now)?;
     let mut problem = late_at_age(neuron, age)?;
     if workload.phase == Some(Phase::OnTrial) {
-        problem.message += ": the new pod keeps running until its trial ends. Unless it is still warming up, run `kubectl mycelium undo --restore-files`";
+        problem.message += ": the new pod keeps running until its trial ends. Unless it is still warming up, run `kubectl mycelium undo`";
     }
     Some(problem)
 }

@@ -40,9 +40,9 @@ pub struct WatchdogSpec {
     /// on the `state` volume and is limited to 2 GiB. Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy_files: Option<bool>,
-    /// Restore the pre-update files during an automatic rollback. If false, the rollback saves a copy of the current
-    /// files and leaves them in place, as `undo` does. Set it to false if the files must match a database on another
-    /// volume. Default: true.
+    /// Restore the pre-update files during an automatic rollback, or an `undo` during a trial. If false, the rollback
+    /// saves a copy of the current files and leaves them in place. Set it to false if the files must match a database
+    /// on another volume. Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_files: Option<bool>,
 }

@@ -128,7 +128,7 @@ fn behind(facts: &Facts<'_>, history: &History, target: &Target, action: &Action
         let message = format!(
             "revision {} does not work, but is kept because a rollback does not help: {}: \
              check the container's log and the services that it depends on, \
-             or roll back permanently with `kubectl mycelium undo --restore-files`",
+             or roll back permanently with `kubectl mycelium undo`",
             entry.number,
             entry.cause.as_deref().unwrap_or_default()
         );

@@ -80,7 +80,7 @@ pub(super) fn warm_up(registry: &Registry) -> Result<()> {
 pub(super) fn longer_warm_up(registry: &Registry) -> Result<()> {
     let follower = start_with_tempo(registry, "slow", 40, "", |_| {})?;
     let digest = follower.repository.release("1.0.0", &program("time.sleep(100)"))?;
-    until_verdict(&follower, "Unless it is still warming up, run `kubectl mycelium undo --restore-files`")?;
+    until_verdict(&follower, "Unless it is still warming up, run `kubectl mycelium undo`")?;
     until_verdict(&follower, "time to roll back before the last weights expire")?;
     follower.until_weights_of(&digest)?;
     until_results(&follower, &["Proven", "Proven"])?;

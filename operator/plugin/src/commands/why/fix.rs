@@ -136,8 +136,7 @@ pub(super) fn command(kubectl: &Kubectl, workload: &Workload, evidence: &Evidenc
             Some(pod),
         ) => log(pod),
         (problems::WEIGHTS_LATE, _) if workload.status.phase == Some(Phase::OnTrial) => {
-            // Without the old files, the old code would run on scores that the new code may have converted.
-            let undo = with_flags(&["mycelium", "undo", &name, "--restore-files"]);
+            let undo = with_flags(&["mycelium", "undo", &name]);
             format!("{undo} # unless the log shows that it is still warming up")
         }
         (_, Some(pod)) if problem.is_symptom() => log(pod),
@@ -218,9 +217,7 @@ mod tests {
             workload.status.phase = Some(phase);
             let late = crds::v1alpha1::problems::rank(&workload.status, true, NOW).remove(0);
             let fix = command(&Kubectl::default(), &workload, &Evidence::default(), &late);
-            for word in ["undo", "--restore-files"] {
-                assert_eq!([late.message.contains(word), fix.contains(word)], [names_undo; 2], "{word}: {late:?}");
-            }
+            assert_eq!([late.message.contains("undo"), fix.contains("undo")], [names_undo; 2], "{late:?}");
         }
     }
 
