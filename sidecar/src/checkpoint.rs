@@ -24,6 +24,7 @@ pub(crate) mod scan;
 pub(crate) mod sets;
 pub(crate) mod staging;
 pub(crate) mod store;
+pub(crate) mod takeovers;
 pub(crate) mod tarball;
 
 mod busy;

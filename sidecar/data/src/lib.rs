@@ -31,7 +31,7 @@ pub use self::class::{Class, Database, SQLITE_SUFFIXES, caches_below, database_f
 pub use self::exclusions::{Exclusions, PatternError};
 pub use self::git::Tracked;
 pub use self::inventory::{Inventory, Item, PackRequest};
-pub use self::report::{ExportReport, Reason, SetSummary, Skipped, describe, format_size};
+pub use self::report::{ExportReport, Reason, SetSummary, Skipped, Takeover, describe, format_size};
 pub use self::scope::{Scope, Settings};
 pub use self::selection::Selection;
 pub use self::tar_entries::{DamagedArchive, TarInput, for_each_tar_entry};

@@ -104,9 +104,21 @@ pub struct ExportReport {
     pub data_bytes: u64,
     /// The data that is missing, or that may be inconsistent.
     pub skipped: Vec<Skipped>,
-    /// Whether the volume has ever received a checkpoint. Earlier releases do not report this.
+    /// The checkpoints that the files have passed through, the oldest first. Earlier releases do not report them.
     #[serde(default)]
-    pub is_from_checkpoint: bool,
+    pub takeovers: Vec<Takeover>,
+}
+
+/// A start of the validator from a checkpoint, usually on a standby.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Takeover {
+    /// When the checkpoint was restored, in milliseconds since 1970.
+    pub time_ms: u64,
+    /// The time up to which the checkpoint contained the validator's changes, or 0 if that is unknown.
+    pub files_time_ms: u64,
+    /// The data that the checkpoint lacked, or only had an earlier version of.
+    pub missing: Vec<Skipped>,
 }
 
 /// A saved set of files, as `state sets` lists it.

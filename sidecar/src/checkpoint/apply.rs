@@ -11,15 +11,22 @@ use super::description::Description;
 use super::directory::Directory;
 use super::sets::{COPY, Sets};
 use super::staging::{Attributes, Item, Staging};
+use super::takeovers;
 
-pub(crate) fn apply(directory: &Directory, snapshot: &Snapshot, settings: &Settings) -> anyhow::Result<()> {
+/// Replaces the validator's files with `snapshot`, which was saved at `saved_ms`.
+pub(crate) fn apply(
+    directory: &Directory,
+    snapshot: &Snapshot,
+    saved_ms: u64,
+    settings: &Settings,
+) -> anyhow::Result<()> {
     let volume = Tree::volume(&directory.root);
     directory.replace(None, |staging| {
         let scope = restored_scope(&snapshot.files, settings);
         stage(&snapshot.files, &scope, &volume, Layout::Volume, staging)?;
         Ok(scope)
     })?;
-    if let Err(error) = directory.record_checkpoint() {
+    if let Err(error) = takeovers::record(&directory.root, snapshot, saved_ms) {
         warn!(%error, "cannot record the takeover: the next backup will take it for a loss of data");
     }
 

@@ -21,7 +21,7 @@ use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use sidecar_data::{Area, Class, Exclusions, Layout, Scope, database_file};
+use sidecar_data::{Area, Class, Exclusions, Layout, Scope, Skipped, Takeover, database_file};
 use sidecar_util::check_version;
 
 use super::staging::{Attributes, Item, Staging};
@@ -123,6 +123,16 @@ pub(crate) struct Snapshot {
     pub(super) update: Option<String>,
     /// The copy for a rollback: the revision that ran before the update, and that revision's files.
     pub(super) copy: Option<(Option<String>, Files)>,
+    /// The data that no longer fits, of which `files` contains an earlier version.
+    pub(super) outdated: Vec<Skipped>,
+    /// The earlier checkpoints that `files` have passed through.
+    pub(super) takeovers: Vec<Takeover>,
+}
+
+impl From<Files> for Snapshot {
+    fn from(files: Files) -> Self {
+        Self { files, update: None, copy: None, outdated: Vec::new(), takeovers: Vec::new() }
+    }
 }
 
 /// The JSON header of the extension, which stores everything except the files in `state.path`. Two lists follow the
@@ -133,6 +143,12 @@ struct Extension {
     scope: Scope,
     update: Option<String>,
     copy: Option<(Option<String>, Scope)>,
+    // These two fields only inform backups. They have not raised the version, so that a standby with an earlier sidecar
+    // can still start.
+    #[serde(default)]
+    outdated: Vec<Skipped>,
+    #[serde(default)]
+    takeovers: Vec<Takeover>,
 }
 
 impl Snapshot {
@@ -140,7 +156,8 @@ impl Snapshot {
         const PLAIN: &str = "bytes and numbers always serialize";
         let (state, others): (Vec<_>, Vec<_>) = self.files.entries.iter().partition(|entry| entry.path().is_relative());
         let bytes = postcard::to_stdvec(&state).expect(PLAIN);
-        if self.files.scope.is_plain() && self.update.is_none() {
+        if self.files.scope.is_plain() && self.update.is_none() && self.outdated.is_empty() && self.takeovers.is_empty()
+        {
             return bytes;
         }
         let copy = self.copy.as_ref().map(|(revision, files)| (revision.clone(), files.scope.clone()));
@@ -149,6 +166,8 @@ impl Snapshot {
             scope: self.files.scope.clone(),
             update: self.update.clone(),
             copy,
+            outdated: self.outdated.clone(),
+            takeovers: self.takeovers.clone(),
         };
         let of_copy = self.copy.as_ref().map_or(&[][..], |(_, files)| &files.entries);
         postcard::to_extend(&(serde_json::json!(header).to_string(), others, of_copy), bytes).expect(PLAIN)
@@ -213,11 +232,11 @@ pub(crate) fn decode(bytes: &[u8]) -> anyhow::Result<Snapshot> {
     let (mut entries, rest) = postcard::take_from_bytes::<Vec<Entry>>(bytes).context(DAMAGED)?;
     check(&entries)?;
     if rest.is_empty() {
-        return Ok(Snapshot { files: Files { scope: Scope::plain(), entries }, update: None, copy: None });
+        return Ok(Files { scope: Scope::plain(), entries }.into());
     }
     let (header, rest) = postcard::take_from_bytes::<&str>(rest).context(DAMAGED)?;
     check_version(Path::new("checkpoint"), header.as_bytes(), "version", EXTENSION_VERSION)?;
-    let Extension { scope, update, copy, .. } = serde_json::from_str(header).context(DAMAGED)?;
+    let Extension { scope, update, copy, outdated, takeovers, .. } = serde_json::from_str(header).context(DAMAGED)?;
     let (others, of_copy): (Vec<Entry>, _) = postcard::from_bytes(rest).context(DAMAGED)?;
     ensure!(others.iter().all(|entry| Area::of(entry.path()) != Area::State), "a path is outside of /code");
     entries.extend(others);
@@ -225,7 +244,8 @@ pub(crate) fn decode(bytes: &[u8]) -> anyhow::Result<Snapshot> {
     let files = Files { scope, entries };
     Exclusions::new(&files.scope.exclude)?;
     files.stage(Layout::Volume, &mut Staging::default())?;
-    Ok(Snapshot { files, update, copy: copy.map(|(revision, scope)| (revision, Files { scope, entries: of_copy })) })
+    let copy = copy.map(|(revision, scope)| (revision, Files { scope, entries: of_copy }));
+    Ok(Snapshot { files, update, copy, outdated, takeovers })
 }
 
 /// Checks that all entries stay inside the data directory, and that each entry is listed after its parent.
@@ -257,7 +277,7 @@ mod tests {
 
     fn plain(entries: &[Entry]) -> Archive {
         let files = Files { scope: Scope { has_whole_state: true, ..Scope::plain() }, entries: entries.into() };
-        Archive::new(&Snapshot { files, update: None, copy: None })
+        Archive::new(&files.into())
     }
 
     #[test]
@@ -274,6 +294,12 @@ mod tests {
         assert_eq!(snapshot.copy.as_ref().unwrap().1.entries, list("c"));
         assert_eq!(decode(&snapshot.encode()).unwrap(), snapshot);
         assert_eq!(postcard::from_bytes::<Vec<Entry>>(&snapshot.encode()).unwrap(), list("a"));
+        let later = r#"{"version":1,"update":null,"scope":SCOPE,"copy":null,
+            "outdated":[{"path":"/code/home/b","bytes":9,"reason":"tooLarge"}],
+            "takeovers":[{"timeMs":9,"filesTimeMs":7,"missing":[]}]}"#;
+        let snapshot = decode(&stored(later, "/code/home/b")).unwrap();
+        assert_eq!((snapshot.outdated[0].bytes, snapshot.takeovers[0].files_time_ms), (9, 7));
+        assert_eq!(decode(&snapshot.encode()).unwrap(), snapshot);
         for path in ["/etc/passwd", "/code/../../run.json", ".mycelium-state/set.json"] {
             assert!(decode(&stored(HEADER, path)).is_err(), "{path}");
         }

@@ -22,7 +22,7 @@ use sidecar_util::{check_version, rename_durably};
 
 use super::description::{Description, NEVER_COPIED};
 use super::exchange::Exchange;
-use super::files::{discard, exists, is_directory, read, remove, write_record};
+use super::files::{discard, is_directory, read, remove};
 use super::now_ms;
 use super::sets::Sets;
 use super::staging::Staging;
@@ -35,10 +35,6 @@ const RUN_FILE: &str = "run.json";
 /// Format version of `run.json`.
 const RUN_VERSION: u32 = 1;
 const RUN_BYTES_MAX: u64 = 4096;
-
-/// Name of an empty marker file on a volume that was restored from a checkpoint. It tells a backup that a standby took
-/// over without losing data.
-const CHECKPOINT_MARKER: &str = "from-checkpoint";
 
 /// The data directory of the validator or miner.
 #[derive(Debug, Clone)]
@@ -89,15 +85,6 @@ impl Directory {
     /// to those files.
     pub(crate) fn next_run(&self) -> anyhow::Result<u64> {
         Ok(now_ms().max(self.run()?.unwrap_or_default().saturating_add(1)))
-    }
-
-    /// Marks the volume as restored from a checkpoint. The validator must not be running.
-    pub(super) fn record_checkpoint(&self) -> io::Result<()> {
-        write_record(&self.own(CHECKPOINT_MARKER), &[])
-    }
-
-    pub(super) fn is_from_checkpoint(&self) -> bool {
-        exists(&self.own(CHECKPOINT_MARKER))
     }
 
     pub(crate) fn unwritable(&self) -> String {

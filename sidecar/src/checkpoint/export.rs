@@ -25,7 +25,7 @@ use super::directory::Directory;
 use super::scan::{PATIENCE, QUIET};
 use super::staging::{Attributes, Item};
 use super::tarball::Writer;
-use super::{mebibytes, packages, sqlite};
+use super::{mebibytes, packages, sqlite, takeovers};
 
 /// Minimum number of repeated passes while files keep changing. One pass over many files can outlast [`PATIENCE`].
 const PASSES_MIN: u32 = 4;
@@ -80,7 +80,7 @@ pub(crate) fn export(
     let size = selection.fit(&Area::ALL, limit, &|entry| extent.need(entry))?;
     ensure!(
         size.fits(limit),
-        "state.path contains {}, and the limit is {}: raise --max-mib, add patterns to state.exclude, or use `backup all`",
+        "state.path contains {}, and the limit is {}: raise --max-mib, or add patterns to state.exclude",
         mebibytes(size.bytes),
         mebibytes(limit.bytes)
     );
@@ -93,7 +93,7 @@ pub(crate) fn export(
         unlocked: BTreeSet::new(),
         report: ExportReport {
             skipped: selection.scope().skipped.clone(),
-            is_from_checkpoint: directory.is_from_checkpoint(),
+            takeovers: takeovers::read(&directory.root),
             ..ExportReport::default()
         },
     };

@@ -12,6 +12,7 @@ use super::archive::{Entry, Files, Snapshot};
 use super::description::Description;
 use super::scan::{self, NAMES_MAX, ScanError};
 use super::sets::{COPY, Sets};
+use super::takeovers;
 
 /// The classes of files that checkpoints leave out. Special files such as sockets are not in this list, so that the
 /// scan finds and reports those in `state.path`.
@@ -113,7 +114,10 @@ impl Planner {
         } else {
             unsupported.map(|message| ("UnsupportedFiles", message))
         };
-        Ok(Plan { snapshot: Snapshot { files, update: self.settings.update.clone(), copy }, problem })
+        let outdated = written.into_iter().filter(|one| !files.scope.skipped.contains(one)).collect();
+        let takeovers = takeovers::read(&self.volume.root);
+        let snapshot = Snapshot { files, update: self.settings.update.clone(), copy, outdated, takeovers };
+        Ok(Plan { snapshot, problem })
     }
 
     /// Returns the skipped data that the validator keeps writing. Files that appear once and then stay the same count

@@ -222,8 +222,13 @@ fn second_night_is_restored_on_a_server_with_nothing_of_the_old_one() -> Result<
     // The restore has filled all new PVCs, so only a further loss needs --force.
     succeeds(subnet, &["backup", "all", text(&backup)?])?;
     python(subnet, "miner-miner", "import os; os.remove('/data/scores')")?;
-    fails(subnet, &["backup", "all", text(&backup)?], &["has disappeared", "--force"])?;
-    succeeds(subnet, &["backup", "all", text(&backup)?, "--force"])?;
+    // No earlier run has reported this loss.
+    fails(
+        subnet,
+        &["backup", "all", text(&backup)?, "--force"],
+        &["has disappeared", "repeat the command with --force"],
+    )?;
+    ensure!(succeeds(subnet, &["backup", "all", text(&backup)?, "--force"])?.contains("miner/miner: --force accepts"));
     ensure!(!fs::read_to_string(backup.join("index.yaml"))?.contains("archiveTime"));
     Ok(())
 }

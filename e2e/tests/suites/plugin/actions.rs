@@ -138,7 +138,9 @@ fn state_returns_from_a_backup() -> Result<()> {
 
     succeeds(&subnet, &["backup", "state", "validator", file])?;
     ensure!(path.metadata()?.permissions().mode() & 0o777 == 0o600);
-    ensure!(command::run(Command::new("tar").args(["-tzf", file]))?.lines().eq(["a", "a/scores"]));
+    let listed = command::run(Command::new("tar").args(["-tzf", file]))?;
+    ensure!(listed.lines().filter(|name| !name.starts_with(".mycelium-state")).eq(["a", "a/scores"]), "{listed}");
+    fails(&subnet, &["backup", "state", "validator", file, "--force", "--max-mib=1"], "--max-mib")?;
     fails(&subnet, &["backup", "state", "validator", file], "--force")?;
     python(&subnet, "open('/data/a/scores', 'w').write('bad'); open('/data/later', 'w')")?;
     let uid = pod(&subnet)?["metadata"]["uid"].take();

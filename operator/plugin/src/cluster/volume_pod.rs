@@ -27,6 +27,10 @@ use crate::output;
 pub(crate) const DIRECTORY: &str = "/var/lib/mycelium-state";
 /// The maximum lifetime of the temporary pod, in case the plugin is killed before it can delete the pod.
 const LIFETIME_SECONDS: i64 = 3600;
+/// The maximum lifetime of a pod that transfers an archive, which can have any size.
+const TRANSFER_SECONDS: i64 = 86_400;
+/// The default size limit of an archive for an older sidecar, which holds it in memory.
+pub(crate) const IN_MEMORY_MIB: u32 = 256;
 /// The default memory limit of each container in the temporary pod. It is enough for the names of a few million files,
 /// and file contents are streamed.
 pub(crate) const MEMORY_MIB: u32 = 1024;
@@ -44,14 +48,15 @@ pub(crate) struct VolumePod {
 }
 
 impl VolumePod {
-    /// Starts a pod that mounts the `spec.state` volume. `max_mib` is the archive's size limit. The memory limit allows
-    /// for four times that size, which older sidecars need.
-    pub(crate) fn start(target: &Target, max_mib: u32, timeout: &Timeout) -> Result<Self> {
+    /// Starts a pod that mounts the `spec.state` volume. `max_mib` is the archive's size limit, if any. The memory limit
+    /// allows for four times that size, which older sidecars need.
+    pub(crate) fn start(target: &Target, max_mib: Option<u32>, timeout: &Timeout) -> Result<Self> {
         let name = format!("mycelium-files-{:08x}", random::value::<u32>());
         let pod = storage::model_pod(target)?;
         state_volume(&pod).context("the pod has no spec.state volume: add that field, or use `store` for the store")?;
-        let manifest =
-            manifest(&pod, &[VOLUME], |_| storage::settings(&target.workload), MEMORY_MIB.max(64 + 4 * max_mib))?;
+        let memory_mib = MEMORY_MIB.max(64 + 4 * max_mib.unwrap_or(IN_MEMORY_MIB));
+        let mut manifest = manifest(&pod, &[VOLUME], |_| storage::settings(&target.workload), memory_mib)?;
+        manifest.active_deadline_seconds = Some(TRANSFER_SECONDS);
         let started = Self::create(target, name, &manifest)?;
         started.until(timeout, |pod| {
             let pending = fault(&pod)?.map(|fault| format!("its volume is being mounted: {fault}"));

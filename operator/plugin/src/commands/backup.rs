@@ -2,8 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, ensure};
-use sidecar_data::Reason;
+use anyhow::{Context as _, Result, bail, ensure};
+use crds::v1alpha1::files::DATA_VOLUME;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use sidecar_data::{ExportReport, Reason, describe};
 
 use super::fleet;
 use crate::cluster::kubectl::Kubectl;
@@ -12,7 +14,7 @@ use crate::cluster::space::Space;
 use crate::cluster::storage;
 use crate::cluster::target::Target;
 use crate::cluster::transfer::{Data, Download};
-use crate::cluster::volume_pod::VolumePod;
+use crate::cluster::volume_pod::{IN_MEMORY_MIB, VolumePod};
 use crate::cluster::wait::Timeout;
 use crate::help::heading;
 use crate::host::local_file::LocalFile;
@@ -27,7 +29,7 @@ use crate::output;
 /// part is incomplete, the command keeps the last complete copy and exits with code 1.
 ///
 /// `backup state` and `backup store` write a single file with mode 0600. The file only appears under its final name
-/// once it is complete.
+/// once it is complete. If `backup state` cannot copy all data, it fails and leaves an existing file unchanged.
 #[derive(clap::Args)]
 #[command(override_usage = "kubectl mycelium backup all [OPTIONS] <DIRECTORY>
        kubectl mycelium backup state|store [OPTIONS] <NAME> <FILE>")]
@@ -45,8 +47,8 @@ pub(crate) struct Args {
     transfer: Transfer,
     /// With `state` or `store`, the local file to write.
     file: Option<PathBuf>,
-    /// Overwrite an existing file. With `all`, discard the archive that is kept for a volume whose data has
-    /// disappeared.
+    /// Overwrite an existing file. With `all`, accept the losses of data that an earlier backup has reported, and
+    /// discard the archives that were kept for them.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -64,18 +66,23 @@ pub(super) struct Transfer {
     /// directory.
     #[arg(value_name = "NAME|DIRECTORY")]
     pub(super) name: String,
-    /// Size limit in MiB, up to 4096. The files in state.path must fit within the limit. A backup reports
-    /// any other data that does not fit. The git checkout does not count towards the limit.
-    #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..=4096))]
+    /// Fail if the data exceeds this size in MiB, up to 4096. The git checkout does not count. Default: no limit.
+    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u32).range(1..=4096))]
     #[arg(help_heading = heading::FOR_STATE)]
-    pub(super) max_mib: u32,
+    pub(super) max_mib: Option<u32>,
     #[command(flatten)]
     pub(super) timeout: Timeout,
 }
 
 impl Transfer {
+    /// Returns the sidecar's flag for the size limit.
     pub(super) fn limit(&self) -> String {
-        format!("--max-mib={}", self.max_mib)
+        self.max_mib.map_or("--all".into(), |mib| format!("--max-mib={mib}"))
+    }
+
+    /// Returns the flag for a sidecar that is too old to stream an archive, and therefore needs a limit.
+    pub(super) fn limit_in_memory(&self) -> String {
+        format!("--max-mib={}", self.max_mib.unwrap_or(IN_MEMORY_MIB))
     }
 }
 
@@ -99,7 +106,7 @@ pub(super) fn run(kubectl: &Kubectl, Args { transfer, file, force, space, fleet 
     let activity = &format!("{}: saving to {}", target.workload.reference(), file.display());
     let download = Download { file: backup.file(), reserve, activity };
     let omissions = match volume {
-        Some(volume) => save_state(&target, &volume, &transfer.limit(), download)?,
+        Some(volume) => save_state(&target, &volume, transfer, download, file)?,
         None => save_store(&target, download).map(|()| Vec::new())?,
     };
     let bytes = backup.finish()?;
@@ -109,33 +116,56 @@ pub(super) fn run(kubectl: &Kubectl, Args { transfer, file, force, space, fleet 
     target.say(&format!("saved to {} ({bytes} bytes)", file.display()))
 }
 
-/// Saves the state volume, and returns warnings about data that is missing from the archive.
-fn save_state(target: &Target, volume: &VolumePod, limit: &str, archive: Download<'_>) -> Result<Vec<String>> {
+/// Saves the state volume, and fails if the archive is no full replacement for `file`. Returns warnings about what
+/// `backup state` never saves.
+fn save_state(
+    target: &Target,
+    volume: &VolumePod,
+    transfer: &Transfer,
+    archive: Download<'_>,
+    file: &Path,
+) -> Result<Vec<String>> {
+    let (limit, is_stopped) = (transfer.limit(), target.pod.is_none() && transfer.max_mib.is_none());
+    let flags: &[&str] = if is_stopped { &[&limit, "--stopped"] } else { &[&limit] };
     let mut omissions = Vec::new();
-    match volume.export(0, &[limit], archive) {
+    match volume.export(0, flags, archive) {
         Err(error) if error.is::<SidecarTooOld>() => {
-            archive.receive(|output| volume.state(&["export", limit], None, output))?;
+            ensure!(!target.workload.has_source(), "the sidecar is too old to save /code: upgrade it");
+            archive.receive(|output| volume.state(&["export", &transfer.limit_in_memory()], None, output))?;
             Data::State.check_download(archive.file)?;
-            if target.workload.spec["source"].is_object() {
-                omissions.push(
-                    "the archive lacks /code/subnet and /code/home, because the sidecar is too old: upgrade it".into(),
-                );
-            }
         }
         Err(error) => return Err(error),
         Ok(report) => {
-            omissions.extend(report.skipped.iter().map(|one| format!("the archive has no usable copy of {one}")));
-            if report.skipped.iter().any(|one| one.reason != Reason::Key) {
-                omissions.push("to save all data, use `backup all`".into());
-            } else if report.data_files.is_empty() {
-                omissions
-                    .push("the volume contains no data: check that state.path is where the validator writes".into());
-            }
+            ensure!(!is_stopped || target.now()?.pod.is_none(), "its pod started during the copy: try again");
+            check_state(target, &report, file).context("nothing was saved")?;
+            omissions.extend(report.skipped.iter().map(|wallet| format!("the archive leaves out {wallet}")));
         }
     }
     let claims = storage::template_claims(&target.workload).into_values();
     omissions.extend(claims.map(|claim| format!("the archive lacks the PVC `{claim}`: use `backup all`")));
     Ok(omissions)
+}
+
+/// Fails if the new archive lacks data of the volume, or if the volume has lost data that `file` contains.
+fn check_state(target: &Target, report: &ExportReport, file: &Path) -> Result<()> {
+    let missing: Vec<_> = report.skipped.iter().filter(|one| one.reason != Reason::Key).collect();
+    if let Some(first) = missing.first() {
+        let fix = match first.reason {
+            Reason::TooLarge => "remove --max-mib".into(),
+            Reason::Busy | Reason::InUse => {
+                format!("run `kubectl mycelium stop {}` first", target.workload.reference())
+            }
+            _ => "make it readable".into(),
+        };
+        bail!("there is no usable copy of {}: {fix}, or add it to spec.state.exclude", describe(missing));
+    }
+    ensure!(
+        !report.data_files.is_empty(),
+        "the volume contains no data: check that state.path is where the validator writes"
+    );
+    let Some(claim) = storage::data_claims(target)?.remove(DATA_VOLUME) else { return Ok(()) };
+    let claim: PersistentVolumeClaim = target.kubectl.get(&[&format!("persistentvolumeclaim/{claim}")])?;
+    fleet::check_replacement(file, &claim.metadata, report, &storage::settings(&target.workload).exclude)
 }
 
 pub(super) fn save_store(target: &Target, snapshot: Download<'_>) -> Result<()> {

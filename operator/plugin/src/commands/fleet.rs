@@ -6,7 +6,7 @@
 //! | [`objects`], [`hotkeys`], [`chart`] | Select the Kubernetes objects to save, and the Secret entries to omit |
 //! | [`mod@backup`], [`save`] | Back up the fleet and each workload |
 //! | [`pause`], [`host_paths`] | Implement `--stop`, and report data that remains on the server |
-//! | [`patterns`], [`loss`] | Decide which files to exclude, and when to keep a volume's earlier archive |
+//! | [`patterns`], [`loss`], [`contents`] | Decide which files to exclude, and when to keep a volume's earlier archive |
 //! | [`plan`], [`rebuild`], [`start`] | Plan a restore, create suspended workloads with their data, and start them |
 //! | [`obstacles`], [`placement`] | Check what a restored workload still needs before it can start |
 //!
@@ -15,6 +15,7 @@
 
 mod backup;
 mod chart;
+mod contents;
 mod directory;
 mod host_paths;
 mod hotkeys;
@@ -36,6 +37,7 @@ use anyhow::{Result, ensure};
 
 pub(super) use self::backup::back_up;
 use self::directory::Directory;
+pub(super) use self::loss::check_replacement;
 use self::plan::{Plan, Step};
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::wait::Timeout;

@@ -7,12 +7,14 @@ use std::process::Stdio;
 use anyhow::{Context as _, Result, bail, ensure};
 use crds::v1alpha1::conditions::UP_TO_DATE;
 use crds::v1alpha1::files::DATA_VOLUME;
+use flate2::read::MultiGzDecoder;
 use serde_json::json;
+use sidecar_data::{INTERNAL, SOURCE, for_each_tar_entry};
 
 use super::backup::{Transfer, store_pod};
 use super::fleet;
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::sidecar::exec;
+use crate::cluster::sidecar::{SidecarTooOld, exec};
 use crate::cluster::suspension::{PAUSED, STOPPED};
 use crate::cluster::target::Target;
 use crate::cluster::transfer::{Data, upload};
@@ -112,6 +114,10 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     );
     let target = Target::find(kubectl, &transfer.name)?;
     if transfer.data == Data::State {
+        ensure!(
+            has_files(open(file)?)?,
+            "`{name}` has no files, so it would only empty the volume: name another archive"
+        );
         state(&target, Origin::Archive(file), args)?;
     } else {
         store(&target, open(file)?, args.replace)?;
@@ -140,21 +146,27 @@ fn state(target: &Target, origin: Origin<'_>, args: &Args) -> Result<()> {
         target.check_managed()?;
     }
     let volume = VolumePod::start(&target, args.transfer.max_mib, timeout)?;
-    let limit = args.transfer.limit();
-    let import = |flags: &[&str]| match origin {
+    let import = |limit: &str, flags: &[&str]| match origin {
         Origin::Archive(file) => {
-            let command = with_replace(&[&["import", &limit], flags].concat(), args.replace);
+            let command = with_replace(&[&["import", limit], flags].concat(), args.replace);
             let verb = if flags.is_empty() { "restoring" } else { "checking" };
             let activity = format!("{}: {verb} {}", target.workload.reference(), file.display());
             upload(open(file)?, &activity, |input| volume.state(&command, Some(input), Stdio::null()))
         }
         Origin::Set(set) => volume.state(&[&["restore-set", "--set", set], flags].concat(), None, Stdio::null()),
     };
-    import(&["--dry-run"])?;
+    let mut limit = args.transfer.limit();
+    match import(&limit, &["--dry-run"]) {
+        Err(error) if error.is::<SidecarTooOld>() => {
+            limit = args.transfer.limit_in_memory();
+            import(&limit, &["--dry-run"])?;
+        }
+        checked => checked?,
+    }
     let claim = storage::data_claims(&target)?.remove(DATA_VOLUME);
     let replace = || -> Result<()> {
         target.until_stopped(timeout)?;
-        import(&[])?;
+        import(&limit, &[])?;
         // Only mark the PVC for an archive. A saved set comes from the same volume, so it cannot contain an earlier
         // PVC's data.
         if let (Origin::Archive(_), Some(claim)) = (origin, &claim) {
@@ -188,6 +200,18 @@ fn state(target: &Target, origin: Origin<'_>, args: &Args) -> Result<()> {
         "a failover switched the pod to another volume during the restore: run the command again"
     );
     Ok(())
+}
+
+/// Returns whether an archive contains a file that a restore would write.
+fn has_files(archive: File) -> Result<bool> {
+    let mut found = false;
+    for_each_tar_entry(MultiGzDecoder::new(archive), |entry| {
+        let name = entry.path()?;
+        let path = name.strip_prefix(".").unwrap_or(&name);
+        found |= !entry.header().entry_type().is_dir() && (!path.starts_with(INTERNAL) || path.starts_with(SOURCE));
+        anyhow::Ok(())
+    })?;
+    Ok(found)
 }
 
 fn open(file: &Path) -> Result<File> {

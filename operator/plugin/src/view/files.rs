@@ -17,7 +17,7 @@ const LIST_TIMEOUT: Timeout = Timeout::new(Duration::from_secs(30));
 
 /// Lists the file sets saved on the state volume, oldest first.
 pub(crate) fn saved_sets(target: &Target) -> Result<Vec<SetSummary>> {
-    VolumePod::start(target, 0, &LIST_TIMEOUT)?.sets()
+    VolumePod::start(target, None, &LIST_TIMEOUT)?.sets()
 }
 
 /// Returns the init container's message about what it did with the files before the program started.

@@ -49,7 +49,7 @@ async fn restore(directory: &Directory, client: &Client, settings: &Settings) ->
     };
     match (&checkpoint, archive.map(|archive| decode(&archive?))) {
         (Some(checkpoint), Some(Ok(snapshot))) => {
-            apply(directory, &snapshot, settings)?;
+            apply(directory, &snapshot, checkpoint.time_ms, settings)?;
             let age_s = now_ms().saturating_sub(checkpoint.time_ms) / 1000;
             info!(bytes = checkpoint.bytes, age_s, "restored the checkpoint");
         }

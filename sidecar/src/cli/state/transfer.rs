@@ -14,7 +14,7 @@ use super::VolumeArgs;
 use crate::checkpoint::export::{self, Extent};
 use crate::checkpoint::scan::ScanError;
 use crate::checkpoint::staging::Staging;
-use crate::checkpoint::tarball;
+use crate::checkpoint::{takeovers, tarball};
 
 /// Flags of both commands.
 #[derive(Debug, Args)]
@@ -24,7 +24,7 @@ struct TransferArgs {
     /// Maximum data size in MiB, from 1 to 4096. The git checkout does not count towards it
     #[arg(long, default_value_t = 256, value_parser = value_parser!(u32).range(1..=4096))]
     max_mib: u32,
-    /// Transfer all data without a size limit, as `backup all` and `restore all` do
+    /// Transfer all data without a size limit, as the plugin's `backup` and `restore` do
     #[arg(long, conflicts_with = "max_mib")]
     all: bool,
 }
@@ -107,5 +107,5 @@ pub(super) fn import(args: &ImportArgs) -> anyhow::Result<()> {
         return replaced;
     }
     replaced?;
-    directory.set_run(run).with_context(|| directory.unwritable())
+    directory.set_run(run).and_then(|()| takeovers::forget(&directory.root)).with_context(|| directory.unwritable())
 }

@@ -241,12 +241,20 @@ mod tests {
     }
 
     #[test]
+    fn backup_of_version_3_opens_with_its_takeover() {
+        let directory = Directory::open(&sample("unreleased/backup.v3")).unwrap();
+        assert_eq!(directory.index.files().filter(|file| directory.verify(file).is_ok()).count(), 4);
+        let saved = directory.index.nodes["default/validator/a"].complete.as_ref().unwrap();
+        assert_eq!(saved.losses().map(|(_, loss)| loss.cause).collect::<Vec<_>>(), [Cause::Takeover]);
+    }
+
+    #[test]
     fn backup_of_version_1_is_updated_in_place() {
         let (root, sample) = (tempfile::tempdir().unwrap(), sample("70e15b6f/backup.v1"));
         assert!(Command::new("cp").arg("-R").arg(sample.join(".")).arg(root.path()).status().unwrap().success());
         save(&mut Directory::create(root.path()).unwrap(), "second night");
         let directory = Directory::open(root.path()).unwrap();
-        assert_eq!(directory.index.version, 2);
+        assert_eq!(directory.index.version, 3);
         assert_eq!(directory.index.files().filter(|file| directory.verify(file).is_ok()).count(), 5);
     }
 
@@ -280,7 +288,7 @@ mod tests {
         let refusal = |text: &str| fs::write(&index, text).map(|()| error(read_index(&index))).unwrap();
         assert!((0..text.len() - 1).all(|end| refusal(&text[..end]).contains("truncated or altered")));
         assert!(refusal(&text.replace("net", "other")).contains("truncated or altered"));
-        assert!(refusal(&text.replace("version: 2", "version: 3")).contains("has version 3"));
+        assert!(refusal(&text.replace("version: 3", "version: 4")).contains("has version 4"));
         directory.update(|index| index.stores.get_mut("net").unwrap().name = "../../key".into()).unwrap();
         assert!(error(read_index(&index)).contains("outside the backup"));
     }

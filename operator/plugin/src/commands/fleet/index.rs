@@ -7,8 +7,9 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use sidecar_data::Area;
 
-/// The format version. Version 2 adds the PVC's identity and the loss record to [`Volume`].
-pub(super) const VERSION: u32 = 2;
+/// The format version. Version 2 adds the PVC's identity and the loss record to [`Volume`], and version 3 adds
+/// [`Cause::Takeover`].
+pub(super) const VERSION: u32 = 3;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Index {
@@ -97,6 +98,8 @@ pub(super) enum Cause {
     Replaced,
     /// The volume has no bound PVC, or was removed from the spec.
     Missing,
+    /// The validator started from a checkpoint that lacked some of the archive's data, or had an older version of it.
+    Takeover,
 }
 
 /// A Secret entry that the backup leaves out.

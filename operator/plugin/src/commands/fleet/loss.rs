@@ -1,21 +1,22 @@
 //! Detects volumes that have lost their data, so that their last good archive is not replaced.
 //!
 //! A validator that starts on an empty volume writes fresh scores within minutes, so checking for an empty volume is
-//! not enough. A volume also counts as lost if it has a different PVC that no restore, copy or checkpoint has filled.
-//! It remains lost until the user restores it or passes `--force`.
+//! not enough. A volume also counts as lost if it has a different PVC that no restore, copy or checkpoint has filled,
+//! or if a checkpoint has filled it with less than the archive contains. It remains lost until the user restores it, or
+//! passes `--force` after a backup has reported the loss.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::path::Path;
 
-use anyhow::Result;
-use flate2::read::MultiGzDecoder;
+use anyhow::{Context as _, Result, bail};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use sidecar_data::{Area, Exclusions, ExportReport, Reason, SOURCE, for_each_tar_entry};
+use sidecar_data::{Area, ExportReport, Reason, Takeover};
 
 use super::directory::Directory;
 use super::index::{Backups, Cause, Loss, Saved, Volume};
-use super::{RESTORED_FROM, patterns};
+use super::{RESTORED_FROM, contents, patterns};
 use crate::cluster::storage::FILLED_AT;
 use crate::cluster::workload::Workload;
 use crate::output;
@@ -27,7 +28,7 @@ pub(super) struct Found {
     pub(super) filled_at: Option<String>,
     created: Timestamp,
     has_data: bool,
-    is_from_checkpoint: bool,
+    takeovers: Vec<Takeover>,
 }
 
 impl Found {
@@ -37,19 +38,28 @@ impl Found {
             filled_at: claim.annotations.as_ref().and_then(|all| all.get(FILLED_AT)).cloned(),
             created: claim.creation_timestamp.as_ref().map(|time| time.0).unwrap_or_default(),
             has_data: !report.data_files.is_empty() || report.skipped.iter().any(|one| one.reason != Reason::Key),
-            is_from_checkpoint: report.is_from_checkpoint,
+            takeovers: report.takeovers.clone(),
         }
+    }
+
+    fn takeovers_since(&self, time: Timestamp) -> Vec<Takeover> {
+        let time_ms = u64::try_from(time.as_millisecond()).unwrap_or_default();
+        self.takeovers.iter().filter(|takeover| takeover.time_ms > time_ms).cloned().collect()
     }
 }
 
 /// Carries the earlier archive of each lost volume over into the new backup. `found` is keyed by volume name.
+///
+/// With `force`, the losses that an earlier backup has reported are accepted instead. Returns their descriptions.
 pub(super) fn keep_archives(
     directory: &Directory,
     earlier: &Backups,
     workload: &Workload,
     found: &BTreeMap<String, Found>,
     new: &mut Saved,
-) {
+    force: bool,
+) -> Vec<String> {
+    let mut accepted = Vec::new();
     // The incomplete backup is newer and comes last, so its archives take precedence.
     let mut latest = BTreeMap::new();
     for saved in earlier.all() {
@@ -61,10 +71,20 @@ pub(super) fn keep_archives(
         // The user may have renamed the volume in the template.
         let same_claim = || found.values().find(|now| now.claim_uid == volume.claim_uid);
         let now = found.get(name).or_else(same_claim);
-        let Some(cause) = cause(volume, archive_time, is_restored, now) else { continue };
         let exclude = patterns::of_volume(workload, name);
-        let mut versions = earlier.all().filter_map(|saved| saved.volumes.get(name));
-        if !versions.any(|version| has_wanted_files(directory, version, &exclude)) {
+        let versions = || earlier.all().filter_map(|saved| saved.volumes.get(name));
+        // An unreadable archive is assumed to have more than the volume.
+        let has_more = |takeovers: &[Takeover]| {
+            let lost = |version: &Volume| contents::lost_file(directory.read(&version.archive)?, takeovers, &exclude);
+            versions().any(|version| !matches!(lost(version), Ok(None)))
+        };
+        let Some(cause) = cause(volume, archive_time, is_restored, now, has_more) else { continue };
+        if !versions().any(|version| has_wanted_files(directory, version, &exclude)) {
+            continue;
+        }
+        if force && volume.loss.as_ref().is_some_and(|reported| reported.cause == cause) {
+            let time = output::time(archive_time);
+            accepted.push(format!("{}. Its archive from {time} is no longer kept", cause.describe(name)));
             continue;
         }
 
@@ -79,11 +99,47 @@ pub(super) fn keep_archives(
         new.volumes
             .insert(name.clone(), Volume { filled_at, loss: Some(Loss { cause, archive_time }), ..volume.clone() });
     }
+    accepted
+}
+
+/// Fails if `file` is an archive of `backup state` from before the volume lost its data. Such an archive records
+/// neither its PVC nor its time, so the file's modification time is used.
+pub(in crate::commands) fn check_replacement(
+    file: &Path,
+    claim: &ObjectMeta,
+    report: &ExportReport,
+    exclude: &[String],
+) -> Result<()> {
+    const FIX: &str = "restore it, or rename or delete it to accept the loss";
+    let Ok(archive) = File::open(file) else { return Ok(()) };
+    let (archive_time, name) = (Timestamp::try_from(archive.metadata()?.modified()?)?, file.display());
+    let now = Found::new(claim, report);
+    let takeovers = now.takeovers_since(archive_time);
+    if takeovers.is_empty() {
+        if now.created > archive_time && now.filled_at.is_none() {
+            bail!("the volume's PVC was replaced after `{name}` was saved, so that archive is kept: {FIX}");
+        }
+        return Ok(());
+    }
+    let lost = contents::lost_file(archive, &takeovers, exclude);
+    if let Some(path) = lost.with_context(|| format!("cannot compare `{name}` with the volume: rename or delete it"))? {
+        let path = output::line(&path.to_string_lossy());
+        bail!(
+            "the validator started from a checkpoint that lacked `{path}` as `{name}` has it, so that archive is kept: {FIX}"
+        );
+    }
+    Ok(())
 }
 
 /// Returns why a volume counts as lost, or `None` if it is intact. `is_restored` says whether `restore all` restored
-/// the workload from the earlier backup.
-fn cause(earlier: &Volume, archive_time: Timestamp, is_restored: bool, now: Option<&Found>) -> Option<Cause> {
+/// the workload from the earlier backup, and `has_more` whether the archive has data that some takeovers have lost.
+fn cause(
+    earlier: &Volume,
+    archive_time: Timestamp,
+    is_restored: bool,
+    now: Option<&Found>,
+    has_more: impl Fn(&[Takeover]) -> bool,
+) -> Option<Cause> {
     let Some(now) = now else { return Some(Cause::Missing) };
     let is_same_claim = match &earlier.claim_uid {
         Some(_) => now.claim_uid == earlier.claim_uid,
@@ -95,16 +151,22 @@ fn cause(earlier: &Volume, archive_time: Timestamp, is_restored: bool, now: Opti
     if !now.has_data {
         return Some(if is_same_claim { Cause::Emptied } else { Cause::Replaced });
     }
-    if is_filled {
+    // A restore clears the list of takeovers, so these came after it.
+    let takeovers = now.takeovers_since(archive_time);
+    if takeovers.is_empty() && is_filled {
         return None;
     }
-    if known == Some(Cause::Emptied) {
+    if known == Some(Cause::Emptied) && !is_filled {
         return known;
     }
-    // A standby that took over from a checkpoint has the data on a different PVC. That does not clear an earlier loss,
-    // because the checkpoint then only contains the scores written since the loss.
-    let is_takeover = now.is_from_checkpoint && known.is_none();
-    if is_same_claim || is_takeover { None } else { Some(Cause::Replaced) }
+    if takeovers.is_empty() {
+        return if is_same_claim { None } else { Some(Cause::Replaced) };
+    }
+    // A takeover does not clear an earlier loss, because its checkpoint only contains the scores written since.
+    if matches!(known, Some(Cause::Replaced | Cause::Missing)) && !is_filled {
+        return Some(Cause::Replaced);
+    }
+    has_more(&takeovers).then_some(Cause::Takeover)
 }
 
 /// Returns whether an archive contains data that the current patterns do not exclude. An unreadable archive is assumed
@@ -116,47 +178,38 @@ fn has_wanted_files(directory: &Directory, volume: &Volume, exclude: &[String]) 
     if files == 0 || exclude.is_empty() {
         return files > 0;
     }
-    !count_excluded(directory, volume, exclude).is_ok_and(|excluded| excluded >= files)
+    let excluded = directory.read(&volume.archive).and_then(|archive| contents::count_excluded(archive, exclude));
+    !excluded.is_ok_and(|excluded| excluded >= files)
 }
 
-fn count_excluded(directory: &Directory, volume: &Volume, exclude: &[String]) -> Result<u64> {
-    let (exclusions, mut excluded) = (Exclusions::new(exclude)?, BTreeSet::<PathBuf>::new());
-    for_each_tar_entry(MultiGzDecoder::new(directory.read(&volume.archive)?), |entry| {
-        let name = entry.path()?;
-        let path = match name.strip_prefix(SOURCE) {
-            Ok(in_code) => Area::BesideCheckout.path().join(in_code),
-            Err(_) if name.starts_with(Path::new(sidecar_data::INTERNAL)) => return Ok(()),
-            Err(_) => name.into_owned(),
+impl Cause {
+    fn describe(self, volume: &str) -> String {
+        let event = match self {
+            Self::Emptied => "has disappeared",
+            Self::Replaced => "has disappeared, because its PVC was replaced",
+            Self::Missing => "has disappeared, because the volume is missing",
+            Self::Takeover => "comes from a checkpoint that was incomplete or outdated",
         };
-        let is_in_repository = path.starts_with(Area::Checkout.path().join(".git"));
-        if !entry.header().entry_type().is_dir() && !is_in_repository && exclusions.matches(&path, false) {
-            excluded.insert(path);
-        }
-        anyhow::Ok(())
-    })?;
-    Ok(excluded.len() as u64)
+        format!("the data on the volume `{volume}` {event}")
+    }
 }
 
 impl Loss {
     /// Describes the loss, and says which archive is kept.
     pub(super) fn describe(&self, volume: &str) -> String {
-        let event = match self.cause {
-            Cause::Emptied => "has disappeared",
-            Cause::Replaced => "has disappeared, because its PVC was replaced",
-            Cause::Missing => "has disappeared, because the volume is missing",
-        };
-        format!(
-            "the data on the volume `{volume}` {event}. Its archive from {} is kept",
-            output::time(self.archive_time)
-        )
+        format!("{}. Its archive from {} is kept", self.cause.describe(volume), output::time(self.archive_time))
     }
 
     pub(super) fn fix(&self) -> &'static str {
         match self.cause {
             Cause::Emptied => {
-                "restore it, or pass --force to discard it. If the volume is often empty, add its files to spec.state.exclude"
+                "restore it, or repeat the command with --force to discard it. If the volume is often empty, add its files to spec.state.exclude"
             }
-            Cause::Replaced | Cause::Missing => "restore it, or pass --force to discard it",
+            Cause::Takeover => {
+                "restore it, or repeat the command with --force to discard it. If the checkpoint only lacked files that \
+                 the validator downloads again, add them to spec.state.exclude"
+            }
+            Cause::Replaced | Cause::Missing => "restore it, or repeat the command with --force to discard it",
         }
     }
 }

@@ -19,7 +19,7 @@ use super::hotkeys::KnownKeys;
 use super::index::{OmittedKey, Saved, StoredFile, Volume};
 use super::loss::{self, Found};
 use super::objects::{self, Object, SECRET};
-use super::{Failures, patterns, pause, placement};
+use super::{Failures, patterns, pause, placement, say};
 use crate::cluster::space::Reserve;
 use crate::cluster::suspension::AWAITS_START;
 use crate::cluster::target::Target;
@@ -35,7 +35,7 @@ pub(super) struct Saver<'a> {
     /// The chart's image pull Secrets, which each namespace needs.
     pub(super) pull_secrets: BTreeSet<String>,
     pub(super) may_stop: bool,
-    /// Whether to discard the earlier archive of a lost volume (`--force`).
+    /// Whether to discard the archive of a volume that an earlier backup has reported as lost (`--force`).
     pub(super) accepts_losses: bool,
     pub(super) reserve: Reserve,
     pub(super) timeout: &'a Timeout,
@@ -93,8 +93,11 @@ impl Saver<'_> {
             found.insert(volume.clone(), now);
             omissions.push((volume, skipped));
         }
-        if let Some(earlier) = directory.index.nodes.get(name).filter(|_| !self.accepts_losses) {
-            loss::keep_archives(directory, earlier, &target.workload, &found, &mut saved);
+        if let Some(earlier) = directory.index.nodes.get(name) {
+            let workload = &target.workload;
+            for loss in loss::keep_archives(directory, earlier, workload, &found, &mut saved, self.accepts_losses) {
+                say(&format!("{name}: --force accepts that {loss}"));
+            }
         }
         for (volume, skipped) in omissions {
             if patterns::has_wallet(&target.workload, &volume) {

@@ -3,6 +3,7 @@ use std::io;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::{Value, json};
+use sidecar_data::Skipped;
 use tempfile::TempDir;
 
 use super::*;
@@ -13,6 +14,8 @@ struct Nights {
     backups: Backups,
     workload: Value,
     count: i64,
+    force: bool,
+    accepted: Vec<String>,
     _root: TempDir,
 }
 
@@ -27,8 +30,11 @@ fn filled(uid: &str, time: &str) -> Found {
     Found { filled_at: Some(time.into()), ..claim(uid) }
 }
 
-fn from_checkpoint(uid: &str) -> Found {
-    Found { is_from_checkpoint: true, ..claim(uid) }
+/// A volume that received a checkpoint after night `night`. The checkpoint has the changes up to night `files_night`.
+fn takeover(uid: &str, night: u64, files_night: u64, missing: &[&str]) -> Found {
+    let missing = missing.iter().map(|path| Skipped::new(Path::new(path), 1, Reason::TooLarge)).collect();
+    let takeover = Takeover { time_ms: night * 1000 + 500, files_time_ms: files_night * 1000, missing };
+    Found { takeovers: vec![takeover], ..claim(uid) }
 }
 
 impl Nights {
@@ -36,7 +42,15 @@ impl Nights {
         let root = tempfile::tempdir().unwrap();
         let workload = json!({ "kind": "Validator", "metadata": {}, "spec": {} });
         let directory = Directory::create(root.path()).unwrap();
-        let mut nights = Self { directory, backups: Backups::default(), workload, count: 0, _root: root };
+        let mut nights = Self {
+            directory,
+            backups: Backups::default(),
+            workload,
+            count: 0,
+            force: false,
+            accepted: Vec::new(),
+            _root: root,
+        };
         assert_eq!(nights.back_up(first), []);
         nights
     }
@@ -47,7 +61,7 @@ impl Nights {
             for name in *files {
                 let mut header = tar::Header::new_gnu();
                 header.set_size(0);
-                header.set_mtime(self.count.unsigned_abs());
+                header.set_mtime(if name.starts_with("static") { 0 } else { self.count.unsigned_abs() });
                 archive.append_data(&mut header, name, io::empty())?;
             }
             Ok(archive.into_inner()?.finish().map(drop)?)
@@ -84,7 +98,8 @@ impl Nights {
         let found =
             |(name, found, files): &Content| (name.to_string(), Found { has_data: !files.is_empty(), ..found.clone() });
         let workload = serde_json::from_value(self.workload.clone()).unwrap();
-        keep_archives(&self.directory, &self.backups, &workload, &volumes.iter().map(found).collect(), &mut saved);
+        let found = volumes.iter().map(found).collect();
+        self.accepted = keep_archives(&self.directory, &self.backups, &workload, &found, &mut saved, self.force);
         let causes = saved.losses().map(|(_, loss)| loss.cause).collect();
         self.backups.add(saved);
         causes
@@ -101,7 +116,7 @@ const SCORES: &[&str] = &["scores"];
 #[test]
 fn fresh_scores_on_a_new_pvc_never_replace_the_archive_and_other_volumes_are_saved() {
     let mut nights = Nights::after(&[("a", claim("old"), SCORES), ("b", claim("other"), SCORES)]);
-    for (night, new) in [(2, claim("new")), (3, claim("new")), (4, from_checkpoint("standby"))] {
+    for (night, new) in [(2, claim("new")), (3, claim("new")), (4, takeover("standby", 3, 3, &[]))] {
         assert_eq!(nights.back_up(&[("a", new, SCORES), ("b", claim("other"), SCORES)]), [Cause::Replaced]);
         assert_eq!(nights.restored(), [1, night]);
     }
@@ -120,12 +135,64 @@ fn emptied_volume_stays_lost_until_it_is_restored_again() {
 
 #[test]
 fn takeover_restore_and_rename_are_no_losses() {
-    for next in
-        [("a", from_checkpoint("standby"), SCORES), ("a", filled("new", "Monday"), SCORES), ("b", claim("old"), SCORES)]
-    {
+    for next in [
+        ("a", takeover("standby", 1, 1, &[]), SCORES),
+        ("a", filled("new", "Monday"), SCORES),
+        ("b", claim("old"), SCORES),
+    ] {
         assert_eq!(Nights::after(&[("a", claim("old"), SCORES)]).back_up(&[next]), []);
     }
     assert_eq!(Nights::after(&[("a", claim("old"), &[])]).back_up(&[("a", claim("new"), &[])]), []);
+}
+
+#[test]
+fn takeover_is_a_loss_if_the_archive_has_what_its_checkpoint_lacked() {
+    let (lost, intact) = (&[Cause::Takeover][..], &[][..]);
+    let cases: [(&[&str], _, _); 8] = [
+        (SCORES, takeover("standby", 1, 0, &[]), lost),
+        (SCORES, takeover("old", 1, 0, &[]), lost),
+        (SCORES, Found { filled_at: Some("last year".into()), ..takeover("standby", 1, 0, &[]) }, lost),
+        (&["scores", "db/a"], takeover("standby", 1, 1, &["db"]), lost),
+        (&[".mycelium-state/source/home/db"], takeover("standby", 1, 1, &["/code/home"]), lost),
+        // The PVC has not received a checkpoint since the archive was made.
+        (SCORES, takeover("standby", 0, 0, &[]), &[Cause::Replaced]),
+        // The checkpoint is older than the archive, but the files have not changed since.
+        (&["static-scores"], takeover("standby", 1, 0, &[]), intact),
+        (SCORES, takeover("standby", 1, 1, &["downloaded-today"]), intact),
+    ];
+    for (number, (files, now, expected)) in cases.into_iter().enumerate() {
+        let mut nights = Nights::after(&[("a", claim("old"), files)]);
+        for night in [2, 3] {
+            assert_eq!(nights.back_up(&[("a", now.clone(), SCORES)]), expected, "case {number}");
+            assert_eq!(nights.restored(), [if expected.is_empty() { night } else { 1 }]);
+        }
+    }
+}
+
+#[test]
+fn loss_in_a_takeover_ends_with_a_restore_or_a_pattern() {
+    let standby = || takeover("standby", 1, 1, &["model"]);
+    for (exclude, then) in [(json!(["model"]), standby()), (json!([]), filled("standby", "Monday"))] {
+        let mut nights = Nights::after(&[("a", claim("old"), &["scores", "model"])]);
+        assert_eq!(nights.back_up(&[("a", standby(), SCORES)]), [Cause::Takeover]);
+        nights.workload["spec"]["state"] = json!({ "exclude": exclude });
+        assert_eq!(nights.back_up(&[("a", then, SCORES)]), []);
+    }
+}
+
+#[test]
+fn force_accepts_and_lists_only_the_losses_that_were_reported() {
+    let mut nights = Nights::after(&["a", "b", "c"].map(|name| (name, claim(name), SCORES)));
+    let reported = [("a", claim("new"), SCORES), ("b", claim("b"), SCORES), ("c", takeover("c", 1, 0, &[]), SCORES)];
+    assert_eq!(nights.back_up(&reported), [Cause::Replaced, Cause::Takeover]);
+
+    nights.force = true;
+    let worse = [("a", claim("new"), SCORES), ("b", claim("b"), &[]), ("c", claim("c"), &[])];
+    assert_eq!(nights.back_up(&worse), [Cause::Emptied, Cause::Emptied]);
+    assert_eq!(nights.restored(), [3, 2, 1]);
+    assert!(matches!(&nights.accepted[..], [only] if only.contains("`a`")), "{:?}", nights.accepted);
+    assert_eq!(nights.back_up(&worse), []);
+    assert_eq!(nights.accepted.len(), 2);
 }
 
 #[test]
