@@ -7,6 +7,8 @@ pub const PREFERRED_MACHINE: &str = "mycelium.network/preferred-machine";
 /// Workload annotation that excludes the [first-start fields](super::first_start) from the workload's revision.
 /// Removing those fields together with this annotation does not restart the pod.
 pub const FIRST_START: &str = "mycelium.network/first-start";
+/// Workload annotation with the size of the PVC for imported volumes, which the operator creates.
+pub const VOLUMES_SIZE: &str = "mycelium.network/volumes-size";
 
 /// PVC annotation that records when the replica switched to another PVC. Users remove it to return to this PVC.
 pub const LEFT_BEHIND: &str = "mycelium.network/left-behind";

@@ -10,6 +10,7 @@ use crds::v1alpha1::{
 };
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{ObjectReference, PodSpec};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource, ResourceExt as _};
 use serde::Serialize;
@@ -226,6 +227,8 @@ pub(crate) struct Workload {
     /// Whether the spec has instructions for the first start, which are not part of the revision. See
     /// [`labels::FIRST_START`].
     pub(crate) is_in_first_start: bool,
+    /// Size of the PVC for imported volumes, from the annotation [`labels::VOLUMES_SIZE`].
+    pub(crate) volumes_size: Option<Quantity>,
     pub(crate) spec: WorkloadSpec,
     pub(crate) status: WorkloadStatus,
     /// The object that Kubernetes events refer to.
@@ -296,6 +299,7 @@ pub(crate) trait WorkloadResource:
             active_replica: self.active_replica(),
             preferred_kube_node: self.annotations().get(labels::PREFERRED_MACHINE).cloned(),
             is_in_first_start: self.annotations().contains_key(labels::FIRST_START),
+            volumes_size: self.annotations().get(labels::VOLUMES_SIZE).cloned().map(Quantity),
             spec: self.workload_spec(),
             status: self.workload_status().cloned().unwrap_or_default(),
             reference: self.object_ref(&()),

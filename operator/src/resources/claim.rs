@@ -80,6 +80,13 @@ pub(crate) fn program_claim(workload: &Workload, volume: Option<&Volume>) -> Opt
     ))
 }
 
+/// Returns whether the template uses the PVC on which `kubectl mycelium import` places volumes.
+pub(crate) fn mounts_imported(workload: &Workload) -> bool {
+    let name = crds::v1alpha1::files::imported_claim(&workload.key.object_name());
+    let volumes = workload.spec.template.spec.read().volumes.unwrap_or_default();
+    volumes.iter().filter_map(|volume| volume.persistent_volume_claim.as_ref()).any(|source| source.claim_name == name)
+}
+
 /// Builds the sidecar's PVC for a hotkey.
 pub(crate) fn claim(
     workload: &Workload,
@@ -115,7 +122,7 @@ fn size(workload: &Workload, network: &Network) -> Quantity {
 
 /// Builds a PVC. It has an owner reference only if it is to be deleted with the workload, so a retained PVC has no
 /// owner.
-fn build(
+pub(crate) fn build(
     workload: &Workload,
     mut meta: ObjectMeta,
     live: Option<&PersistentVolumeClaim>,

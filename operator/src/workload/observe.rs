@@ -73,6 +73,8 @@ pub(crate) struct Observed {
     pub(crate) claim_name: String,
     /// Name and hotkey of a PVC that lacks the hotkey label, if the spec has changed to another hotkey.
     pub(crate) unlabelled_claim: Option<(String, Hotkey)>,
+    /// The PVC for imported volumes, if the template uses it and it exists.
+    pub(crate) imported_claim: Option<PersistentVolumeClaim>,
     /// The replicas, with their volumes and Kubernetes nodes.
     pub(crate) placement: Placement,
     /// Whether there is a ConfigMap with settings that the sidecar applies while it runs.
@@ -179,6 +181,7 @@ pub(crate) async fn observe(ctx: &Context, workload: &Workload) -> Result<Observ
     };
     let volumes::Volume { claim_name, old_claim, old_hotkey } =
         volumes::volume(ctx, workload, wanted.as_ref(), pod.as_ref());
+    let imported_claim = volumes::imported_claim(ctx, workload).await?;
     let placement = placement::placement(ctx, workload, &claim_name, pod.as_ref()).await?;
 
     let kube_node = kube_node_of(ctx, workload, pod.as_ref()).await?;
@@ -207,6 +210,7 @@ pub(crate) async fn observe(ctx: &Context, workload: &Workload) -> Result<Observ
 
     let observed = Observed {
         foreign: ctx.caches.foreign_objects(namespace),
+        imported_claim,
         unlabelled_claim: volumes::unlabelled_claim(ctx, workload, wanted.as_ref()),
         chain: network.as_ref().map(|network| ctx.chains.state(network)).unwrap_or_default(),
         hotkey: Some(hotkey),

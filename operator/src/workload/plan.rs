@@ -27,6 +27,7 @@ use crate::workload::step::{DisruptionMethod, Step};
 
 mod active;
 mod failover;
+mod imported;
 mod objects;
 mod owners;
 mod pods;
@@ -61,11 +62,13 @@ pub(crate) struct Plan {
 /// 6. Make the hotkey's reservation a second owner of a validator's pods and Services.
 /// 7. Plan each pod's network policy.
 pub(crate) fn plan(workload: &Workload, observed: &Observed, default_image: &DefaultImage, now: Timestamp) -> Plan {
-    let plan = policies::add(plan_steps(workload, observed, default_image, now), workload, observed);
+    let mut plan = policies::add(plan_steps(workload, observed, default_image, now), workload, observed);
+    plan.steps.splice(0..0, imported::steps(workload, observed));
     Plan { label_claim: observed.unlabelled_claim.clone(), ..plan }
 }
 
-/// Computes everything in the plan except [`Plan::label_claim`] and [`Plan::policies`].
+/// Computes everything in the plan except [`Plan::label_claim`], [`Plan::policies`] and the objects of an imported
+/// manifest.
 fn plan_steps(workload: &Workload, observed: &Observed, default_image: &DefaultImage, now: Timestamp) -> Plan {
     let facts = active::facts(workload, observed, now);
     let blocked = blocked_reason(workload, observed);

@@ -1,10 +1,11 @@
 //! Finds the PVCs of a hotkey. Each hotkey has its own volume, so a workload that changes its hotkey gets a new PVC.
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
-use kube::ResourceExt as _;
+use kube::{Api, ResourceExt as _};
 use sidecar_util::Hotkey;
 
 use crate::context::Context;
+use crate::error::{ApiContext as _, Error};
 use crate::model::labels;
 use crate::model::replicas::base_name;
 use crate::model::workload::Workload;
@@ -80,4 +81,19 @@ pub(super) fn volume(ctx: &Context, workload: &Workload, wanted: Option<&Hotkey>
     let old_claim = ctx.caches.claims.get(&workload.key.namespace, mounted).map(|claim| claim.read());
     let old_hotkey = old_claim.as_ref().and_then(claim::hotkey).or_else(|| workload.recorded_hotkey());
     Volume { claim_name, old_claim, old_hotkey }
+}
+
+/// Returns the PVC for imported volumes, if the template uses it. A PVC that came from a manifest is not cached until it
+/// has the operator's labels.
+pub(super) async fn imported_claim(ctx: &Context, workload: &Workload) -> Result<Option<PersistentVolumeClaim>, Error> {
+    if !claim::mounts_imported(workload) {
+        return Ok(None);
+    }
+    let namespace = &workload.key.namespace;
+    let name = crds::v1alpha1::files::imported_claim(&workload.key.object_name());
+    if let Some(cached) = ctx.caches.claims.get(namespace, &name) {
+        return Ok(Some(cached.read()));
+    }
+    let api: Api<PersistentVolumeClaim> = Api::namespaced(ctx.client.clone(), namespace);
+    api.get_opt(&name).await.during(|| format!("get PersistentVolumeClaim {namespace}/{name}"))
 }

@@ -31,6 +31,7 @@ use crate::rollout::disruptions::Disruptions;
 use crate::rollout::ended_pods::EndedPods;
 use crate::telemetry::metrics::Metrics;
 
+mod imported;
 mod ports;
 mod subnets;
 
