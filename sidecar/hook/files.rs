@@ -6,6 +6,7 @@
     ("mycelium_hook/extrinsics.py", include_str!("src/mycelium_hook/extrinsics.py")),
     ("mycelium_hook/fallback.py", include_str!("src/mycelium_hook/fallback.py")),
     ("mycelium_hook/finney.py", include_str!("src/mycelium_hook/finney.py")),
+    ("mycelium_hook/init.py", include_str!("src/mycelium_hook/init.py")),
     ("mycelium_hook/keypairs.py", include_str!("src/mycelium_hook/keypairs.py")),
     ("mycelium_hook/libraries.py", include_str!("src/mycelium_hook/libraries.py")),
     ("mycelium_hook/locations.py", include_str!("src/mycelium_hook/locations.py")),

@@ -35,6 +35,15 @@ def test_process_without_a_library_loads_only_the_finder() -> None:
     assert not added & {"json", "re", "socket", "threading", "typing"}
 
 
+def in_container(command: list[str], **variables: str) -> subprocess.CompletedProcess[str]:
+    """Run a command as process 1, with the source of the hook."""
+    unshare = ["unshare", "--map-root-user", "--pid", "--mount-proc", "--kill-child"]
+    if not shutil.which("unshare") or subprocess.run([*unshare, "true"], check=False).returncode:
+        pytest.skip("this user cannot create namespaces with `unshare`")
+    variables |= {"PATH": os.environ["PATH"], "PYTHONPATH": str(HOOK / "src")}
+    return subprocess.run([*unshare, *command], env=variables, capture_output=True, text=True, check=False, timeout=30)
+
+
 def test_sigterm_ends_process_one_and_its_children_as_usual() -> None:
     code = """
 import os, signal
@@ -45,13 +54,32 @@ print(os.getpid(), os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]), flush=Tru
 os.kill(1, signal.SIGTERM) if os.getpid() == 1 else None
 print("survived")
 """
-    unshare = ["unshare", "--map-root-user", "--pid", "--fork"]
-    if not shutil.which("unshare") or subprocess.run([*unshare, "true"], check=False).returncode:
-        pytest.skip("this user cannot create namespaces with `unshare`")
-    command = [*unshare, str(python("bittensor-10")), "-B", "-c", code]
-    variables = {"PATH": os.environ["PATH"], "PYTHONPATH": str(HOOK / "src")}
-    ended = subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
+    ended = in_container([str(python("bittensor-10")), "-B", "-c", code])
     assert (ended.stdout, ended.returncode) == ("1 -15\n", 143), ended.stderr
+
+
+@pytest.mark.parametrize(("stop", "last_words", "status"), [("SIGTERM", "", 143), ("SIGINT", "saved\n", 7)])
+@pytest.mark.parametrize("is_below_uv", [False, True])
+def test_init_reaps_orphans_and_forwards_the_stop(stop: str, last_words: str, status: int, is_below_uv: bool) -> None:
+    code = """
+import os, signal, subprocess, time
+orphans = subprocess.check_output("for _ in $(seq 40); do sleep 0.1 & echo $!; done", shell=True, text=True).split()
+while any(os.path.exists(f"/proc/{orphan}") for orphan in orphans):
+    time.sleep(0.01)
+print(len(orphans), "reaped", flush=True)
+try:
+    os.kill(os.getppid(), signal.SIGTERM)
+    time.sleep(60)
+except KeyboardInterrupt:
+    print("saved")
+    raise SystemExit(7)
+"""
+    command = [str(python("bittensor-10")), "-B", "-c", code]
+    if is_below_uv:
+        uv = os.environ.get("UV") or shutil.which("uv") or pytest.skip("this test needs uv")
+        command = [uv, "run", "--no-project", "--offline", "--no-cache", "--python", command[0], *command]
+    ended = in_container(command, MYCELIUM_INIT=stop)
+    assert (ended.stdout, ended.returncode) == (f"40 reaped\n{last_words}", status), ended.stderr
 
 
 def test_hidden_sitecustomize_runs_once(tmp_path: Path) -> None:

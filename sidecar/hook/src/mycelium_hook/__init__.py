@@ -41,6 +41,7 @@ def start() -> None:
     """Install the hook, unless this process has it."""
     if _Finder not in sys.meta_path:
         sys.meta_path.insert(0, _Finder)
+        _start_init()
         _find_home()
         _provide_ping()
         _stop_on_sigterm()
@@ -81,6 +82,15 @@ class _Loader:
         from mycelium_hook import libraries
 
         libraries.patch(self._name, module)
+
+
+def _start_init() -> None:
+    """Continue below an init process, if the container asks for one."""
+    stop_signal = os.environ.get("MYCELIUM_INIT")
+    if stop_signal:
+        from mycelium_hook import init
+
+        init.start(stop_signal)
 
 
 def _find_home() -> None:
