@@ -21,6 +21,8 @@ mod host_services;
 mod jlist;
 #[path = "import/keys.rs"]
 mod keys;
+#[path = "import/meaning.rs"]
+mod meaning;
 #[path = "import/miners.rs"]
 mod miners;
 #[path = "import/pm2.rs"]

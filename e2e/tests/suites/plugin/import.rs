@@ -33,6 +33,7 @@ services:
     depends_on:
       redis: { condition: service_healthy }
     stop_grace_period: 5s
+    init: true
   redis:
     image: ${REDIS_IMAGE}
     container_name: subnet_redis
@@ -140,7 +141,7 @@ impl User {
 fn compose_validator_with_redis_sets_weights_for_a_pm2_miner() -> Result<()> {
     let (sdk, redis) = (image("bittensor-10")?, image("redis")?);
     let user = User::new(Subnet::start("import")?)?;
-    user.deploy_compose(&sdk, &redis, &["--with-data"])?;
+    user.deploy_compose(&sdk, &redis, &[])?;
     let line = "pm2 start miner.py --kill-timeout 1000 -- --wallet.name owner --wallet.hotkey miner --axon.port 18191";
     user.deploy("miner", &[line, "--image", &sdk, "--wait-for-state"])?;
     let subnet = &user.subnet;
@@ -173,10 +174,11 @@ fn operator_creates_a_pod_for_each_sample() -> Result<()> {
     let user = User::new(Subnet::start("import-samples")?)?;
     let subnet = &user.subnet;
     let revision = "0".repeat(40);
+    let drop = "--drop=cap_add.SYS_PTRACE,devices,extra_hosts,pid,privileged,sysctls";
     let samples: [&[&str]; 6] = [
         &["validator/compose.yaml"],
-        &["census/compose.yaml", "--accept=no-docker"],
-        &["census/compose.yaml", "--allow-host-access", "--profile=monitoring", "--env=GRAFANA_PASSWORD=x"],
+        &["census/compose.yaml", "--accept=no-docker", drop],
+        &["census/compose.yaml", "--allow-host-access", "--profile=monitoring", "--env=GRAFANA_PASSWORD=x", drop],
         &["miner/compose.yaml", "--role=miner"],
         &["pm2/ecosystem.config.js", "--image=registry.example/subnet", "--service=validator", "--service=updater"],
         &["script/start.sh", "--git=https://token@git.example/subnet", "--revision", &revision],

@@ -30,7 +30,7 @@ pub(crate) fn find_held(kubectl: &Kubectl, name: &str) -> Result<Target> {
     let target = Target::find(kubectl, name)?;
     ensure!(
         state_gate::is_mounted(&target.workload) && state_gate::is_closed(kubectl, &target.workload)?,
-        "{} is not waiting for its data: this command works between `import --with-data` and `start`. \
+        "{} is not waiting for its data: this command works between `import` and `start`. \
          Once it has started, use `restore state` or `kubectl cp`",
         target.workload.reference()
     );

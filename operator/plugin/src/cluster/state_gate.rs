@@ -4,9 +4,11 @@
 //! changing the spec. The alternatives do not work: a suspended workload has no volume yet, and with a scheduling gate
 //! the volume's Kubernetes node would remain undecided.
 //!
-//! `import --with-data` mounts the ConfigMap, so the kubelet does not create any part of the pod. The sidecar therefore
+//! `import` mounts the ConfigMap, so the kubelet does not create any part of the pod. The sidecar therefore
 //! cannot detect a second signer, no host port takes connections from the old process, and no database starts empty.
 //! With `--wait-for-state`, only the program's container depends on the ConfigMap, through `envFrom`.
+//!
+//! For a workload that has already run, the operator creates the mounted ConfigMap itself.
 
 use anyhow::Result;
 pub(crate) use crds::v1alpha1::annotations::FIRST_START_VOLUME as VOLUME;

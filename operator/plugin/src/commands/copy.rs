@@ -41,7 +41,7 @@ use crate::progress;
 
 /// Copy data to an imported validator or miner before its first start.
 ///
-/// `import --with-data` prints the `copy` commands that you need. The size of a copy is limited only by free disk
+/// `import` prints the `copy` commands that you need. The size of a copy is limited only by free disk
 /// space.
 ///
 /// Wallets, files that contain keys, and virtual environments are skipped and listed in the output. From a git clone,

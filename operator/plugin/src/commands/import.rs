@@ -18,10 +18,12 @@ mod git;
 mod guard;
 mod host_services;
 mod javascript;
+mod numbers;
 mod order;
 mod pm2;
 mod pod;
 mod ports;
+mod process;
 mod python;
 mod resources;
 mod running;
@@ -40,6 +42,9 @@ mod watchtower;
 mod yaml;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{File, Permissions};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::{env, io};
@@ -49,6 +54,7 @@ use serde_json::json;
 
 pub(crate) use self::args::{Args, Role, container_directory};
 pub(crate) use self::chain::{is_own_node, is_testnet};
+pub(crate) use self::compose::is_active_label;
 pub(crate) use self::copied::obstacle as copy_obstacle;
 pub(crate) use self::git::{root as clone_of, split_login};
 use self::guard::Guard;
@@ -92,7 +98,6 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
 
 fn convert(kubectl: &Kubectl, args: &Args, guard: &mut Guard) -> Result<ExitCode> {
     let (text, start) = input(args.input.as_deref().context("name the file to import")?)?;
-    ensure!(args.with_data || args.keep_path.is_empty(), "--keep-path needs --with-data: add that flag");
     let (services, context) = read(&text, &start, args, guard)?;
     let miners = selection::miners(&services, &context);
     let (mut report, mut outputs) = (Report::default(), Vec::new());
@@ -127,11 +132,25 @@ fn convert(kubectl: &Kubectl, args: &Args, guard: &mut Guard) -> Result<ExitCode
         objects.extend(new);
         steps.push(output.steps);
     }
+    if objects.iter().any(|object| object["kind"] == "Secret") {
+        make_output_private().context("cannot make the output file private: choose a file that you own")?;
+    }
     for line in steps::lines(&steps, kubectl, args) {
         output::note(&output::line(&line));
     }
     args.output.print(&json!({ "apiVersion": "v1", "kind": "List", "items": objects }))?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Hides the file that standard output is redirected to from other users. The shell has created it with the usual mode.
+fn make_output_private() -> io::Result<()> {
+    let file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    let metadata = file.metadata()?;
+    let mode = metadata.permissions().mode();
+    if metadata.is_file() && mode & 0o077 != 0 {
+        file.set_permissions(Permissions::from_mode(mode & 0o700))?;
+    }
+    Ok(())
 }
 
 /// Returns the report's errors, redacted and without duplicates.
@@ -166,6 +185,7 @@ fn build(
     report: &mut Report,
 ) -> Result<Output> {
     let built = convert_services(kubectl, services, (&mut context, start), guard);
+    context.report.reject_unsupported(&context.args.drop);
     report.add_new(context.report);
     built.map_err(|last| {
         report.errors.push(last);
@@ -184,9 +204,11 @@ fn convert_services(
     for (index, service) in selection.services.iter_mut().enumerate() {
         guard.check(service, index < selection.programs, &flags)?;
         context.report.errors.append(&mut service.report.errors);
+        context.report.unsupported.append(&mut service.report.unsupported);
     }
     let output = resources::build(&mut selection, kubectl, context)?;
-    for service in selection.services {
+    for mut service in selection.services {
+        context.report.unsupported.append(&mut service.report.unsupported);
         context.report.messages.extend(service.report.messages);
     }
     Ok(output)

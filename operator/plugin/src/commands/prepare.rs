@@ -26,7 +26,7 @@ pub(super) const LIFETIME_SECONDS: i64 = 7 * 86400;
 
 /// Pull the images and install the code of an imported validator or miner.
 ///
-/// Run this after `import --with-data`, while the old process is still running, to shorten the downtime. The command
+/// Run this after `import`, while the old process is still running, to shorten the downtime. The command
 /// does not start the validator or miner, use the hotkey or open any port. It fails if the libraries that the subnet's
 /// code imports cannot be loaded.
 #[derive(clap::Args)]

@@ -4,15 +4,18 @@ use serde_json::json;
 
 use crate::{Imported, Project, items};
 
+/// The settings of the census that a pod cannot keep.
+const DROP: &str = "--drop=cap_add.SYS_PTRACE,devices,extra_hosts,pid,privileged,sysctls";
+
 fn census() -> Imported {
-    Project::sample("census").import(&["compose.yaml", "--accept=no-docker", "--verbose"])
+    Project::sample("census").import(&["compose.yaml", "--accept=no-docker", DROP, "--verbose"])
 }
 
 #[test]
 fn typical_file_needs_no_flag() {
     let imported = Project::sample("validator").import(&["compose.yaml"]);
     let kinds: Vec<_> = imported.objects.iter().map(|object| &object["kind"]).collect();
-    assert_eq!(kinds, ["Network", "Secret", "Secret", "PersistentVolumeClaim", "Validator"]);
+    assert_eq!(kinds, ["Network", "Secret", "Secret", "Validator"]);
     assert_eq!(imported.objects[0]["spec"], json!({ "netuid": 7 }));
     let spec = imported.spec();
     assert_eq!(spec["networkRef"]["name"], imported.objects[0]["metadata"]["name"]);
@@ -52,10 +55,10 @@ fn encodings_and_line_ends_change_nothing() {
         ("pm2", "ecosystem.config.js"),
         ("script", "start.sh"),
     ] {
-        let expected = Project::sample(sample).import(&[file, "--image=subnet", "--accept=no-docker"]);
+        let expected = Project::sample(sample).import(&[file, "--image=subnet", "--accept=no-docker", DROP]);
         for change in changes {
             assert_eq!(
-                Project::changed_sample(sample, change).import(&[file, "--image=subnet", "--accept=no-docker"]),
+                Project::changed_sample(sample, change).import(&[file, "--image=subnet", "--accept=no-docker", DROP]),
                 expected
             );
         }
@@ -80,7 +83,7 @@ fn keys_of_the_census_are_converted() {
         imported.command("validator")[2],
         "exec python validator.py --netuid $NETUID --subtensor.chain_endpoint \"GATEWAY\" --at $(date)"
     );
-    assert_eq!(imported.variable("validator", "VERSION").unwrap(), "1.10");
+    assert_eq!(imported.variable("validator", "VERSION").unwrap(), "1.1");
     assert_eq!(imported.spec()["axon"], json!({ "exposure": "HostPort", "port": 8091 }));
     assert_eq!(imported.spec()["state"]["path"], "~/.bittensor/miners");
     assert_eq!(imported.pod()["terminationGracePeriodSeconds"], 120);
@@ -89,9 +92,19 @@ fn keys_of_the_census_are_converted() {
     let targets: Vec<_> = items(&validator["volumeMounts"]).map(|mount| &mount["mountPath"]).collect();
     assert_eq!(
         targets,
-        ["/root/.bittensor", "/app/config.toml", "/app/logs", "/shared", "/dev/shm", "/tmp", "/etc/hosts"]
+        [
+            "/root/.bittensor",
+            "/app/config.toml",
+            "/app/logs",
+            "/app/src",
+            "/shared",
+            "/dev/shm",
+            "/tmp",
+            "/var/run/first-start",
+            "/etc/hosts"
+        ]
     );
-    assert_eq!(validator["volumeMounts"][3]["subPath"], imported.container("exporter")["volumeMounts"][0]["subPath"]);
+    assert_eq!(validator["volumeMounts"][4]["subPath"], imported.container("exporter")["volumeMounts"][0]["subPath"]);
     assert!(imported.notes.contains("--from-file=file=config.toml\n"), "{}", imported.notes);
 }
 
@@ -103,30 +116,31 @@ fn each_key_that_is_left_out_has_a_message_at_its_line() {
         (10, "logging"),
         (18, "build"),
         (29, "FROM_SHELL"),
-        (42, "volumes"),
-        (44, "volumes"),
+        (44, "/var/run/docker.sock"),
         (55, "labels.org.example.team"),
-        (57, "deploy.replicas"),
-        (63, "cap_add: SYS_PTRACE"),
+        (63, "cap_add.SYS_PTRACE"),
         (64, "devices"),
         (66, "pid"),
         (67, "ipc"),
         (68, "privileged"),
         (69, "extra_hosts"),
-        (72, "ulimits"),
+        (72, "ulimits.nofile"),
         (73, "sysctls"),
-        (75, "init"),
         (98, "network_mode"),
         (100, "depends_on.validator"),
         (102, "grafana"),
         (110, "networks.backend.driver"),
     ];
     for (line, key) in lines {
-        let level = if [3, 10, 55, 67, 75, 98, 100, 102, 110].contains(&line) { "note" } else { "warning" };
+        let level = if [3, 10, 55, 67, 72, 98, 100, 102, 110].contains(&line) { "note" } else { "warning" };
         imported.says(level, &format!("compose.yaml:{line}"), &format!("`{key}` is left out: "));
     }
     assert!(!Project::validator("logging: {}").compose().notes.contains("logging"));
-    Project::validator("\"new\\e[2Jkey\": 1").compose().warns("compose.yaml:4", "`new\\u{1b}[2Jkey` is left out");
+    Project::validator("\"new\\e[2Jkey\": 1").fails(
+        &["compose.yaml", "--netuid=7"],
+        "compose.yaml:4",
+        "`new\\u{1b}[2Jkey` cannot be kept",
+    );
 }
 
 #[test]
@@ -147,7 +161,7 @@ fn no_health_check_ends_a_container() {
 #[test]
 fn host_access_needs_its_flag() {
     for (flags, is_kept) in
-        [(&["compose.yaml", "--accept=no-docker"], false), (&["compose.yaml", "--allow-host-access"], true)]
+        [(&["compose.yaml", "--accept=no-docker", DROP], false), (&["compose.yaml", "--allow-host-access", DROP], true)]
     {
         let spec = Project::sample("census").import(flags).spec().to_string();
         for setting in ["allowHostAccess", "hostPID", "hostIPC", "docker.sock", "SYS_PTRACE", "\"privileged\":true"] {
@@ -187,7 +201,8 @@ fn wallet_is_found_in_each_form_of_mount() {
         ("keys:/root/.bittensor/wallets/", "/root/.bittensor/wallets"),
         ("${HOME}/.bittensor/wallets/default:/keys/default", "/keys"),
     ] {
-        let imported = Project::validator(&format!("volumes: ['{mount}']")).compose();
+        let project = Project::validator(&format!("volumes: ['{mount}']"));
+        let imported = project.import(&["compose.yaml", "--netuid=7", "--with-data=false"]);
         assert_eq!((&imported.spec()["wallet"]["path"], imported.pod().get("volumes")), (&json!(path), None));
     }
 }
@@ -226,7 +241,7 @@ fn updates_follow_the_scope_of_watchtower() {
 #[test]
 fn only_our_chain_is_redirected() {
     for (name, value, expected, warning) in [
-        ("BT_SUBTENSOR_NETWORK", "test", "GATEWAY", "check that the Network also uses testnet"),
+        ("BT_SUBTENSOR_NETWORK", "test", "GATEWAY", "is replaced"),
         ("CHAIN_ENDPOINT", "ws://subtensor:9944", "GATEWAY", "is replaced"),
         ("RPC", "wss://entrypoint-finney.opentensor.ai:443", "GATEWAY", "is replaced"),
         ("NETWORK", "finney", "finney", "does not use the gateway"),

@@ -41,7 +41,7 @@ fn sandboxes_that_call_a_service_in_a_network_of_docker_are_an_error() {
   validator: { image: subnet, environment: [JAIL=jail], volumes: ['/var/run/docker.sock:/var/run/docker.sock'] }
   api: { image: api, networks: [inner] }
 networks: { inner: { name: jail, internal: true } }";
-    let args = ["compose.yaml", "--netuid=7", "--allow-host-access"];
+    let args = ["compose.yaml", "--netuid=7", "--allow-host-access", "--drop=networks.inner"];
     let project = Project::new(&[("compose.yaml", file)]);
     for flag in ["`--skip api`", "--accept=no-docker-network"] {
         project.fails(&args, "compose.yaml:3", flag);

@@ -119,7 +119,7 @@ fn flags_set_gpus_and_replace_the_memory_limit_of_pm2() {
     let limits = |flags: &[&str]| {
         project.import(&[&[line, "--netuid=7"], flags].concat()).container("validator")["resources"]["limits"].clone()
     };
-    project.import(&[line, "--netuid=7"]).warns("command:1", "--memory-limit");
+    project.fails(&[line, "--netuid=7"], "command:1", "--memory-limit");
     assert_eq!(limits(&["--memory-limit=8g", "--gpus=2"]), json!({ "memory": "8Gi", "nvidia.com/gpu": "2" }));
     assert_eq!(limits(&["--memory-limit=0"]), json!({}));
 }

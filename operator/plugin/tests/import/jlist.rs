@@ -41,7 +41,7 @@ fn host(interpreter: &str, script: &str, args: &[&str]) -> Project {
 #[test]
 fn running_program_of_the_clone_is_chosen_with_its_own_variables() {
     let project = host("/home/me/venv/bin/python", "main.py", &FLAGS.split(' ').collect::<Vec<_>>());
-    let imported = project.import(&["list", "--with-data"]);
+    let imported = project.import(&["list"]);
     assert_eq!(imported.names("containers"), ["vali"]);
     assert_eq!(imported.command("vali").join(" "), format!("python main.py {FLAGS}"));
     assert_eq!(imported.spec()["source"], json!({ "repository": "https://git.example/s", "ref": "stable" }));

@@ -147,13 +147,14 @@ fn other_fields_and_messages_have_no_key() {
 }
 
 #[test]
-fn secrets_and_configs_of_compose_are_not_uploaded() {
+fn keys_in_secrets_and_configs_of_compose_are_not_uploaded() {
     let file = format!(
         "services:\n  validator: {{ image: a, secrets: [a], configs: [b] }}\n\
          secrets: {{ a: {{ file: coldkey }} }}\nconfigs: {{ b: {{ content: {PHRASE} }} }}"
     );
-    let all = format!("{:?}", Project::new(&[("compose.yaml", &file)]).compose());
-    assert!(!all.contains("coldkey") && !all.contains(PHRASE));
+    let project = Project::new(&[("compose.yaml", &file), ("coldkey", PHRASE)]);
+    project.fails(&["compose.yaml", "--netuid=7", "--drop=configs.b"], "compose.yaml:2", "coldkey");
+    project.fails(&["compose.yaml", "--netuid=7"], "compose.yaml:2", "--drop configs.b");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::Project;
 
-const ARGS: &[&str] = &["apps.json", "--image=subnet", "--with-data"];
+const ARGS: &[&str] = &["apps.json", "--image=subnet"];
 
 fn with_hotkeys(hotkeys: impl Iterator<Item = u16>) -> Project {
     let app = |(port, hotkey)| {

@@ -20,7 +20,6 @@ fn ecosystem_file_gives_the_app_with_the_wallet() {
     for (name, value) in [("WORKERS", "4"), ("PRICE", "$5"), ("WANDB_API_KEY", "hidden-wandb")] {
         assert_eq!(imported.variable("validator", name).unwrap(), value);
     }
-    assert_eq!(imported.container("validator")["resources"]["limits"]["memory"], "4Gi");
     for (line, key) in [(8, "cwd"), (11, "env_production"), (16, "updater")] {
         imported.warns(&format!("ecosystem.config.js:{line}"), &format!("`{key}` is left out"));
     }
@@ -74,7 +73,7 @@ fn script_runs_from_a_git_revision() {
     assert_eq!(imported.spec()["axon"], json!({ "exposure": "HostPort", "port": 8200 }));
     assert_eq!(imported.pod()["terminationGracePeriodSeconds"], 45);
     imported.warns("start.sh:3", "a command is left out");
-    for key in ["no_autorestart", "update_env", "watch"] {
+    for key in ["time", "update_env", "watch"] {
         imported.says("note", "start.sh:4", &format!("`{key}` is left out"));
     }
 }

@@ -86,12 +86,16 @@ fn steps_have_a_safe_order_and_only_the_program_waits() {
     let source = &imported.container("validator")["envFrom"][1];
     assert_eq!(source["configMapRef"]["name"], "validator-sn7-owner-hot-state-restored");
     assert!(!imported.container("redis").to_string().contains("configMapRef"));
-    assert_order(&project.compose().notes, &["--with-data", "create secret", "Stop the old", "Apply"]);
+    assert!(!imported.pod().to_string().contains("first-start"));
+
+    let empty = project.import(&["compose.yaml", "--with-data=false"]);
+    assert_order(&empty.notes, &["empty volumes", "create secret", "Stop the old", "Apply"]);
+    assert!(!empty.pod().to_string().contains("state-restored"));
 }
 
 #[test]
 fn steps_with_data_install_first_and_copy_every_volume() {
-    let imported = Project::sample("validator").import(&["compose.yaml", "--with-data"]);
+    let imported = Project::sample("validator").import(&["compose.yaml"]);
     let steps = [
         "create secret",
         "mycelium prepare",
@@ -105,11 +109,13 @@ fn steps_with_data_install_first_and_copy_every_volume() {
         "start watchtower validator redis",
     ];
     assert_order(&imported.notes, &steps);
+    assert!(imported.pod()["volumes"].to_string().contains("validator-sn7-owner-hot-state-restored"));
+    assert_eq!(Project::sample("validator").import(&["--with-data", "compose.yaml"]), imported);
 }
 
 #[test]
 fn each_step_names_the_project_of_the_flag() {
-    let notes = Project::sample("validator").import(&["compose.yaml", "--with-data", "--project-name=inner"]).notes;
+    let notes = Project::sample("validator").import(&["compose.yaml", "--project-name=inner"]).notes;
     assert_order(&notes, &["inner stop", "docker cp", "inner start"]);
     assert_eq!(notes.matches("compose --file").count(), notes.matches("--project-name inner").count());
 }
@@ -117,7 +123,7 @@ fn each_step_names_the_project_of_the_flag() {
 #[test]
 fn writable_file_is_copied_and_no_copy_overwrites_a_nested_mount() {
     let project = Project::validator("volumes: ['./a.db:/data/a.db', './data:/data']");
-    let imported = project.write("a.db", "1").import(&["compose.yaml", "--netuid=7", "--with-data"]);
+    let imported = project.write("a.db", "1").import(&["compose.yaml", "--netuid=7"]);
     assert_order(&imported.notes, &["a.db validator:/data/a.db\n", "data validator:/data --exclude a.db\n"]);
     assert_eq!(imported.container("validator")["volumeMounts"][0]["name"], "volumes");
 }
@@ -146,12 +152,12 @@ fn keys_beside_the_scores_are_not_uploaded() {
 #[test]
 fn directory_of_the_container_is_copied_and_kept_on_request() {
     let project = Project::validator("volumes: ['./logs:/logs']");
-    let args = ["compose.yaml", "--netuid=7", "--with-data"];
+    let args = ["compose.yaml", "--netuid=7"];
     let before = project.import(&args);
     assert_order(&before.notes, &["--keep-path", "docker diff", "Apply"]);
 
     let paths = ["--keep-path=/app/db/old", "--keep-path=/app/db/", "--keep-path=/logs/today"];
-    let imported = project.import(&[args, paths].concat());
+    let imported = project.import(&[&args[..], &paths].concat());
     let mut mounts = before.container("validator")["volumeMounts"].as_array().unwrap().clone();
     mounts.insert(0, json!({ "name": "volumes", "mountPath": "/app/db", "subPath": "validator+app+db" }));
     assert_eq!(imported.container("validator")["volumeMounts"], json!(mounts));
@@ -162,11 +168,13 @@ fn directory_of_the_container_is_copied_and_kept_on_request() {
 
 #[test]
 fn scores_of_the_subnet_template_come_along_beside_another_volume() {
-    let args = ["compose.yaml", "--netuid=7", "--with-data"];
+    let args = ["compose.yaml", "--netuid=7"];
     let imported = Project::validator("volumes: ['./logs:/logs']").import(&args);
     assert_eq!(imported.spec()["state"]["path"], "/logs");
     assert_eq!(imported.container("validator")["volumeMounts"][0]["mountPath"], "/root/.bittensor/miners");
     assert_order(&imported.notes, &[":/root/.bittensor/miners/. - |", "validator:/root/.bittensor/miners --optional"]);
+    let empty = Project::validator("volumes: ['./logs:/logs']").import(&[&args[..], &["--with-data=false"]].concat());
+    assert_eq!(empty.container("validator")["volumeMounts"][0], imported.container("validator")["volumeMounts"][0]);
 
     for mounts in ["volumes: []", "volumes: ['./logs:/logs', 'home:/root']"] {
         let imported = Project::validator(mounts).import(&args);
@@ -182,9 +190,6 @@ fn rollback_keeps_the_files_beside_a_database_container() {
         );
         Project::new(&[("compose.yaml", &file)]).compose().workload()["spec"]["watchdog"].clone()
     };
-    assert_eq!(
-        watchdog("volumes: ['./db:/var/lib/postgresql/data']"),
-        json!({ "restartBeforeCutoff": true, "restoreFiles": false })
-    );
-    assert_eq!(watchdog(""), json!({ "restartBeforeCutoff": true }));
+    assert_eq!(watchdog("volumes: ['./db:/var/lib/postgresql/data']"), json!({ "restoreFiles": false }));
+    assert_eq!(watchdog(""), json!(null));
 }

@@ -57,7 +57,7 @@ fn compose() -> Command {
     panic!("this test needs Docker Compose, which is not in PATH: run `make test-tools` to install it");
 }
 
-fn oracle(project: &Project, flags: &[&str]) -> Value {
+pub(super) fn oracle(project: &Project, flags: &[&str]) -> Value {
     let mut compose = compose();
     compose.args(flags).args(["--project-name=a", "config", "--format=json"]).env("HOME", project.0.path());
     let output = compose.current_dir(&project.0).output().unwrap();
@@ -175,7 +175,7 @@ fn service_that_is_left_out_with_a_volume_of_the_program_is_no_workload_of_its_o
 #[test]
 fn flag_gives_the_host_an_address() {
     let project = Project::validator("extra_hosts: ['host.docker.internal:host-gateway']");
-    project.compose().warns("compose.yaml:4", "`--add-host host.docker.internal=ADDRESS`");
+    project.fails(&["compose.yaml", "--netuid=7"], "compose.yaml:4", "`--add-host host.docker.internal=ADDRESS`");
     let imported = import(&project, &["--add-host=host.docker.internal=192.0.2.7"]);
     assert_eq!(imported.pod()["hostAliases"], json!([{ "ip": "192.0.2.7", "hostnames": ["host.docker.internal"] }]));
     assert!(!imported.notes.contains("warning"), "{}", imported.notes);

@@ -56,7 +56,8 @@ fn command_is_split_after_interpolation() {
 #[test]
 fn shell_variables_are_used_only_on_request() {
     let project = Project::validator("environment: [OF_SHELL, 'V=${OF_SHELL:-default}']\nenv_file: app.env");
-    let imported = project.write("app.env", "OF_SHELL\nW=${OF_SHELL-}").compose();
+    let imported =
+        project.write("app.env", "OF_SHELL\nW=${OF_SHELL-}").import(&["compose.yaml", "--netuid=7", "--drop=OF_SHELL"]);
     assert!(!format!("{imported:?}").contains("hidden"));
     let imported = project.import(&["compose.yaml", "--netuid=7", "--env=OF_SHELL"]);
     for name in ["OF_SHELL", "V", "W"] {

@@ -4,6 +4,8 @@ use super::*;
 use crate::miners::program::until_working;
 use crate::wallet::subnet::Chain;
 
+const EMPTY: &str = "--with-data=false";
+
 /// Has its machine's Docker run a container that writes into a directory of the program. `JOBS` is its path on the machine.
 const SANDBOX: &str = "
 import http.client, json, os, socket, time
@@ -53,7 +55,7 @@ fn program_starts_a_container_with_a_directory_of_its_machine() -> Result<()> {
     let machine = user.subnet.run(&["get", "nodes", "--output=jsonpath={.items[0].metadata.name}"])?;
     user.deploy(
         "validator",
-        &["compose.json", "--wallet=owner/validator", "--allow-host-access", "--machine", &machine],
+        &["compose.json", "--wallet=owner/validator", "--allow-host-access", "--machine", &machine, EMPTY],
     )?;
     user.subnet.until_logged(POD, &json!({ "result": "42" })).map(drop)
 }
@@ -71,7 +73,7 @@ fn second_import_keeps_the_data_of_redis() -> Result<()> {
     let (sdk, redis) = (image("bittensor-10")?, image("redis")?);
     let user = User::new(Subnet::start("import-again")?)?;
     let subnet = &user.subnet;
-    user.deploy_compose(&sdk, &redis, &[])?;
+    user.deploy_compose(&sdk, &redis, &[EMPTY])?;
     subnet.until_logged(POD, &json!({ "event": "started", "scores": {} }))?;
     subnet.exec(POD, "redis", &["redis-cli", "-a", PASSWORD, "set", "mark", "kept"])?;
 
@@ -84,9 +86,20 @@ fn second_import_keeps_the_data_of_redis() -> Result<()> {
     user.deploy("validator", &["subnet/compose.yaml", "--env=REDIS_HOST=redis"])?;
     subnet.until_logged(POD, &json!({ "labels": ["second", "$(NETUID) $$", PASSWORD] }))?;
     subnet.until_logged(POD, &json!({ "event": "started" }))?;
-    let mark = subnet.exec(POD, "redis", &["redis-cli", "-a", PASSWORD, "get", "mark"])?;
-    ensure!(mark.trim() == "kept", "{mark}");
-    Ok(())
+    let has_mark = || {
+        let mark = subnet.exec(POD, "redis", &["redis-cli", "-a", PASSWORD, "get", "mark"])?;
+        ensure!(mark.trim() == "kept", "{mark}");
+        Ok(())
+    };
+    has_mark()?;
+
+    // Deleting everything in the manifest keeps the data, and applying it again needs no `start`.
+    let again = ["subnet/compose.yaml", "--env=REDIS_HOST=redis", "--name=validator", "--network", subnet.name()];
+    let manifest = command::run(&mut user.plugin(&again)?)?;
+    let mut delete = subnet.world.kubectl.command(&["delete", "--filename=-", "--cascade=foreground"]);
+    command::run_with_input(&mut delete, manifest.as_bytes())?;
+    subnet.world.kubectl.apply(manifest.as_bytes())?;
+    wait_until(PATIENCE, "the data of Redis", has_mark)
 }
 
 #[test]
@@ -103,7 +116,7 @@ fn pm2_miner_runs_from_a_git_revision() -> Result<()> {
     let revision = subnet.exec("git", "git", &["git", "-C", "/repositories/subnet", "rev-parse", "HEAD"])?;
     let line = "pm2 start miner.py --cwd neurons -- --netuid 7 --wallet.name owner --wallet.hotkey miner --axon.port 18192 --axon.external_ip 127.0.0.2";
     let repository = format!("--git=git://{address}/subnet");
-    user.deploy("miner", &[line, &repository, "--revision", revision.trim(), "--image", &python])?;
+    user.deploy("miner", &[line, &repository, "--revision", revision.trim(), "--image", &python, EMPTY])?;
     subnet.until_logged("miner-miner", &json!({ "event": "commitment", "success": true })).map(drop)
 }
 
@@ -122,7 +135,7 @@ fn miners_of_one_file_keep_their_models_through_a_change_behind_a_rate_limit() -
     };
     user.write("apps.json", &json!({ "apps": (18193..).zip(MINERS).map(app).collect::<Value>() }).to_string())?;
     user.write(".cache/old-model", "copied ")?;
-    let notes = user.deploy_all(&["apps.json", "--image", &sdk, "--with-data"])?;
+    let notes = user.deploy_all(&["apps.json", "--image", &sdk])?;
     for line in notes.lines().filter(|line| line.trim_start().starts_with("kubectl mycelium ")) {
         user.shell(line)?;
     }
@@ -142,7 +155,7 @@ fn miners_of_one_file_keep_their_models_through_a_change_behind_a_rate_limit() -
     }
     subnet.until_logged(POD, &json!({ "event": "weights", "success": true }))?;
 
-    let again = ["apps.json", "--image", &sdk, "--with-data", "--env=RELEASE=2", "--network", subnet.name()];
+    let again = ["apps.json", "--image", &sdk, "--env=RELEASE=2", "--network", subnet.name()];
     subnet.world.kubectl.apply(command::run(&mut user.plugin(&again)?)?.as_bytes())?;
     for name in &names {
         wait_until(PATIENCE, &format!("the new pod of {name}"), || python(name, "os.environ['RELEASE']"))?;

@@ -29,16 +29,16 @@ pub(super) enum AcceptedLimitation {
 ///
 /// The command does not need a cluster. It prints the manifests to standard output, and prints warnings, published
 /// ports and next steps to standard error. Do not commit the output to git: it contains a Secret with the values from
-/// `.env`.
+/// `.env`. If you redirect the output to a file, only you can read that file.
 ///
 /// To migrate a running validator or miner in one step, use `adopt` instead.
 #[derive(Clone, clap::Args)]
 #[command(after_help = "Examples:
   # Import a Compose validator, and print the steps to copy its data
-  kubectl mycelium import compose.yaml --netuid 7 --with-data > validator.yaml
+  kubectl mycelium import compose.yaml --netuid 7 > validator.yaml
 
   # Import a running pm2 app, and auto-update from its git branch
-  pm2 jlist | kubectl mycelium import - --with-data > validator.yaml
+  pm2 jlist | kubectl mycelium import - > validator.yaml
 
   # Run a pm2 app from a container image
   kubectl mycelium import ecosystem.config.js --image registry.example/subnet:1.4.2
@@ -100,7 +100,7 @@ pub(crate) struct Args {
     #[arg(long, value_parser = name::<47>, help_heading = heading::SUBNET)]
     pub(super) name: Option<String>,
     /// Name of an existing Network resource to use, not a chain name such as finney. Default: generate a Network named
-    /// `netuid-NETUID` that connects through the gateway.
+    /// `netuid-NETUID` that connects through the gateway, or `test-NETUID` if the imported file uses testnet.
     #[arg(long, value_name = "NAME", value_parser = name::<54>, help_heading = heading::SUBNET)]
     pub(crate) network: Option<String>,
     /// Name of the Secret that stores the hotkey. Default: `hotkey-WALLET-HOTKEY`.
@@ -109,8 +109,11 @@ pub(crate) struct Args {
     /// Size of each PersistentVolumeClaim (PVC). Default: 10Gi, or 30Gi when auto-updating from a git repository.
     #[arg(long, value_name = "SIZE", value_parser = size, help_heading = heading::DATA)]
     pub(super) volume_size: Option<String>,
-    /// Print the commands that copy all existing data, and keep the pod stopped until you run `kubectl mycelium start`.
-    #[arg(long, help_heading = heading::DATA)]
+    /// Print the commands that copy all existing data, and delay the first start until you run `kubectl mycelium
+    /// start`. With `--with-data=false`, the pod starts at once with empty volumes.
+    #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true)]
+    #[arg(default_value_t = true, default_missing_value = "true", default_value_if("wait_for_state", "true", "false"))]
+    #[arg(help_heading = heading::DATA)]
     pub(super) with_data: bool,
     /// Start the pod, but hold back the validator or miner container until `kubectl mycelium restore state` has filled
     /// the spec.state directory.
@@ -184,7 +187,7 @@ pub(crate) struct Args {
     /// Number of NVIDIA GPUs to allocate to the validator or miner.
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u8).range(1..), help_heading = heading::HOST)]
     pub(super) gpus: Option<u8>,
-    /// Override the memory limit of the validator or miner. 0 removes the limit.
+    /// Memory limit of the validator or miner, in place of `mem_limit` or `max_memory_restart`. 0 removes the limit.
     #[arg(long, value_name = "SIZE", value_parser = memory, help_heading = heading::HOST)]
     pub(super) memory_limit: Option<u64>,
     /// Map a hostname to an IP address inside the pod, for example `host.docker.internal` to your machine's address.
@@ -196,6 +199,9 @@ pub(crate) struct Args {
     /// Continue even though the subnet's code uses a feature that will be unavailable in the pod.
     #[arg(long, value_name = "LACK", value_delimiter = ',', help_heading = heading::HOST)]
     pub(super) accept: Vec<AcceptedLimitation>,
+    /// Continue without this Compose or pm2 setting, whose meaning the pod cannot keep. The error gives its name.
+    #[arg(long, value_name = "SETTING", value_delimiter = ',', help_heading = heading::SERVICES)]
+    pub(super) drop: Vec<String>,
     /// Also list harmless changes and omissions.
     #[arg(short, long)]
     pub(super) verbose: bool,

@@ -1,5 +1,9 @@
 //! Points the subnet's code at its Network's chain, so that all subnets share the gateway's request budget.
 
+use anyhow::Result;
+use serde_json::{Value, json};
+use sidecar_util::config::PUBLIC_CHAINS;
+
 use super::flags;
 use super::service::Service;
 use super::source::{Level, Place};
@@ -49,9 +53,29 @@ pub(super) fn redirect(service: &mut Service, is_program: bool, has_hook: bool, 
 /// Returns the values of the settings that select the main service's chain.
 pub(super) fn endpoints(program: &Service) -> Vec<String> {
     let is_chain = |(name, value): &(String, String)| {
-        judge(name, value, is_known(name), true).is_some_and(|(is_replaced, ..)| is_replaced)
+        judge(name, value, is_known(name), true).is_some_and(|(is_replaced, ..)| is_replaced || is_testnet(value))
     };
     program.settings().filter(is_chain).map(|(_, value)| value).collect()
+}
+
+/// Returns whether the main service runs on testnet. Fails if its settings also name another chain, because only the
+/// subnet's code knows which setting wins.
+pub(super) fn uses_testnet(program: &Service) -> Result<bool> {
+    let endpoints = endpoints(program);
+    let is_named = endpoints.iter().any(|endpoint| is_testnet(endpoint));
+    if is_named && !endpoints.iter().all(|endpoint| is_testnet(endpoint)) {
+        return Err(program.place.error(
+            "the settings name both testnet and another endpoint: remove the one that is not used, \
+             or create a Network for the right chain and select it with --network (docs/testnet.md)",
+        ));
+    }
+    Ok(is_named)
+}
+
+/// Returns `spec.chain` for a Network on testnet.
+pub(super) fn testnet() -> Value {
+    let [_, genesis] = PUBLIC_CHAINS;
+    json!({ "endpoints": ["wss://test.finney.opentensor.ai:443"], "genesisHash": genesis })
 }
 
 fn is_public(value: &str) -> bool {
@@ -105,11 +129,7 @@ fn judge(name: &str, value: &str, is_known: bool, is_program: bool) -> Option<(b
             "is unchanged, so it does not use the gateway. If it takes a URL, enter ws://127.0.0.1:9944",
         )
     } else if is_testnet(value) {
-        (
-            true,
-            Level::Warning,
-            "points to testnet, and is replaced by the Network's chain: check that the Network also uses testnet",
-        )
+        (true, Level::Notice, "points to testnet, and is replaced by the Network's chain")
     } else {
         (true, Level::Harmless, "is replaced by the Network's chain")
     })

@@ -5,8 +5,11 @@
 
 mod limits;
 mod network;
+mod shared;
 mod storage;
 mod values;
+
+use std::env;
 
 use anyhow::{Context as _, Result};
 use serde_json::json;
@@ -21,6 +24,14 @@ use crate::output::flag;
 
 const WATCHTOWER_LABEL: &str = "com.centurylinklabs.watchtower.";
 const UNKNOWN: &str = "import does not convert it. Add its counterpart to the pod template if the service needs it";
+/// The prefixes of labels that make another container route requests to a service, or run commands in it.
+const ACTIVE_LABELS: [&str; 4] = ["traefik.", "caddy", "ofelia.", "com.centurylinklabs.watchtower.lifecycle."];
+/// The logging drivers that keep the logs on the host.
+const LOCAL_LOGS: [&str; 5] = ["", "json-file", "local", "journald", "none"];
+
+pub(crate) fn is_active_label(name: &str) -> bool {
+    ACTIVE_LABELS.iter().any(|prefix| name.starts_with(prefix))
+}
 
 pub(super) fn services(root: &Node, context: &mut Context) -> Result<Vec<Service>> {
     let mut services = Vec::new();
@@ -31,10 +42,10 @@ pub(super) fn services(root: &Node, context: &mut Context) -> Result<Vec<Service
                     let mut service =
                         Service { restart_behaviour: RestartBehaviour::MayEnd, ..Service::new(name, &node.place) };
                     service.host_names.push(name.clone());
-                    let mut reader = Reader { context, service, from_files: Environment::new() };
+                    let mut reader =
+                        Reader { context, service, from_files: Environment::new(), has_no_entrypoint: false };
                     reader.definition(root, node, 0)?;
-                    reader.from_files.append(&mut reader.service.environment);
-                    services.push(Service { environment: reader.from_files, ..reader.service });
+                    services.push(reader.finish(root));
                 }
             }
             "volumes" | "networks" => {
@@ -45,11 +56,12 @@ pub(super) fn services(root: &Node, context: &mut Context) -> Result<Vec<Service
                     }
                 }
             }
-            "include" => context.report.left_out(&node.place, key, "copy the services that you need into this file"),
+            "secrets" | "configs" => {}
+            "include" => context.report.unsupported(&node.place, key, "copy the services that you need into this file"),
             "name" => context.report.needless(&node.place, key, "--name sets the name of the Validator or Miner"),
             // Compose ignores these too.
             _ if key == "version" || key.starts_with("x-") => {}
-            _ => context.report.left_out(&node.place, key, UNKNOWN),
+            _ => context.report.unsupported(&node.place, key, UNKNOWN),
         }
     }
     let name_in_docker = |network: &String| {
@@ -63,7 +75,7 @@ pub(super) fn services(root: &Node, context: &mut Context) -> Result<Vec<Service
     let overrides = ["yaml", "yml"].map(|extension| root.place.file.with_extension(format!("override.{extension}")));
     for file in overrides.iter().filter(|file| file.exists()) {
         let reason = "import reads one file. `docker compose config --no-interpolate --no-env-resolution` merges both";
-        context.report.left_out(&root.place, &file.to_string_lossy(), reason);
+        context.report.unsupported(&root.place, &file.file_name().unwrap_or_default().to_string_lossy(), reason);
     }
     Ok(services)
 }
@@ -74,9 +86,29 @@ struct Reader<'a, 'b> {
     service: Service,
     /// The variables from `env_file`. Those from `environment` take precedence.
     from_files: Environment,
+    /// Whether an empty `entrypoint` removes that of the image.
+    has_no_entrypoint: bool,
 }
 
 impl Reader<'_, '_> {
+    /// Applies the rules that depend on several keys.
+    fn finish(mut self, root: &Node) -> Service {
+        let checked = self.check_volumes(root).and_then(|()| self.check_networks(root));
+        let mut service = self.service;
+        service.report.defer(checked);
+        if self.has_no_entrypoint {
+            service.entrypoint = std::mem::take(&mut service.args);
+        }
+        if service.needs_host_access
+            && let Some(security) = service.container.get_mut("securityContext").and_then(|all| all.as_object_mut())
+        {
+            // Kubernetes rejects this field beside `privileged` or `SYS_ADMIN`.
+            security.remove("allowPrivilegeEscalation");
+        }
+        self.from_files.append(&mut service.environment);
+        Service { environment: self.from_files, ..service }
+    }
+
     fn definition(&mut self, root: &Node, node: &Node, depth: usize) -> Result<()> {
         if let Some(extends) = node.get("extends") {
             if depth == MAX_DEPTH {
@@ -93,7 +125,7 @@ impl Reader<'_, '_> {
         }
         self.context.variables.charge(node.size()).map_err(|error| node.place.error(error))?;
         for (key, node) in node.entries()?.iter().filter(|(_, node)| !node.is_null()) {
-            if let Err(error) = self.key(key, node) {
+            if let Err(error) = self.key(root, key, node) {
                 self.service.report.errors.push(error);
             }
         }
@@ -107,16 +139,22 @@ impl Reader<'_, '_> {
         yaml::parse(&text, &source::Place::start(path))
     }
 
-    fn key(&mut self, key: &str, node: &Node) -> Result<()> {
+    fn key(&mut self, root: &Node, key: &str, node: &Node) -> Result<()> {
         match key {
             "image" => self.service.image = Some(self.string(node)?),
             "build" => self.service.build = Some(node.place.clone()),
-            "entrypoint" => self.service.entrypoint = self.command(node)?,
+            "entrypoint" => {
+                self.service.entrypoint = self.command(node)?;
+                self.has_no_entrypoint = self.service.entrypoint.iter().all(|word| word.0.is_empty());
+            }
             "command" => (self.service.args, self.service.args_place) = (self.command(node)?, node.place.clone()),
             "working_dir" => self.service.container["workingDir"] = json!(self.string(node)?),
             "tty" => self.service.container["tty"] = json!(self.flag(node)?),
             "stdin_open" => self.service.container["stdin"] = json!(self.flag(node)?),
             "stop_grace_period" => self.service.grace_seconds = Some(self.seconds(node)?),
+            "stop_signal" => self.service.stop_signal = Some((self.string(node)?, node.place.clone())),
+            "init" => self.service.init = self.flag(node)?.then(|| node.place.clone()),
+            "secrets" | "configs" => node.items().iter().try_for_each(|file| self.file(root, key, file))?,
             "profiles" => self.service.profiles = self.strings(node)?,
             "environment" => self.environment(node),
             "env_file" => node.items().iter().try_for_each(|file| self.env_file(file))?,
@@ -136,14 +174,17 @@ impl Reader<'_, '_> {
                     _ => RestartBehaviour::MayEnd,
                 };
             }
-            "logging" => self.needless(node, key, "Kubernetes keeps and rotates the logs"),
+            "logging" if LOCAL_LOGS.contains(&&*self.field(node, "driver")?) => {
+                self.needless(node, key, "Kubernetes keeps and rotates the logs");
+            }
+            "logging" => self.unsupported(node, key, "Kubernetes keeps the logs on its node. Use a log collector"),
+            "develop" | "attach" | "annotations" => self.needless(node, key, "only Docker tools read it"),
             "platform" => self.needless(node, key, "Kubernetes pulls the image for its machine"),
-            "init" => self.needless(node, key, "the hook lets SIGTERM stop a Python process that runs as PID 1"),
-            "ulimits" | "sysctls" => self.left_out(node, key, "set it on the Kubernetes nodes"),
-            "devices" => self.left_out(node, key, "Kubernetes needs a device plugin. For a GPU, add `gpus: 1`"),
+            "sysctls" => self.unsupported(node, key, "add it to the pod's `securityContext`, if the kubelet allows it"),
+            "devices" => self.unsupported(node, key, "Kubernetes needs a device plugin. For a GPU, add `gpus: 1`"),
             _ if key == "extends" || key.starts_with("x-") => {}
             _ if self.network(key, node)? || self.storage(key, node)? || self.limits(key, node)? => {}
-            _ => self.left_out(node, key, UNKNOWN),
+            _ => self.unsupported(node, key, UNKNOWN),
         }
         Ok(())
     }
@@ -166,6 +207,9 @@ impl Reader<'_, '_> {
             let own = text.map(|text| Variable { text, place: place.clone() });
             if let Some(variable) = own.or_else(|| self.context.variables.known.get(&name).cloned()) {
                 self.service.environment.insert(name, variable);
+            } else if env::var_os(&name).is_some() {
+                let reason = format!("Compose takes it from your shell. To do that, pass `{}`", flag("--env", &name));
+                self.service.report.unsupported(&place, &name, &reason);
             } else {
                 let reason =
                     format!("it has no value. To use the value from your shell, pass `{}`", flag("--env", &name));
@@ -189,7 +233,8 @@ impl Reader<'_, '_> {
 
     fn depends_on(&mut self, node: &Node) -> Result<()> {
         for (name, node) in self.named(node)? {
-            self.only(node, "depends_on", &["condition"]);
+            // `restart` and `required` only affect Compose's own commands.
+            self.only(node, "depends_on", &["condition", "restart", "required"]);
             let conditions = [
                 ("service_started", Condition::Started),
                 ("service_healthy", Condition::Healthy),
@@ -214,7 +259,7 @@ impl Reader<'_, '_> {
                 "retries" => self.service.health.retries = Some(self.number::<u16>(node)?.into()),
                 // A failing probe never kills the container, so no start period is needed. `disable` is handled below.
                 "start_period" | "disable" => {}
-                _ => self.left_out(node, &format!("healthcheck.{key}"), UNKNOWN),
+                _ => self.unsupported(node, &format!("healthcheck.{key}"), UNKNOWN),
             }
         }
         if node.get("disable").map_or(Ok(false), |disable| self.flag(disable))? {
@@ -237,7 +282,10 @@ impl Reader<'_, '_> {
 
     fn labels(&mut self, node: &Node) {
         for (name, value, place) in self.pairs(node) {
-            if let Some(name) = name.strip_prefix(WATCHTOWER_LABEL) {
+            if is_active_label(&name) {
+                let reason = "the container that acts on this label cannot see the pod";
+                self.service.report.unsupported(&place, "labels", reason);
+            } else if let Some(name) = name.strip_prefix(WATCHTOWER_LABEL) {
                 self.service.watchtower.insert(name.into(), value.unwrap_or_default().reveal());
             } else {
                 self.service.report.needless(&place, &format!("labels.{name}"), "only Docker tools read it");

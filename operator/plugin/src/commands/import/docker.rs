@@ -35,7 +35,7 @@ pub(super) fn connect(selection: &mut Selection, context: &mut Context) -> Resul
                 pass --allow-host-access. It can then read all keys on its machine";
             context.report.warn(&services[0].place, message);
         }
-        let mut mounts = services[..selection.programs].iter().flat_map(|service| &service.mounts);
+        let mut mounts = services.iter().flat_map(|service| &service.mounts);
         return match mounts.find(|mount| is_socket(mount)) {
             Some(mount) if !args.accept.contains(&AcceptedLimitation::NoDocker) => Err(mount.place.error(
                 "the subnet's code uses Docker, which a pod does not have.\n\

@@ -2,6 +2,7 @@
 
 use anyhow::{Error, Result};
 
+use super::numbers;
 use super::source::{MAX_DEPTH, Place};
 use super::tree::{Node, Value};
 
@@ -85,8 +86,7 @@ impl<'a> Reader<'a> {
             match self.word() {
                 "null" | "undefined" => Value::Null,
                 word @ ("true" | "false") => Value::Scalar(word.into()),
-                word if word.parse().is_ok_and(f64::is_finite) => Value::Scalar(word.into()),
-                _ => return Err(self.not_literal()),
+                word => Value::Scalar(numbers::of_javascript(word).ok_or_else(|| self.not_literal())?),
             }
         };
         Ok(Node { place, value })
@@ -129,6 +129,8 @@ impl<'a> Reader<'a> {
                     't' => '\t',
                     'b' => '\x08',
                     'f' => '\x0c',
+                    'v' => '\x0b',
+                    '0'..='7' => return Err(self.not_literal()),
                     kind @ ('u' | 'x') => {
                         let digits: String = chars.by_ref().take(if kind == 'u' { 4 } else { 2 }).collect();
                         units.push(u16::from_str_radix(&digits, 16).map_err(|_| self.not_literal())?);

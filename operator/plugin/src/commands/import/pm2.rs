@@ -10,16 +10,23 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::Result;
-use serde_json::json;
 
 pub(super) use self::jlist::Processes;
 pub(super) use self::script::services as of_script;
-use super::Context;
 use super::service::{self, Mount, Service, Source};
-use super::source::{Level, Place};
+use super::source::Place;
 use super::text::Text;
 use super::tree::{Node, Value};
 use super::variables::{Environment, Variable};
+use super::{Context, numbers};
+
+/// The longest `restart_delay` that only slows down a crash loop, as Kubernetes does too. A longer one is a schedule.
+const BACKOFF_SECONDS: u32 = 60;
+/// The settings for pm2's logs that lack `log` in their name.
+const OF_LOGS: &str = "time output out out_file error err error_file err_file";
+/// Settings that concern pm2 itself, or that it ignores for a single process that is not written in JavaScript.
+const OF_PM2: &str = "namespace pid pid_file vizion no_vizion automation no_automation pmx no_pmx force f silent s attach \
+    no_daemon exec_mode x instance_var wait_ready listen_timeout kill_retry_time treekill source_map_support env_file";
 
 /// The command that pm2 runs for an app.
 #[derive(Default)]
@@ -29,6 +36,10 @@ struct App {
     interpreter_args: Vec<Text>,
     args: Vec<Text>,
     directory: Option<(String, Place)>,
+    /// Whether `exp_backoff_restart_delay` is set, which overrides `restart_delay`.
+    has_backoff: bool,
+    /// `max_memory_restart` as a Kubernetes quantity.
+    memory: Option<(String, Place)>,
 }
 
 /// Returns the apps in an ecosystem file, or `None` for any other document.
@@ -53,7 +64,7 @@ fn of_app(node: &Node, profiles: &[String], context: &Context) -> Result<Service
     let mut own = Environment::new();
     for section in sections.iter().filter_map(|name| node.get(name)) {
         for (name, node) in section.entries()?.iter().filter(|(_, node)| !node.is_null()) {
-            own.insert(name.clone(), Variable { text: node.scalar()?.into(), place: node.place.clone() });
+            own.insert(name.clone(), Variable { text: received(node)?, place: node.place.clone() });
         }
     }
     let values = own.iter().map(|(name, variable)| (name.clone(), variable.text.reveal())).collect();
@@ -61,14 +72,16 @@ fn of_app(node: &Node, profiles: &[String], context: &Context) -> Result<Service
     service.environment.extend(own);
     for (key, node) in node.entries()?.iter().filter(|(key, node)| !node.is_null() && !sections.contains(key)) {
         let values = match &node.value {
-            Value::Scalar(_) | Value::List(_) => {
-                node.items().iter().filter_map(|item| item.scalar().ok()).map(Text::from).collect()
-            }
-            _ => Vec::new(),
+            Value::Map(_) => Vec::new(),
+            _ => node.items().iter().filter(|item| item.scalar().is_ok()).map(received).collect::<Result<_>>()?,
         };
         app.set(&mut service, key, values, matches!(node.value, Value::List(_)), &node.place)?;
     }
     app.finish(service, context)
+}
+
+fn received(node: &Node) -> Result<Text> {
+    Ok(node.received(numbers::of_pm2)?.as_str().into())
 }
 
 /// Creates a service with the variables from `.env`, which the app would read from its working directory.
@@ -89,29 +102,38 @@ impl App {
         let invalid = |example: &str| place.error(format!("`{key}` is invalid: enter a value such as `{example}`"));
         match key {
             "name" => service.name = value,
-            "script" => self.script = first.clone(),
+            "script" | "exec" => self.script = first.clone(),
             "args" => (self.args, service.args_place) = (words()?, place.clone()),
             "interpreter" | "exec_interpreter" => self.interpreter = Some(value),
-            "interpreter_args" | "node_args" => self.interpreter_args = words()?,
+            "interpreter_args" | "interpreterArgs" | "node_args" => self.interpreter_args = words()?,
             "cwd" => self.directory = Some((value, place.clone())),
             "kill_timeout" => {
                 service.grace_seconds = Some(service::seconds(&format!("{value}ms")).ok_or_else(|| invalid("5000"))?);
             }
             "max_memory_restart" => {
                 let limit = service::quantity(service::bytes(&value).ok_or_else(|| invalid("2G"))?);
-                service.container["resources"] =
-                    json!({ "limits": { "memory": limit }, "requests": { "memory": "0" } });
+                self.memory = Some((limit, place.clone()));
             }
+            "restart_delay" => {
+                let seconds = service::seconds(&format!("{value}ms")).ok_or_else(|| invalid("5000"))?;
+                if seconds > BACKOFF_SECONDS {
+                    service.restart_delay = Some((seconds, place.clone()));
+                }
+            }
+            "exp_backoff_restart_delay" => self.has_backoff = true,
             _ if matches!(
                 (key, &*value),
-                ("autorestart", "true") | ("watch", "false") | ("instances", "1") | ("exec_mode", "fork")
+                ("autorestart" | "autostart", "true")
+                    | ("watch" | "shutdown_with_message", "false")
+                    | ("instances", "1")
+                    | ("exec_mode", "fork")
+                    | ("stop_exit_codes", "")
             ) => {}
             _ => {
                 if matches!(key, "cron" | "cron_restart") {
                     service.cron = Some(value);
                 }
-                let (level, reason) = reason(key);
-                service.report.add(level, place, format!("`{key}` is left out: {reason}"));
+                report(service, key, place);
             }
         }
         Ok(())
@@ -149,10 +171,17 @@ impl App {
         if let Some(repository) = &context.repository {
             supervisor::recognise(&mut service, repository);
         }
-        if service.container.pointer("/resources/limits/memory").is_some() && context.args.memory_limit.is_none() {
-            let message = "`max_memory_restart` becomes a hard limit, also for child processes and the installation: \
-                           if they need more, pass --memory-limit";
-            service.report.warn(&place, message);
+        if self.has_backoff {
+            service.restart_delay = None;
+        }
+        if let Some((limit, place)) = self.memory
+            && context.args.memory_limit.is_none()
+        {
+            let reason = format!(
+                "Kubernetes kills a container at its limit without letting it save, and also counts child processes \
+                 and the installation. To set such a limit, pass `--memory-limit {limit}` or more"
+            );
+            service.report.unsupported(&place, "max_memory_restart", &reason);
         }
         // Make Python's output appear immediately, as it does under pm2.
         service.environment.entry("PYTHONUNBUFFERED".into()).or_insert(Variable { text: "1".into(), place });
@@ -176,27 +205,29 @@ fn split(text: &Text, place: &Place) -> Result<Vec<Text>> {
     }
 }
 
-fn reason(key: &str) -> (Level, &'static str) {
+/// Reports a setting that is not converted. The import only continues if the app works in the same way without it.
+fn report(service: &mut Service, key: &str, place: &Place) {
+    let report = &mut service.report;
     match key {
-        "autorestart"
-        | "no_autorestart"
-        | "min_uptime"
-        | "max_restarts"
-        | "restart_delay"
-        | "exp_backoff_restart_delay" => {
-            (Level::Harmless, "Kubernetes always restarts the container, with a growing delay")
+        "autorestart" | "no_autorestart" | "stop_exit_codes" => {
+            report.unsupported(place, key, "Kubernetes restarts the app whenever it exits");
         }
-        "watch" | "ignore_watch" | "update_env" => {
-            (Level::Harmless, "code and environment variables change only with a new pod")
-        }
-        "instances" | "exec_mode" => (Level::Warning, "one process uses the hotkey"),
+        "instances" => report.unsupported(place, key, "the pod runs the app once"),
         "cron_restart" | "cron" => {
-            (Level::Warning, "`watchdog.restartAfterEpochs` restarts a validator that stops setting weights")
+            let reason = "the pod has no schedule. The watchdog restarts a validator that stops setting weights";
+            report.unsupported(place, key, reason);
         }
-        _ if key.starts_with("env_") => (Level::Warning, "to use the section `env_NAME`, pass `--profile NAME`"),
-        _ if key.contains("log") || key.ends_with("_file") || matches!(key, "time" | "output" | "error") => {
-            (Level::Harmless, "Kubernetes keeps and rotates the logs")
+        "min_uptime" | "max_restarts" => report.needless(place, key, "Kubernetes never stops restarting the app"),
+        "watch" | "ignore_watch" | "watch_delay" | "watch_options" | "ext" | "update_env" | "filter_env" => {
+            report.needless(place, key, "code and environment variables change only with a new pod");
         }
-        _ => (Level::Warning, "import does not convert it"),
+        _ if key.starts_with("env_") && key != "env_file" => {
+            report.left_out(place, key, "to use the section `env_NAME`, pass `--profile NAME`");
+        }
+        _ if key.contains("log") || OF_LOGS.split(' ').any(|known| known == key) => {
+            report.needless(place, key, "Kubernetes keeps and rotates the logs");
+        }
+        _ if OF_PM2.split_whitespace().any(|known| known == key) => report.needless(place, key, "only pm2 needs it"),
+        _ => report.unsupported(place, key, "import does not convert it"),
     }
 }

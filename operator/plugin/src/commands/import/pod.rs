@@ -163,9 +163,8 @@ fn environment(service: &mut Service, hidden: &mut Hidden) -> Vec<Value> {
     let mut plain = Vec::new();
     for (name, variable) in &service.environment {
         if !is_name(name) {
-            service
-                .report
-                .warn(&variable.place, "an environment variable is left out: use letters, digits and `_` in its name");
+            // The name is not shown, because it may be a line of a secret that spans several lines.
+            service.report.unsupported(&variable.place, "environment", "use letters, digits and `_` in this name");
         } else if variable.text.has_secret() {
             hidden.insert(name.clone(), variable.text.reveal());
         } else {

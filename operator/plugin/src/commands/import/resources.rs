@@ -1,6 +1,9 @@
-//! Builds the Kubernetes objects: the Network, Secrets, PVC, and the Validator or Miner.
+//! Builds the Kubernetes objects: the Network, Secrets, and the Validator or Miner.
+//!
+//! The operator creates the PVCs, so that deleting or pruning these objects never deletes data.
 
 use anyhow::{Result, bail, ensure};
+use crds::v1alpha1::annotations::VOLUMES_SIZE;
 use serde_json::{Value, json};
 
 use super::args::Role;
@@ -12,14 +15,14 @@ use super::summary::ImportSummary;
 use super::text::slug;
 use super::volumes::{self, State, Volumes};
 use super::wallet::{self, Wallet};
-use super::{Args, Context, chain, copied, docker, host_services, pod, ports};
+use super::{Args, Context, chain, copied, docker, host_services, pod, ports, process};
 use crate::cluster::kubectl::Kubectl;
 
 const API_VERSION: &str = "mycelium.network/v1alpha1";
 
 pub(super) struct Output {
     pub(super) network: Option<Value>,
-    /// The Secrets and the PVC.
+    /// The Secrets.
     pub(super) objects: Vec<Value>,
     /// The Validator or Miner.
     pub(super) resource: Value,
@@ -34,13 +37,7 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
     let old = OldProgram::of(selection, context);
     let (args, services) = (context.args, &mut selection.services);
     let netuid = netuid(&services[0], args)?;
-    let network = args.network.clone().or(netuid.map(|netuid| format!("netuid-{netuid}")));
-    if network.is_none() {
-        let message = format!("{} does not name the subnet: pass --netuid", context.input());
-        context.report.errors.push(services[0].place.error(message));
-    }
-    warn_of_chain_name(&services[0], context);
-    let network = network.unwrap_or_default();
+    let (network, network_spec) = network(&services[0], netuid, context);
     let endpoints = endpoints(&services[0], context);
     let wallet = wallet::find(&mut services[0], args)?;
     let axon = ports::open(services, selection.role, args)?;
@@ -81,7 +78,7 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
         "wallet": { "name": wallet.name, "hotkey": wallet.hotkey, "path": wallet.path, "mode": mode },
         "state": volumes.state.as_ref().map(|(path, _)| json!({ "path": path, "size": volume_size })),
         "source": source,
-        "watchdog": watchdog(selection.role, volumes.has_database(&pod.names[..selection.programs])),
+        "watchdog": watchdog(selection.role, &volumes, &pod.names[..selection.programs]),
         "updates": if follows_repository { Some(json!({ "versions": versions })) } else { selection.followed.spec(&pod.names) },
         "signer": (!calls.is_empty()).then(|| json!({ "policy": { "otherCalls": calls } })),
         "axon": axon,
@@ -97,15 +94,14 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
         prune(&mut metadata);
         json!({ "apiVersion": version, "kind": kind, "metadata": metadata, field: content })
     };
-    let (mut objects, mut new_network) = (Vec::new(), None);
-    if args.network.is_none() {
-        new_network = Some(object(API_VERSION, "Network", &network, "spec", json!({ "netuid": netuid })));
-    }
+    let new_network = network_spec.map(|spec| object(API_VERSION, "Network", &network, "spec", spec));
+    let mut objects = Vec::new();
     objects.extend(pod.secrets.iter().map(|(name, values)| object("v1", "Secret", name, "stringData", json!(values))));
     objects.extend(login.map(|(name, values)| object("v1", "Secret", &name, "stringData", values)));
-    let claim = json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": volume_size } } });
-    objects.extend(volumes.claim().map(|name| object("v1", "PersistentVolumeClaim", &name, "spec", claim)));
-    let resource = object(API_VERSION, kind, &name, "spec", spec);
+    let mut resource = object(API_VERSION, kind, &name, "spec", spec);
+    if volumes.claim().is_some() {
+        resource["metadata"]["annotations"][VOLUMES_SIZE] = json!(volume_size);
+    }
 
     let steps = Steps {
         workload: format!("{}/{name}", kind.to_lowercase()),
@@ -132,6 +128,24 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
             .collect(),
     };
     Ok(Output { network: new_network, objects, resource, steps, decided })
+}
+
+/// Returns the name of the Network, and its spec unless `--network` selects an existing one.
+fn network(program: &Service, netuid: Option<u16>, context: &mut Context) -> (String, Option<Value>) {
+    warn_of_chain_name(program, context);
+    if let Some(name) = &context.args.network {
+        return (name.clone(), None);
+    }
+    let Some(netuid) = netuid else {
+        let message = format!("{} does not name the subnet: pass --netuid", context.input());
+        context.report.errors.push(program.place.error(message));
+        return (String::new(), None);
+    };
+    // `adopt` reads the chain before it creates anything, so on testnet it needs a Network that exists.
+    if !context.is_running && context.report.defer(chain::uses_testnet(program)) == Some(true) {
+        return (format!("test-{netuid}"), Some(json!({ "netuid": netuid, "chain": chain::testnet() })));
+    }
+    (format!("netuid-{netuid}"), Some(json!({ "netuid": netuid })))
 }
 
 /// Reports a problem if the pod would be pinned to a git commit without the user asking for it. The subnet's own
@@ -177,6 +191,7 @@ fn adapt(
             wallet::set_home(service);
             wallet::set_python_path(service, args, context.is_compose);
         }
+        process::convert(service, is_program, context);
         if !context.is_compose && context.repository.is_none() {
             volumes::keep_home(service, role);
         }
@@ -192,7 +207,7 @@ fn adapt(
             copied::add_volumes(program, &args.copied, clone)?;
         }
     }
-    if context.is_compose && args.with_data {
+    if context.is_compose {
         volumes::keep_scores(&mut services[0], state);
     }
     if context.is_compose && role == Role::Miner {
@@ -252,12 +267,13 @@ fn prune(value: &mut Value) {
 
 /// Builds `spec.watchdog`. Disables `restoreFiles` if there is a database, which would no longer match the restored
 /// files.
-fn watchdog(role: Role, has_database: bool) -> Value {
+fn watchdog(role: Role, volumes: &Volumes, programs: &[String]) -> Value {
     let mut watchdog = Value::Null;
-    if role == Role::Validator {
+    // This is the default for a pod with a PVC. Without one, the scores are in a directory of the host.
+    if role == Role::Validator && volumes.state.is_none() && volumes.claim().is_none() {
         watchdog["restartBeforeCutoff"] = json!(true);
     }
-    if has_database {
+    if volumes.has_database(programs) {
         watchdog["restoreFiles"] = json!(false);
     }
     watchdog

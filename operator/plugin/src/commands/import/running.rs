@@ -70,7 +70,7 @@ pub(crate) struct Imported {
     pub(crate) resource: Resource,
     /// The Network to create, or `None` if the user has named an existing Network.
     pub(crate) network: Option<Value>,
-    /// The Secrets and the PVC that the resource needs.
+    /// The Secrets that the resource needs.
     pub(crate) objects: Vec<Value>,
     pub(crate) decided: ImportSummary,
     /// `validator/NAME` or `miner/NAME`.
@@ -91,7 +91,7 @@ impl Running {
         self.check_flags(args)?;
         let others = args.service.iter().filter(|name| **name != self.name).cloned();
         let service = [self.name.clone()].into_iter().chain(others).collect();
-        let args = &Args { service, with_data: true, ..args.clone() };
+        let args = &Args { service, ..args.clone() };
         let mut guard = Guard::new(args);
         self.convert(kubectl, args, &mut guard).map_err(|error| anyhow!(guard.redact(&format!("{error:#}"))))
     }
@@ -102,6 +102,7 @@ impl Running {
             ("--profile", !args.profile.is_empty(), "adopt reads the running configuration"),
             ("--project-name", args.project_name.is_some(), "adopt takes the project from the name PROJECT/SERVICE"),
             ("--wait-for-state", args.wait_for_state, "adopt copies all data"),
+            ("--with-data=false", !args.with_data && !args.wait_for_state, "adopt copies all data"),
             ("--git", args.git.is_some(), "adopt uses the clone's repository"),
             (
                 "--env-file",

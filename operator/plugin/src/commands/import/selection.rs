@@ -78,7 +78,7 @@ pub(super) fn select(mut others: Vec<Service>, start: &Place, context: &mut Cont
             }
             updaters.push(service);
         } else if service.image_is("autoheal") {
-            report.left_out(place, name, "it needs Docker. A `livenessProbe` restarts a container that is not healthy");
+            report.unsupported(place, name, "it needs Docker. A `livenessProbe` restarts an unhealthy container");
         } else if service.image_is("subtensor") {
             report.left_out(place, name, "the pod uses the Network's chain");
         } else if uses_wallet(&service) || (service.image.is_none() && service.build.is_none()) {

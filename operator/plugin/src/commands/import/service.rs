@@ -52,6 +52,11 @@ pub(super) struct Service {
     /// The PID of the service's first process, if it is running on this host.
     pub(super) pid: Option<u32>,
     pub(super) grace_seconds: Option<u32>,
+    /// The location of `init: true`, if the service has it.
+    pub(super) init: Option<Place>,
+    pub(super) stop_signal: Option<(String, Place)>,
+    /// The seconds that pm2 waits before it restarts the app, if Kubernetes would restart it much sooner.
+    pub(super) restart_delay: Option<(u32, Place)>,
     /// Container fields that need no further conversion.
     pub(super) container: Value,
     /// The pod fields that the service needs set to true, such as `hostPID`.
@@ -87,6 +92,9 @@ impl Service {
             named_paths: BTreeMap::new(),
             pid: None,
             grace_seconds: None,
+            init: None,
+            stop_signal: None,
+            restart_delay: None,
             container: json!({}),
             host_namespaces: Vec::new(),
             needs_host_access: false,
@@ -141,13 +149,13 @@ impl Service {
         self.image.as_ref().and_then(|image| image.rsplit('/').next()).is_some_and(|name| name.contains(word))
     }
 
-    /// Returns whether to keep a setting that gives access to the Kubernetes node. If not, adds a warning.
+    /// Returns whether to keep a setting that gives access to the Kubernetes node. If not, reports it.
     pub(super) fn keeps_host_access(&mut self, is_allowed: bool, place: &Place, what: &str) -> bool {
         self.needs_host_access |= is_allowed;
         if !is_allowed {
             let reason =
                 "it gives access to the Kubernetes node, and so to hotkeys. To accept that, pass --allow-host-access";
-            self.report.left_out(place, what, reason);
+            self.report.unsupported(place, what, reason);
         }
         is_allowed
     }

@@ -9,6 +9,8 @@ use std::rc::Rc;
 
 use anyhow::{Context as _, Error, Result, anyhow, ensure};
 
+use crate::output::flag;
+
 /// The maximum size of an input file, equal to the size limit of a Secret. Real files are a few kilobytes.
 pub(super) const MAX_BYTES: usize = 1 << 20;
 /// The maximum size of `pm2 jlist` output, which lists every pm2 process on the host, at about 7 KB each.
@@ -80,6 +82,8 @@ pub(super) enum Level {
 pub(super) struct Report {
     pub(super) messages: BTreeSet<(Level, Place, String)>,
     pub(super) errors: Vec<Error>,
+    /// The settings whose meaning the pod cannot keep, each with its name and the reason.
+    pub(super) unsupported: BTreeSet<(Place, String, String)>,
 }
 
 impl Report {
@@ -102,6 +106,24 @@ impl Report {
 
     pub(super) fn left_out(&mut self, place: &Place, what: &str, reason: &str) {
         self.warn(place, format!("`{what}` is left out: {reason}"));
+    }
+
+    /// Records a setting whose meaning the pod cannot keep. `what` is its name for `--drop`.
+    pub(super) fn unsupported(&mut self, place: &Place, what: &str, reason: &str) {
+        self.unsupported.insert((place.clone(), what.into(), reason.into()));
+    }
+
+    /// Turns each unsupported setting into an error, unless the user has chosen to drop it.
+    pub(super) fn reject_unsupported(&mut self, dropped: &[String]) {
+        for (place, what, reason) in std::mem::take(&mut self.unsupported) {
+            if dropped.contains(&what) {
+                self.left_out(&place, &what, &reason);
+            } else {
+                let drop = flag("--drop", &what);
+                let message = format!("`{what}` cannot be kept: {reason}.\nTo continue without it, pass `{drop}`");
+                self.errors.push(place.error(message));
+            }
+        }
     }
 
     /// Adds a note, shown only with `--verbose`, that `what` is left out and that the subnet's code does not need it.

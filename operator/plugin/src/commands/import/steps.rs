@@ -121,13 +121,15 @@ pub(super) fn lines(workloads: &[Steps], kubectl: &Kubectl, args: &Args) -> Vec<
         .map(|port| format!("opens: {}", port.description))
         .collect();
     if !args.with_data && !args.wait_for_state {
-        lines.push(
-            "The pod will start without the old files. If they include scores or other data, \
-             import again with --with-data."
-                .into(),
-        );
+        lines.push("The pod starts with empty volumes, unless it has run in the cluster before.".into());
     } else if workloads.len() > 1 {
         lines.push("To keep the other miners serving, stop, copy and start one miner at a time.".into());
+    }
+    if args.with_data {
+        lines.push("If it already runs in the cluster, only apply the output.".into());
+        lines.push(
+            "If it has never run anywhere, there is nothing to copy: import again with --with-data=false.".into(),
+        );
     }
     let mut steps: Vec<Step> = Vec::new();
     for (title, commands) in workloads.iter().flat_map(|workload| workload.steps(kubectl, args)) {
@@ -185,7 +187,7 @@ impl Steps {
             Some(state) if args.wait_for_state => steps.extend([
                 stop,
                 (
-                    "Pack its scores. Other volumes start empty, unless you import with --with-data:",
+                    "Pack its scores. Other volumes start empty, unless you import without --wait-for-state:",
                     vec![self.pack(state)],
                 ),
                 (

@@ -52,6 +52,9 @@ pub(super) fn line(output: &Output) -> String {
         },
         format!("image {}", output::short_image(image)),
     ];
+    if output.network.as_ref().is_some_and(|network| network["spec"]["chain"].is_object()) {
+        parts.push("on testnet".into());
+    }
     if spec["source"].is_object() {
         let packages = spec["source"]["initialRequirements"].as_array().map_or(0, Vec::len);
         parts.push(match spec["updates"]["versions"].as_str() {

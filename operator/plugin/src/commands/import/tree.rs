@@ -14,8 +14,10 @@ pub(super) struct Node {
 #[derive(Clone)]
 pub(super) enum Value {
     Null,
-    /// A string, `true`, `false`, or a number as it is written.
+    /// A string, `true`, `false`, or a number in JavaScript.
     Scalar(String),
+    /// An unquoted YAML value that starts like a number or a date, as it is written.
+    Numeric(String),
     List(Vec<Node>),
     Map(Vec<(String, Node)>),
 }
@@ -30,7 +32,7 @@ impl Node {
     pub(super) fn size(&self) -> usize {
         1 + match &self.value {
             Value::Null => 0,
-            Value::Scalar(text) => text.len(),
+            Value::Scalar(text) | Value::Numeric(text) => text.len(),
             Value::List(items) => items.iter().map(Self::size).sum(),
             Value::Map(entries) => entries.iter().map(|(key, node)| key.len() + node.size()).sum(),
         }
@@ -56,9 +58,19 @@ impl Node {
 
     pub(super) fn scalar(&self) -> Result<&str> {
         match &self.value {
-            Value::Scalar(text) => Ok(text),
+            Value::Scalar(text) | Value::Numeric(text) => Ok(text),
             _ => Err(self.place.error("a single value is expected here: enter one, in quotes if it contains `: `")),
         }
+    }
+
+    /// Returns a value as a program receives it in an environment variable or argument. `spell` formats a number.
+    pub(super) fn received(&self, spell: fn(&str) -> Option<String>) -> Result<String> {
+        let Value::Numeric(written) = &self.value else { return Ok(self.scalar()?.into()) };
+        let is_timestamp = written.parse::<jiff::Timestamp>().is_ok();
+        if is_timestamp || jiff::civil::Date::strptime("%Y-%m-%d", written).is_ok() {
+            return Err(self.place.error("YAML reads this value as a date, and changes its format: put it in quotes"));
+        }
+        Ok(spell(written).unwrap_or_else(|| written.clone()))
     }
 
     pub(super) fn entries(&self) -> Result<&[(String, Self)]> {

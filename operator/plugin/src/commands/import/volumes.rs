@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::args::Role;
 use super::service::{Mount, Service, Source, quantity};
 use super::settings::{self, WalletMount};
-use super::source::{Level, on_disk};
+use super::source::{Level, MAX_BYTES, on_disk};
 use super::text::slug;
 use super::{Args, docker};
 use crate::output::flag;
@@ -149,6 +149,7 @@ impl Volumes {
             {
                 Kind::MoreData
             }
+            Kind::Files { .. } if self.copies_files && !fits_secret(&on_disk(&path)) => Kind::MoreData,
             Kind::Code if self.with_data => {
                 service.report.warn(&mount.place, "the pod gets a copy of this source code, which no update changes");
                 Kind::MoreData
@@ -161,11 +162,18 @@ impl Volumes {
                 service.report.left_out(
                     &mount.place,
                     "volumes",
-                    "this directory contains source code. Build it into the image, or copy it with --with-data",
+                    "this directory contains source code. Build it into the image, or import with its data",
                 );
                 return None;
             }
-            Kind::System if !service.keeps_host_access(self.allow_host_access, &mount.place, "volumes") => return None,
+            Kind::System if !self.allow_host_access && is_expendable(mount) => {
+                let reason = "the pod only gets the host's files with --allow-host-access";
+                service.report.left_out(&mount.place, &mount.target, reason);
+                return None;
+            }
+            Kind::System if !service.keeps_host_access(self.allow_host_access, &mount.place, &mount.target) => {
+                return None;
+            }
             Kind::System => (host_path(mount, &path), None),
             Kind::Log if self.allow_host_access => (host_path(mount, &path), None),
             Kind::Empty(source) => (json!({ "emptyDir": source }), None),
@@ -254,6 +262,22 @@ pub(super) fn choose_state(services: &[Service]) -> Option<State> {
     }
 }
 
+/// Returns whether a Secret can hold a file or directory. It has a size limit, and no subdirectories.
+fn fits_secret(path: &Path) -> bool {
+    let files: Vec<PathBuf> = match fs::read_dir(path) {
+        Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),
+        Err(_) => vec![path.into()],
+    };
+    let bytes: u64 = files.iter().filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum();
+    bytes <= MAX_BYTES as u64 && !files.iter().any(|file| file.is_dir())
+}
+
+/// Returns whether the import can continue without this host mount: the time zone, or the Docker socket, which
+/// [`docker::connect`] has already asked about.
+fn is_expendable(mount: &Mount) -> bool {
+    docker::is_socket(mount) || matches!(&*mount.target, "/etc/localtime" | "/etc/timezone")
+}
+
 fn volume_name(container: &str, mount: &Mount) -> String {
     slug(&format!("{container}{}", mount.target), 50).replace("mycelium-", "")
 }
@@ -291,10 +315,8 @@ pub(super) fn keep_home(app: &mut Service, role: Role) {
 pub(super) fn mention_cache(miner: &mut Service) {
     let path = CACHE.replacen('~', home(miner).trim_end_matches('/'), 1);
     if !miner.mounts.iter().any(|mount| mount.target.contains("cache") || Path::new(&path).starts_with(&mount.target)) {
-        let message = format!(
-            "if the miner downloads models, each restart repeats that: pass `--with-data {}`",
-            flag("--keep-path", &path)
-        );
+        let message =
+            format!("if the miner downloads models, each restart repeats that: pass `{}`", flag("--keep-path", &path));
         miner.report.warn(&miner.place, message);
     }
 }

@@ -1,7 +1,7 @@
 //! Parses YAML with anchors and merge keys.
 //!
-//! It reads the events from serde-saphyr's parser directly. Through serde, `1.10` and `0755` would become numbers and
-//! lose their spelling, and errors would quote lines, which can contain secrets.
+//! It reads the events from serde-saphyr's parser directly. Through serde, `1.10` and `0755` would become numbers by
+//! other rules than those of Compose or pm2, and errors would quote lines, which can contain secrets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,6 +44,9 @@ impl<'a> Reader<'a> {
                 let value = match (style, &*text) {
                     (ScalarStyle::Plain, "" | "~" | "null" | "Null" | "NULL") => Value::Null,
                     (ScalarStyle::Plain, "True" | "TRUE" | "False" | "FALSE") => Value::Scalar(text.to_lowercase()),
+                    (ScalarStyle::Plain, _) if tag.is_none() && text.starts_with(starts_number) => {
+                        Value::Numeric(text.into())
+                    }
                     _ => Value::Scalar(text.into()),
                 };
                 (value, anchor, tag)
@@ -111,6 +114,10 @@ impl<'a> Reader<'a> {
         merged.extend(entries);
         Ok(Value::Map(merged))
     }
+}
+
+fn starts_number(c: char) -> bool {
+    c.is_ascii_digit() || "+-.".contains(c)
 }
 
 /// Counts a copy of `node` against the size and depth limits, before the copy is made.

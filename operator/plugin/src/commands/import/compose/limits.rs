@@ -1,5 +1,7 @@
 //! Reads a Compose service's resource limits and privileges.
 
+use std::fs;
+
 use anyhow::Result;
 use serde_json::json;
 
@@ -25,6 +27,15 @@ impl Reader<'_, '_> {
                     self.service.container["resources"]["limits"][GPU] = json!("1");
                 }
             }
+            "runtime" if self.string(node)? == "runc" => {}
+            "runtime" if self.context.args.runtime_class.is_some() => {
+                self.needless(node, key, "--runtime-class replaces it");
+            }
+            "runtime" => self.unsupported(node, key, "select this runtime for the whole pod with --runtime-class"),
+            "scale" => self.replicas(key, node)?,
+            "memswap_limit" | "mem_swappiness" => self.needless(node, key, "pods do not use swap"),
+            "ulimits" => self.ulimits(node)?,
+            "security_opt" => node.items().iter().try_for_each(|option| self.security_option(option))?,
             "user" => self.user(node)?,
             "read_only" => {
                 self.service.container["securityContext"]["readOnlyRootFilesystem"] = json!(self.flag(node)?);
@@ -46,6 +57,7 @@ impl Reader<'_, '_> {
                     self.service.host_namespaces.push(if key == "pid" { "hostPID" } else { "hostIPC" });
                 }
             }
+            "ipc" => self.needless(node, key, "the containers share the pod's IPC namespace"),
             _ => return Ok(false),
         }
         Ok(true)
@@ -58,9 +70,47 @@ impl Reader<'_, '_> {
     fn capability(&mut self, list: &str, node: &Node) -> Result<()> {
         let name = self.string(node)?.to_uppercase();
         let name = name.trim_start_matches("CAP_");
-        if list == "drop" || !HOST_CAPABILITIES.contains(&name) || self.keeps(node, &format!("cap_add: {name}")) {
+        if list == "drop" || !HOST_CAPABILITIES.contains(&name) || self.keeps(node, &format!("cap_add.{name}")) {
             let names = &mut self.service.container["securityContext"]["capabilities"][list];
             *names = names.as_array().into_iter().flatten().cloned().chain([json!(name)]).collect();
+        }
+        Ok(())
+    }
+
+    fn replicas(&mut self, key: &str, node: &Node) -> Result<()> {
+        if self.number::<u16>(node)? != 1 {
+            self.unsupported(node, key, "the pod runs each service once");
+        }
+        Ok(())
+    }
+
+    fn ulimits(&mut self, node: &Node) -> Result<()> {
+        for (name, node) in node.entries()? {
+            let what = format!("ulimits.{name}");
+            if matches!(name.as_str(), "nofile" | "nproc" | "core") {
+                self.needless(
+                    node,
+                    &what,
+                    "pods inherit this limit from their container runtime, and k3s sets it high",
+                );
+            } else {
+                self.unsupported(node, &what, "set it for the container runtime of the Kubernetes node");
+            }
+        }
+        Ok(())
+    }
+
+    fn security_option(&mut self, node: &Node) -> Result<()> {
+        match &*self.string(node)?.replace(':', "=") {
+            "no-new-privileges" | "no-new-privileges=true" => {
+                self.service.container["securityContext"]["allowPrivilegeEscalation"] = json!(false);
+            }
+            "seccomp=unconfined" => {
+                self.service.container["securityContext"]["seccompProfile"] = json!({ "type": "Unconfined" });
+            }
+            // Docker adds the second option itself, for example to a privileged container.
+            "no-new-privileges=false" | "label=disable" => {}
+            _ => self.unsupported(node, "security_opt", UNKNOWN),
         }
         Ok(())
     }
@@ -69,7 +119,7 @@ impl Reader<'_, '_> {
         for (field, id) in ["runAsUser", "runAsGroup"].into_iter().zip(self.string(node)?.split(':')) {
             match if id == "root" { Ok(0) } else { id.parse::<i32>() } {
                 Ok(id) if id >= 0 => self.service.container["securityContext"][field] = json!(id),
-                _ => self.left_out(node, "user", "Kubernetes needs numbers, such as `1000:1000`"),
+                _ => self.unsupported(node, "user", "Kubernetes needs numbers, such as `1000:1000`"),
             }
         }
         Ok(())
@@ -96,7 +146,21 @@ impl Reader<'_, '_> {
     }
 
     fn deploy(&mut self, node: &Node) -> Result<()> {
-        self.only(node, "deploy", &["resources"]);
+        // The pod always restarts its containers, and only Swarm reads the last five keys.
+        let known = [
+            "resources",
+            "replicas",
+            "restart_policy",
+            "mode",
+            "labels",
+            "placement",
+            "update_config",
+            "rollback_config",
+        ];
+        self.only(node, "deploy", &known);
+        if let Some(replicas) = node.get("replicas") {
+            self.replicas("deploy.replicas", replicas)?;
+        }
         let Some(resources) = node.get("resources") else { return Ok(()) };
         self.only(resources, "deploy.resources", &["limits", "reservations"]);
         for (key, bound) in [("limits", "limits"), ("reservations", "requests")] {
@@ -104,7 +168,7 @@ impl Reader<'_, '_> {
                 match kind.as_str() {
                     "memory" | "cpus" => self.resource(bound, kind, node)?,
                     "devices" => node.items().iter().try_for_each(|request| self.gpus(request))?,
-                    _ => self.left_out(node, &format!("deploy.resources.{key}.{kind}"), UNKNOWN),
+                    _ => self.unsupported(node, &format!("deploy.resources.{key}.{kind}"), UNKNOWN),
                 }
             }
         }
@@ -117,6 +181,11 @@ impl Reader<'_, '_> {
         let count = count.map(|count| self.string(count)).transpose()?.and_then(|count| count.parse().ok());
         let ids = node.get("device_ids").map(|ids| self.strings(ids)).transpose()?;
         let count = count.or(ids.map(|ids| ids.join(",").split(',').count())).unwrap_or_else(|| {
+            if self.context.is_running
+                && let Ok(gpus) = fs::read_dir("/proc/driver/nvidia/gpus")
+            {
+                return gpus.count();
+            }
             if self.context.args.gpus.is_none() {
                 let message =
                     "Kubernetes cannot give a container all GPUs, so it gets one: set `count`, or pass --gpus";

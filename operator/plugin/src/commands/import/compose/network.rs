@@ -7,6 +7,7 @@ use anyhow::Result;
 use super::Reader;
 use crate::commands::import::ports;
 use crate::commands::import::service::Condition;
+use crate::commands::import::source::Level;
 use crate::commands::import::tree::Node;
 use crate::output::flag;
 
@@ -20,6 +21,10 @@ impl Reader<'_, '_> {
             "container_name" | "hostname" => {
                 let name = self.string(node)?;
                 self.service.host_names.push(name);
+                if key == "hostname" {
+                    let message = "`hostname` only resolves: the container's own host name is the name of the pod";
+                    self.service.report.add(Level::Notice, &node.place, message);
+                }
             }
             "networks" => {
                 for (name, network) in self.named(node)? {
@@ -38,8 +43,13 @@ impl Reader<'_, '_> {
             }
             "extra_hosts" => self.extra_hosts(node)?,
             "network_mode" => {
-                self.service.is_on_host_network = self.string(node)? == "host";
-                self.needless(node, key, "the containers share the pod's network");
+                let mode = self.string(node)?;
+                self.service.is_on_host_network = mode == "host";
+                if matches!(&*mode, "host" | "bridge" | "default") || mode.starts_with("service:") {
+                    self.needless(node, key, "the containers share the pod's network");
+                } else {
+                    self.unsupported(node, key, "all containers share the pod's network, and can reach the internet");
+                }
             }
             _ => return Ok(false),
         }
@@ -47,8 +57,8 @@ impl Reader<'_, '_> {
     }
 
     fn port(&mut self, node: &Node) -> Result<()> {
-        self.only(node, "ports", &["target", "published", "host_ip", "protocol"]);
-        let mut field = |key: &str| node.get(key).map_or(Ok(String::new()), |node| self.string(node));
+        self.only(node, "ports", &["target", "published", "host_ip", "protocol", "mode", "name", "app_protocol"]);
+        let mut field = |key| self.field(node, key);
         let text = if node.is_map() {
             format!("{}:{}:{}/{}", field("host_ip")?, field("published")?, field("target")?, field("protocol")?)
         } else {
@@ -69,7 +79,7 @@ impl Reader<'_, '_> {
                     "a pod has no `host-gateway`. Pass `{}` with the address of your machine",
                     flag("--add-host", &format!("{name}=ADDRESS"))
                 );
-                self.left_out(entry, "extra_hosts", &reason);
+                self.unsupported(entry, "extra_hosts", &reason);
             }
         }
         Ok(())

@@ -39,11 +39,22 @@ impl Reader<'_, '_> {
             let source = self.source(node, source, target, source.starts_with(['.', '/', '~']));
             return self.mount(node, source, target, options.split(',').any(|option| option == "ro"));
         }
-        self.only(node, "volumes", &["type", "source", "target", "read_only", "tmpfs"]);
+        self.only(
+            node,
+            "volumes",
+            &["type", "source", "target", "read_only", "tmpfs", "consistency", "bind", "volume"],
+        );
+        if let Some(options) = node.get("volume") {
+            self.only(options, "volumes.volume", &["nocopy", "labels"]);
+        }
         let mut field = |key| {
             node.get(key).map_or(Ok(String::new()), |node| self.expand(node, Scope::HostPath).map(|text| text.reveal()))
         };
         let (kind, source, target) = (field("type")?, field("source")?, field("target")?);
+        if !matches!(&*kind, "" | "bind" | "volume" | "tmpfs") {
+            self.unsupported(node, &target, "import only converts mounts of the types `bind`, `volume` and `tmpfs`");
+            return Ok(());
+        }
         let source = if kind == "tmpfs" {
             Source::Memory(
                 node.get("tmpfs").and_then(|tmpfs| tmpfs.get("size")).map(|size| self.bytes(size)).transpose()?,
@@ -63,7 +74,7 @@ impl Reader<'_, '_> {
         }
     }
 
-    fn mount(&mut self, node: &Node, source: Source, target: &str, is_read_only: bool) -> Result<()> {
+    pub(super) fn mount(&mut self, node: &Node, source: Source, target: &str, is_read_only: bool) -> Result<()> {
         // Users write `~/.bittensor:~/.bittensor`, where the second `~` means the container's home directory.
         let written = node.get("target").unwrap_or(node).scalar().unwrap_or_default();
         if target.starts_with("~/")

@@ -7,25 +7,30 @@ use std::str::FromStr;
 use anyhow::Result;
 
 use super::{Reader, UNKNOWN};
-use crate::commands::import::service;
 use crate::commands::import::source::Place;
 use crate::commands::import::text::Text;
-use crate::commands::import::tree::Node;
+use crate::commands::import::tree::{Node, Value};
 use crate::commands::import::variables::Scope;
+use crate::commands::import::{numbers, service};
 
 impl Reader<'_, '_> {
-    pub(super) fn left_out(&mut self, node: &Node, key: &str, reason: &str) {
-        self.service.report.left_out(&node.place, key, reason);
+    pub(super) fn unsupported(&mut self, node: &Node, key: &str, reason: &str) {
+        self.service.report.unsupported(&node.place, key, reason);
     }
 
     pub(super) fn needless(&mut self, node: &Node, key: &str, reason: &str) {
         self.service.report.needless(&node.place, key, reason);
     }
 
-    /// Warns about the keys of a mapping that are not in `known`.
+    /// Reports the keys of a mapping that are not in `known`.
     pub(super) fn only(&mut self, node: &Node, parent: &str, known: &[&str]) {
-        for (key, node) in node.entries().unwrap_or_default().iter().filter(|(key, _)| !known.contains(&key.as_str())) {
-            self.left_out(node, &format!("{parent}.{key}"), UNKNOWN);
+        for (key, node) in node
+            .entries()
+            .unwrap_or_default()
+            .iter()
+            .filter(|(key, _)| !known.contains(&key.as_str()) && !key.starts_with("x-"))
+        {
+            self.unsupported(node, &format!("{parent}.{key}"), UNKNOWN);
         }
     }
 
@@ -40,6 +45,11 @@ impl Reader<'_, '_> {
     /// Reads a value as plain text, for a field that cannot refer to a Secret.
     pub(super) fn string(&mut self, node: &Node) -> Result<String> {
         Ok(self.text(node)?.reveal())
+    }
+
+    /// Reads a key of a mapping as plain text, which is empty if the key is missing.
+    pub(super) fn field(&mut self, node: &Node, key: &str) -> Result<String> {
+        node.get(key).filter(|node| !node.is_null()).map_or(Ok(String::new()), |node| self.string(node))
     }
 
     pub(super) fn strings(&mut self, node: &Node) -> Result<Vec<String>> {
@@ -79,7 +89,13 @@ impl Reader<'_, '_> {
     pub(super) fn pairs(&mut self, node: &Node) -> Vec<(String, Option<Text>, Place)> {
         let mut pairs = Vec::new();
         for (name, node) in node.entries().unwrap_or_default() {
-            let text = (!node.is_null()).then(|| self.text(node)).transpose();
+            let text = match node.value {
+                Value::Null => Ok(None),
+                Value::Numeric(_) => node
+                    .received(numbers::of_compose)
+                    .and_then(|text| self.context.variables.expand(&text, Scope::Value, &node.place).map(Some)),
+                _ => self.text(node).map(Some),
+            };
             pairs.extend(self.service.report.defer(text).map(|text| (name.clone(), text, node.place.clone())));
         }
         for item in node.items().iter().filter(|_| !node.is_map()) {

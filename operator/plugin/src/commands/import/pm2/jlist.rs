@@ -16,7 +16,7 @@ use crate::commands::import::service::Service;
 use crate::commands::import::source::{Level, Place};
 use crate::commands::import::text::{Origin, Text};
 use crate::commands::import::variables::{Variable, is_name};
-use crate::commands::import::{Args, Context, git};
+use crate::commands::import::{Args, Context, git, numbers};
 use crate::host::processes;
 
 /// Environment variables that belong to the host, the login session or pm2. A trailing `*` matches any text.
@@ -27,6 +27,10 @@ const OF_HOST: &str = "_ _CE_* BASH* COLORTERM CONDA_* CUDA_HOME CUDA_VISIBLE_DE
 /// The names of pm2's own settings, which an app inherits as environment variables if another pm2 app starts it.
 const OF_PARENT: &str = "pm_* axm_* exec_* kill_retry_time restart_time args automation autorestart autostart created_at cwd env exit_code filter_env instance_var \
     instances km_link merge_logs name namespace node_args pmx status treekill unstable_restarts username version vizion* watch windowsHide";
+
+/// The settings that change how an app runs, apart from its command and `stop_exit_codes`.
+const SETTINGS: &str = "kill_timeout max_memory_restart cron_restart restart_delay exp_backoff_restart_delay autorestart \
+    instances shutdown_with_message";
 
 #[derive(Deserialize)]
 struct Entry {
@@ -123,7 +127,8 @@ fn choose(all: &[Process], start: &Place, args: &Args) -> Result<PathBuf> {
 fn scalar(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
-        Value::Number(_) | Value::Bool(_) => Some(value.to_string()),
+        Value::Number(number) => numbers::of_pm2(&number.to_string()),
+        Value::Bool(_) => Some(value.to_string()),
         _ => None,
     }
 }
@@ -159,10 +164,13 @@ impl Process {
         let (mut service, mut app) = (super::start(place, &of_pm2, context)?, self.app(place));
         let of_files: Vec<_> = service.environment.values().map(|variable| variable.text.reveal()).collect();
         service.name.clone_from(&self.name);
-        for key in ["kill_timeout", "max_memory_restart", "cron_restart"] {
+        for key in SETTINGS.split_whitespace() {
             if let Some(value) = self.setting(key) {
                 app.set(&mut service, key, vec![value.as_str().into()], false, place)?;
             }
+        }
+        if !self.words("stop_exit_codes").is_empty() {
+            super::report(&mut service, "stop_exit_codes", place);
         }
         let interpreter = Path::new(self.fields["exec_interpreter"].as_str().unwrap_or_default());
         service
@@ -202,6 +210,7 @@ impl Process {
             interpreter_args: texts("node_args"),
             args: texts("args"),
             directory: Some((self.pm_cwd.to_string_lossy().into(), place.clone())),
+            ..App::default()
         };
         let directory = script.parent().unwrap_or(script);
         let is_in_environment = directory.join("python").exists() || directory.to_string_lossy().ends_with("venv/bin");

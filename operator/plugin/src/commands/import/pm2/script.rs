@@ -129,6 +129,7 @@ fn started(mut words: impl Iterator<Item = Text>, place: &Place, context: &mut C
     let text = source::read(&path).with_context(|| place.to_string())?;
     context.variables.charge(text.len()).map_err(|error| place.error(error))?;
     context.report.messages.append(&mut service.report.messages);
+    context.report.unsupported.append(&mut service.report.unsupported);
     let mut services = super::services(&document(&text, &Place::start(path))?, &profiles, context)?;
     services
         .retain(|service| only.as_ref().is_none_or(|names| names.split(',').any(|name| name.trim() == service.name)));

@@ -11,7 +11,7 @@ module.exports = {
       env_production: { WORKERS: 16 },
       min_uptime: '5m', /* as the subnet recommends */
       max_restarts: 5,
-      max_memory_restart: '4G',
+      restart_delay: 5000,
     },
     { name: 'updater', script: 'scripts/update.sh', interpreter: 'bash', args: ['--every', '60'] },
   ],
