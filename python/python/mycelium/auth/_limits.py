@@ -38,7 +38,7 @@ class Limits:
         if max_bytes is not None:
             self._max_bytes = _arguments.integer("max_response_bytes", max_bytes, 2**63 - 1, 1)
         self._outer = outer
-        self._end: float | None = None
+        self._start: float | None = None
         self._received = 0
         self._scope: anyio.CancelScope | None = None
 
@@ -48,11 +48,19 @@ class Limits:
     def seconds_left(self) -> float:
         """Start the clock if necessary, and return the remaining time. Raises `httpx.ReadTimeout` if none is left."""
         now = time.monotonic()
-        if self._end is None:
-            self._end = now + self._seconds
-        if now >= self._end:
+        if self._start is None:
+            self._start = now
+        left = self._start + self._allowed_seconds() - now
+        if left <= 0:
             raise self._timed_out()
-        return min(self._end - now, self._outer.seconds_left() if self._outer else math.inf)
+        return min(left, self._outer.seconds_left() if self._outer else math.inf)
+
+    def _allowed_seconds(self) -> float:
+        return self._seconds
+
+    def _update_scope(self) -> None:
+        if self._scope is not None:
+            self._scope.deadline = anyio.current_time() + self.seconds_left()
 
     def shorten(self, timeout: float | None) -> float | None:
         """Return the timeout for one operation on a socket."""
@@ -63,7 +71,7 @@ class Limits:
         """Raise an error if a body that has reached this size is too large or too late."""
         self.seconds_left()
         if size > self._max_bytes:
-            raise _rejected(f"it is larger than {self._max_bytes} bytes", "response_too_large")
+            raise rejected(f"it is larger than {self._max_bytes} bytes", "response_too_large")
 
     def count(self, data: bytes) -> bytes:
         """Count bytes from the socket. Redirects and event hooks read bodies before `limit_response` sees them."""
@@ -131,8 +139,7 @@ class Limits:
         elif event in ("connection.connect_tcp.complete", "connection.start_tls.complete"):
             _Connection.of(info["return_value"])
         elif event == "http11.send_request_headers.started":
-            if self._scope is not None:
-                self._scope.deadline = anyio.current_time() + self.seconds_left()
+            self._update_scope()
             _sending.set(self)
         elif event in ("http11.receive_response_headers.started", "http11.response_closed.started"):
             _sending.set(None)
@@ -142,15 +149,16 @@ class Limits:
     def _check_headers(self, headers: httpx.Headers) -> None:
         # httpx decompresses without a limit, and a few nested kilobytes can expand to many gigabytes.
         if self._max_bytes < math.inf and is_compressed(headers):
-            raise _rejected("it is compressed, although the request did not allow that", "response_compressed")
+            raise rejected("it is compressed, although the request did not allow that", "response_compressed")
         # These two make httpx raise errors that are not its own.
         if "Location" in headers and not _is_url(headers["Location"]):
-            raise _rejected("its Location header is not a valid URL", "response_invalid")
+            raise rejected("its Location header is not a valid URL", "response_invalid")
         if not headers.get("Set-Cookie", "").isascii():
-            raise _rejected("its Set-Cookie header is not ASCII", "response_invalid")
+            raise rejected("its Set-Cookie header is not ASCII", "response_invalid")
 
     def _timed_out(self, request: httpx.Request | None = None) -> httpx.ReadTimeout:
-        return httpx.ReadTimeout(f"the response was not complete within {self._seconds:g} seconds", request=request)
+        message = f"the response was not complete within {self._allowed_seconds():.4g} seconds"
+        return httpx.ReadTimeout(message, request=request)
 
 
 class LimitedClient:
@@ -249,5 +257,10 @@ def _is_url(location: str) -> bool:
     return bool(url.host or not url.scheme) and 0 <= (url.port or 0) <= 65535
 
 
-def _rejected(cause: str, reason: str) -> AuthError:
-    return AuthError(f"the peer's response was rejected: {cause}", reason=reason)
+class ResponseError(AuthError, httpx.RequestError):
+    """Code that was written for Fiber catches only httpx's errors, and a miner must not be able to crash it."""
+
+
+def rejected(cause: str, reason: str) -> AuthError:
+    """The error for a response that is invalid or exceeds a limit."""
+    return ResponseError(f"the peer's response was rejected: {cause}", reason=reason)

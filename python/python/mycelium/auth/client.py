@@ -10,7 +10,8 @@ import httpx
 
 from mycelium import _native
 from mycelium.auth import _envelope, _exchange, sealed
-from mycelium.auth._limits import Limits, is_compressed
+from mycelium.auth._default_limits import CallLimits
+from mycelium.auth._limits import is_compressed
 from mycelium.constants import EXCHANGE_SYMMETRIC_KEY_ENDPOINT, NONCE, PUBLIC_ENCRYPTION_KEY_ENDPOINT
 from mycelium.errors import ArgumentError, AuthError
 from mycelium.keypair import KeypairLike, Wallet, hotkey_of
@@ -41,7 +42,7 @@ class _Signed(httpx.Auth):
         max_response_bytes: int | None = None,
     ) -> None:
         """`receiver` is the address of the receiver's hotkey. `Btauth` describes the limits."""
-        self._new_limits = partial(Limits, deadline, max_response_bytes)
+        self._new_limits = partial(CallLimits, deadline, max_response_bytes)
         # Reports an invalid limit now instead of in the first request.
         self._new_limits()
         self._keypair = hotkey_of(keypair)
@@ -96,7 +97,10 @@ class _Signed(httpx.Auth):
 class Btauth(_Signed):
     """`btauth/1` of the Bittensor SDK.
 
-    `Btauth(keypair, receiver, deadline=12, max_response_bytes=65_536)` also limits each call. `deadline` is in seconds,
+    By default, a call may take ten times httpx's timeout, plus a second for each 256 KiB, and its response may contain
+    256 MiB after decompression. A stream has no deadline, and the size limit applies to each of its lines.
+
+    `Btauth(keypair, receiver, deadline=12, max_response_bytes=65_536)` replaces these limits. `deadline` is in seconds,
     from connecting until the last byte of the response, and raises `httpx.TimeoutException`. `max_response_bytes`
     limits the body as it is transmitted, disables compression, and raises `AuthError`.
     """

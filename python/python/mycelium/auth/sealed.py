@@ -27,6 +27,9 @@ SUFFIX = "_sealed"
 EMPTY_HEADER = "mycelium-sealed-empty"
 """Header with the only token of a response that cannot have a body."""
 
+RESPONSE_BYTES_MAX = 256 * 1024 * 1024
+"""Default limit for a response, and the limit for one of its tokens. The axon gate allows requests up to this size."""
+
 _NO_CONTENT = 204
 
 # Maximum size of a chunk. Both sides copy a token several times, and a token adds about 150 bytes.
@@ -163,6 +166,7 @@ class Opener:
         self._key = key
         self._nonce = nonce
         self._rest: list[bytes] = []
+        self._rest_bytes = 0
         self._number = 0
         self._is_complete = False
 
@@ -173,8 +177,13 @@ class Opener:
             # The pieces of a token are joined once, so that the time is proportional to its size.
             lines[0] = b"".join([*self._rest, lines[0]])
             self._rest.clear()
+            self._rest_bytes = 0
         if rest:
             self._rest.append(rest)
+            self._rest_bytes += len(rest)
+        if self._rest_bytes > RESPONSE_BYTES_MAX:
+            self._rest.clear()
+            raise _changed()
         return b"".join(map(self._open, lines))
 
     def _open(self, token: bytes) -> bytes:
@@ -196,9 +205,11 @@ class Opener:
 
 
 def _changed() -> AuthError:
-    error = AuthError("the encrypted response is incomplete or was changed on its way: repeat the request")
-    error.reason = "changed_response"
-    return error
+    # Servers import this module too, and do not need httpx.
+    from mycelium.auth._limits import ResponseError  # noqa: PLC0415
+
+    message = "the encrypted response is incomplete or was changed on its way: repeat the request"
+    return ResponseError(message, reason="changed_response")
 
 
 def open_sync(stream: Iterator[bytes], opener: Opener) -> Iterator[bytes]:

@@ -96,7 +96,10 @@ async def make_non_streamed_get(  # noqa: PLR0913, PLR0917
     deadline: float | None = None,
     max_response_bytes: int | None = None,
 ) -> "httpx.Response":
-    """Send a GET request. An error status does not raise an exception."""
+    """Send a GET request. An error status does not raise an exception.
+
+    In all `make_*` functions, `deadline` and `max_response_bytes` have the defaults of `mycelium.auth.Btauth`.
+    """
     headers = _get_headers(validator_ss58_address, miner_ss58_address, keypair)
     client = _with_limits(httpx_client, deadline, max_response_bytes)
     return await client.get(server_address + endpoint, headers=headers, timeout=timeout)
@@ -152,12 +155,16 @@ async def make_streamed_post(  # noqa: PLR0913, PLR0917
 def _with_limits(
     client: "httpx.AsyncClient", deadline: float | None, max_response_bytes: int | None
 ) -> "httpx.AsyncClient | LimitedClient":
-    if deadline is None and max_response_bytes is None:
-        return client
     # This module can be imported without httpx.
-    from mycelium.auth._limits import LimitedClient, Limits  # noqa: PLC0415
+    import httpx  # noqa: PLC0415
 
-    return LimitedClient(client, Limits(deadline, max_response_bytes))
+    from mycelium.auth._default_limits import CallLimits  # noqa: PLC0415
+    from mycelium.auth._limits import LimitedClient  # noqa: PLC0415
+
+    # Fiber accepts any object with `get`, `post` and `stream`, such as a mock. `isinstance` is true for some mocks.
+    if deadline is None and max_response_bytes is None and not issubclass(type(client), httpx.AsyncClient):
+        return client
+    return LimitedClient(client, CallLimits(deadline, max_response_bytes))
 
 
 async def stream_lines(
