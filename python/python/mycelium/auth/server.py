@@ -15,7 +15,7 @@ from starlette.concurrency import run_in_threadpool
 from mycelium import _native
 from mycelium.auth import _envelope
 from mycelium.auth._bodies import OpenRequests, claim_of, opened, received
-from mycelium.auth._stake import HasNeurons, HasNodes, stakes
+from mycelium.auth._stake import HasNeurons, HasNodes, is_validator, stakes
 from mycelium.auth.sealed import SUFFIX, SealResponses, add_outermost, allow
 from mycelium.auth.shared import SharedState
 from mycelium.constants import EXCHANGE_SYMMETRIC_KEY_ENDPOINT, PUBLIC_ENCRYPTION_KEY_ENDPOINT
@@ -63,11 +63,11 @@ class VerifiedRequest:
 
 
 class Verifier:
-    """Checks the signature, receiver, age, registration and stake of a request, and that it was not sent before.
+    """Checks the signature, receiver and age of a request, that a validator sent it, and that it is not a replay.
 
     Use the object as a dependency. `install` adds what Fiber's encrypted protocol needs to the application:
 
-        verifier = Verifier(keypair, metagraph, min_stake=1000)
+        verifier = Verifier(keypair, metagraph)
         verifier.install(app)
 
         @app.post("/forward")
@@ -77,7 +77,9 @@ class Verifier:
         keypair: Keypair of the own hotkey, or a wallet.
         metagraph: `mycelium.metagraph.LiveMetagraph`, or an object whose attribute `nodes` contains the registered
             nodes by hotkey, as in Fiber. The result of `get_metagraph` works too, but it stays at its block.
-        min_stake: Minimum stake weight of a sender, in alpha.
+        min_stake: Accept every registered hotkey with this stake weight in alpha, including miners. By default, a
+            sender needs a validator permit, or more stake than a validator that has one. Fiber's nodes do not show
+            permits, so with those it needs 1,000 alpha.
         max_age: Maximum age of a `btauth/1` request in seconds.
         accept_unbound: Whether to accept `btauth/1` requests that name no receiver.
         encrypted: Which of Fiber's protocols to accept if a signature is valid in both: the encrypted one, or the plain
@@ -92,7 +94,7 @@ class Verifier:
         keypair: KeypairLike | Wallet,
         metagraph: HasNodes | HasNeurons,
         *,
-        min_stake: float = 0.0,
+        min_stake: float | None = None,
         max_age: float = 10.0,
         accept_unbound: bool = False,
         encrypted: bool = False,
@@ -100,6 +102,7 @@ class Verifier:
     ) -> None:
         self._keypair = hotkey_of(keypair)
         self._hotkey = self._keypair.ss58_address
+        self._metagraph = metagraph
         self._stake_of = stakes(metagraph)
         self._min_stake = min_stake
         self._new_receiver: Callable[[], _native.RequestReceiver] = lambda: _native.RequestReceiver(
@@ -141,8 +144,11 @@ class Verifier:
         """Make the checks that need neither the body nor the signature, and return the stake of the sender."""
         self._own_receiver().check(claim)
         stake = self._stake_of(claim.sender)
-        if stake is None or stake < self._min_stake:
+        if stake is None or stake < (self._min_stake or 0):
             claim.refuse_sender(stake)
+        if self._min_stake is None and not is_validator(self._metagraph, claim.sender, stake):
+            message = "the sender has no validator permit on this subnet: add stake and wait for the next epoch"
+            raise AuthError(message, reason="no_validator_permit", status=403)
         return stake
 
     def _prove(self, request: Request, claim: "_native.RequestClaim", body: bytes) -> None:
