@@ -1,5 +1,6 @@
 """A metagraph that stays current."""
 
+import multiprocessing
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -49,3 +50,16 @@ def test_wrong_arguments_raise_at_the_start(chain: Devchain) -> None:
         LiveMetagraph(substrate, NETUID, interval=0)
     with pytest.raises(SubnetNotFoundError, match="no subnet 99"):
         LiveMetagraph(substrate, 99)
+
+
+def test_metagraph_stays_current_in_a_forked_worker(chain: Devchain) -> None:
+    with closing(LiveMetagraph(get_substrate(subtensor_address=chain.url), NETUID, interval=0.1)) as live:
+
+        def work() -> None:
+            first = live.current.block
+            until("a later block", lambda: live.current.block > first or None)
+
+        worker = multiprocessing.get_context("fork").Process(target=work)
+        worker.start()
+        worker.join()
+        assert worker.exitcode == 0

@@ -1,6 +1,7 @@
 """Subnets: all neurons at one block, statistics, and changes since the last epoch."""
 
 import logging
+import os
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
@@ -93,8 +94,7 @@ class LiveMetagraph:
     """Keeps the metagraph of a subnet current in a background thread, for servers that check their callers.
 
     The constructor waits until the chain can be reached, and raises the other errors of `get_metagraph`. Later failures
-    are logged, and the last metagraph stays. A forked process has no copy of the thread, so create the object in each
-    worker.
+    are logged, and the last metagraph stays. A forked worker starts its own thread when it first uses the object.
     """
 
     def __init__(self, substrate: HasUrl, netuid: int | str, *, interval: float = 60.0) -> None:
@@ -102,9 +102,19 @@ class LiveMetagraph:
         self._interval = _arguments.seconds("interval", interval)
         self._substrate = own_connection(substrate)
         self._closed = threading.Event()
-        self.current: Metagraph = self._first(netuid)
+        self._current = self._first(netuid)
+        self._start_thread(self._interval)
+
+    @property
+    def current(self) -> Metagraph:
         """The last metagraph that was read."""
-        threading.Thread(target=self._refresh, name="mycelium-metagraph", daemon=True).start()
+        if self._process != os.getpid():
+            self._start_thread(0.0)
+        return self._current
+
+    def _start_thread(self, wait: float) -> None:
+        self._process = os.getpid()
+        threading.Thread(target=self._refresh, args=(wait,), name="mycelium-metagraph", daemon=True).start()
 
     def by_hotkey(self, hotkey: str) -> Neuron | None:
         """Find the neuron with this hotkey in the current metagraph."""
@@ -122,11 +132,11 @@ class LiveMetagraph:
                 logger.error("cannot read the metagraph of subnet %s, and will try again: %s", netuid, error)
                 time.sleep(min(self._interval, _RETRY_INTERVAL))
 
-    def _refresh(self) -> None:
-        netuid, wait = self.current.netuid, self._interval
+    def _refresh(self, wait: float) -> None:
+        netuid = self._current.netuid
         while not self._closed.wait(wait):
             try:
-                self.current = get_metagraph(self._substrate, netuid)
+                self._current = get_metagraph(self._substrate, netuid)
                 wait = self._interval
             except MyceliumError as error:  # noqa: PERF203
                 logger.error("cannot read the metagraph of subnet %s, the old one stays: %s", netuid, error)
