@@ -13,6 +13,7 @@ from mycelium.errors import ArgumentError, ChainConnectionError, MyceliumError, 
 from mycelium.keypair import ColdWallet, KeypairLike, Wallet, coldkey_of, hotkey_of
 from mycelium.metagraph import get_metagraph
 from mycelium.models import Metagraph, Neuron
+from mycelium.stake import _RATE_TOLERANCE
 
 logger = logging.getLogger("mycelium.validator")
 
@@ -111,13 +112,15 @@ class ValidatorClient:
         """Return the stake weight of the hotkey in alpha: that of all coldkeys, with its part on the root network."""
         return self.verify_registration().total_stake
 
-    def add_stake(self, tao: float) -> None:
-        """Buy alpha for TAO of the coldkey, and stake it on the hotkey."""
-        stake.add_stake(self.substrate, self._required_coldkey("stake"), self.hotkey, self.netuid, tao)
+    def add_stake(self, tao: float, *, rate_tolerance: float = _RATE_TOLERANCE) -> None:
+        """Buy alpha for TAO of the coldkey, and stake it on the hotkey, as `mycelium.stake.add_stake` does."""
+        coldkey = self._required_coldkey("stake")
+        stake.add_stake(self.substrate, coldkey, self.hotkey, self.netuid, tao, rate_tolerance=rate_tolerance)
 
-    def remove_stake(self, alpha: float) -> None:
-        """Remove alpha of the coldkey from the hotkey, and sell it for TAO."""
-        stake.remove_stake(self.substrate, self._required_coldkey("stake"), self.hotkey, self.netuid, alpha)
+    def remove_stake(self, alpha: float, *, rate_tolerance: float = _RATE_TOLERANCE) -> None:
+        """Sell alpha that the coldkey has staked on the hotkey, as `mycelium.stake.remove_stake` does."""
+        coldkey = self._required_coldkey("stake")
+        stake.remove_stake(self.substrate, coldkey, self.hotkey, self.netuid, alpha, rate_tolerance=rate_tolerance)
 
     def _required_coldkey(self, task: str) -> KeypairLike:
         if self._coldkey is None:
