@@ -42,6 +42,8 @@ def outside_pod(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """Run tests outside a pod and without wallets, unless they use one of the next fixtures."""
     monkeypatch.delenv("MYCELIUM_SOCKET", raising=False)
     monkeypatch.setenv("BT_WALLET_PATH", str(tmp_path / "wallets"))
+    # Miners remember nonces here, and recorded requests have the same ones in each run.
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path / "run"))
 
 
 @pytest.fixture

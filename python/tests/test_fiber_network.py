@@ -2,13 +2,13 @@
 
 import asyncio
 import base64
+import contextlib
 import json
 import os
 import subprocess
 import sys
 import time
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import AbstractContextManager
 from pathlib import Path
 from types import SimpleNamespace
 from unittest import mock
@@ -43,7 +43,7 @@ from mycelium.miner.security.nonce_management import NonceManager
 from mycelium.miner.server import factory_app
 from mycelium.validator import client as plain_client
 from peers import MINER, MINERS_SEED, VALIDATOR, client, node
-from processes import write_hotkey
+from processes import free_port, until, write_hotkey
 
 VECTORS = json.loads((Path(__file__).parents[2] / "sidecar/peer/tests/vectors/fiber.json").read_text())
 JSON = [("Content-Type", "application/json")]
@@ -178,6 +178,15 @@ def test_symmetric_keys_survive_a_restart(keys: EncryptionKeysHandler) -> None:
     assert wrong.symmetric_keys_fernets == {}
 
 
+def test_symmetric_keys_are_private(keys: EncryptionKeysHandler) -> None:
+    saved = Path("default_symmetric_keys.encrypted")
+    keys.close()
+    assert saved.stat().st_mode & 0o777 == 0o600
+    saved.chmod(0o644)
+    EncryptionKeysHandler(NonceManager(), _derive_key_from_string("default_encryption"), hotkey="default")
+    assert saved.stat().st_mode & 0o777 == 0o600
+
+
 def test_key_in_use_outlives_other_handshakes(keys: EncryptionKeysHandler) -> None:
     fernet = new_fernet(Fernet.generate_key())
     for uuid in ("idle", "used"):
@@ -202,7 +211,7 @@ def test_settings_are_read_from_the_file_env(tmp_path: Path) -> None:
     assert subprocess.check_output([sys.executable, "miner.py"], cwd=tmp_path, env=variables) == b"7 2000\n"
 
 
-def at_the_time_of_the_vectors() -> AbstractContextManager[object]:
+def at_the_time_of_the_vectors() -> contextlib.AbstractContextManager[object]:
     return mock.patch.multiple(
         time, time=lambda: float(VECTORS["second"]), time_ns=lambda: VECTORS["second"] * 1_000_000_000
     )
@@ -319,3 +328,66 @@ def test_applications_of_the_factories(caplog: pytest.LogCaptureFixture) -> None
 
     asyncio.run(session())
     assert "GET /example-subnet-get returned status 422" in caplog.text
+
+
+WORKER = """
+import sys, uvicorn
+from {package}.endpoints.subnet import factory_router
+from {package}.server import factory_app
+app = factory_app()
+app.include_router(factory_router())
+uvicorn.run(app, host="127.0.0.1", port=int(sys.argv[1]), log_level="error")
+"""
+
+
+@contextlib.contextmanager
+def worker(package: str) -> Iterator[str]:
+    """Run one process of a miner, and return the URL of its route."""
+    port = free_port()
+    url = f"http://127.0.0.1:{port}/example-subnet-get"
+    with subprocess.Popen([sys.executable, "-c", WORKER.format(package=package), str(port)]) as process:
+
+        def answers() -> httpx.Response | None:
+            assert process.poll() is None
+            with contextlib.suppress(httpx.TransportError):
+                return httpx.get(url, verify=False)  # noqa: S501 - a TLS context would take most of the time
+            return None
+
+        try:
+            until("the worker", answers)
+            yield url
+        finally:
+            process.kill()
+
+
+@pytest.mark.usefixtures("environment")
+@pytest.mark.parametrize("environment", ["wallet"], indirect=True)
+@pytest.mark.parametrize("package", ["mycelium.miner", "mycelium.encrypted.miner"])
+def test_second_worker_refuses_a_replay(package: str) -> None:
+    parties = (VALIDATOR.ss58_address, MINER.ss58_address, VALIDATOR)
+
+    def sign() -> dict[str, str]:
+        if package == "mycelium.miner":
+            return plain_client._get_headers(*parties)
+        return encrypted_client._get_headers("uuid", *parties)
+
+    with worker(package) as first, worker(package) as second, httpx.Client(timeout=60) as http:
+        headers = sign()
+        assert http.get(first, headers=headers).status_code == 200
+        replay = http.get(second, headers=headers)
+        assert (replay.status_code, replay.json()) == (401, {"detail": "Oi, that nonce is not valid!"})
+        assert http.get(second, headers=sign()).status_code == 200
+
+
+def test_miner_without_a_writable_directory_still_answers(
+    plain_app: FastAPI, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    (tmp_path / "run").write_text("not a directory")
+
+    async def calls(http: httpx.AsyncClient) -> None:
+        headers = plain_client._get_headers(VALIDATOR.ss58_address, MINER.ss58_address, VALIDATOR)
+        for status in (200, 401):
+            assert (await http.get("http://miner/example-subnet-get", headers=headers)).status_code == status
+
+    run(plain_app, calls)
+    assert "cannot share their nonces" in caplog.text

@@ -27,7 +27,7 @@ class SharedState:
     """What the processes with one hotkey share. Only their user can read the file."""
 
     def __init__(self, hotkey: str, folder: str | os.PathLike[str] | None) -> None:
-        path = Path(folder) if folder is not None else _default_folder()
+        path = Path(folder) if folder is not None else default_folder()
         path.mkdir(mode=0o700, parents=True, exist_ok=True)
         owner = path.stat()
         if owner.st_uid != os.getuid() or owner.st_mode & 0o077:
@@ -90,6 +90,7 @@ class SharedState:
         return self._database[1]
 
 
-def _default_folder() -> Path:
+def default_folder() -> Path:
+    """Return a directory of this user that the system empties at the next start."""
     runtime = os.environ.get("XDG_RUNTIME_DIR")
     return Path(runtime) / "mycelium" if runtime else Path(tempfile.gettempdir()) / f"mycelium-{os.getuid()}"

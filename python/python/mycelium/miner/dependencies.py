@@ -9,11 +9,14 @@ from mycelium.chain import signatures
 from mycelium.chain.metagraph import Metagraph
 from mycelium.miner.core.configuration import factory_config
 from mycelium.miner.core.models.config import Config
+from mycelium.miner.security._shared_nonces import is_first_use
 from mycelium.miner.security.nonce_management import NonceManager
 from mycelium.utils import construct_header_signing_message
 
 _UNAUTHORIZED = 401
 _FORBIDDEN = 403
+
+_INVALID_NONCE = "Oi, that nonce is not valid!"
 
 
 def get_config() -> Config:
@@ -34,6 +37,7 @@ async def verify_request(  # noqa: PLR0913, PLR0917
     message = construct_header_signing_message(nonce, miner_hotkey, payload_hash)
     check_sender(message, signature, validator_hotkey, nonce, config.nonce_manager)
     check_receiver(miner_hotkey, config.keypair.ss58_address)
+    check_other_workers(miner_hotkey, validator_hotkey, nonce)
 
 
 async def verify_get_request(
@@ -47,6 +51,7 @@ async def verify_get_request(
     message = construct_header_signing_message(nonce, miner_hotkey, None)
     check_sender(message, signature, validator_hotkey, nonce, config.nonce_manager)
     check_receiver(miner_hotkey, config.keypair.ss58_address)
+    check_other_workers(miner_hotkey, validator_hotkey, nonce)
 
 
 async def blacklist_low_stake(
@@ -79,10 +84,16 @@ def check_sender(message: str, signature: str, hotkey: str, nonce: str, nonces: 
     if not signatures.verify_signature(message, signature, hotkey):
         raise HTTPException(_UNAUTHORIZED, "Oi, invalid signature, you're not who you said you were!")
     if not nonces.nonce_is_valid(nonce):
-        raise HTTPException(_UNAUTHORIZED, "Oi, that nonce is not valid!")
+        raise HTTPException(_UNAUTHORIZED, _INVALID_NONCE)
 
 
 def check_receiver(miner_hotkey: str, own_hotkey: str) -> None:
     """Refuse requests for other miners."""
     if miner_hotkey != own_hotkey:
         raise HTTPException(_UNAUTHORIZED, "Oi, invalid miner hotkey - that's not me!")
+
+
+def check_other_workers(miner_hotkey: str, validator_hotkey: str, nonce: str) -> None:
+    """Refuse requests that another process of this miner has accepted, also before a restart."""
+    if not is_first_use(miner_hotkey, validator_hotkey, nonce):
+        raise HTTPException(_UNAUTHORIZED, _INVALID_NONCE)

@@ -7,7 +7,7 @@ from mycelium.auth.sealed import allow
 from mycelium.encrypted.miner.core.configuration import factory_config
 from mycelium.encrypted.miner.core.models.config import Config
 from mycelium.encrypted.utils import construct_header_signing_message
-from mycelium.miner.dependencies import check_receiver, check_sender, check_stake
+from mycelium.miner.dependencies import check_other_workers, check_receiver, check_sender, check_stake
 
 
 def get_config() -> Config:
@@ -29,6 +29,7 @@ async def verify_request(  # noqa: PLR0913, PLR0917
     check_sender(message, signature, validator_hotkey, nonce, config.encryption_keys_handler.nonce_manager)
     # Fiber does not check this, so a request to one miner was valid at all others.
     check_receiver(miner_hotkey, config.keypair.ss58_address)
+    check_other_workers(miner_hotkey, validator_hotkey, nonce)
     key = config.encryption_keys_handler.get_symmetric_key(validator_hotkey, symmetric_key_uuid)
     if key is not None and request is not None:
         allow(request.scope, key.fernet, nonce)

@@ -26,7 +26,7 @@ def factory_config() -> Config:
     """Create the settings of this process.
 
     The variables are those of `mycelium.miner.core.configuration`. `STORAGE_ENCRYPTION_KEY` is a key for `Fernet`, with
-    which the symmetric keys are saved. Without it, everyone who can read the file can decrypt it.
+    which the symmetric keys are saved. Without it, only the file's mode protects them.
     """
     metagraph, keypair, min_stake_threshold = read_environment()
     storage_key = os.getenv("STORAGE_ENCRYPTION_KEY") or _derive_key_from_string(mcst.DEFAULT_ENCRYPTION_STRING)

@@ -74,7 +74,7 @@ class EncryptionKeysHandler:
             return info
 
     def save_symmetric_keys(self) -> None:
-        """Write the symmetric keys to an encrypted file in the working directory."""
+        """Write the symmetric keys to an encrypted file in the working directory that only this user can read."""
         content: dict[str, dict[str, dict[str, str]]] = {}
         with self._lock:
             for hotkey, keys in self.symmetric_keys_fernets.items():
@@ -84,12 +84,21 @@ class EncryptionKeysHandler:
                         key = fernet_to_symmetric_key(info.fernet)
                         expires = info.expiration_time.isoformat()
                         content.setdefault(hotkey, {})[uuid] = {"key": key, "expiration_time": expires}
+        self._path.touch(mode=0o600)
+        self._make_private()
         self._path.write_bytes(self.asymmetric_fernet.encrypt(json.dumps(content).encode()))
+
+    def _make_private(self) -> None:
+        """The default storage key is public, and Fiber has saved the file for all users to read."""
+        # The file may belong to another user, or be on a volume without modes.
+        with contextlib.suppress(OSError):
+            self._path.chmod(0o600)
 
     def load_symmetric_keys(self) -> None:
         """Read the keys that an earlier run has saved. Without them, validators exchange new ones."""
         if not self._path.exists():
             return
+        self._make_private()
         try:
             content = json.loads(self.asymmetric_fernet.decrypt(self._path.read_bytes()))
             self.symmetric_keys_fernets = {
