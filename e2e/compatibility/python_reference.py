@@ -14,9 +14,9 @@ Item = Any
 
 OWN = ["weights", "scores", "metagraph", "subnets", "connection", "wallet", "keypair", "stake", "commitments"]
 OWN += ["", "auth", "aio", "sidecar", "models", "store", "locks", "errors"]
-FIBER = ["chain.weights", "chain.metagraph", "chain.fetch_nodes", "chain.post_ip_to_chain", "chain.signatures"]
-FIBER += ["chain.chain_utils", "chain.models", "validator.client", "validator.handshake"]
-FIBER += ["chain.interface", "encrypted", "encrypted.validator.client", "encrypted.validator.handshake"]
+FIBER = ["chain.interface", "chain.weights", "chain.metagraph", "chain.fetch_nodes", "chain.post_ip_to_chain"]
+FIBER += ["chain.signatures", "chain.chain_utils", "chain.models", "validator.client", "validator.handshake"]
+FIBER += ["encrypted", "encrypted.validator.client", "encrypted.validator.handshake"]
 FIBER += ["encrypted.miner.server", "encrypted.miner.dependencies", "encrypted.miner.security.encryption"]
 # Docstrings contain lists of these kinds.
 LISTS = {"parameters", "attributes", "raises"}
@@ -70,7 +70,9 @@ def class_entry(item: Item) -> Iterator[str]:
             )
             fields.append(f"- `{member.name}{kind}`" + (f": {text}" if text else ""))
     yield "\n".join(fields)
-    for member in public(item.members | item.inherited_members):
+    # Fiber's variant of a class shows only what differs.
+    is_variant = any(base.name == item.name for base in item.resolved_bases)
+    for member in public(item.members if is_variant else item.members | item.inherited_members):
         if member.is_function and member.docstring:
             yield signature(member, f"{item.name}.{member.name}", item.module)
             yield documentation(member)

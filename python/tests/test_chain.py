@@ -141,7 +141,7 @@ def test_any_value_of_the_chain_is_read_by_name(substrate: SubstrateInterface, c
     uid = substrate.query("SubtensorModule", "Uids", [NETUID, CHARLIE])
     assert uid == 2
     assert (uid.value, int(uid)) == (2, 2)
-    assert substrate.query("SubtensorModule", "Uids", [NETUID, FERDIE]).value is None
+    assert substrate.query("SubtensorModule", "Uids", [NETUID, FERDIE]) is None
     permits = substrate.query("SubtensorModule", "ValidatorPermit", [NETUID], block_hash=chain.genesis_hash)
     assert len(permits) == 5
     assert [type(permit) for permit in permits] == [bool] * 5

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 import snippets
-from mycelium import Keypair
+from mycelium import Keypair, connection
 from mycelium.chain import commitments
 from mycelium.chain.interface import SubstrateInterface, get_substrate
 from mycelium.chain.models import CommitmentDataField
@@ -115,6 +115,34 @@ def test_failure_in_the_block_returns_false(substrate: SubstrateInterface, caplo
     assert "SpaceLimitExceeded" in caplog.text
 
 
+@pytest.mark.parametrize("block_time", ["instant", "250ms"])
+def test_exceeded_quota_returns_false_without_options(block_time: str, caplog: pytest.LogCaptureFixture) -> None:
+    with Devchain(block_time=block_time) as chain:
+        substrate = get_substrate(None, chain.url)
+        fields = [(Kind.RAW, bytes(512))] * 3
+        assert [commitments.set_commitment(substrate, HOTKEY, 1, fields) for _ in range(3)] == [True, True, False]
+        assert "SpaceLimitExceeded" in caplog.text
+        chain.make_blocks(361)
+        assert commitments.set_commitment(substrate, HOTKEY, 1, [(Kind.RAW, b"next epoch")])
+        assert read(substrate) == [(Kind.RAW, b"next epoch")]
+
+
+def test_commitment_within_the_quota_does_not_wait_for_a_block() -> None:
+    with Devchain(block_time="600s") as chain:
+        assert commitments.set_commitment(get_substrate(None, chain.url), HOTKEY, 1, [(Kind.RAW, b"model")])
+        assert chain.block == 0
+
+
+def test_commitment_on_a_subnet_that_charges_for_them_returns_false(
+    substrate: SubstrateInterface, caplog: pytest.LogCaptureFixture
+) -> None:
+    alice, price = Keypair.create_from_uri("//Alice"), {"netuid": 1, "mecid": 0, "channel": 0, "enabled": True}
+    call = substrate.compose_call("AdminUtils", "sudo_set_commit_burn_enabled", price)
+    substrate.submit_call(alice, "Sudo", "sudo", {"call": call})
+    assert not commitments.set_commitment(substrate, HOTKEY, 1, [(Kind.RAW, b"model")])
+    assert "FreeCommitmentDisabled" in caplog.text
+
+
 @pytest.mark.parametrize(
     ("fields", "message"),
     [
@@ -131,6 +159,7 @@ def test_wrong_field_is_named(substrate: SubstrateInterface, fields: list[Commit
         commitments.set_commitment(substrate, HOTKEY, 1, fields)
 
 
-def test_examples_of_the_guide(substrate: SubstrateInterface) -> None:
+def test_examples_of_the_guide(devchain: Devchain) -> None:
+    own = connection.get_substrate(None, devchain.url)
     results, commitment = snippets.blocks(snippets.CHAIN_DATA)
-    exec(results + commitment, {"substrate": substrate, "keypair": HOTKEY})  # noqa: S102
+    exec(results + commitment, {"substrate": own, "keypair": HOTKEY})  # noqa: S102

@@ -4,6 +4,7 @@ import importlib
 import inspect
 import json
 import logging
+import pickle
 import socket
 import threading
 from pathlib import Path
@@ -12,14 +13,16 @@ from unittest import mock
 
 import pytest
 
+import mycelium
 from mycelium import Keypair
-from mycelium.chain import chain_utils, commitments, metagraph, models, post_ip_to_chain
+from mycelium.chain import chain_utils, commitments, fetch_nodes, metagraph, models, post_ip_to_chain
 from mycelium.chain.interface import SubstrateInterface, get_substrate
 from mycelium.chain.metagraph import Metagraph
 from mycelium.errors import ExtrinsicError
 from mycelium.logging_utils import get_logger
 from mycelium.scripts import post_ip_to_chain as command
 from mycelium.validator.client import ValidatorClient
+from peers import node
 from processes import ALICE, BOB, CHARLIE, DAVE, FERDIE, NETUID, Devchain, until
 
 pytestmark = pytest.mark.usefixtures("both")
@@ -104,6 +107,43 @@ def test_query_substrate_returns_connection_and_value(substrate: SubstrateInterf
         SimpleNamespace(url=chain.url, query=broken), "SubtensorModule", "Tempo", [NETUID]
     )
     assert (type(other), tempo) == (SubstrateInterface, 10)
+
+
+def test_missing_entry_is_none_on_fibers_paths(chain: Devchain) -> None:
+    connections = [module.get_substrate(None, chain.url) for module in (chain_utils, fetch_nodes)]
+    connections += [get_substrate(None, chain.url), SubstrateInterface(chain.url)]
+    for substrate in [*connections, pickle.loads(pickle.dumps(connections[0]))]:  # noqa: S301
+        assert substrate.query("SubtensorModule", "Uids", [NETUID, FERDIE]) is None
+        assert substrate.query("SubtensorModule", "Uids", [NETUID, ALICE]).value == 0
+        assert substrate.query_multiple([FERDIE], "IdentitiesV2", "SubtensorModule") == {FERDIE: None}
+        assert next(substrate.follow_value("SubtensorModule", "Uids", [NETUID, FERDIE]))[1].value is None
+    # `fiber.SubstrateInterface` is the class of substrate-interface, which wraps a missing entry.
+    assert mycelium.SubstrateInterface(chain.url).query("SubtensorModule", "Uids", [NETUID, FERDIE]).value is None
+
+
+def test_metagraph_ignores_the_saved_nodes_of_another_subnet(
+    substrate: SubstrateInterface, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    other = Metagraph(substrate, 2)
+    other.sync_nodes()
+    other.shutdown()
+    assert Metagraph(substrate, NETUID).nodes == {}
+    assert "nodes.json is ignored, because its nodes have netuid 2 instead of 1" in caplog.text
+
+
+def test_metagraph_replaces_saved_nodes_at_the_start(
+    substrate: SubstrateInterface, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "nodes.json").write_text(json.dumps({FERDIE: node(FERDIE).model_dump()}))
+    graph = Metagraph(substrate, NETUID)
+    # If the chain is down, the miner still answers the validators that it knew.
+    assert (list(graph.nodes), graph.is_in_sync) == ([FERDIE], False)
+    threading.Thread(target=graph.periodically_sync_nodes, daemon=True).start()
+    until("the current nodes", lambda: ALICE in graph.nodes or None)
+    graph.shutdown()
+    assert FERDIE not in graph.nodes
 
 
 def test_metagraph_keeps_nodes_by_hotkey(
@@ -210,7 +250,7 @@ def test_address_that_fails_in_its_block_returns_false(
         post_ip_to_chain.post_node_ip_to_chain(substrate, ferdie, NETUID, "10.1.2.3", 8091, FERDIE)
     # The development chain checks every rule for axons before a block includes the call.
     failure = ExtrinsicError("too early", pallet="SubtensorModule")
-    with mock.patch.object(SubstrateInterface, "submit_call", side_effect=failure):
+    with mock.patch.object(mycelium.SubstrateInterface, "submit_call", side_effect=failure):
         assert not post_ip_to_chain.post_node_ip_to_chain(substrate, ferdie, 2, "10.1.2.3", 8091, FERDIE)
         with pytest.raises(ExtrinsicError, match="too early"):
             ValidatorClient(ferdie, 2, substrate).publish_axon("10.1.2.3", 8091)

@@ -252,6 +252,12 @@ def test_commitments(substrate: SubstrateInterface, hotkey: Keypair) -> None:
     assert len(fetch_nodes._get_nodes_for_uid(substrate, 1)) == 5
 
 
+def test_commitments_beyond_the_quota(substrate: SubstrateInterface, hotkey: Keypair) -> None:
+    """A loop that publishes without waiting."""
+    field = (CommitmentDataFieldType.RAW, bytes(512))
+    assert [commitments.set_commitment(substrate, hotkey, 1, [field] * 3) for _ in range(3)] == [True, True, False]
+
+
 # ---- requests between validators and miners
 
 

@@ -21,12 +21,12 @@ MOVED = {
     "get_performance logger statistics validators",
     ("chain.metagraph", "weights"): "get_weights",
     ("chain.fetch_nodes", "metagraph"): "get_neurons read_metagraph",
-    ("chain.fetch_nodes", "connection"): "HasUrl get_substrate own_connection",
+    ("chain.fetch_nodes", "connection"): "HasUrl own_connection",
     ("chain.interface", "connection"): "TIMEOUT Block Call ChainValue ExtrinsicReceipt QueryMapResult SignedExtrinsic "
-    "StorageKey SubstrateInterface get_substrate",
+    "StorageKey",
     ("chain.results", "connection.results"): "ChainValue QueryMapResult StorageKey as_builtin storage_value",
     ("chain.receipts", "connection.receipts"): "ExtrinsicReceipt",
-    ("chain.chain_utils", "connection"): "get_block_time get_substrate",
+    ("chain.chain_utils", "connection"): "get_block_time",
     ("chain.chain_utils", "stake"): "add_stake get_stake move_stake remove_stake",
     ("chain.chain_utils", "subnets"): "get_hyperparameters get_netuids",
     ("chain.chain_utils", "wallet"): "get_coldkeypub_file_path get_hotkey_file_path load_coldkeypub_keypair "

@@ -15,8 +15,8 @@ import pytest
 import mycelium.sidecar
 from mycelium.chain import fetch_nodes
 from mycelium.chain.fetch_nodes import get_nodes_for_netuid
-from mycelium.chain.interface import get_substrate
 from mycelium.chain.models import Node
+from mycelium.connection import get_substrate
 from mycelium.errors import ChainConnectionError, SidecarError, SidecarUnavailableError
 from mycelium.sidecar import Sidecar
 from processes import (

@@ -116,7 +116,7 @@ def published_in(substrate: "SubstrateInterface", hotkey: str, call: "Call") -> 
         return None
     substrate._client.wait_for_empty_pool(hotkey, substrate._timeout)
     wanted = dict(call.call_args)
-    shown = substrate.query("SubtensorModule", entry, [wanted.pop("netuid"), hotkey]).value
+    shown = substrate._query("SubtensorModule", entry, [wanted.pop("netuid"), hotkey]).value
     if shown is None:
         return None
     is_same = all(str(shown.get(name)) == str(value) for name, value in wanted.items())

@@ -12,9 +12,9 @@ from pydantic import BaseModel
 
 from mycelium import _arguments
 from mycelium._outcome import succeeds
-from mycelium.connection import ChainValue, HasUrl, own_connection
-from mycelium.errors import ArgumentError
-from mycelium.keypair import KeypairLike, Wallet
+from mycelium.connection import ChainValue, HasUrl, StorageKey, SubstrateInterface, own_connection
+from mycelium.errors import ArgumentError, ChainConnectionError, ChainError
+from mycelium.keypair import KeypairLike, Wallet, hotkey_of
 
 __all__ = [
     "CommitmentDataField",
@@ -36,6 +36,11 @@ _BIG_RAW_BYTES = 512
 _ENCRYPTED_BYTES = 1024
 _HASH_BYTES = 32
 _ROUND_BYTES = 8
+# Each commitment uses at least this much of the hotkey's quota.
+_CHARGED_BYTES_MIN = 100
+
+# Upper bound for the bytes that a commitment's encoding adds to its fields.
+_ENCODING_BYTES = 10
 
 
 class CommitmentDataFieldType(Enum):
@@ -100,19 +105,54 @@ def set_commitment(  # noqa: PLR0913, PLR0917
 ) -> bool:
     """Publish a commitment of the hotkey, with up to three fields. It replaces the previous one.
 
-    Returns `True` if a node, or a block if requested, has accepted it. Returns `False` and logs the reason if it has
-    failed in its block. Raises `ArgumentError` for a field that the chain does not accept, and `ExtrinsicError` if the
-    node rejects the commitment.
+    The call waits for the block if you request it, and also if the commitment might fail there, for example because the
+    hotkey has used its quota for the epoch. In a pod without the key, it always waits.
+
+    Returns `False` and logs the reason if the commitment has failed in its block. Raises `ArgumentError` for a field
+    that the chain does not accept, and `ExtrinsicError` if the node rejects the commitment.
     """
     serialized = [_serialize_commitment_field(field) for field in fields]
     if len(serialized) > _FIELDS:
         raise ArgumentError(f"fields: {len(serialized)} fields are too many: use at most {_FIELDS}")
-    arguments = {"netuid": _arguments.netuid(netuid), "info": {"fields": serialized}}
+    own, subnet = own_connection(substrate), _arguments.netuid(netuid)
+    if not (wait_for_inclusion or wait_for_finalization):
+        size = sum(len(_field_bytes("fields", *field)) for field in fields if field is not None)
+        wait_for_inclusion = _might_fail(own, hotkey_of(keypair), subnet, size)
+    arguments = {"netuid": subnet, "info": {"fields": serialized}}
     waits = {"wait_for_inclusion": wait_for_inclusion, "wait_for_finalization": wait_for_finalization}
-    submit = partial(
-        own_connection(substrate).submit_call, keypair, "Commitments", "set_commitment", arguments, **waits
-    )
+    submit = partial(own.submit_call, keypair, "Commitments", "set_commitment", arguments, **waits)
     return succeeds(submit, logger, "commitment")
+
+
+def _might_fail(substrate: SubstrateInterface, hotkey: KeypairLike, netuid: int, size: int) -> bool:
+    """Whether a block might reject a commitment that the node accepts.
+
+    The caller then lets the block decide instead of refusing, because a new epoch may reset the quota first.
+    """
+    if hasattr(hotkey, "submit_call"):
+        # The sidecar submits the commitment, and the pod may have no connection to the chain.
+        return True
+    address = hotkey.ss58_address
+    # The quota does not include commitments that are still in the node's pool.
+    if substrate.get_account_next_index(address) != substrate.get_account_nonce(address):
+        return True
+    keys = [
+        StorageKey("SubtensorModule", "Uids", (netuid, address)),
+        StorageKey("Commitments", "CommitBurnConfig", ((netuid, 0),)),
+        StorageKey("Commitments", "UsedSpaceOf", (netuid, address)),
+        StorageKey("Commitments", "MaxSpace"),
+    ]
+    try:
+        uid, price, usage, quota = (result.value for _, result in substrate.query_multi(keys))
+    except ChainConnectionError:
+        raise
+    except (ArgumentError, ChainError):
+        # This runtime has other rules.
+        return True
+    if uid is None or (price is not None and price["enabled"]):
+        return True
+    used = 0 if usage is None else usage["used_space"]
+    return bool(used + max(size + _ENCODING_BYTES, _CHARGED_BYTES_MIN) > quota)
 
 
 def publish_raw_commitment(  # noqa: PLR0913, PLR0917
@@ -142,7 +182,7 @@ def query_commitment(
 def _query_commitment(substrate: HasUrl, netuid: int | str, hotkey: str, block: int | None = None) -> ChainValue:
     own, at = own_connection(substrate), _arguments.block(block)
     block_hash = None if at is None else own.get_block_hash(at)
-    return own.query("Commitments", "CommitmentOf", [_arguments.netuid(netuid), hotkey], block_hash)
+    return own._query("Commitments", "CommitmentOf", [_arguments.netuid(netuid), hotkey], block_hash)
 
 
 def get_raw_commitment(

@@ -354,7 +354,7 @@ def _reveal_block(substrate: SubstrateInterface, netuid: int, expected: int | No
     # A commit that misses its epoch belongs to a later one.
     if expected is None or block is None or block < expected:
         return expected
-    tempo = max(int(substrate.query("SubtensorModule", "Tempo", [netuid])), 1)
+    tempo = max(int(substrate._query("SubtensorModule", "Tempo", [netuid])), 1)
     return expected + ((block - expected) // tempo + 1) * tempo
 
 

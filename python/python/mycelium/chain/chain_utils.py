@@ -6,6 +6,8 @@ from typing import Any
 from mycelium import _arguments
 from mycelium._native import SecretKey
 from mycelium._pod import socket_of_pod
+from mycelium.chain import interface
+from mycelium.chain.interface import get_substrate
 from mycelium.chain.post_ip_to_chain import post_node_ip_to_chain
 from mycelium.chain.signatures import sign_message, verify_signature
 from mycelium.connection import (
@@ -13,7 +15,6 @@ from mycelium.connection import (
     HasUrl,
     SubstrateInterface,
     get_block_time,
-    get_substrate,
     own_connection,
 )
 from mycelium.errors import ArgumentError, MyceliumError, SubnetNotFoundError, WalletError
@@ -73,7 +74,9 @@ def query_substrate(  # noqa: PLR0913, PLR0917
         except Exception:  # noqa: BLE001, S110
             # Libraries raise errors of many types for a lost connection.
             pass
-    substrate = own_connection(substrate)
+    if not isinstance(substrate, SubstrateInterface):
+        # This shares the socket that `own_connection` keeps open.
+        substrate = interface.SubstrateInterface(own_connection(substrate).url, connect=False)
     return substrate, _read(substrate, module, method, params, return_value, at)
 
 

@@ -5,10 +5,11 @@ from collections.abc import Iterable, Sequence
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, cast
 
-from mycelium import _arguments, _pod, connection
+from mycelium import _arguments, _pod
 from mycelium._native import decode_address, encode_address
 from mycelium.chain import interface
-from mycelium.connection import HasUrl, SubstrateInterface, get_substrate, own_connection
+from mycelium.chain.interface import get_substrate
+from mycelium.connection import HasUrl, SubstrateInterface, own_connection
 from mycelium.errors import ArgumentError, SubnetNotFoundError
 
 if TYPE_CHECKING:
@@ -17,6 +18,8 @@ if TYPE_CHECKING:
     from mycelium.metagraph import get_neurons, read_metagraph
 
 __all__ = ["HasUrl", "get_neurons", "get_nodes_for_netuid", "get_substrate"]
+
+_GET_SUBSTRATE = get_substrate
 
 # Models take time to load, and most programs read nodes only.
 _MODULES = {
@@ -75,7 +78,7 @@ def _ss58_encode(address: Sequence[int] | Sequence[Sequence[int]] | str, ss58_fo
 
 
 def _connection(substrate: HasUrl) -> SubstrateInterface:
-    if get_substrate is not connection.get_substrate and hasattr(substrate, "url"):
+    if get_substrate is not _GET_SUBSTRATE and hasattr(substrate, "url"):
         # Fiber opens a connection for each call. Programs replace this function to control that.
         substrate = get_substrate(subtensor_address=substrate.url)
     return own_connection(substrate)

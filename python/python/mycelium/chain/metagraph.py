@@ -58,7 +58,8 @@ class Metagraph(NeuronTable):
     """The nodes of a subnet by hotkey.
 
     `sync_nodes` reads them once, and `periodically_sync_nodes` every five minutes until `shutdown`. With
-    `load_old_nodes`, they are also read from the file `nodes.json` at the start and written there at the end.
+    `load_old_nodes`, they are also read from the file `nodes.json` at the start and written there at the end. The
+    file can have any age, so its nodes only bridge the time until the first synchronisation.
     """
 
     def __init__(self, substrate: HasUrl | None, netuid: int | str, load_old_nodes: bool = True) -> None:
@@ -71,20 +72,32 @@ class Metagraph(NeuronTable):
         self.stop_event = threading.Event()
         if load_old_nodes:
             self.load_nodes()
-            self.is_in_sync = bool(self.nodes)
+            self.is_in_sync = substrate is None and bool(self.nodes)
 
     def _table(self) -> tuple[type[BaseModel], Sequence[BaseModel]]:
         return Node, list(self.nodes.values())
 
     def load_nodes(self) -> None:
-        """Read the nodes of an earlier run. A missing file has no effect, and neither has a damaged one."""
+        """Read the nodes of an earlier run. A missing or damaged file has no effect.
+
+        A file from another subnet is ignored too, unless there is no connection.
+        """
         path = Path(constants.SAVE_NODES_FILEPATH)
         if not path.exists():
             return
         try:
-            self.nodes = {hotkey: Node(**node) for hotkey, node in json.loads(path.read_bytes()).items()}
+            nodes = {hotkey: Node(**node) for hotkey, node in json.loads(path.read_bytes()).items()}
         except (OSError, ValueError, TypeError, AttributeError) as error:
             logger.error("cannot read the nodes in %s, so they are read from the chain: %s", path, error)
+            return
+        others = {node.netuid for node in nodes.values()} - {self.netuid}
+        # Without a connection, the user has chosen the file as the only source, and has often written it by hand.
+        if others and self.substrate is not None:
+            logger.error(
+                "%s is ignored, because its nodes have netuid %s instead of %s", path, min(others), self.netuid
+            )
+            return
+        self.nodes = nodes
 
     def sync_nodes(self) -> None:
         """Read the nodes from the chain. Raises `mycelium.errors.ChainError`, and keeps the old nodes then."""

@@ -172,7 +172,7 @@ def _send_commit_reveal_weights_to_chain(  # noqa: PLR0913, PLR0917
         "netuid": _arguments.netuid(netuid),
         "commit": commit,
         "reveal_round": reveal_round,
-        "commit_reveal_version": int(own.query("SubtensorModule", "CommitRevealWeightsVersion")),
+        "commit_reveal_version": int(own._query("SubtensorModule", "CommitRevealWeightsVersion")),
     }
     waits = {"wait_for_inclusion": wait_for_inclusion, "wait_for_finalization": wait_for_finalization}
     try:

@@ -267,7 +267,7 @@ class SubstrateInterface:
         block_hash = block_hash or self.get_chain_head()
         events = _from_json(self._client.events(block_hash))
         # Only the stored records have phase and topics.
-        records = self.query("System", "Events", None, block_hash)
+        records = self._query("System", "Events", None, block_hash)
         return [
             as_builtin(
                 {
@@ -303,7 +303,7 @@ class SubstrateInterface:
         """
         last: ChainValue | None = None
         for block, value in read_each(
-            self.follow_blocks(), lambda at: self.query(module, storage_function, params, at)
+            self.follow_blocks(), lambda at: self._query(module, storage_function, params, at)
         ):
             if last is None or value.value != last.value:
                 last = value
@@ -332,6 +332,12 @@ class SubstrateInterface:
 
         The result is never `None`: the `value` of a missing entry is.
         """
+        return self._query(module, storage_function, params, block_hash)
+
+    def _query(
+        self, module: str, storage_function: str, params: Sequence[Any] | None = None, block_hash: str | None = None
+    ) -> ChainValue:
+        """Use this within the package, because `query` can return `None` in the subclass for Fiber."""
         return storage_value(self._values([(module, storage_function, params or ())], block_hash)[0])
 
     def query_multiple(
@@ -400,7 +406,7 @@ class SubstrateInterface:
 
     def get_account_nonce(self, account_address: str) -> int:
         """Return the number of an account's extrinsics in all blocks."""
-        return int(self.query("System", "Account", [account_address])["nonce"])
+        return int(self._query("System", "Account", [account_address])["nonce"])
 
     def get_account_next_index(self, account_address: str) -> int:
         """Return the number of an account's next extrinsic, after those that wait in the node's pool."""
@@ -616,4 +622,4 @@ def get_block_time(substrate: HasUrl, block: int | None = None) -> datetime:
     """Return the time at which a block was created, or that of the best block."""
     own = own_connection(substrate)
     block_hash = own.get_block_hash(_arguments.block(block))
-    return datetime.fromtimestamp(int(own.query("Timestamp", "Now", None, block_hash)) / 1000, timezone.utc)
+    return datetime.fromtimestamp(int(own._query("Timestamp", "Now", None, block_hash)) / 1000, timezone.utc)
