@@ -219,6 +219,9 @@ pub struct Hyperparameters {
     pub transfers_enabled: Option<bool>,
     /// Whether the owner gets a share of the emission.
     pub owner_cut_enabled: Option<bool>,
+    /// Since spec 481: percentages of the emission that are burnt, recycled, and paid to the owner, validators and
+    /// miners. The sum must be 100.
+    pub emission_weights: Option<[u8; 5]>,
     /// Minimum number of neurons that can be replaced.
     pub min_non_immune_uids: Option<u16>,
     /// Number of the owner's hotkeys that are never replaced.
@@ -367,6 +370,14 @@ impl Genesis {
         if has_null && self.spec_version < NEWEST_SPEC_VERSION {
             let why = format!("`epoch_consensus` needs --spec {NEWEST_SPEC_VERSION}");
             return Err(GenesisError::Build(why));
+        }
+        for weights in self.subnets.iter().filter_map(|subnet| subnet.hyperparameters.emission_weights) {
+            if self.spec_version < NEWEST_SPEC_VERSION {
+                return Err(GenesisError::Build(format!("`emission_weights` needs --spec {NEWEST_SPEC_VERSION}")));
+            }
+            if weights.into_iter().map(u32::from).sum::<u32>() != 100 {
+                return Err(GenesisError::Build(format!("`emission_weights` is {weights:?}: the sum must be 100")));
+            }
         }
         let coldkeys = self.subnets.iter().flat_map(|subnet| &subnet.neurons).map(|neuron| &neuron.coldkey);
         let mut balances: BTreeMap<AccountId, u64> =
@@ -526,6 +537,11 @@ impl Hyperparameters {
         }
         if let Some(split) = &self.mechanism_emission_split {
             s::MechanismEmissionSplit::<Runtime>::insert(netuid, split);
+        }
+        if let Some(percentages) = self.emission_weights {
+            let mut weights = percentages.map(|percent| u64::MAX / 100 * u64::from(percent));
+            weights[4] += u64::MAX % 100;
+            s::SubnetEmissionWeights::<Runtime>::insert(netuid, weights.to_vec());
         }
         if let Some(burn) = self.min_burn {
             s::MinBurn::<Runtime>::insert(netuid, burn.rao);

@@ -78,6 +78,7 @@ pub(super) const HYPERPARAMETERS: Rule = Rule::Object(&[
     optional("alpha_sigmoid_steepness", Rule::Value(is::<i16>)),
     optional("transfers_enabled", BOOL),
     optional("owner_cut_enabled", BOOL),
+    optional("emission_weights", Rule::Value(is::<[u8; 5]>)),
     optional("min_non_immune_uids", U16),
     optional("owner_immune_neuron_limit", U16),
     optional("epoch_consensus", Rule::Value(is::<EpochConsensus>)),

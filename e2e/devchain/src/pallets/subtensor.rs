@@ -585,6 +585,10 @@ pub mod pallet {
     #[pallet::storage]
     pub type SubnetOwnerCut<T: Config> = StorageValue<_, u16, ValueQuery, ConstU16<11_796>>;
 
+    /// Parts of the emission, out of `u64::MAX`, that are burnt, recycled, and paid to the owner, validators and miners.
+    #[pallet::storage]
+    pub type SubnetEmissionWeights<T: Config> = StorageMap<_, Identity, NetUid, Vec<u64>, OptionQuery>;
+
     /// Use of the emission that miners of the owner would have earned.
     #[pallet::storage]
     pub type RecycleOrBurn<T: Config> = StorageMap<_, Identity, NetUid, RecycleOrBurnEnum, ValueQuery>;

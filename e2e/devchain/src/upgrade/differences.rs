@@ -24,6 +24,7 @@ const ADDED: &Names = &[
             "MechWeightDelegateTargets",
             "SavedYumaMaxAllowedValidators",
             "LastYumaStepBlock",
+            "SubnetEmissionWeights",
         ],
     ),
     (

@@ -43,17 +43,38 @@ impl<T: Config> Pallet<T> {
         }
         Self::feed_pool(netuid, BlockEmission::<T>::get() / emitting.max(1));
         SubnetAlphaOutEmission::<T>::insert(netuid, ALPHA_PER_BLOCK);
-        SubnetAlphaOut::<T>::mutate(netuid, |out| *out = out.saturating_add(ALPHA_PER_BLOCK));
 
-        let owned = SubnetOwner::<T>::contains_key(netuid) && OwnerCutEnabled::<T>::get(netuid);
-        let cut = if owned { part(ALPHA_PER_BLOCK, SubnetOwnerCut::<T>::get()) } else { 0 };
-        let rest = ALPHA_PER_BLOCK - cut;
-        let root = Self::root_part(netuid, rest);
-        let server = rest / 2;
+        let [_burnt, recycled, cut, validator, server] = Self::divide_block_emission(netuid);
+        SubnetAlphaOut::<T>::mutate(netuid, |out| *out = out.saturating_add(ALPHA_PER_BLOCK - recycled));
+        let root = Self::root_part(netuid, validator + server).min(validator);
         PendingOwnerCut::<T>::mutate(netuid, |pending| *pending += cut);
         PendingRootAlphaDivs::<T>::mutate(netuid, |pending| *pending += root);
         PendingServerEmission::<T>::mutate(netuid, |pending| *pending += server);
-        PendingValidatorEmission::<T>::mutate(netuid, |pending| *pending += rest - server - root);
+        PendingValidatorEmission::<T>::mutate(netuid, |pending| *pending += validator - root);
+    }
+
+    /// The alpha of a block that is burnt, recycled, and paid to the owner, validators and miners.
+    fn divide_block_emission(netuid: NetUid) -> [AlphaBalance; 5] {
+        if let Some(weights) = SubnetEmissionWeights::<T>::get(netuid)
+            && let Ok(weights) = <[u64; 5]>::try_from(weights)
+        {
+            let amount = |weight: u64| u128::from(ALPHA_PER_BLOCK) * u128::from(weight) / u128::from(u64::MAX);
+            return weights.map(|weight| u64::try_from(amount(weight)).unwrap_or(ALPHA_PER_BLOCK));
+        }
+        let owned = SubnetOwner::<T>::contains_key(netuid) && OwnerCutEnabled::<T>::get(netuid);
+        let cut = if owned { part(ALPHA_PER_BLOCK, SubnetOwnerCut::<T>::get()) } else { 0 };
+        let rest = ALPHA_PER_BLOCK - cut;
+        [0, 0, cut, rest - rest / 2, rest / 2]
+    }
+
+    /// How much incentive counts in a neuron's emission, if dividends count 1.
+    #[expect(clippy::cast_precision_loss, reason = "the alpha of a block is far below 2^53 rao")]
+    pub(super) fn incentive_factor(netuid: NetUid) -> f64 {
+        if !SubnetEmissionWeights::<T>::contains_key(netuid) {
+            return 1.0;
+        }
+        let [.., validator, server] = Self::divide_block_emission(netuid);
+        server as f64 / validator.max(1) as f64
     }
 
     /// Half of the share of root stake in the total stake of a subnet.

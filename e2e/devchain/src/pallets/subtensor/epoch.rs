@@ -75,10 +75,11 @@ struct Totals {
     stake_weight: Vec<u16>,
     emission: Vec<AlphaBalance>,
     active: Vec<bool>,
+    incentive_factor: f64,
 }
 
 impl Totals {
-    fn new(n: usize) -> Self {
+    fn new(n: usize, incentive_factor: f64) -> Self {
         let zeros = || vec![0; n];
         Self {
             consensus: zeros(),
@@ -87,6 +88,7 @@ impl Totals {
             stake_weight: zeros(),
             emission: vec![0; n],
             active: vec![false; n],
+            incentive_factor,
         }
     }
 
@@ -101,16 +103,17 @@ impl Totals {
         add(&mut self.dividends, &output.dividends);
         add(&mut self.stake_weight, &output.stake);
         self.active.iter_mut().zip(&input.active).for_each(|(any, this)| *any |= this);
-        for (sum, share) in self.emission.iter_mut().zip(emission_shares(output)) {
+        for (sum, share) in self.emission.iter_mut().zip(emission_shares(output, self.incentive_factor)) {
             *sum = sum.saturating_add(weighting.of(part(emission, share)));
         }
     }
 }
 
-/// Share of each neuron in the emission of a mechanism. Incentive and dividends count equally. Without both, such as
-/// before the first weights, stake counts.
-fn emission_shares(output: &Output) -> Vec<f64> {
-    let mut shares: Vec<f64> = output.incentive.iter().zip(&output.dividends).map(|(a, b)| a + b).collect();
+/// Share of each neuron in the emission of a mechanism. Without incentive and dividends, such as before the first
+/// weights, stake counts.
+fn emission_shares(output: &Output, incentive_factor: f64) -> Vec<f64> {
+    let both = output.incentive.iter().zip(&output.dividends);
+    let mut shares: Vec<f64> = both.map(|(incentive, dividends)| incentive * incentive_factor + dividends).collect();
     yuma::normalize(&mut shares);
     some(shares).or_else(|| some(output.active_stake.clone())).unwrap_or_else(|| output.stake.clone())
 }
@@ -163,7 +166,7 @@ impl<T: Config> Pallet<T> {
         let total = server.saturating_add(validator);
         let permits = Self::new_permits(netuid, &neurons);
 
-        let mut totals = Totals::new(n);
+        let mut totals = Totals::new(n, Self::incentive_factor(netuid));
         let mut payout = Payout::new(n);
         let servers = Self::split_emission(netuid, server);
         let validators = Self::split_emission(netuid, validator);

@@ -379,6 +379,7 @@ impl<T: Config> Pallet<T> {
             ImmuneOwnerUidsLimit,
             MinNonImmuneUids,
             OwnerCutEnabled,
+            SubnetEmissionWeights,
             RecycleOrBurn,
             Tempo,
             BlocksSinceLastStep,
