@@ -77,6 +77,7 @@ pub(crate) fn to_metagraph(
             price: to_price(raw.moving_price.unwrap_or(0)),
             owner: raw.owner_coldkey.map(Into::into),
             block_emission: Alpha::ZERO,
+            miner_share: None,
         },
         epoch_consensus,
         limits: SubnetLimits {

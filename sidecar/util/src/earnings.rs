@@ -2,7 +2,7 @@
 //!
 //! On a subnet with several mechanisms, the chain's `Emission` value is not what the neuron earns, because each
 //! mechanism's amount is multiplied by that mechanism's share a second time. Earnings are therefore computed from the
-//! epoch's total emission: half goes to miners by incentive, and half to validators by dividends.
+//! epoch's total emission: the miners' part is divided by incentive, and the validators' part by dividends.
 
 use crate::{Alpha, Coldkey, EpochConsensus, Metagraph, Neuron, RAO_PER_TAO, Score, Tao};
 
@@ -16,9 +16,11 @@ pub struct Market {
     pub price: Tao,
     /// Coldkey of the subnet's owner. The chain burns the miner rewards of this coldkey's hotkeys.
     pub owner: Option<Coldkey>,
-    /// Alpha emitted per block for all neurons, excluding the subnet owner's cut. It is only read from the chain if the
-    /// subnet has several mechanisms.
+    /// Alpha emitted per block for miners and validators together. It is only read from the chain if the subnet has
+    /// several mechanisms.
     pub block_emission: Alpha,
+    /// The miners' part of `block_emission`, if the subnet defines it. Otherwise, miners receive half.
+    pub miner_share: Option<Score>,
 }
 
 /// The income of a neuron.
@@ -81,6 +83,8 @@ struct Payout<'a> {
     /// Total amount that the epoch paid out. `None` if each neuron's `Emission` value can be used directly as its
     /// earnings.
     total: Option<f64>,
+    /// The miners' part of the emission. Validators receive the rest.
+    miner_share: f64,
     emission: f64,
     dividends: f64,
 }
@@ -100,7 +104,40 @@ impl<'a> Payout<'a> {
             let emitted = float(metagraph.market.block_emission.rao) * f64::from(metagraph.tempo);
             total = Some(unweighted.min(emitted).max(emission));
         }
-        Self { metagraph, shares, total, emission, dividends }
+        let mut payout = Self { metagraph, shares, total, miner_share: 0.5, emission, dividends };
+        if let Some(share) = metagraph.market.miner_share {
+            payout.miner_share = share.as_f64();
+        } else if total.is_none() {
+            payout.miner_share = payout.observed_miner_share().unwrap_or(0.5);
+        }
+        payout
+    }
+
+    /// Derives the miners' part of the emission from the neurons that only earn dividends, which saves a call to the
+    /// chain. Returns `None` if the metagraph does not show it.
+    fn observed_miner_share(&self) -> Option<f64> {
+        let (mut emission, mut dividends) = (0.0, 0.0);
+        for neuron in &self.metagraph.neurons {
+            if neuron.dividends > Score(0) && self.incentive(neuron) <= 0.0 {
+                emission += float(neuron.emission.rao);
+                dividends += neuron.dividends.as_f64();
+            }
+        }
+        // Dividends are rounded to 1/65535, so a tiny sum would give an arbitrary result.
+        if dividends < 0.01 {
+            return None;
+        }
+        let share = 1.0 - emission / dividends / self.emission;
+        (share > 0.0 && share < 1.0).then_some(share)
+    }
+
+    /// Returns the part of a neuron's emission that is incentive rather than dividends.
+    fn mined_part(&self, neuron: &Neuron) -> f64 {
+        let mined = self.miner_share * self.incentive(neuron);
+        if mined <= 0.0 {
+            return 0.0;
+        }
+        mined / (mined + (1.0 - self.miner_share) * neuron.dividends.as_f64())
     }
 
     /// Returns the neuron's share of the miners' emission across all mechanisms.
@@ -123,11 +160,11 @@ impl<'a> Payout<'a> {
             (float(neuron.emission.rao), self.incentive(neuron), neuron.dividends.as_f64());
         let is_burnt = self.is_owner(neuron) && incentive > 0.0;
         match self.total {
-            None if is_burnt => emission * dividends / (incentive + dividends),
+            None if is_burnt => emission * (1.0 - self.mined_part(neuron)),
             None => emission,
             Some(total) if self.dividends > 0.0 => {
                 let mined = if is_burnt { 0.0 } else { incentive };
-                total / 2.0 * (mined + dividends / self.dividends)
+                total * (self.miner_share * mined + (1.0 - self.miner_share) * dividends / self.dividends)
             }
             // Until weights are set, emission is divided by stake, which is the same in every mechanism.
             Some(total) => total * emission / self.emission.max(1.0),
@@ -143,8 +180,7 @@ impl<'a> Payout<'a> {
         if neuron.dividends == Score(0) {
             return self.pay(neuron);
         }
-        let incentive = self.incentive(neuron);
-        self.pay(neuron) * incentive / (incentive + neuron.dividends.as_f64())
+        self.pay(neuron) * self.mined_part(neuron)
     }
 
     /// Returns whether the last epoch paid the neuron as a miner. The chain stores an incentive below 1/65535 as 0, so

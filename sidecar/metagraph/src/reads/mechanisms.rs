@@ -24,6 +24,7 @@ impl Block {
         let of_emission = [
             ((PALLET, "MechanismEmissionSplit"), &subnet[..]),
             ((PALLET, "SubnetAlphaOutEmission"), &subnet[..]),
+            ((PALLET, "SubnetEmissionWeights"), &subnet[..]),
             ((PALLET, "SubnetOwnerCut"), &[][..]),
             ((PALLET, "OwnerCutEnabled"), &subnet[..]),
         ];
@@ -40,12 +41,21 @@ impl Block {
 
         // The emission is only an upper limit on earnings, so treat an unknown emission as unlimited.
         let emitted = value("SubnetAlphaOutEmission").and_then(|emitted| emitted.decode(WHAT).ok()).unwrap_or(u64::MAX);
-        let has_cut = value("OwnerCutEnabled").is_none_or(|enabled| enabled.decode(WHAT).unwrap_or(true));
-        let cut: u16 = Encoded::or_default(value("SubnetOwnerCut"), WHAT).unwrap_or(0);
-        // An all-zero account means that the subnet has no owner.
-        let has_owner = metagraph.market.owner.is_some_and(|owner| owner != [0; 32].into());
-        let cut = if has_cut && has_owner { emitted.saturating_mul(cut.into()) / u64::from(u16::MAX) } else { 0 };
-        metagraph.market.block_emission = Alpha::from_rao(emitted - cut);
+        let weights: Option<Vec<u64>> = value("SubnetEmissionWeights").and_then(|weights| weights.decode(WHAT).ok());
+        // Since spec 481, each subnet divides its emission into parts of `u64::MAX`. The owner's cut is left over from
+        // earlier runtimes.
+        if let Some(&[_burn, _recycle, _owner, validators, miners, ..]) = weights.as_deref() {
+            let paid = validators.saturating_add(miners);
+            metagraph.market.block_emission = Alpha::from_rao(scale(emitted, paid, u64::MAX));
+            metagraph.market.miner_share = u16::try_from(scale(u16::MAX.into(), miners, paid)).ok().map(Score);
+        } else {
+            let has_cut = value("OwnerCutEnabled").is_none_or(|enabled| enabled.decode(WHAT).unwrap_or(true));
+            let cut: u16 = Encoded::or_default(value("SubnetOwnerCut"), WHAT).unwrap_or(0);
+            // An all-zero account means that the subnet has no owner.
+            let has_owner = metagraph.market.owner.is_some_and(|owner| owner != [0; 32].into());
+            let cut = if has_cut && has_owner { scale(emitted, cut.into(), u16::MAX.into()) } else { 0 };
+            metagraph.market.block_emission = Alpha::from_rao(emitted - cut);
+        }
 
         let split: Option<Vec<u16>> = value("MechanismEmissionSplit").and_then(|split| split.decode(WHAT).ok());
         for ([last_update, incentive], mechanism) in columns.as_chunks().0.iter().zip(1..) {
@@ -59,4 +69,9 @@ impl Block {
         }
         Ok(())
     }
+}
+
+/// Returns `amount * part / whole`, where `part` is at most `whole`.
+fn scale(amount: u64, part: u64, whole: u64) -> u64 {
+    u64::try_from(u128::from(amount) * u128::from(part) / u128::from(whole.max(1))).unwrap_or(amount)
 }

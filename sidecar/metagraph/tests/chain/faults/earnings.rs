@@ -92,3 +92,27 @@ async fn earnings_with_null_consensus_are_the_growth_of_the_stake() {
     let epochs = two_epochs(json!({ "mechanism_count": 2, "epoch_consensus": "null" })).await;
     assert_pay(&epochs.1, &epochs);
 }
+
+/// The first subnet pays its neurons more than the usual 82%, and the second one less.
+#[tokio::test(flavor = "multi_thread")]
+async fn earnings_with_several_mechanisms_follow_the_emission_weights() {
+    let of = |weights: [u8; 5]| two_epochs(json!({ "mechanism_count": 2, "emission_weights": weights }));
+    let (generous, burning) = tokio::join!(of([0, 0, 5, 25, 70]), of([10, 5, 18, 34, 33]));
+    assert_pay(&generous.1, &generous);
+    assert_pay(&burning.1, &burning);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn owner_that_also_validates_earns_only_the_validators_part() {
+    let mut epochs = two_epochs(json!({ "emission_weights": [0, 0, 10, 20, 70] })).await;
+    assert_pay(&epochs.1, &epochs);
+    // Merge the second validator into the owner's miner.
+    let metagraph = &mut epochs.1;
+    let expected = metagraph.earnings(&metagraph.neurons[1]).alpha_per_day.rao;
+    let validator = metagraph.neurons.remove(1);
+    let owner = metagraph.neurons.last_mut().unwrap();
+    owner.dividends = validator.dividends;
+    owner.emission = Alpha::from_rao(owner.emission.rao + validator.emission.rao);
+    let figure = metagraph.earnings(metagraph.neurons.last().unwrap()).alpha_per_day.rao;
+    assert!(figure.abs_diff(expected) <= expected / 200, "{figure} rao are shown, and {expected} paid");
+}
