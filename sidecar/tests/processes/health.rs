@@ -104,7 +104,7 @@ fn address_is_enough_to_find_each_problem_also_behind_a_rate_limit() {
 }
 
 /// The hotkey validates on a subnet with a cutoff of one epoch, and on one that has abandoned mechanism 0. On the third, it
-/// is an unpaid miner with a permit.
+/// has a permit but neither weights nor incentive, so it could be a miner or a validator.
 #[test]
 fn unusual_subnets_and_a_transient_error_raise_no_false_alarm() {
     let subnet = |netuid: u8, mut rules: Value| {
@@ -141,11 +141,35 @@ fn unusual_subnets_and_a_transient_error_raise_no_false_alarm() {
     let (code, text) = check("1,2");
     assert_eq!(code, 0, "{text}");
     let (_, text) = check("3");
-    assert!(text.contains("NoIncentive") && !text.contains("set weights"), "{text}");
+    assert!(text.contains(" unknown ") && text.contains("WeightsNeverSet") && !text.contains("NoIncentive"), "{text}");
+    assert!(text.contains("If it is a validator") && text.contains("Otherwise, the miner earns nothing"), "{text}");
 
     chain.make_blocks(120);
     for netuid in ["1", "2"] {
         let (code, text) = check(netuid);
         assert!(code == 2 && text.contains("WeightsStale"), "{text}");
+    }
+}
+
+/// A miner would have nothing to fix on the first subnet, which burns its emissions. On the second, nobody has set
+/// weights, so the hotkey is paid for its stake.
+#[test]
+fn permit_without_weights_fails_the_check_where_a_miner_would_pass() {
+    let subnet = |netuid: u8, weights: Value| {
+        let neurons = [
+            json!({ "hotkey": address(1), "coldkey": "//Bob", "stake": "2000" }),
+            json!({ "hotkey": "//Owner", "coldkey": "//Alice" }),
+            json!({ "hotkey": address(2), "coldkey": "//Dave", "stake": "9000", "weights": weights }),
+        ];
+        let rules = json!({ "tempo": 10, "activity_cutoff_factor_milli": 50_000 });
+        json!({ "netuid": netuid, "owner": "//Alice", "hyperparameters": rules, "neurons": neurons })
+    };
+    let mut chain = Devchain::with_genesis(&json!({ "subnets": [subnet(1, json!([[1, 1]])), subnet(2, json!([]))] }));
+    chain.block_time = "instant";
+    chain.run();
+    chain.make_blocks(60);
+    for netuid in ["1", "2"] {
+        let (code, text) = subnets(&chain, &address(1), &["--check", "--netuid", netuid]);
+        assert!(code == 2 && text.contains("WeightsNeverSet"), "{text}");
     }
 }

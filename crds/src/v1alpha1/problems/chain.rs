@@ -1,7 +1,7 @@
 //! Problem checks that need only a metagraph. The operator's conditions and `mycelium-sidecar subnets` share them.
 
 use jiff::Timestamp;
-use sidecar_util::{EpochConsensus, Metagraph, Neuron, Score};
+use sidecar_util::{Alpha, EpochConsensus, Metagraph, Neuron, Score};
 
 use super::{Health, Problem, VTRUST_LOW, close_to_pruning, late_at_age, miner};
 use crate::v1alpha1::conditions::reason;
@@ -54,15 +54,33 @@ pub fn is_validator(metagraph: &Metagraph, neuron: &Neuron) -> bool {
     metagraph.oldest_weights(neuron).is_some()
 }
 
+/// Returns whether the neuron could be either an unpaid miner or a validator whose weights have never arrived.
+pub fn has_unknown_role(metagraph: &Metagraph, neuron: &Neuron) -> bool {
+    // Without any weights, and under Null consensus, stake alone earns emissions.
+    let is_paid_for_stake = metagraph.epoch_consensus == EpochConsensus::Null
+        || metagraph.neurons.iter().all(|other| other.dividends == Score(0) && other.incentive == Score(0));
+    let is_paid_miner = neuron.emission > Alpha::ZERO && !is_paid_for_stake;
+    neuron.validator_permit && metagraph.oldest_weights(neuron).is_none() && !is_paid_miner
+}
+
 /// Returns the problems that are visible at a single block, with causes before their effects.
 pub fn at_block(metagraph: &Metagraph, neuron: &Neuron) -> Vec<Problem> {
     let status = neuron_status(neuron, metagraph);
     let late = status.weights_age_blocks.and_then(|age| late_at_age(&status, age));
     let workload = WorkloadStatus { neuron: Some(status), ..WorkloadStatus::default() };
     let mut problems = Vec::new();
-    if !is_validator(metagraph, neuron) {
-        // The time only matters for requests, which the chain does not show.
-        problems.extend(miner::no_incentive(&workload, Timestamp::UNIX_EPOCH));
+    // The time only matters for requests, which the chain does not show.
+    let no_incentive = || miner::no_incentive(&workload, Timestamp::UNIX_EPOCH);
+    if has_unknown_role(metagraph, neuron) {
+        let mut message = "the hotkey has a validator permit, but has never set weights. \
+            If it is a validator, its weights are not reaching the chain: check its log"
+            .to_owned();
+        if let Some(as_miner) = no_incentive() {
+            message = format!("{message}. Otherwise, {}", as_miner.message);
+        }
+        problems.push(Problem::new(Health::Warning, reason::WEIGHTS_NEVER_SET, message));
+    } else if !is_validator(metagraph, neuron) {
+        problems.extend(no_incentive());
     } else if neuron.validator_permit {
         problems.extend(missing_weights(metagraph, neuron).or(late));
         problems.extend(low_vtrust(metagraph, neuron));

@@ -12,6 +12,7 @@ const HEADINGS: [&str; 10] =
     ["NETUID", "UID", "ROLE", "WEIGHTS", "CUTOFF", "VTRUST", "OTHERS", "ALPHA/DAY", "TAO/DAY", "PROBLEM"];
 const VALIDATOR: &str = "validator";
 const MINER: &str = "miner";
+const UNKNOWN: &str = "unknown";
 
 #[derive(Serialize)]
 pub(super) struct Row {
@@ -41,7 +42,7 @@ impl Figures {
         let earnings = metagraph.earnings(neuron);
         let figures = Self {
             uid: Some(neuron.uid.0),
-            role: Some(MINER),
+            role: Some(if chain::has_unknown_role(metagraph, neuron) { UNKNOWN } else { MINER }),
             alpha_per_day: Some(earnings.alpha_per_day.as_f64()),
             tao_per_day: earnings.tao_per_day.map(Tao::as_f64),
             ..Self::default()
