@@ -85,7 +85,7 @@ fn request(mut url: Url, text: &str) -> Result<(Url, Value), Failure> {
     let path = url.path().trim_end_matches('/').to_owned();
     let body = if path.starts_with("/api/") && path.contains("/webhooks/") {
         // Guides for other tools add the `/slack` suffix, but that format cannot disable mentions.
-        url.set_path(path.trim_end_matches("/slack"));
+        url.set_path(&with_discord_version(&url, path.trim_end_matches("/slack")));
         // Without `wait`, Discord does not report an error when it fails to save a message.
         if url.query_pairs().all(|(name, _)| name != "wait") {
             url.query_pairs_mut().append_pair("wait", "true");
@@ -104,6 +104,19 @@ fn request(mut url: Url, text: &str) -> Result<(Url, Value), Failure> {
         json!({ "text": text, "mrkdwn": false, "unfurl_links": false })
     };
     Ok((url, body))
+}
+
+/// Returns a webhook's path with API version 10. Discord defaults to version 6, which gives retry delays in milliseconds
+/// instead of seconds. The path of a proxy is unchanged, because the proxy may not know versioned paths.
+fn with_discord_version(url: &Url, path: &str) -> String {
+    let host = url.host_str().unwrap_or_default();
+    let domain = host.strip_prefix("canary.").or(host.strip_prefix("ptb.")).unwrap_or(host);
+    match path.split_once("/webhooks/") {
+        Some((_, webhook)) if ["discord.com", "discordapp.com"].contains(&domain) => {
+            format!("/api/v10/webhooks/{webhook}")
+        }
+        _ => path.to_owned(),
+    }
 }
 
 async fn check(mut response: Response) -> Result<(), Failure> {

@@ -137,6 +137,17 @@ fn discord_is_asked_for_the_result() {
     }
 }
 
+#[test]
+fn discord_is_asked_in_the_version_that_counts_seconds() {
+    for (url, expected) in [
+        ("discord.com/api/webhooks/1/a", "/api/v10/webhooks/1/a"),
+        ("canary.discordapp.com/api/v6/webhooks/1/a/slack", "/api/v10/webhooks/1/a"),
+        ("proxy.example/api/webhooks/1/a", "/api/webhooks/1/a"),
+    ] {
+        assert_eq!(request(parse(&format!("https://{url}")).unwrap(), "a").unwrap().0.path(), expected);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn silent_receiver_ends_with_a_timeout() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
