@@ -54,6 +54,8 @@ pub(crate) const CRASHES: &str = "mycelium.network/crashes";
 pub(crate) const RESTORED: &str = "mycelium.network/restored";
 /// Pod annotation that lists, as JSON, the newer images that the pod runs instead of its template's images.
 pub(crate) const UPDATE: &str = "mycelium.network/update";
+/// Pod annotation: marks a pod that may be updated to a tag such as `v1.10`, which is not an exact semantic version.
+pub(crate) const LENIENT_TAGS: &str = "mycelium.network/lenient-tags";
 /// Pod annotation: marks a pod that retries its git commit in an empty Python environment, because the commit crashed
 /// with the packages of an earlier commit.
 pub(crate) const EMPTY_ENVIRONMENT: &str = "mycelium.network/empty-environment";

@@ -131,6 +131,7 @@ pub(super) fn remove_download(observed: &Observed) -> Option<Step> {
 pub(super) fn complete(pod: &Pod, observed: &Observed, leases: &SigningLeases<'_>) -> Pod {
     let mut pod = pod.clone();
     lease::assign(&mut pod, leases.next());
+    pod.annotations_mut().insert(labels::LENIENT_TAGS.into(), "true".into());
     if let Some(version) = &observed.config_version {
         pod.annotations_mut().insert(labels::CONFIG_VERSION.into(), version.clone());
     }

@@ -64,6 +64,7 @@ pub(super) fn patch(live: &Pod, desired: &Pod, is_replaced: bool) -> Option<Valu
 fn patchable_annotations(live: &Pod, desired: &Pod, is_replaced: bool) -> BTreeMap<String, String> {
     let mut annotations = desired.annotations().clone();
     // These annotations record how the pod was created.
+    annotations.remove(labels::LENIENT_TAGS);
     annotations.remove(labels::SIDECAR_IMAGE);
     annotations.remove(labels::LEASE);
     annotations.remove(labels::EMPTY_ENVIRONMENT);
