@@ -236,6 +236,7 @@ pub fn rank(workload: &WorkloadStatus, is_validator: bool, now: Timestamp) -> Ve
                 reason::PORT_IN_USE,
                 reason::DOWNLOAD_FAILED,
                 reason::SOURCE_UNRESOLVED,
+                reason::AWAITING_REGISTRATION,
             ],
         ),
         unmet(c::IMAGE_CURRENT, Warning)

@@ -87,7 +87,7 @@ pub(super) fn answer(facts: &Facts<'_>, history: &History, target: &Target, rele
 /// Returns the change that `undo` would revert, or a message that explains why the request is refused.
 fn undone(facts: &Facts<'_>, history: &History, target: &Target, pod: &Pod) -> Result<Change, &'static str> {
     const NO_EARLIER_POD: &str =
-        "the history has no earlier working pod with this hotkey: set the earlier image in the spec";
+        "the history has no earlier working pod with this hotkey: set the earlier image or hotkey in the spec";
     let is_proven = history.is_working(pod);
     if let Some(working) = &history.working
         && is_proven

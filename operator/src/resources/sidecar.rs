@@ -30,7 +30,7 @@ pub(crate) const SIDECAR_ID: i64 = crds::v1alpha1::files::SIDECAR_ID;
 /// Volume names with this prefix are reserved for Mycelium.
 pub(crate) const VOLUME_PREFIX: &str = "mycelium-";
 const CONFIG_VOLUME: &str = "mycelium-config";
-const HOTKEY_VOLUME: &str = "mycelium-hotkey";
+pub(crate) const HOTKEY_VOLUME: &str = "mycelium-hotkey";
 pub(crate) const SOCKET_VOLUME: &str = "mycelium-socket";
 pub(crate) const STATE_VOLUME: &str = "mycelium-state";
 const API_VOLUME: &str = "mycelium-api";

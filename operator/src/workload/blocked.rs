@@ -4,7 +4,7 @@ use crds::v1alpha1::ReservationHolder;
 use crds::v1alpha1::conditions::reason;
 
 use crate::model::workload::Workload;
-use crate::workload::observe::{Observed, Reservation};
+use crate::workload::observe::{HotkeyChange, Observed, Reservation};
 use crate::workload::spec_check::spec_problem;
 
 /// The reason why a workload does not get a pod, or why its existing pod is left unchanged.
@@ -16,6 +16,8 @@ pub(crate) enum BlockedReason {
     WaitingForChain,
     /// Another workload has reserved the hotkey.
     Taken(ReservationHolder),
+    /// The spec has a new hotkey that is not registered, while the old one is.
+    Unregistered(HotkeyChange),
     /// `spec.suspend` is set.
     Suspended,
     /// `spec.paused` is set.
@@ -47,6 +49,8 @@ pub(crate) fn blocked_reason(workload: &Workload, observed: &Observed) -> Option
         // Checked before `Taken`, so that two workloads can swap hotkeys: a suspended workload releases its old one.
         _ if workload.spec.suspend => Some(BlockedReason::Suspended),
         Reservation::Taken(holder) => Some(BlockedReason::Taken(holder.clone())),
-        Reservation::Free | Reservation::Abandoned { .. } | Reservation::Held => None,
+        Reservation::Free | Reservation::Abandoned { .. } | Reservation::Held => {
+            observed.hotkey_change.map(BlockedReason::Unregistered)
+        }
     }
 }

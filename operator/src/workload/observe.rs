@@ -29,6 +29,7 @@ use crate::resources::ports::SidecarPorts;
 use crate::resources::{service, settings};
 use crate::workload::axon_address;
 
+mod hotkey_change;
 mod key_files;
 mod lifecycle;
 mod placement;
@@ -37,6 +38,7 @@ mod reservations;
 mod updates;
 mod volumes;
 
+pub(crate) use hotkey_change::HotkeyChange;
 #[cfg(test)]
 pub(crate) use key_files::FileCause;
 pub(crate) use key_files::FileProblem;
@@ -49,8 +51,10 @@ pub(crate) struct Observed {
     /// The error message, if the Network exists but cannot be parsed.
     pub(crate) network_problem: Option<String>,
     pub(crate) chain: ChainState,
-    /// The hotkey that the spec asks for.
+    /// The hotkey that the spec asks for, or the old one during `hotkey_change`.
     pub(crate) hotkey: Option<Result<Hotkey, FileProblem>>,
+    /// A change to a hotkey that is not registered yet. While it waits, all other fields describe the old hotkey.
+    pub(crate) hotkey_change: Option<HotkeyChange>,
     /// The running pod's hotkey, if the spec asks for a different one.
     pub(crate) old_hotkey: Option<Hotkey>,
     /// Who has reserved the hotkey on the subnet.
@@ -145,6 +149,7 @@ pub(super) fn neuron<'a>(workload: &Workload, observed: &'a Observed) -> Option<
 ///
 /// 1. Finds the Network and the hotkey. The key files are only read if the hotkey is not cached.
 /// 2. Finds the axon's Service and the pod, and registers the sidecar's address for polling.
+///    Stays with the old hotkey while a new one is not registered.
 /// 3. Finds the reservations of earlier hotkeys, the volumes and the replicas.
 /// 4. Determines the axon address to publish.
 /// 5. Finds out who has reserved the hotkey.
@@ -154,20 +159,30 @@ pub(crate) async fn observe(ctx: &Context, workload: &Workload) -> Result<Observ
     let name = workload.key.object_name();
     let network = ctx.network_of_workloads(&workload.spec.network).await?;
     let cached = cached_hotkey(ctx, workload);
-    let hotkey = match cached {
+    let mut hotkey = match cached {
         Some(cached) => Ok(cached),
         None => key_files::read_hotkey(ctx, workload, network.as_deref())
             .await?
             .inspect(|hotkey| ctx.hotkeys.put(workload, *hotkey)),
     };
-    let has_secret = hotkey.as_ref().is_ok_and(|found| found.has_secret);
-    let hotkey = hotkey.map(|found| found.hotkey);
 
     let axon_service = ctx.caches.services.get(namespace, &service::axon_service_name(&workload.key)).flatten();
     let axon_service = axon_service.map(|service| service.read());
     let pod = ctx.caches.pods.get(namespace, &name).map(|pod| pod.read());
     // Register the address first, so that a sidecar that has not been polled yet is not reported as unreachable.
     ctx.sidecars.locate(&workload.key, pod.as_ref().and_then(sidecar_address));
+
+    let hotkey_change = match (network.as_deref(), &hotkey) {
+        (Some(network), Ok(found)) => {
+            hotkey_change::waiting(ctx, workload, network, found.hotkey, pod.as_ref()).await?
+        }
+        _ => None,
+    };
+    if let Some(change) = hotkey_change {
+        hotkey = Ok(FoundHotkey { hotkey: change.old, has_secret: false });
+    }
+    let has_secret = hotkey.as_ref().is_ok_and(|found| found.has_secret);
+    let hotkey = hotkey.map(|found| found.hotkey);
 
     // Fall back to the hotkey in the status, so that a workload loses nothing because its Secret is missing.
     let wanted = hotkey.as_ref().ok().copied().or_else(|| workload.recorded_hotkey());
@@ -214,6 +229,7 @@ pub(crate) async fn observe(ctx: &Context, workload: &Workload) -> Result<Observ
         unlabelled_claim: volumes::unlabelled_claim(ctx, workload, wanted.as_ref()),
         chain: network.as_ref().map(|network| ctx.chains.state(network)).unwrap_or_default(),
         hotkey: Some(hotkey),
+        hotkey_change,
         has_secret,
         old_hotkey,
         reservation_owner: match (network.as_deref(), old_hotkey.or(wanted)) {

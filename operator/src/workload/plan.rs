@@ -3,6 +3,7 @@
 //! - To replace a pod, the operator deletes it, waits until it is gone, and only then creates the new one. Two pods at
 //!   once would both sign with the hotkey.
 //! - To change the hotkey, the operator reserves the new one, replaces the pod, and then releases the old one.
+//!   While only the old hotkey is registered, the change waits in the same way as an invalid spec.
 //! - If the spec is invalid, a working pod is left alone until the spec is corrected.
 
 use std::time::Duration;
@@ -142,10 +143,8 @@ fn plan_blocked(
             steps.extend(leases.upgrade_step(default_image));
             plan_only(steps, facts, observed)
         }
-        BlockedReason::Invalid { reason, .. } if may_restore(workload, observed) => {
-            // Do not replace the pod if the Secret is unreadable, because the last working pod may use the same Secret.
-            let is_hotkey_readable = matches!(observed.hotkey, Some(Ok(_)));
-            let may_replace = *reason == reason::INVALID_FIELD && is_hotkey_readable;
+        BlockedReason::Invalid { .. } | BlockedReason::Unregistered(_) if may_restore(workload, observed) => {
+            let may_replace = can_recreate_working_pod(blocked, observed);
             let steps = if observed.pod.is_none() {
                 objects::of_working_pod(workload, observed, network, leases)
             } else {
@@ -166,6 +165,16 @@ fn plan_blocked(
 fn may_restore(workload: &Workload, observed: &Observed) -> bool {
     let is_wanted = !workload.spec.suspend && !workload.spec.paused;
     is_wanted && observed.reservation == Reservation::Held && observed.history.working.is_some()
+}
+
+/// Returns whether the last working pod would start again, so that the running pod may be deleted.
+fn can_recreate_working_pod(blocked: &BlockedReason, observed: &Observed) -> bool {
+    if observed.hotkey_change.is_some_and(|change| !change.can_restart) {
+        return false;
+    }
+    let BlockedReason::Invalid { reason, .. } = blocked else { return true };
+    // The last working pod may use the same Secret that is unreadable now.
+    *reason == reason::INVALID_FIELD && matches!(observed.hotkey, Some(Ok(_)))
 }
 
 /// Returns the steps that remove a workload's pods but keep its other objects, as when it is suspended.

@@ -102,7 +102,7 @@ async fn reconcile_workload<N: StoredWorkload>(workload: &Workload, ctx: &Contex
     events::publish(&ctx.recorder, &workload.reference, &messages).await;
 
     let blocked = blocked_reason(workload, &observed);
-    if matches!(blocked, Some(BlockedReason::Invalid { .. })) {
+    if matches!(blocked, Some(BlockedReason::Invalid { .. } | BlockedReason::Unregistered(_))) {
         // Read the Secret again in the next reconcile, in case the user has corrected it.
         ctx.hotkeys.forget(&workload.key);
     }
@@ -120,7 +120,12 @@ fn requeue_delay(
 ) -> Duration {
     let waits_for_unwatched = matches!(
         blocked,
-        Some(BlockedReason::Invalid { .. } | BlockedReason::Taken(_) | BlockedReason::WaitingForChain)
+        Some(
+            BlockedReason::Invalid { .. }
+                | BlockedReason::Taken(_)
+                | BlockedReason::Unregistered(_)
+                | BlockedReason::WaitingForChain
+        )
     );
     let is_refused = outcome.rejected.is_some() || outcome.port_in_use.is_some();
 

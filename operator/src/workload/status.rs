@@ -556,6 +556,9 @@ fn up_to_date(observed: &Observed, outcome: &Outcome, blocked: Option<&BlockedRe
         }
         Some(BlockedReason::Invalid { reason, message }) => return Verdict::no(reason, message.clone()),
         Some(BlockedReason::Taken(holder)) => return hotkey_in_use(holder),
+        Some(BlockedReason::Unregistered(change)) => {
+            return Verdict::no(reason::AWAITING_REGISTRATION, change.explain());
+        }
         Some(BlockedReason::WaitingForChain) => {
             return Verdict::unknown("the operator is waiting for the chain: see the condition ChainSynced");
         }

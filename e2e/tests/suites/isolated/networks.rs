@@ -171,6 +171,24 @@ fn another_hotkey_starts_with_its_own_volume_and_the_group_goes_on() -> Result<(
     };
     until_member(&old)?;
     let first = run_with("changes-hotkey", &old)?;
+
+    // Only a pod that has worked can be recreated.
+    wait_until(PATIENCE, "the pod to count as working", || {
+        let phase = get("validator/changes")?["status"]["phase"].take();
+        ensure!(phase == "Working", "the phase is {phase}");
+        Ok(())
+    })?;
+    // No test registers this hotkey, so the old one keeps running, also in a new pod.
+    world.kubectl.apply(secret(namespace, "unregistered", 79).to_string().as_bytes())?;
+    run_with("unregistered", &old)?;
+    wait_until(PATIENCE, "the change to wait", || {
+        let (_, reason, message) = condition_of(&get("validator/changes")?, "UpToDate")?;
+        ensure!(reason == "AwaitingRegistration", "{reason}: {message}");
+        Ok(())
+    })?;
+    world.run(&["--namespace", namespace, "delete", "pod", "validator-changes"])?;
+    ensure!(run_with("unregistered", &old)? == first, "the new pod has another volume");
+
     let second = run_with("next-hotkey", &new)?;
     ensure!(first != second, "both hotkeys use {first}");
     until_member(&new)?;

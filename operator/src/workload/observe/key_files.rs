@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crds::v1alpha1::Network;
 use crds::v1alpha1::conditions::reason;
-use k8s_openapi::api::core::v1::{ConfigMap, Secret};
+use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
 use sidecar_metagraph::keys::{self, KeyError};
 use sidecar_util::Hotkey;
 
@@ -12,6 +12,7 @@ use crate::cluster::hotkeys::FoundHotkey;
 use crate::context::Context;
 use crate::error::Error;
 use crate::model::workload::{DELEGATE_FILE, File, HOTKEY_FILE, Workload};
+use crate::resources::sidecar::HOTKEY_VOLUME;
 
 /// Why a file that the sidecar needs cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -98,6 +99,34 @@ pub(super) async fn read_hotkey(
         return Ok(Err(FileProblem { file, cause }));
     };
     Ok(Ok(FoundHotkey { hotkey, has_secret }))
+}
+
+/// Returns whether a pod that is created from `manifest` now would start with `hotkey`, which is not the spec's hotkey.
+pub(super) async fn would_load(
+    ctx: &Context,
+    workload: &Workload,
+    manifest: &Pod,
+    hotkey: Hotkey,
+) -> Result<bool, Error> {
+    // With a remote signer or a delegate, the hotkey is part of the manifest.
+    let Some(file) = mounted_hotkey_file(manifest) else { return Ok(true) };
+    if workload.spec.key_files().contains(&file) {
+        return Ok(false);
+    }
+    let Ok(content) = read_file(ctx, &workload.key.namespace, &file).await? else { return Ok(false) };
+    Ok(match keys::public_hotkey(&content) {
+        Ok(found) => found == hotkey,
+        Err(error) => matches!(error, KeyError::Encrypted),
+    })
+}
+
+fn mounted_hotkey_file(manifest: &Pod) -> Option<File> {
+    let volume = manifest.spec.as_ref()?.volumes.as_ref()?.iter().find(|volume| volume.name == HOTKEY_VOLUME)?;
+    volume.projected.as_ref()?.sources.as_ref()?.iter().find_map(|source| {
+        let secret = source.secret.as_ref()?;
+        let key = secret.items.as_ref()?.iter().find(|item| item.path == HOTKEY_FILE)?.key.clone();
+        Some(File { field: "hotkeySecretRef", kind: "Secret", object: secret.name.clone(), key, name: HOTKEY_FILE })
+    })
 }
 
 /// Reads a file from its Secret or ConfigMap. The outer error is a failed API request, and the inner error is a missing

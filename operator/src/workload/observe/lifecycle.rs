@@ -16,18 +16,9 @@ use crate::resources::{claim, download};
 /// 2. Finds the download pod, and the rejection from the last dry run of the next pod.
 /// 3. If a workload that has worked before has no pod, finds the shared changes that its next pod may include.
 pub(super) fn complete(ctx: &Context, workload: &Workload, mut observed: Observed) -> Observed {
-    let read_record = |record: Record| {
-        let stored = ctx.caches.config_maps.get(&workload.key.namespace, &record.name(&workload.key))??;
-        // Ignore ConfigMaps that belong to an earlier workload with the same name.
-        if stored.owner.is_some_and(|uid| uid != workload.uid) {
-            return None;
-        }
-        Some(stored.data)
-    };
-    let stored = stored::read(read_record);
+    let stored = history(ctx, workload, &observed.claim_name);
     observed.history = stored.history;
     observed.history_state = stored.state;
-    observed.history.retain_pods(|pod| claim::mounted(pod).map(base_name) == Some(&observed.claim_name));
 
     observed.download =
         ctx.caches.pods.get(&workload.key.namespace, &download::name(&workload.key)).map(|pod| Box::new(pod.read()));
@@ -38,4 +29,19 @@ pub(super) fn complete(ctx: &Context, workload: &Workload, mut observed: Observe
         observed.cleared_changes = Some(ctx.disruptions.cleared_changes(&workload.key, required, clock::now()));
     }
     observed
+}
+
+/// Reads the history, with only those pods that used the volume `claim_name`.
+pub(super) fn history(ctx: &Context, workload: &Workload, claim_name: &str) -> stored::Stored {
+    let read_record = |record: Record| {
+        let stored = ctx.caches.config_maps.get(&workload.key.namespace, &record.name(&workload.key))??;
+        // Ignore ConfigMaps that belong to an earlier workload with the same name.
+        if stored.owner.is_some_and(|uid| uid != workload.uid) {
+            return None;
+        }
+        Some(stored.data)
+    };
+    let mut stored = stored::read(read_record);
+    stored.history.retain_pods(|pod| claim::mounted(pod).map(base_name) == Some(claim_name));
+    stored
 }

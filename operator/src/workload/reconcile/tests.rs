@@ -33,6 +33,7 @@ use crate::telemetry::metrics::Metrics;
 
 mod imported;
 mod ports;
+mod registration;
 mod subnets;
 
 const VALIDATOR: &str = "/apis/mycelium.network/v1alpha1/namespaces/default/validators/v1";
