@@ -9,6 +9,7 @@ use crds::v1alpha1::{Change, Outcome};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt as _;
+use oci_client::Reference;
 use serde_json::json;
 
 use super::facts::Facts;
@@ -185,7 +186,7 @@ fn users<'a>(pod: &'a Pod, image: &'a str) -> impl Iterator<Item = &'a Container
 
 /// Returns the candidates that differ from the last working pod, in order of preference.
 fn changed_pods(facts: &Facts<'_>, asked: &Pod, history: &History) -> Vec<Candidate> {
-    let mut pinned = pin_followed(facts, asked, history.working.as_ref());
+    let mut pinned = pin_moving_tags(facts, asked, history.working.as_ref());
     if let (None, Some(restored)) = (&history.working, &history.restored_images) {
         for update in restored {
             pin_image(&mut pinned, asked, update);
@@ -244,12 +245,30 @@ fn follows(working: &Working, container: &Container) -> bool {
         || Update::of(&working.pod).iter().any(|update| images::is_same(&update.template, template))
 }
 
-/// Returns the `asked` pod with the images in `spec.updates` pinned to the digests that have worked. The revision does
-/// not change, so enabling updates does not replace the pod.
-fn pin_followed(facts: &Facts<'_>, asked: &Pod, working: Option<&Working>) -> Pod {
+/// Returns the containers of supporting services, such as a database, for which Kubernetes would pull `latest` at every
+/// start. A container with the program's image is not included, because both must run the same code.
+fn services_on_latest<'a>(facts: &Facts<'_>, asked: &'a Pod) -> Vec<&'a Container> {
+    let spec = &facts.workload.spec;
+    let programs = spec.programs(&spec.template.spec.read());
+    let mut services = Vec::new();
+    for container in program_containers(asked) {
+        let Some(image) = &container.image else { continue };
+        let is_program = users(asked, image).any(|user| programs.contains(&user.name));
+        let is_latest = image.parse::<Reference>().is_ok_and(|image| image.tag() == Some("latest"));
+        if is_latest && container.image_pull_policy.is_none() && !is_program {
+            services.push(container);
+        }
+    }
+    services
+}
+
+/// Returns the `asked` pod with the images in `spec.updates` and those of [`services_on_latest`] pinned to the digests
+/// that have worked. The revision does not change, so this never replaces a pod.
+fn pin_moving_tags(facts: &Facts<'_>, asked: &Pod, working: Option<&Working>) -> Pod {
     let mut pod = asked.clone();
     let followed = Followed::of(&facts.workload.spec).unwrap_or_default();
-    let containers: Vec<&Container> = followed.iter().flat_map(|followed| users(asked, &followed.template)).collect();
+    let mut containers = services_on_latest(facts, asked);
+    containers.extend(followed.iter().flat_map(|followed| users(asked, &followed.template)));
     if let Some(working) = working {
         let is_unchanged = working.revision().spec_hash == Revision::of(asked).spec_hash;
         let mut digests = working.images.clone();
