@@ -251,6 +251,8 @@ pub mod reason {
     pub const UPDATE_FAILED: &str = "UpdateFailed";
     /// The repository or tag does not exist in the registry, or no version matches the range.
     pub const IMAGE_NOT_FOUND: &str = "ImageNotFound";
+    /// A tag looks like a newer version in the range of `updates.versions`, but is not installed. The message names it.
+    pub const TAG_SKIPPED: &str = "TagSkipped";
     /// The registry is not responding.
     pub const REGISTRY_UNREACHABLE: &str = "RegistryUnreachable";
     /// The registry is rate-limiting the operator.

@@ -24,8 +24,8 @@ pub struct UpdatesSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$"))]
     pub tag: Option<String>,
-    /// Version range to track. The operator selects the highest matching tag of the form `1.4.2` or `v1.4.2`, and
-    /// ignores other tags.
+    /// Version range to track. The operator selects the highest matching tag, such as `1.4.2`, `v1.4` or `2027.01.0`,
+    /// and reports a tag that looks newer but cannot be read.
     ///
     /// Example: `">=1.4, <3"`
     #[serde(default, skip_serializing_if = "Option::is_none")]

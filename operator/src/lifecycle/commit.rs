@@ -31,7 +31,10 @@ pub(super) fn resolve(facts: &Facts<'_>, history: &History) -> Result<Option<Upd
         && let Ok(feed) = &followed.feed
     {
         let tag = source.git_ref.clone().unwrap_or(HEAD.into());
-        return Ok(Some(Update { image: feed.image(&Release { tag, digest }), template: followed.template }));
+        return Ok(Some(Update {
+            image: feed.image(&Release { tag, digest, skipped: None }),
+            template: followed.template,
+        }));
     }
     match (followed.feed, facts.registry.answers.get(&followed.container)) {
         (Ok(feed), Some(Ok(release))) => Ok(Some(Update { template: followed.template, image: feed.image(release) })),

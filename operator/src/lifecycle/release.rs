@@ -19,7 +19,7 @@ use super::history::{History, Update, Waiting};
 use super::known::earliest;
 use super::target::Target;
 use super::{deadline, timing, watchdog};
-use crate::model::feed::{self, Feed, FeedProblem, Followed, Release, Selector};
+use crate::model::feed::{self, Feed, FeedProblem, Followed, Release, Selector, Tag};
 use crate::model::images::{self, digest};
 use crate::model::revision::Revision;
 use crate::model::{labels, pod_health};
@@ -228,6 +228,9 @@ fn newest(
 
     let running = target.pod().and_then(|pod| image_for(&Update::of(pod), followed));
     if let Some(tag) = higher_tag(feed, running.as_ref().unwrap_or(&followed.template), release) {
+        if let Some(message) = release.skipped.clone() {
+            return Err(ReleaseState::Problem(FeedProblem { reason: reason::IMAGE_NOT_FOUND, message }));
+        }
         let message = format!(
             "`{}` no longer has the tag `{tag}`, and the pod keeps its image: to go back to `{}`, exclude `{tag}` in updates.versions",
             feed.name(),
@@ -279,11 +282,10 @@ fn digest_in<'a>(facts: &Facts<'a>, pod: &'a Pod, followed: &Followed) -> Option
 /// Returns the tag of the `current` image if it is within the feed's version range and higher than the newest
 /// `release`. The tag has then disappeared from the registry, which must not cause a downgrade.
 fn higher_tag(feed: &Feed, current: &str, release: &Release) -> Option<String> {
-    let Selector::Versions(range) = &feed.selector else { return None };
-    let tag = current.split('@').next()?.rsplit_once(':')?.1.to_owned();
-    let version = feed::version(&tag)?;
-    let newest = feed::version(&release.tag)?;
-    if range.matches(&version) && version > newest { Some(tag) } else { None }
+    let Selector::Versions(versions) = &feed.selector else { return None };
+    let current = Tag::of_image(current)?;
+    let newest = Tag::read(&release.tag)?;
+    if current.is_in(&versions.range) && current.version > newest.version { Some(current.name) } else { None }
 }
 
 /// Returns what a release is waiting for, or `None` if it can be installed now. The checks run in this order, and

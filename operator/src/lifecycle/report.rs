@@ -180,7 +180,7 @@ fn updates(
             let rest = explain(facts, entry, "wait for the next release");
             Verdict::no(reason::UPDATE_FAILED, format!("{names} was rolled back: {rest}"))
         }
-        _ if on_trial.is_empty() || history.working.is_none() => Verdict::yes("the pod runs the newest image"),
+        _ if on_trial.is_empty() || history.working.is_none() => up_to_date(facts),
         _ => Verdict::no(reason::UPDATING, format!("updating to {on_trial}, which has not yet shown that it works")),
     };
 
@@ -193,6 +193,18 @@ fn updates(
         failed: failed_images(history, &running),
     };
     Some((status, verdict))
+}
+
+/// Returns the condition `ImageCurrent` for a pod that has nothing to install.
+fn up_to_date(facts: &Facts<'_>) -> Verdict {
+    for followed in Followed::of(&facts.workload.spec).unwrap_or_default() {
+        if let Some(Ok(release)) = facts.registry.answers.get(&followed.container)
+            && let (Ok(feed), Some(skipped)) = (&followed.feed, &release.skipped)
+        {
+            return Verdict::no(reason::TAG_SKIPPED, format!("`{}`: {skipped}", feed.name()));
+        }
+    }
+    Verdict::yes("the pod runs the newest image")
 }
 
 /// Returns the images of `updates` that are not in `known`.

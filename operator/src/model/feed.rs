@@ -4,10 +4,12 @@
 use crds::v1alpha1::conditions::reason;
 use crds::v1alpha1::{AdditionalImage, SourceSpec};
 use oci_client::Reference;
-use semver::{Version, VersionReq};
 
+pub(crate) use self::versions::{Ranking, Tag, Versions};
 use crate::model::workload::WorkloadSpec;
 use crate::model::{images, labels};
+
+mod versions;
 
 /// The ref name used for the default branch, and for a commit that the user has specified by its hash.
 pub(crate) const HEAD: &str = "HEAD";
@@ -26,7 +28,7 @@ pub(crate) enum Protocol {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum Selector {
     Tag(String),
-    Versions(VersionReq),
+    Versions(Versions),
     /// Selects the image for one CPU architecture from a multi-platform image index.
     Platform {
         index: String,
@@ -56,6 +58,8 @@ pub(crate) struct Followed {
 pub(crate) struct Release {
     pub(crate) tag: String,
     pub(crate) digest: String,
+    /// Why a tag that looks newer is not installed.
+    pub(crate) skipped: Option<String>,
 }
 
 /// Why checking a repository for releases failed, as the reason and message of a condition.
@@ -168,29 +172,24 @@ impl Feed {
         format!("{}:{}@{}", self.name(), release.tag, release.digest)
     }
 
-    /// Returns the tag with the highest version in `range`.
-    pub(crate) fn highest(&self, range: &VersionReq, tags: &[String]) -> Result<String, FeedProblem> {
-        let versions = || tags.iter().filter_map(|tag| Some((version(tag)?, tag)));
-        if let Some((_, tag)) = versions().filter(|(version, _)| range.matches(version)).max() {
-            return Ok(tag.clone());
+    /// Returns the tag to install.
+    pub(crate) fn newest_tag(&self, ranking: &Ranking<'_>) -> Result<String, FeedProblem> {
+        if let Some(tag) = ranking.chosen() {
+            return Ok(tag.name.clone());
         }
-        let name = self.name();
-        let message = match versions().max() {
-            Some((_, highest)) => {
+        let (name, range) = (self.name(), ranking.range());
+        let message = match (ranking.skipped(), &ranking.highest) {
+            (Some(skipped), _) => format!("`{name}`: {skipped}"),
+            (None, Some(Tag { name: highest, .. })) => {
                 format!(
                     "no tag of `{name}` is in the range `{range}`, and the highest is `{highest}`: correct updates.versions"
                 )
             }
-            None if self.protocol == Protocol::Git => {
+            (None, None) if self.protocol == Protocol::Git => {
                 format!("no tag of `{name}` is a version such as 1.4.2: remove updates.versions to follow a branch")
             }
-            None => format!("no tag of `{name}` is a version such as 1.4.2: follow a tag with updates.tag"),
+            (None, None) => format!("no tag of `{name}` is a version such as 1.4.2: follow a tag with updates.tag"),
         };
         Err(FeedProblem { reason: reason::IMAGE_NOT_FOUND, message })
     }
-}
-
-/// Parses a tag as a semantic version, ignoring a leading `v`.
-pub(crate) fn version(tag: &str) -> Option<Version> {
-    tag.strip_prefix('v').unwrap_or(tag).parse().ok()
 }

@@ -147,11 +147,13 @@ impl Registries {
         AbortOnDropHandle::new(tokio::spawn(async move {
             let (feed, secrets) = &key;
             let checked = async {
-                let auth = match secrets {
-                    Some(secrets) if feed.protocol == Protocol::Git => credentials::of_git(&client, secrets).await?,
-                    _ => credentials::find(&client, secrets.as_ref(), &feed.registry).await?,
+                let logins = match secrets {
+                    Some(secrets) if feed.protocol == Protocol::Git => {
+                        vec![credentials::of_git(&client, secrets).await?]
+                    }
+                    _ => credentials::find(&client, secrets.as_ref(), feed).await?,
                 };
-                check(feed.clone(), auth).await
+                check_with_each(&check, feed, logins).await
             };
             let unreachable = if feed.protocol == Protocol::Git { git::unreachable } else { oci::unreachable };
             let answer =
@@ -225,6 +227,28 @@ impl Registries {
     }
 }
 
+/// Tries each login until the registry accepts one, and otherwise returns the first refusal. Without any login, the
+/// check is anonymous.
+async fn check_with_each(check: &CheckFn, feed: &Feed, logins: Vec<RegistryAuth>) -> Answer {
+    // Many registries answer with 404 if a login has no access to the repository.
+    let is_refused = |answer: &Answer| {
+        answer
+            .as_ref()
+            .is_err_and(|problem| [reason::REGISTRY_DENIED, reason::IMAGE_NOT_FOUND].contains(&problem.reason))
+    };
+    let mut logins = logins.into_iter();
+    let first = check(feed.clone(), logins.next().unwrap_or(RegistryAuth::Anonymous)).await;
+    if is_refused(&first) {
+        for login in logins {
+            let answer = check(feed.clone(), login).await;
+            if !is_refused(&answer) {
+                return answer;
+            }
+        }
+    }
+    first
+}
+
 fn backoff(interval: Duration, failures: u32) -> Duration {
     interval.saturating_mul(2_u32.saturating_pow(failures)).min(BACKOFF_MAX.max(interval))
 }
@@ -244,7 +268,7 @@ mod tests {
         let record = Arc::clone(&times);
         let check: CheckFn = Arc::new(move |_, _| {
             record.lock().push(start.elapsed().as_secs());
-            let release = Release { tag: String::new(), digest: String::new() };
+            let release = Release { tag: String::new(), digest: String::new(), skipped: None };
             let answer = problem.map_or(Ok(release), |reason| Err(FeedProblem { reason, message: String::new() }));
             Box::pin(async { answer })
         });
@@ -273,6 +297,29 @@ mod tests {
             sleep(Duration::from_secs(1)).await;
         }
         times.lock().clone()
+    }
+
+    #[tokio::test]
+    async fn a_refused_login_does_not_hide_the_next_one() {
+        let check: CheckFn = Arc::new(|_, login| {
+            let refusal = |reason| Err(FeedProblem { reason, message: String::new() });
+            let answer = match login {
+                RegistryAuth::Basic(user, _) if user == "expired" => refusal(reason::REGISTRY_DENIED),
+                RegistryAuth::Basic(user, _) if user == "stranger" => refusal(reason::IMAGE_NOT_FOUND),
+                _ => Ok(Release { tag: "1".into(), digest: String::new(), skipped: None }),
+            };
+            Box::pin(async { answer })
+        });
+        let selector = Selector::Tag("1".into());
+        let feed = Feed { registry: "a.example".into(), repository: "x".into(), selector, protocol: Protocol::Https };
+        for (users, expected) in [
+            (&["expired", "stranger", "member"][..], None),
+            (&["expired", "stranger"], Some(reason::REGISTRY_DENIED)),
+            (&[], None),
+        ] {
+            let logins = users.iter().map(|user| RegistryAuth::Basic((*user).into(), String::new())).collect();
+            assert_eq!(check_with_each(&check, &feed, logins).await.err().map(|problem| problem.reason), expected);
+        }
     }
 
     #[tokio::test(start_paused = true)]

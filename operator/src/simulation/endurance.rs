@@ -101,7 +101,7 @@ impl Validator {
         let digest =
             if has_source { format!("{:040}", self.releases) } else { format!("sha256:{:064}", self.releases) };
         self.world.log(format!("release {digest}: {fate:?}"));
-        self.world.registry.lock().0 = Some(Ok(Release { tag: tag.into(), digest: digest.clone() }));
+        self.world.registry.lock().0 = Some(Ok(Release { tag: tag.into(), digest: digest.clone(), skipped: None }));
 
         match fate {
             Fate::Works => {

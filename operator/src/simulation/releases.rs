@@ -145,7 +145,7 @@ fn each_bad_release_costs_at_most_one_epoch_and_the_spec_stays() {
     play(async |world| {
         let release = |tag: &str, digit: &str| {
             let digest = format!("sha256:{}", digit.repeat(64));
-            world.registry.lock().0 = Some(Ok(Release { tag: tag.into(), digest }));
+            world.registry.lock().0 = Some(Ok(Release { tag: tag.into(), digest, skipped: None }));
         };
         world.registry.lock().0 = Some(Err(FeedProblem { reason: "RegistryUnreachable", message: "down".into() }));
         let fleet = Fleet::start(Arc::clone(&world), |spec| spec["updates"] = json!({ "intervalSeconds": 60 })).await;

@@ -14,7 +14,7 @@ use oci_http::{Client, RequestBuilder, Response, Url};
 
 use super::oci::root_cause;
 use super::{Answer, body};
-use crate::model::feed::{Feed, FeedProblem, HEAD, Release, Selector};
+use crate::model::feed::{Feed, FeedProblem, HEAD, Ranking, Release, Selector};
 
 /// Size limit for the list of refs, enough for about 40,000 annotated tags.
 const RESPONSE_MIB_MAX: usize = 4;
@@ -49,10 +49,12 @@ async fn newest(feed: &Feed, auth: &RegistryAuth) -> Answer {
             })
         }
         Selector::Platform { .. } => Err(unreachable(feed, "it is not a registry")),
-        Selector::Versions(range) => {
+        Selector::Versions(versions) => {
             let refs = list(feed, auth, &[TAGS.into()]).await?;
-            let tags: Vec<String> = refs.keys().filter_map(|name| Some(name.strip_prefix(TAGS)?.into())).collect();
-            Ok(refs[&format!("{TAGS}{}", feed.highest(range, &tags)?)].clone())
+            let mut ranking = Ranking::new(versions);
+            refs.keys().filter_map(|name| name.strip_prefix(TAGS)).for_each(|tag| ranking.add(tag));
+            let newest = refs[&format!("{TAGS}{}", feed.newest_tag(&ranking)?)].clone();
+            Ok(Release { skipped: ranking.skipped(), ..newest })
         }
     }
 }
@@ -121,7 +123,10 @@ fn parse(mut body: &[u8]) -> Option<BTreeMap<String, Release>> {
         }
         let full = attribute("symref-target:").unwrap_or(name);
         let short = full.strip_prefix(BRANCHES).or(full.strip_prefix(TAGS)).filter(|short| is_ref_name(short));
-        refs.insert(name.to_owned(), Release { tag: short.unwrap_or(HEAD).into(), digest: commit.to_lowercase() });
+        refs.insert(
+            name.to_owned(),
+            Release { tag: short.unwrap_or(HEAD).into(), digest: commit.to_lowercase(), skipped: None },
+        );
     }
 }
 

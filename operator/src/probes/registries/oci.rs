@@ -14,14 +14,13 @@ use oci_client::manifest::{
 };
 use oci_client::secrets::RegistryAuth;
 use oci_http::{Client, Method, RequestBuilder, Response, Url};
-use semver::{Version, VersionReq};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
 
 use super::Answer;
 use super::body::{self, Body};
-use crate::model::feed::{Feed, FeedProblem, Protocol, Release, Selector, version};
+use crate::model::feed::{Feed, FeedProblem, Protocol, Ranking, Release, Selector, Versions};
 
 /// Number of tags to request per page. A registry can send fewer.
 const PAGE: usize = 1000;
@@ -45,15 +44,18 @@ const NO_REGISTRY: &str = "its response is not a valid registry response";
 pub(super) fn check(feed: Feed, auth: RegistryAuth) -> BoxFuture<'static, Answer> {
     Box::pin(async move {
         let repository = Repository::open(&feed, auth).await?;
-        let tag = match &feed.selector {
-            Selector::Tag(tag) => tag.clone(),
-            Selector::Versions(range) => feed.highest(range, &repository.highest_tags(range).await?)?,
+        let (tag, skipped) = match &feed.selector {
+            Selector::Tag(tag) => (tag.clone(), None),
+            Selector::Versions(versions) => {
+                let ranking = repository.rank_tags(versions).await?;
+                (feed.newest_tag(&ranking)?, ranking.skipped())
+            }
             Selector::Platform { index, architecture } => {
                 let digest = repository.of_platform(index, architecture).await?;
-                return Ok(Release { tag: String::new(), digest });
+                return Ok(Release { tag: String::new(), digest, skipped: None });
             }
         };
-        let release = Release { digest: repository.digest(&tag).await?, tag };
+        let release = Release { digest: repository.digest(&tag).await?, tag, skipped };
         match feed.image(&release).parse::<Reference>() {
             Ok(_) => Ok(release),
             Err(_) => Err(unreachable(&feed, "it has sent an invalid tag or digest")),
@@ -75,18 +77,17 @@ struct TagPage<'a> {
     tags: Option<&'a RawValue>,
 }
 
-/// What a check needs from one page of tags.
+/// What a check needs from one page of tags to request the next one.
 #[derive(Default)]
 struct PageSummary<'a> {
     count: usize,
     last: Option<&'a str>,
-    highest: Option<(Version, &'a str)>,
-    highest_in_range: Option<(Version, &'a str)>,
 }
 
 impl<'a> PageSummary<'a> {
-    /// Scans a JSON list of tags. The list can have millions of entries, so this periodically yields to other tasks.
-    async fn scan(raw_tags: &'a str, range: &VersionReq) -> Self {
+    /// Adds a JSON list of tags to `ranking`. The list can have millions of entries, so this periodically yields to
+    /// other tasks.
+    async fn scan(raw_tags: &'a str, ranking: &mut Ranking<'_>) -> Self {
         let mut page = Self::default();
         // Splitting at quotes works because a tag contains neither quotes nor backslashes.
         for tag in raw_tags.split('"').skip(1).step_by(2).filter(|tag| tag.len() <= NAME_BYTES_MAX) {
@@ -95,11 +96,7 @@ impl<'a> PageSummary<'a> {
             if page.count % PAGE == 0 {
                 tokio::task::yield_now().await;
             }
-            let Some(version) = version(tag) else { continue };
-            if range.matches(&version) {
-                page.highest_in_range = page.highest_in_range.max(Some((version.clone(), tag)));
-            }
-            page.highest = page.highest.max(Some((version, tag)));
+            ranking.add(tag);
         }
         page
     }
@@ -208,20 +205,19 @@ impl<'a> Repository<'a> {
         Ok(if is_usual { digests.join(" ") } else { index.to_owned() })
     }
 
-    /// Returns up to two tags from each page: the highest version, and the highest version within `range`.
-    async fn highest_tags(&self, range: &VersionReq) -> Result<Vec<String>, FeedProblem> {
+    /// Reads all pages of tags.
+    async fn rank_tags<'b>(&self, versions: &'b Versions) -> Result<Ranking<'b>, FeedProblem> {
         let feed = self.feed;
         let first = Url::parse(&format!("{}{}/tags/list?n={PAGE}", self.api, feed.repository));
         let first = first.map_err(|_| unreachable(feed, "its name is invalid"))?;
         let mut url = first.clone();
-        let mut highest = Vec::new();
+        let mut ranking = Ranking::new(versions);
         for _ in 0..PAGES_MAX {
             let response = self.send(self.client.get(url.clone()), None).await?;
             let next = next_query(&response);
             let body = self.read(response, "page of tags", PAGE_MIB_MAX).await?;
             let raw_tags = self.parse::<TagPage<'_>>(&body)?.tags.map_or("", RawValue::get);
-            let page = PageSummary::scan(raw_tags, range).await;
-            highest.extend(page.highest.into_iter().chain(page.highest_in_range).map(|(_, tag)| tag.to_owned()));
+            let page = PageSummary::scan(raw_tags, &mut ranking).await;
 
             // Use only the link's query, which can contain an opaque token, so that the credentials are never sent to
             // another address.
@@ -232,10 +228,10 @@ impl<'a> Repository<'a> {
                 (None, Some(last)) if page.count == PAGE => {
                     following.query_pairs_mut().append_pair("last", last);
                     if following == url {
-                        return Ok(highest);
+                        return Ok(ranking);
                     }
                 }
-                (None, _) => return Ok(highest),
+                (None, _) => return Ok(ranking),
             }
             url = following;
         }

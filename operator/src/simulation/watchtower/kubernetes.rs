@@ -190,7 +190,8 @@ impl Kubernetes {
             (block, TEMPO.try_into().unwrap(), CUTOFF);
         metagraph.neurons[0].last_update = last_update;
         let metagraph = Arc::new(metagraph);
-        let answers = [("main".into(), Ok(Release { tag: "1".into(), digest: digest(self.newest) }))].into();
+        let answers =
+            [("main".into(), Ok(Release { tag: "1".into(), digest: digest(self.newest), skipped: None }))].into();
         let (pod, download) = (self.pod(block), self.download(block));
         let facts = Facts {
             workload: &self.workload,

@@ -7,7 +7,7 @@ use kube::ResourceExt as _;
 
 use super::Observed;
 use crate::context::Context;
-use crate::model::feed::{Feed, Followed, HEAD, Protocol, Release, Selector};
+use crate::model::feed::{Feed, Followed, HEAD, Protocol, Release, Selector, Tag};
 use crate::model::workload::Workload;
 use crate::model::{images, labels};
 use crate::probes::registries::{Checked, Checks, Follower, PullSecrets};
@@ -42,13 +42,19 @@ pub(super) fn complete(ctx: &Context, workload: &Workload, mut observed: Observe
     let follower = Follower { key: &workload.key, network: &workload.spec.network, interval, request };
     let mut checks = Checks { version_key: ctx.registries.version_key(&workload.spec.network), ..Checks::default() };
     for Followed { container, feed, template } in Followed::of(&workload.spec).unwrap_or_default() {
-        let Ok(feed) = feed else { continue };
+        let Ok(mut feed) = feed else { continue };
+        if let Selector::Versions(versions) = &mut feed.selector {
+            let update = observed.history.updates.iter().find(|update| update.template == template);
+            let running = Tag::of_image(update.map_or(&template, |update| &update.image));
+            versions.running = running.map(|tag| tag.numbering);
+            versions.is_strict = reads_tags_strictly(workload, &observed);
+        }
         let checked = if feed.protocol != Protocol::Git {
             let secrets = pull_secrets(ctx, workload, &observed);
             let known = known_image(&observed, &container, &template);
             newest_image(ctx, &feed, secrets.as_ref(), &follower, known)
         } else if let Some(digest) = source.and_then(SourceSpec::commit) {
-            Checked { answer: Some(Ok(Release { tag: HEAD.into(), digest })), next_in: None }
+            Checked { answer: Some(Ok(Release { tag: HEAD.into(), digest, skipped: None })), next_in: None }
         } else {
             let interval = if is_unresolved { UNRESOLVED_INTERVAL } else { interval };
             ctx.registries.newest(&feed, git_secret(workload), &Follower { interval, ..follower })
@@ -65,6 +71,15 @@ pub(super) fn complete(ctx: &Context, workload: &Workload, mut observed: Observe
     }
     observed.registry = checks;
     observed
+}
+
+/// Returns whether the pod is from a release that only installed exact semantic versions. Upgrading the operator must
+/// not replace such a pod because of a tag like `v1.10`, unless the user asks for or approves that update.
+fn reads_tags_strictly(workload: &Workload, observed: &Observed) -> bool {
+    let Some(pod) = &observed.pod else { return false };
+    let needs_approval = workload.spec.updates.as_ref().is_some_and(|updates| updates.require_approval);
+    let annotations = pod.annotations();
+    !annotations.contains_key(labels::LENIENT_TAGS) && !annotations.contains_key(labels::UPDATE_NOW) && !needs_approval
 }
 
 /// Returns the last result for an image repository. `known` is the result of [`known_image`].

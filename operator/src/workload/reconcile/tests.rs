@@ -35,6 +35,7 @@ mod imported;
 mod ports;
 mod registration;
 mod subnets;
+mod tags;
 
 const VALIDATOR: &str = "/apis/mycelium.network/v1alpha1/namespaces/default/validators/v1";
 const OTHER: &str = "/apis/mycelium.network/v1alpha1/namespaces/default/validators/other";

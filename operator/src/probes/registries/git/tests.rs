@@ -77,6 +77,18 @@ async fn branches_tags_and_versions_lead_to_their_commits() {
 }
 
 #[tokio::test]
+async fn a_short_tag_is_a_version_and_an_unreadable_one_is_named() {
+    let server = Server::start();
+    server.git("tag v1.11");
+    server.git("tag release/1.12.0");
+    let selector = Selector::Versions("^1".parse().unwrap());
+    let feed = Feed { registry: server.url.clone(), repository: "subnet".into(), selector, protocol: Protocol::Git };
+    let release = check(feed, RegistryAuth::Basic("USER".into(), "PASSWORD".into())).await.unwrap();
+    assert_eq!(release.tag, "v1.11");
+    assert!(release.skipped.unwrap().contains("`release/1.12.0`"));
+}
+
+#[tokio::test]
 async fn a_login_follows_a_renamed_repository_but_not_to_another_server() {
     let server = Server::start();
     assert_eq!(server.newest("renamed/subnet", HEAD, "PASSWORD").await, "trunk three");

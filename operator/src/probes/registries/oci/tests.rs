@@ -35,7 +35,8 @@ fn respond(path: &str, last: Option<&String>) -> Response<String> {
         },
         ["unlinked", "tags", _] if last.is_none() => page(vec!["0.1.0"; PAGE]),
         ["unpaged" | "unlinked", "tags", _] => page(TAGS.into()),
-        ["names", "tags", _] => page(vec!["latest", "1.2"]),
+        ["names", "tags", _] => page(vec!["latest", "12"]),
+        ["prefixed", "tags", _] => page(vec!["latest", "release-1.2.0"]),
         ["endless", "tags", _] => linked(Vec::new(), "more"),
         [_, "manifests", tag] if TAGS.contains(&tag) => {
             let digest = format!("sha256:{}", "1".repeat(64));
@@ -68,6 +69,7 @@ async fn each_answer_of_a_registry_gives_a_release_or_a_cause() {
         ("paged", "gone", "ImageNotFound", "has no tag `gone`"),
         ("paged", "^3", "ImageNotFound", "the highest is `2.0.0`"),
         ("names", "^1", "ImageNotFound", "is a version such as"),
+        ("prefixed", "^1", "ImageNotFound", "the tag `release-1.2.0` looks like a newer version"),
         ("endless", "^1", "ImageNotFound", "100 pages"),
         ("missing", "^1", "ImageNotFound", "no repository"),
         ("limited", "latest", "RegistryRateLimited", "updates.intervalSeconds"),
@@ -160,8 +162,10 @@ async fn other_tasks_run_while_a_long_page_of_tags_is_scanned() {
     let tags = json!([vec!["main"; 2 * PAGE], TAGS.into()].concat()).to_string();
     // The test's runtime has only one thread.
     let other = tokio::spawn(async {});
-    let page = PageSummary::scan(&tags, &"^1".parse().unwrap()).await;
+    let versions = "^1".parse().unwrap();
+    let mut ranking = Ranking::new(&versions);
+    PageSummary::scan(&tags, &mut ranking).await;
     assert!(other.is_finished());
-    assert_eq!(page.highest.unwrap().1, "2.0.0");
-    assert_eq!(page.highest_in_range.unwrap().1, "v1.10.1");
+    assert_eq!(ranking.chosen().unwrap().name, "v1.10.1");
+    assert_eq!(ranking.highest.unwrap().name, "2.0.0");
 }

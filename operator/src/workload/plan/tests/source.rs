@@ -35,7 +35,7 @@ impl Run {
         self.observed
             .registry
             .answers
-            .insert(labels::FETCH.into(), Ok(Release { tag: "main".into(), digest: commit.into() }));
+            .insert(labels::FETCH.into(), Ok(Release { tag: "main".into(), digest: commit.into(), skipped: None }));
         self.settle(0);
     }
 
@@ -187,7 +187,7 @@ impl Run {
 
     /// Pushes a git commit while the pod is scheduled, and returns the resulting download pod.
     fn push_and_download(&mut self, commit: &str) -> Pod {
-        let release = Release { tag: "main".into(), digest: commit.into() };
+        let release = Release { tag: "main".into(), digest: commit.into(), skipped: None };
         self.observed.registry.answers.insert(labels::FETCH.into(), Ok(release));
         self.start_download()
     }

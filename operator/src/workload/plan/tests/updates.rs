@@ -21,7 +21,10 @@ pub(super) fn following(updates: Value, tag: &str) -> Run {
 impl Run {
     /// Makes the registry report `digest` under `tag` for the main container's image.
     pub(super) fn publish(&mut self, tag: &str, digest: &str) {
-        self.observed.registry.answers.insert("main".into(), Ok(Release { tag: tag.into(), digest: digest.into() }));
+        self.observed
+            .registry
+            .answers
+            .insert("main".into(), Ok(Release { tag: tag.into(), digest: digest.into(), skipped: None }));
     }
 
     /// Reconciles `seconds` later, and returns the condition `ImageCurrent`.
@@ -58,6 +61,51 @@ fn to_turn_updates_on_pins_the_image_and_replaces_no_pod() {
     run.observed.history.working.as_mut().unwrap().images.clear();
     run.observed.pod = Some(with_image_id(ready_pod(&run.workload), &format!("mirror.example/validator@{DIGEST}")));
     run.assert_image_current(0, "AsExpected", "");
+}
+
+#[test]
+fn a_database_on_latest_keeps_its_image_through_restarts_and_edits() {
+    let mut run = Run::new("example/validator", Proof::Ready, &json!({}));
+    let template = |database: &str| {
+        let containers = json!([
+            { "name": "main", "image": "example/validator" },
+            { "name": "worker", "image": "example/validator:latest" },
+            { "name": "cache", "image": "redis", "imagePullPolicy": "Always" },
+            { "name": "db", "image": database },
+        ]);
+        serde_json::from_value(json!({ "containers": containers })).unwrap()
+    };
+    let next = |run: &Run| {
+        let containers = run.next_pod().unwrap().spec.unwrap().containers;
+        let policies: Vec<_> = containers.iter().map(|one| one.image_pull_policy.as_deref()).collect();
+        assert_eq!(policies[..3], [None, None, Some("Always")]);
+        (containers[3].image.clone().unwrap(), containers[3].image_pull_policy.clone())
+    };
+    let if_absent = Some("IfNotPresent".to_owned());
+    run.workload.spec.template.spec = template("postgres:latest");
+    assert_eq!(next(&run), ("postgres:latest".into(), if_absent.clone()));
+
+    // The running pod is from an earlier release, which left the pull policy to Kubernetes.
+    let mut pod = ready_pod(&run.workload);
+    pod.spec.as_mut().unwrap().containers[3].image_pull_policy = None;
+    let images = [("db".to_owned(), format!("docker.io/library/postgres@{DIGEST}"))].into();
+    run.observed.history.working = Some(Working { pod: pod.clone().into(), images, ..Working::default() });
+    run.observed.pod = Some(pod);
+    assert_eq!(kinds(&run.settle(0).steps), LASTING);
+    run.workload.spec.sidecar.log = Some("debug".into());
+    assert_eq!(next(&run), (format!("postgres:latest@{DIGEST}"), if_absent));
+
+    run.workload.spec.template.spec = template("postgres:18");
+    assert_eq!(next(&run), ("postgres:18".into(), None));
+}
+
+#[test]
+fn a_skipped_tag_is_reported_and_replaces_no_pod() {
+    let mut run = following(json!({ "versions": "^1" }), "1.5.0");
+    let release = Release { tag: "1.5.0".into(), digest: DIGEST.into(), skipped: Some("the tag `1.5.0.1`".into()) };
+    run.observed.registry.answers.insert("main".into(), Ok(release));
+    run.assert_image_current(0, "TagSkipped", "`docker.io/example/validator`: the tag `1.5.0.1`");
+    assert_eq!(kinds(&steps(&run.workload, &run.observed)), LASTING);
 }
 
 #[test]
@@ -164,7 +212,7 @@ fn all_uses_of_an_image_move_together_and_other_images_only_if_they_are_listed()
             "initContainers": [container("migrate", own)],
         }))
         .unwrap();
-        let proxy = Release { tag: "1".into(), digest: OTHER_DIGEST.into() };
+        let proxy = Release { tag: "1".into(), digest: OTHER_DIGEST.into(), skipped: None };
         run.observed.registry.answers.insert("proxy".into(), Ok(proxy));
         let digest = run.settle(0).lifecycle.updates.unwrap().0.available_digest;
         run.workload.spec.updates.as_mut().unwrap().approved_digest.clone_from(&digest);
