@@ -59,7 +59,7 @@ def query_substrate(  # noqa: PLR0913, PLR0917
     params: list[Any],
     return_value: bool = True,
     block: int | None = None,
-) -> tuple[SubstrateInterface, Any]:
+) -> tuple[interface.SubstrateInterface, Any]:
     """Read a storage value. Returns the connection and the value, which is `None` for a missing entry.
 
     The connection is `substrate` itself. With an object of another library, its `query` is used. If that fails, a
@@ -77,7 +77,8 @@ def query_substrate(  # noqa: PLR0913, PLR0917
     if not isinstance(substrate, SubstrateInterface):
         # This shares the socket that `own_connection` keeps open.
         substrate = interface.SubstrateInterface(own_connection(substrate).url, connect=False)
-    return substrate, _read(substrate, module, method, params, return_value, at)
+    # Callers assign the connection to the variable that they have passed, so its type must fit both classes.
+    return substrate, _read(substrate, module, method, params, return_value, at)  # type: ignore[return-value]
 
 
 def _read(  # noqa: PLR0913, PLR0917
