@@ -150,6 +150,17 @@ impl WorkloadStatus {
     }
 }
 
+/// The reasons for which a change will not reach the pod soon.
+const CHANGE_IS_STUCK: [&str; 7] = [
+    reason::ROLLED_BACK,
+    reason::HELD_BACK,
+    reason::REJECTED,
+    reason::PORT_IN_USE,
+    reason::DOWNLOAD_FAILED,
+    reason::SOURCE_UNRESOLVED,
+    reason::AWAITING_REGISTRATION,
+];
+
 /// Returns all problems of a workload, starting with the one to fix first.
 pub fn rank(workload: &WorkloadStatus, is_validator: bool, now: Timestamp) -> Vec<Problem> {
     use Health::{Failing, Suspended, Warning};
@@ -226,19 +237,7 @@ pub fn rank(workload: &WorkloadStatus, is_validator: bool, now: Timestamp) -> Ve
         // A second signer that may be long gone must not hide why the weights are missing now.
         signer_warning,
         with_status(c::INVALID_SPEC, "True", Warning),
-        only(
-            c::UP_TO_DATE,
-            Warning,
-            &[
-                reason::ROLLED_BACK,
-                reason::HELD_BACK,
-                reason::REJECTED,
-                reason::PORT_IN_USE,
-                reason::DOWNLOAD_FAILED,
-                reason::SOURCE_UNRESOLVED,
-                reason::AWAITING_REGISTRATION,
-            ],
-        ),
+        only(c::UP_TO_DATE, Warning, &CHANGE_IS_STUCK),
         unmet(c::IMAGE_CURRENT, Warning)
             .filter(|problem| ![reason::UPDATE_PENDING, reason::UPDATING].contains(&problem.reason.as_str())),
         week::low_vtrust(workload),
