@@ -656,9 +656,9 @@ spec:
                 properties:
                   acceptForeignBefore:
                     description: |-
-                      Resumes signing after another process has used this hotkey, provided that the sidecar detected it before this
-                      block. Stop the other process first, then enter the block shown in the `Signing` condition. Default: the sidecar
-                      stops signing when it detects another signer.
+                      Acknowledges what another process has signed with this hotkey before this block, like
+                      `kubectl mycelium acknowledge`. Default: the sidecar resumes once the other process has been silent for two
+                      epochs, unless `strictLease` is set.
 
                       Example: `4512345`
                     format: uint64
@@ -712,6 +712,11 @@ spec:
                       any subnet.
                     nullable: true
                     properties:
+                      allowHashes:
+                        description: |-
+                          Sign 32-byte hashes even if the hotkey is its own coldkey, or its account holds more than 1 TAO. Such a hash
+                          could be a limit order that spends those funds. Default: false.
+                        type: boolean
                       calls:
                         description: "Allowed chain calls: `SetWeights`, `CommitWeights`, `ServeAxon`, `SetCommitment`. Default: all."
                         items:
@@ -1046,8 +1051,9 @@ spec:
                   strictLease:
                     description: |-
                       Stop submitting weights whenever the sidecar cannot renew its Lease, so that two pods never set weights at the
-                      same time. Changing this field restarts the pod. Default: weights are still submitted while the API server is
-                      unreachable.
+                      same time. A second signer then also stops the sidecar until you acknowledge it. Changing this field restarts
+                      the pod. Default: weights are still submitted while the API server is unreachable, and a second signer only
+                      causes a pause.
                     type: boolean
                 type: object
                 x-kubernetes-validations:
@@ -1186,7 +1192,7 @@ spec:
                     description: |-
                       Path of the volume in your container. Must start with `/` or `~/`, where `~` is the container's `HOME`
                       environment variable in `template`, or `/root` if unset. Default: `~/.bittensor/miners`, where code based on the
-                      subnet template stores its scores.
+                      subnet template stores its scores. If you change the path, the volume's files move with it.
                     maxLength: 512
                     minLength: 1
                     type: string
@@ -1203,7 +1209,7 @@ spec:
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: "state.storageClassName cannot be changed: remove state, delete its PersistentVolumeClaim, and add state again"
+                - message: "state.storageClassName cannot be changed: remove state, add it again with the new class, and then delete its PersistentVolumeClaim"
                   rule: >-
                     has(self.storageClassName) == has(oldSelf.storageClassName) &&
                     (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
@@ -4690,8 +4696,8 @@ spec:
                     type: string
                   versions:
                     description: |-
-                      Version range to track. The operator selects the highest matching tag of the form `1.4.2` or `v1.4.2`, and
-                      ignores other tags.
+                      Version range to track. The operator selects the highest matching tag, such as `1.4.2`, `v1.4` or `2027.01.0`,
+                      and reports a tag that looks newer but cannot be read.
 
                       Example: `">=1.4, <3"`
                     maxLength: 128
@@ -4840,14 +4846,15 @@ spec:
                   restartBeforeCutoff:
                     description: |-
                       Restart a validator that has stopped setting weights, in time for it to set new ones before the activity cutoff. It is not
-                      restarted again until it has set weights or a full cutoff has passed. Only for validators. Default: false.
+                      restarted again until it has set weights or a full cutoff has passed. Only for validators. Default: true
+                      if the pod has a state volume or another PersistentVolumeClaim, because a restart then keeps its scores.
                     nullable: true
                     type: boolean
                   restoreFiles:
                     description: |-
-                      Restore the pre-update files during an automatic rollback. If false, the rollback saves a copy of the current
-                      files and leaves them in place, as `undo` does. Set it to false if the files must match a database on another
-                      volume. Default: true.
+                      Restore the pre-update files during an automatic rollback, or an `undo` during a trial. If false, the rollback
+                      saves a copy of the current files and leaves them in place. Set it to false if the files must match a database
+                      on another volume. Default: true.
                     nullable: true
                     type: boolean
                   retries:
