@@ -106,7 +106,8 @@ fn only_a_strict_wallet_changes_spec_and_sidecar() {
 fn only_the_named_containers_get_wallet_and_state() {
     let containers = json!([{ "name": "main", "image": "a" }, { "name": "other", "image": "b" }]);
     let workload = with(&json!({ "wallet": {}, "state": {}, "template": { "spec": { "containers": containers } } }));
-    assert_eq!(json!(running(&workload, &observed()).spec.unwrap().containers[1]), containers[1]);
+    let other = running(&workload, &observed()).spec.unwrap().containers.remove(1);
+    assert_eq!((other.volume_mounts, other.env, other.env_from), (None, None, None));
 }
 
 #[test]

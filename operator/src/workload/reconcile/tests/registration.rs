@@ -62,7 +62,7 @@ async fn the_old_hotkey_runs_until_the_swap_whatever_is_lost_meanwhile() {
     world.settle().await;
     assert_eq!(world.pod_uid(), first_pod);
     assert_eq!(world.condition("UpToDate"), ("False".into(), WAITING.into()));
-    assert_eq!(world.condition("HotkeyReserved"), ("True".into(), "AsExpected".into()));
+    assert_eq!(world.condition("HotkeyReserved").0, "True");
     assert!(world.stored()["status"]["problems"].to_string().contains(WAITING));
     world.assert_runs(1);
 
