@@ -32,8 +32,9 @@ pub(super) const SHORT_WAIT: Duration = Duration::from_secs(2);
 /// How long any other signature waits for the balance. The Python package gives up after 20 seconds.
 pub(super) const LONG_WAIT: Duration = Duration::from_secs(15);
 
-/// How long (one block) hashes are refused without reading the balance again, so that they cannot flood the endpoint.
-const REFUSAL_REUSED: Duration = Duration::from_secs(12);
+/// How long (one block) a balance counts as current. Hashes are refused without another read for this long, so that they
+/// cannot flood the endpoint.
+const CURRENT_FOR: Duration = Duration::from_secs(12);
 
 /// Delay after a failed read of the balance.
 const RETRY: Duration = Duration::from_secs(1);
@@ -129,13 +130,19 @@ impl Funds {
         self.last()
     }
 
-    /// Checks that the account has nothing to lose. An earlier empty balance is not reused, because the first signature
+    /// Checks that the account has nothing to lose. Only a current balance proves that, because the first signature
     /// allows all later ones.
     pub(super) async fn check_empty(&self, wait: Duration) -> Result<(), HashRefusal> {
-        let recent = self.last.borrow().filter(|(_, time)| time.elapsed() < REFUSAL_REUSED);
+        let recent = self.last.borrow().filter(|(_, time)| time.elapsed() < CURRENT_FOR);
         let mut funded = recent.and_then(|(funds, _)| Funded::of(funds));
         if funded.is_none() {
-            funded = Funded::of(self.read(wait).await.ok_or(HashRefusal::BalanceUnknown)?);
+            self.read(wait).await;
+            let (funds, time) = (*self.last.borrow()).ok_or(HashRefusal::BalanceUnknown)?;
+            funded = Funded::of(funds);
+            // The read has failed or is slow, and the account may have been funded since the last one.
+            if funded.is_none() && time.elapsed() >= CURRENT_FOR {
+                return Err(HashRefusal::BalanceUnknown);
+            }
         }
         let Some(funded) = funded else { return Ok(()) };
         let expected =
@@ -240,5 +247,19 @@ impl Signer {
             ));
         }
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_old_empty_balance_allows_no_hash_while_the_chain_does_not_answer() {
+        let funds = Funds::default();
+        funds.last.send_replace(Some((HotkeyFunds::default(), Instant::now())));
+        assert!(funds.check_empty(SHORT_WAIT).await.is_ok());
+        sleep(CURRENT_FOR).await;
+        assert!(matches!(funds.check_empty(SHORT_WAIT).await, Err(HashRefusal::BalanceUnknown)));
     }
 }
