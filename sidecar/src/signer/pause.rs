@@ -106,6 +106,8 @@ pub(super) struct Pauses {
     seen: BTreeSet<NeuronPart>,
     /// The parts for which a request was refused in their current pause.
     refused: BTreeSet<NeuronPart>,
+    /// The parts for which one request was admitted in their current pause.
+    admitted: BTreeSet<NeuronPart>,
 }
 
 impl Pauses {
@@ -128,13 +130,15 @@ impl Pauses {
         if stored.subject != subject {
             stored = Stored { version: VERSION, subject, ..Stored::default() };
         }
-        Self { path: is_writable.then_some(path), stored, seen: BTreeSet::new(), refused: BTreeSet::new() }
+        let (seen, refused, admitted) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        Self { path: is_writable.then_some(path), stored, seen, refused, admitted }
     }
 
     /// Records that another process has changed `part` in `block`.
     pub(super) fn add(&mut self, time: SubnetTime, part: NeuronPart, block: u64) {
         if self.pause(time, part).is_none() {
             self.refused.remove(&part);
+            self.admitted.remove(&part);
         }
         self.seen.insert(part);
         if self.recent(time).any(|change| change.part == part && change.block >= block) {
@@ -149,6 +153,10 @@ impl Pauses {
     /// Checks that a request may change `part`.
     pub(super) fn admit(&mut self, time: SubnetTime, part: NeuronPart) -> Result<(), Pause> {
         let Some(pause) = self.pause(time, part) else { return Ok(()) };
+        // Most code publishes its axon or commitment only once, when it starts, and never repeats a refused request.
+        if !part.is_weights() && self.admitted.insert(part) {
+            return Ok(());
+        }
         self.refused.insert(part);
         Err(pause)
     }
@@ -238,6 +246,7 @@ mod tests {
             pauses.add(at(1003), changed, 1000);
             assert_eq!(pauses.blocking(at(1003), true).is_some(), changed.is_weights());
             assert_eq!(pauses.blocking(at(1003), false), None);
+            assert_eq!(pauses.admit(at(1003), changed).is_ok(), !changed.is_weights(), "the first request");
             for part in parts {
                 assert_eq!(pauses.admit(at(1719), part).is_err(), part == changed);
                 assert_eq!(pauses.admit(at(1720), part), Ok(()));

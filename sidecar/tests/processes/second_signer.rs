@@ -64,7 +64,8 @@ fn commitment_of_a_script_does_not_pause_the_weights() {
     let (pod, script) = (start(&chain), start(&chain));
     assert_eq!(commit(&script, "script"), 200);
     until_reason(&pod, "ForeignSignerSeen");
-    assert_eq!((set_weights(&pod, "a").status, commit(&pod, "own")), (200, 409));
+    assert_eq!((set_weights(&pod, "a").status, commit(&pod, "first")), (200, 200));
+    assert_eq!(commit(&pod, "own"), 409);
     assert_eq!(until_reason(&pod, "ForeignSignerSeen").state, SignerState::Held);
     acknowledge(&pod);
     assert_eq!(commit(&pod, "own"), 200);
