@@ -116,6 +116,17 @@ def test_takeover_from_a_current_checkpoint_is_no_loss_however_old_it_is(lab: La
     fleet.run("backup state a scores.tar.gz --force")
 
 
+def test_standby_that_starts_without_a_checkpoint_keeps_the_archive(lab: Lab) -> None:
+    fleet = Fleet(lab.directory, a="old")
+    lab.new.mkdir()
+    shell(lab.old, "echo day-7 >scores")
+    next_second()
+    fleet.run("backup state a scores.tar.gz")
+    take_over(lab, fleet, "new")
+    shell(lab.new, "echo fresh >scores")
+    assert "that archive is kept" in fleet.run("backup state a scores.tar.gz --force", code=1)
+
+
 def test_force_accepts_only_the_losses_that_the_user_has_seen(tmp_path: Path) -> None:
     shell(tmp_path, "mkdir a b a2 b2; echo day-7 | tee a/scores b/scores; echo fresh | tee a2/scores b2/scores")
     fleet = Fleet(tmp_path, a="a", b="b")

@@ -51,6 +51,12 @@ pub(super) fn record(root: &Path, snapshot: &Snapshot, saved_ms: u64) -> io::Res
     write_record(&root.join(INTERNAL).join(FILE), &serde_json::to_vec(&Record { version: VERSION, takeovers })?)
 }
 
+/// Records that the validator starts without files, so that backups keep an earlier archive.
+pub(crate) fn record_empty(root: &Path) -> io::Result<()> {
+    let takeovers = vec![Takeover { time_ms: now_ms(), files_time_ms: 0, missing: Vec::new() }];
+    write_record(&root.join(INTERNAL).join(FILE), &serde_json::to_vec(&Record { version: VERSION, takeovers })?)
+}
+
 /// Forgets the takeovers, after the files have been replaced from an archive.
 pub(crate) fn forget(root: &Path) -> io::Result<()> {
     remove(&root.join(INTERNAL).join(FILE))

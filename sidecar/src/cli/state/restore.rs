@@ -12,7 +12,7 @@ use super::StateArgs;
 use crate::checkpoint::apply::apply;
 use crate::checkpoint::archive::{append_part, decode};
 use crate::checkpoint::directory::Directory;
-use crate::checkpoint::{Checkpoint, NewestCheckpointBody, now_ms};
+use crate::checkpoint::{Checkpoint, NewestCheckpointBody, now_ms, takeovers};
 use crate::signals::stop_token;
 
 /// Maximum time to wait for the sidecar, which starts just before this command.
@@ -58,7 +58,11 @@ async fn restore(directory: &Directory, client: &Client, settings: &Settings) ->
         (None, _) => info!("there is no checkpoint: the directory stays"),
     }
     let last_run = own_run.max(checkpoint.map(|checkpoint| checkpoint.run)).unwrap_or_default();
-    directory.set_run(now_ms().max(last_run.saturating_add(1))).with_context(unwritable)
+    directory.set_run(now_ms().max(last_run.saturating_add(1))).with_context(unwritable)?;
+    if !directory.has_data(&settings.in_checkpoint(Area::ALL.into())) {
+        takeovers::record_empty(&directory.root).with_context(unwritable)?;
+    }
+    Ok(())
 }
 
 fn is_unknown(error: &ClientError) -> bool {
