@@ -107,8 +107,17 @@ impl Candidate {
         }
         while self.details > self.parts.len() + parts_max {
             let largest = self.parts.values_mut().max_by_key(|part| part.details);
-            self.details -= largest.map_or(0, Self::make_indivisible);
+            self.details -= largest.map_or(0, Self::shed);
         }
+    }
+
+    /// Makes the innermost directory with the most candidates indivisible, so that the files beside it can still be
+    /// chosen individually. Returns the number of discarded candidates.
+    fn shed(&mut self) -> usize {
+        let largest = self.parts.values_mut().filter(|part| part.details > 0).max_by_key(|part| part.details);
+        let Some(discarded) = largest.map(Self::shed) else { return self.make_indivisible() };
+        self.details -= discarded;
+        discarded
     }
 
     /// Discards the child candidates, so that this candidate is included or skipped as a whole. Returns the number of

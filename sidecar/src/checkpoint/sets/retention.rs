@@ -9,7 +9,7 @@ use std::io;
 
 use jiff::Timestamp;
 use sidecar_data::{
-    Area, Class, Entry, Need, ReadError, Reason, Scope, Selection, SetSummary, Size, Tree, database_file,
+    Area, Class, Entry, Need, ReadError, Reason, Scope, Selection, SetSummary, Size, Skipped, Tree, database_file,
 };
 use sidecar_util::rename_durably;
 
@@ -24,6 +24,8 @@ use crate::checkpoint::files::{discard, exists, is_directory, is_foreign};
 const LIMIT: Size = Size { bytes: 2 << 30, entries: 500_000 };
 /// The disk space that even the smallest file occupies.
 const BLOCK_BYTES: u64 = 4096;
+/// Size above which a file is left out of a directory that would otherwise be skipped as a whole.
+const LARGE_BYTES: u64 = 64 << 20;
 const EARLIER_SETS_MAX: usize = 5;
 /// A copy should leave half of the volume free, but may always use the free space divided by this number. Local volumes
 /// share the disk of their Kubernetes node, so they can be more than half full anyway.
@@ -141,8 +143,26 @@ struct Choice {
 impl Choice {
     /// Selects the smallest of the core files first, and fills the remaining room with the others.
     fn within(volume: &Tree, exclude: &[String], limit: Size) -> anyhow::Result<Self> {
+        let first = Self::thinning(volume, exclude, limit, &[])?;
+        let mut whole = first.selection.scope().skipped.clone();
+        whole.retain(|one| one.reason == Reason::TooLarge && volume.locate(one.path.as_ref()).is_dir());
+        if whole.is_empty() {
+            return Ok(first);
+        }
+        // A directory with thousands of files may fit without the shards of a model.
+        let second = Self::thinning(volume, exclude, limit, &whole)?;
+        Ok(if second.core_bytes > first.core_bytes { second } else { first })
+    }
+
+    /// Selects files as [`Self::within`] does, but skips the large files in `directories`.
+    fn thinning(volume: &Tree, exclude: &[String], limit: Size, directories: &[Skipped]) -> anyhow::Result<Self> {
+        let limit_of = |entry: &Entry| {
+            let is_inside = |one: &Skipped| one.area() == Area::of(&entry.path) && entry.path.starts_with(&one.path);
+            let is_large = entry.bytes() > LARGE_BYTES && directories.iter().any(is_inside);
+            if is_large { Size { bytes: LARGE_BYTES, ..limit } } else { limit }
+        };
         let mut selection = Selection::new(volume, Scope::new(volume.areas(), &NEVER_COPIED, exclude))?;
-        let need = |entry: &Entry, of_core: Need, of_others: Need| match obstacle(entry, limit) {
+        let need = |entry: &Entry, of_core: Need, of_others: Need| match obstacle(entry, limit_of(entry)) {
             Some(reason) => Need::Impossible(reason),
             None if is_core(entry) => of_core,
             None => of_others,

@@ -151,6 +151,25 @@ fn scores_among_100_100_small_files_and_a_model_are_rolled_back() {
 }
 
 #[test]
+fn scores_beside_the_shards_of_a_model_and_many_files_are_rolled_back() {
+    for (model, tasks, count) in [("", "", 2100), ("model/", "tasks/", 1998)] {
+        let volume = Volume::with(&[("a/b/scores", "a")]);
+        for shard in 1..=2 {
+            let path = format!("a/b/{model}shard-{shard}");
+            volume.write(&path, "");
+            fs::File::create(volume.path(&path)).unwrap().set_len(2 << 30).unwrap();
+        }
+        for number in 0..count {
+            volume.write(&format!("a/b/{tasks}{number}"), "");
+        }
+        volume.switch(Some(Code::New), "1", None);
+        volume.write("a/b/scores", "b");
+        volume.switch(Some(Code::Old), "1", None);
+        assert_eq!(volume.read("a/b/scores"), "a", "{count} files");
+    }
+}
+
+#[test]
 fn changed_data_that_was_too_large_keeps_all_newer_files() {
     type Change = fn(&Volume);
     let changes: [(&str, Change); 5] = [
