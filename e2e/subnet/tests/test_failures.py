@@ -54,7 +54,8 @@ def test_hash_waits_for_the_first_balance(world: World) -> None:
         world.gateway = proxy.url
         starting = threading.Thread(target=miner.start)
         starting.start()
-        until("the sidecar", miner.socket.exists)
+        until("the socket", miner.socket.exists)
+        assert miner.get("/v1/status")["chain"]["block"] is None
         program.send("signs(bytes(range(32)))")
         # Longer than a signature waits for a sidecar that is down.
         time.sleep(8)

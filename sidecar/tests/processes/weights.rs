@@ -319,7 +319,7 @@ fn program_for_another_mechanism_pauses_nothing_but_an_old_copy_does() {
     let body = json!({"uids": [1], "weights": [1], "mechanism": 1});
     assert_eq!(submit(&pod, "/v1/weights", "both", &body).body["type"], "urn:mycelium:foreign-signer");
     until_reason(&pod, "ForeignSigner");
-    commit(&pod, "own mechanism", 0);
+    commit(&pod, "own", 0);
     acknowledge(&pod);
 
     // After a restart, the journal still shows which mechanism is this validator's.

@@ -37,6 +37,7 @@ async fn second_signer_is_found_behind_newer_own_weights() {
 async fn newer_commitment_does_not_hide_the_weights_of_a_second_signer() {
     let lab = Lab::start(&json!({}), &[]);
     let (own, other) = (lab.submitter(), second_signer(&lab));
+    submit(&own, "a", set_weights(&[2], &[1])).await.unwrap();
     submit(&other, "a", set_weights(&[1], &[1])).await.unwrap();
     submit(&other, "b", commit("newer")).await.unwrap();
     let foreign = own.handle().check(WATCHED).await.unwrap().foreign;
@@ -59,6 +60,7 @@ async fn second_signer_is_found_in_the_block_of_own_weights() {
 async fn second_signer_is_found_in_deeply_nested_calls() {
     let lab = Lab::start(&json!({}), &[]);
     let (own, client) = (lab.submitter(), lab.client().await);
+    submit(&own, "a", set_weights(&[2], &[1])).await.unwrap();
     let mut transactions = client.tx().await.unwrap();
     let one = || Value::unnamed_composite([Value::u128(1)]);
     let mut call = Value::unnamed_variant("set_weights", [Value::u128(1), one(), one(), Value::u128(0)]);
