@@ -41,6 +41,8 @@ def in_container(command: list[str], **variables: str) -> subprocess.CompletedPr
     if not shutil.which("unshare") or subprocess.run([*unshare, "true"], check=False).returncode:
         pytest.skip("this user cannot create namespaces with `unshare`")
     variables |= {"PATH": os.environ["PATH"], "PYTHONPATH": str(HOOK / "src")}
+    # Unlike a container, a background job of a shell inherits an ignored SIGINT.
+    command = ["env", "--default-signal=INT", *command]
     return subprocess.run([*unshare, *command], env=variables, capture_output=True, text=True, check=False, timeout=30)
 
 
