@@ -206,10 +206,10 @@ impl Placement {
         [&self.active].into_iter().chain(&self.standbys)
     }
 
-    /// Returns whether the standbys depend on checkpoints. They do not while the volume that `wallet` implies has never
-    /// been mounted, because a pod of an earlier release lacks that volume, and saves no checkpoint.
+    /// Returns whether the standbys depend on checkpoints. They do not until the active replica has mounted the volume
+    /// that `wallet` implies, because a pod of an earlier release lacks that volume, and saves no checkpoint.
     pub(crate) fn has_files_to_copy(&self, workload: &Workload) -> bool {
-        let is_used = self.replicas().any(|replica| replica.program.as_ref().is_some_and(|one| one.home.is_some()));
+        let is_used = self.active.program.as_ref().is_some_and(|volume| volume.home.is_some());
         workload.spec.checkpoint().is_some() && (is_used || !workload.spec.is_state_implied)
     }
 

@@ -409,7 +409,11 @@ fn permit(neuron: Option<&Neuron>, consensus: EpochConsensus) -> Verdict {
 
 /// Returns the `VolumeBound` condition, which covers the PVC of `spec.state` and the sidecar's PVC.
 fn volume_bound(observed: &Observed) -> Verdict {
-    let program_claim = observed.placement.active.program.as_ref().and_then(|volume| volume.claim.as_ref());
+    let mut program_claim = observed.placement.active.program.as_ref().and_then(|volume| volume.claim.as_ref());
+    // A pod of an earlier release lacks the volume that `wallet` implies, so that PVC stays pending until the next pod.
+    if observed.pod.as_ref().is_some_and(|pod| crate::resources::claim::mounted_by_program(pod).is_none()) {
+        program_claim = None;
+    }
     let sidecar_claim = observed.claim.as_ref();
     for claim in [program_claim, sidecar_claim].into_iter().flatten() {
         if claim.metadata.deletion_timestamp.is_some() {

@@ -26,7 +26,7 @@ use crate::model::kube_node::{self, KubeNode};
 use crate::model::replicas::{self, LeaseState, Placement, Reach, Replica, Volume};
 use crate::model::workload::{Kind, Workload};
 use crate::model::{labels, pod_health};
-use crate::resources::{standby, wallet};
+use crate::resources::{claim, standby, wallet};
 use crate::workload::observe::Observed;
 use crate::workload::step::Step;
 
@@ -147,8 +147,14 @@ pub(super) fn record_volumes(replica: &Replica, pod: Option<&Pod>, now: Timestam
     };
     let has_run = mounted_on.is_some() && pod.is_some_and(pod_health::program_has_run);
 
+    // A pod of an earlier release lacks the volume that `wallet` implies.
+    let mut volumes = vec![&replica.sidecar];
+    if pod.is_none_or(|pod| claim::mounted_by_program(pod).is_some()) {
+        volumes.extend(&replica.program);
+    }
+
     let mut steps = Vec::new();
-    for volume in replica.volumes() {
+    for volume in volumes {
         if let Some(claim) = &volume.claim
             && let Some(kube_node) = mounted_on
         {

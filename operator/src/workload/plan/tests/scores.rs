@@ -92,9 +92,26 @@ fn the_upgrade_keeps_a_pod_without_the_volume_even_if_it_hangs() {
         assert_eq!(stored(run.observed.pod.as_ref().unwrap(), "/root/.bittensor/miners/a"), None);
         assert!(!kinds(&run.settle(0).steps).iter().any(|kind| kind.contains("replace") || kind.contains("stop")));
         assert_eq!(run.reconcile_at_block(5000), Effect::None, "a restart would lose its scores");
-        assert!(!run.observed.placement.has_files_to_copy(&run.workload), "a failover would wait for a checkpoint");
         assert!(stored(&run.next_pod().unwrap(), "/root/.bittensor/miners/a").is_some());
     }
+}
+
+#[test]
+fn a_failover_waits_for_checkpoints_only_once_a_pod_has_mounted_the_volume() {
+    let mut run = upgraded(&json!({ "wallet": {}, "replicas": 2 }));
+    let claim = claim::program_claim(&run.workload, None);
+    run.observed.placement.active.program = Some(crate::model::replicas::Volume { claim, ..Default::default() });
+    let is_recorded = |run: &mut Run| {
+        let pod = run.observed.pod.as_mut().unwrap();
+        pod.spec.as_mut().unwrap().node_name = Some("a".into());
+        pod.status.as_mut().unwrap().pod_ip = Some("10.0.0.1".into());
+        let all = steps(&run.workload, &run.observed);
+        all.iter().any(|step| matches!(step, Step::PatchClaim(name, _) if name == "data-validator-v1"))
+    };
+    assert!(!is_recorded(&mut run));
+    assert!(!run.observed.placement.has_files_to_copy(&run.workload));
+    run.start_next_pod();
+    assert!(is_recorded(&mut run));
 }
 
 #[test]
