@@ -4,6 +4,7 @@
 
 use crds::v1alpha1::{Change, Outcome};
 use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::facts::Facts;
@@ -111,6 +112,17 @@ fn undone(facts: &Facts<'_>, history: &History, target: &Target, pod: &Pod) -> R
             Some(entry) => entry.change,
             None => previous.change_to(&working.revision(), &history.working_updates()),
         };
+        // Undoing an edit recreates the earlier manifest, which may predate the volume that now has the scores.
+        let has_defaults = |pod: &Pod| pod.annotations().contains_key(labels::POD_DEFAULTS);
+        let gained_volume = facts.workload.keeps_bittensor()
+            && facts.workload.spec.source.is_none()
+            && has_defaults(&working.pod)
+            && !has_defaults(&previous.pod);
+        if change.has_edit() && gained_volume {
+            return Err(
+                "the earlier pod had no volume for `~/.bittensor`, so it would lack the scores: change the spec back",
+            );
+        }
     }
     // Undoing a Network or sidecar change would record it as failed, which would block it on all other workloads.
     if change == Change::Shared {

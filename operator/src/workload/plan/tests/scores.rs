@@ -126,6 +126,17 @@ fn a_rollback_keeps_the_volume_that_came_with_a_restart() {
 }
 
 #[test]
+fn undo_does_not_return_from_a_working_pod_to_one_without_the_volume() {
+    let mut run = upgraded(&json!({ "wallet": {} }));
+    run.edit_image(2);
+    run.settle(0);
+    run.prove_next_pod(200);
+    run.request(labels::UNDO);
+    assert!(format!("{:?}", run.settle(0).steps).contains("would lack the scores"));
+    assert_eq!(run.next_image().unwrap(), "example/validator:2");
+}
+
+#[test]
 fn a_hung_validator_with_a_volume_is_restarted_unless_the_spec_forbids_it() {
     let mut run = upgraded(&json!({ "wallet": {} }));
     run.prove_next_pod(200);
