@@ -72,6 +72,18 @@ impl Target {
         }
     }
 
+    /// Fails if suspending the workload would end its wait for a new hotkey's registration.
+    pub(crate) fn check_hotkey_is_settled(&self) -> Result<()> {
+        let up_to_date = self.workload.condition(UP_TO_DATE);
+        ensure!(
+            up_to_date.is_none_or(|condition| condition.reason != reason::AWAITING_REGISTRATION),
+            "{} would start again with its new hotkey, which is not registered: \
+             swap the hotkeys on the chain first, or revert the change",
+            self.workload.reference()
+        );
+        Ok(())
+    }
+
     /// Fetches the workload and its pod again. Returns `None` if the workload was deleted.
     pub(crate) fn reload(&self) -> Result<Option<Self>> {
         let pod = format!("pod/{}", self.object_name());

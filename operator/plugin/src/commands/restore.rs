@@ -144,6 +144,7 @@ fn state(target: &Target, origin: Origin<'_>, args: &Args) -> Result<()> {
     }
     if is_first || !target.workload.is_suspended() {
         target.check_managed()?;
+        target.check_hotkey_is_settled()?;
     }
     let volume = VolumePod::start(&target, args.transfer.max_mib, timeout)?;
     let import = |limit: &str, flags: &[&str]| match origin {

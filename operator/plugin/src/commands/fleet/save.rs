@@ -145,6 +145,7 @@ impl Saver<'_> {
             && skipped.any(|one| matches!(one.reason, Reason::InUse | Reason::Busy))
         {
             target.check_managed().context("--stop cannot stop it")?;
+            target.check_hotkey_is_settled().context("--stop cannot stop it")?;
             let (copied, restarted) = pause::while_stopped(target, self.timeout, || export(true));
             failures.check(name, restarted);
             archives = copied?;
