@@ -181,7 +181,11 @@ fn read_only_directory_that_no_secret_can_hold_is_copied() {
 
 #[test]
 fn validator_on_testnet_stays_there() {
-    for lines in ["command: run --subtensor.network test", "environment: [NETWORK=test]"] {
+    for lines in [
+        "command: run --subtensor.network test",
+        "environment: [NETWORK=test]",
+        "environment: [BITTENSOR_NETWORK=testnet]",
+    ] {
         let imported = Project::validator(lines).compose();
         assert!(imported.spec()["networkRef"]["name"] == "test-7" && imported.notes.contains(", on testnet"));
         assert_eq!(imported.objects[0]["spec"]["chain"]["endpoints"], json!(["wss://test.finney.opentensor.ai:443"]));
@@ -189,6 +193,18 @@ fn validator_on_testnet_stays_there() {
     let mixed = Project::validator("command: run --subtensor.network test\nenvironment: [BT_NETWORK=finney]");
     mixed.fails(COMPOSE, "compose.yaml:2", "both testnet and another endpoint");
     mixed.import(&["compose.yaml", "--network=mine"]);
+}
+
+#[test]
+fn mention_of_testnet_does_not_move_a_validator_there() {
+    let endpoint = "TESTNET_ENDPOINT=wss://test.finney.opentensor.ai:443";
+    for (settings, problem) in [
+        (format!("NETWORK=finney, '{endpoint}'"), "both testnet and another endpoint"),
+        (format!("'{endpoint}'"), "do not show whether it is used"),
+        ("DOCKER_NETWORK=test".into(), "do not show whether it is used"),
+    ] {
+        Project::validator(&format!("environment: [{settings}]")).fails(COMPOSE, "compose.yaml:2", problem);
+    }
 }
 
 #[test]

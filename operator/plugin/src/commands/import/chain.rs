@@ -63,13 +63,29 @@ pub(super) fn endpoints(program: &Service) -> Vec<String> {
 pub(super) fn uses_testnet(program: &Service) -> Result<bool> {
     let endpoints = endpoints(program);
     let is_named = endpoints.iter().any(|endpoint| is_testnet(endpoint));
-    if is_named && !endpoints.iter().all(|endpoint| is_testnet(endpoint)) {
+    // `endpoints` omits a `finney` in a setting that the SDKs do not read, such as `NETWORK`.
+    let names_mainnet = program.settings().any(|(_, value)| value == "finney");
+    if is_named && (names_mainnet || !endpoints.iter().all(|endpoint| is_testnet(endpoint))) {
         return Err(program.place.error(
             "the settings name both testnet and another endpoint: remove the one that is not used, \
              or create a Network for the right chain and select it with --network (docs/testnet.md)",
         ));
     }
+    let selects = |(name, value): (String, String)| endpoints.contains(&value) && selects_chain(&name);
+    if is_named && !program.settings().any(selects) {
+        return Err(program.place.error(
+            "the settings name testnet, but do not show whether it is used: remove that setting, \
+             or create a Network for the right chain and select it with --network (docs/testnet.md)",
+        ));
+    }
     Ok(is_named)
+}
+
+/// Returns whether a setting chooses the chain. `TESTNET_ENDPOINT` only says where testnet is, and `DOCKER_NETWORK` is
+/// about something else.
+fn selects_chain(name: &str) -> bool {
+    const WORDS: [&str; 9] = ["", "bt", "bittensor", "subtensor", "chain", "network", "endpoint", "address", "url"];
+    name.to_lowercase().split(['_', '.', '-']).all(|word| WORDS.contains(&word))
 }
 
 /// Returns `spec.chain` for a Network on testnet.
@@ -84,7 +100,7 @@ fn is_public(value: &str) -> bool {
 
 /// Returns whether an endpoint is the public testnet.
 pub(crate) fn is_testnet(endpoint: &str) -> bool {
-    endpoint == "test" || endpoint.contains("test.finney")
+    matches!(endpoint, "test" | "testnet") || endpoint.contains("test.finney")
 }
 
 /// Returns whether an endpoint is a subtensor node that the user runs or rents.
@@ -112,7 +128,7 @@ fn judge(name: &str, value: &str, is_known: bool, is_program: bool) -> Option<(b
     let is_chain = is_known
         || is_public
         || (is_url && (is_ours || has(&["chain", "network"])))
-        || (value == "test" && has(&["network"]));
+        || (matches!(value, "test" | "testnet") && has(&["network"]));
     if !is_chain || value.starts_with('$') {
         return None;
     }
