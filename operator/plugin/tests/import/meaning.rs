@@ -99,6 +99,11 @@ fn pm2_setting_that_would_be_lost_is_an_error() {
 }
 
 #[test]
+fn start_script_in_an_image_would_get_no_stop_signal() {
+    needs_drop(&Project::new(&[("app.json", r#"{ "name": "validator", "script": "run.sh" }"#)]), PM2, "stop_signal");
+}
+
+#[test]
 fn app_from_git_waits_for_its_restart_delay_unless_it_crashes() {
     let project = clone_of("https://git.example/s");
     let imported = project.write("app.json", app("restart_delay: 3600000")).import(&["app.json", "--netuid=7"]);

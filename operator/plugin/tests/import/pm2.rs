@@ -26,7 +26,8 @@ fn ecosystem_file_gives_the_app_with_the_wallet() {
 
     assert!(imported.notes.contains("pm2 stop updater validator"));
 
-    let both = project.import(&["ecosystem.config.js", "--image=subnet", "--service=validator", "--service=updater"]);
+    let services = ["--service=validator", "--service=updater", "--drop=stop_signal"];
+    let both = project.import(&[&["ecosystem.config.js", "--image=subnet"], &services[..]].concat());
     assert_eq!(both.spec()["sidecar"]["containers"], json!(["validator", "updater"]));
     assert_eq!(both.command("updater"), ["bash", "scripts/update.sh", "--every", "60"]);
     let started =

@@ -22,6 +22,12 @@ pub(super) fn convert(service: &mut Service, is_program: bool, context: &Context
         convert_init(service, has_hook);
     } else if !has_launcher && has_hook {
         set_init(service, "SIGINT");
+        let command = service.entrypoint.first().map(Text::reveal).unwrap_or_default();
+        if matches!(command.rsplit('/').next(), Some("sh" | "bash")) {
+            let reason = "a stop only signals the shell, so the app is killed without saving, unless the script starts \
+                          Python with `exec`. Start Python with --command, or run the app from git";
+            service.report.unsupported(&service.place, "stop_signal", reason);
+        }
     } else if !has_launcher {
         let message =
             "the app is stopped with SIGTERM, and not with SIGINT as under pm2: to keep that, run it from git";
