@@ -105,8 +105,10 @@ fn open_ports(subnet: &Subnet, client: Client, host: &str, ports: &[u16]) -> Res
 }
 
 /// Waits until a client reaches exactly the ports in `expected`, out of those in `tried`.
+#[track_caller]
 fn until_reaches(subnet: &Subnet, client: Client, (host, tried): (&str, &[u16]), expected: &[u16]) -> Result<()> {
-    wait_until(PATIENCE, &format!("{client:?} to reach {expected:?} of {host}"), || {
+    let line = std::panic::Location::caller().line();
+    wait_until(PATIENCE, &format!("{client:?} to reach {expected:?} of {host} in line {line}"), || {
         let open = open_ports(subnet, client, host, tried)?;
         ensure!(open == expected, "it reaches {open:?}");
         Ok(())
@@ -132,7 +134,10 @@ fn start() -> Result<Subnet> {
     let template = |main: Value| json!({ "spec": { "containers": [main] } });
     subnet
         .deploy("validator", json!({ "wallet": {}, "axon": { "exposure": "NodePort" }, "template": template(main) }))?;
-    subnet.deploy("second", json!({ "wallet": {}, "template": template(container(&[AXON])) }))?;
+    // Most subnets run as root, the only user who could open a raw socket.
+    let mut as_root = container(&[AXON]);
+    as_root["securityContext"] = json!({ "runAsUser": 0 });
+    subnet.deploy("second", json!({ "wallet": {}, "template": template(as_root) }))?;
     subnet.serve("prometheus", json!({ "containers": [container(&[9090])] }), 9090)?;
     for pod in [POD, "validator-second"] {
         subnet.until_condition(&format!("pod/{pod}"), "Ready", "True")?;
