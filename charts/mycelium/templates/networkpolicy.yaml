@@ -34,7 +34,7 @@
 {{- $_ := set $calls "downloads" list }}
 
 {{- /*
-Nodes have two policies. The operator labels each pod that has a policy of its own, in which it opens the published ports to the nodes in
+Nodes have two kinds of policy. The operator labels each pod that has a policy of its own, in which it opens the published ports to the nodes in
 `peer-namespaces`. So "isolated-nodes" admits no node. The other pods, which are from earlier releases, accept nodes on all ports.
 */}}
 {{- $policies := dict "isolated-nodes" "nodes" }}
@@ -61,25 +61,34 @@ Nodes have two policies. The operator labels each pod that has a policy of its o
 {{- end }}
 {{- $egress := list (dict "ports" (list (dict "protocol" "UDP" "port" 53) (dict "protocol" "TCP" "port" 53))) }}
 {{- range $destinations }}{{ $egress = append $egress (dict "to" (list (get $peers .))) }}{{ end }}
+{{- /* In a policy with both directions, kube-router lets the egress rules admit the selected pods to each other. */}}
+{{- $directions := dict $name (list "Ingress" "Egress") }}
+{{- if $isIsolated }}
+{{- $directions = dict $name (list "Ingress") (printf "%s-egress" $name) (list "Egress") }}
+{{- end }}
 {{- range $namespace := get $places $part }}
+{{- range $objectName, $types := $directions }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ $.Release.Name }}-{{ $name }}
+  name: {{ $.Release.Name }}-{{ $objectName }}
   namespace: {{ $namespace | quote }}
   labels: {{- include "mycelium.labels" $ | nindent 4 }}
-  {{- if $isIsolated }}
+  {{- if and $isIsolated (has "Ingress" $types) }}
   annotations:
     mycelium.network/peer-namespaces: {{ join "," $namespaces | quote }}
   {{- end }}
 spec:
   podSelector: {{- get $selected $name | toYaml | nindent 4 }}
-  policyTypes: [Ingress, Egress]
-  {{- with $ingress }}
-  ingress: {{- toYaml . | nindent 4 }}
+  policyTypes: [{{ join ", " $types }}]
+  {{- if and $ingress (has "Ingress" $types) }}
+  ingress: {{- toYaml $ingress | nindent 4 }}
   {{- end }}
+  {{- if has "Egress" $types }}
   egress: {{- dig "egress" (list dict) $policy | concat $egress | toYaml | nindent 4 }}
+  {{- end }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- end }}
