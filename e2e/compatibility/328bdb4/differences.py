@@ -3,7 +3,6 @@
 Each of them must fail, so that the list stays true. A change that can break a program also needs a changelog entry.
 """
 
-
 import pytest
 
 NONE_AS_IN_FIBER = "a connection from Fiber's import path returns `None` for a missing entry, as Fiber's does"
