@@ -57,7 +57,7 @@ pub(super) struct BackupFlags {
     /// restarted afterwards, even after an error or Ctrl-C.
     #[arg(long)]
     stop: bool,
-    /// Delete the backups of validators and miners that are no longer in the cluster.
+    /// Delete the backups of validators, miners and stores that are no longer in the cluster.
     #[arg(long)]
     prune: bool,
     /// Do not fail if a validator has a writable hostPath volume. These volumes are never backed up, so copy them

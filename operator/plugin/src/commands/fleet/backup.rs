@@ -102,6 +102,14 @@ pub(in crate::commands) fn back_up(
         }
     }
     mark_deleted(kubectl, &mut directory, &workloads, flags.prune)?;
+    for snapshot in directory.index.earlier_stores.values() {
+        let path = directory.path_of(snapshot);
+        say(&format!(
+            "note: a store has started anew, so its old keys are kept in {} until you pass --prune. \
+             To restore them, run `kubectl mycelium restore store` with that file",
+            path.display()
+        ));
+    }
 
     if !omitted_keys.is_empty() {
         say("The backup does not contain these keys. Keep your own copy of them:");
@@ -142,21 +150,19 @@ fn back_up_store(
     reserve: Reserve,
 ) -> Result<()> {
     let network: Option<Network> = kubectl.find(&storage::network_resource(name))?;
-    let has_keys = network.and_then(|network| network.status?.group).is_some_and(|group| group.has_keys);
-    if directory.index.stores.contains_key(name) && !has_keys {
+    let group = network.and_then(|network| network.status?.group).filter(|group| group.has_keys);
+    if directory.index.stores.contains_key(name) && group.is_none() {
         say(&format!("the store of {name}: empty, so its previous snapshot is kept"));
         return Ok(());
     }
-    if !has_keys || validators.is_empty() {
-        return Ok(());
-    }
+    let Some(group) = group else { return Ok(()) };
     let (mut result, activity) = (Ok(()), &format!("saving the store of {name}"));
     for workload in validators {
         let target = Target::of(kubectl, (*workload).clone());
         let save = |file: &File| save_store(&target.now()?, Download { file, reserve, activity });
         match directory.add(&format!("store.{name}"), "db", save) {
             Ok((snapshot, ())) => {
-                directory.update(|index| drop(index.stores.insert(name.into(), snapshot)))?;
+                directory.update(|index| index.add_store(name, &group.cluster_id, snapshot))?;
                 say(&format!("the store of {name}: saved"));
                 return Ok(());
             }
@@ -192,6 +198,8 @@ fn mark_deleted(
             let saved = index.nodes.values().flat_map(Backups::all).map(|saved| &*saved.network);
             let networks: BTreeSet<_> = saved.chain(workloads.values().map(Workload::network)).collect();
             index.stores.retain(|name, _| networks.contains(&**name));
+            index.store_groups.retain(|name, _| networks.contains(&**name));
+            index.earlier_stores.clear();
         }
     })
 }

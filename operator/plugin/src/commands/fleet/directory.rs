@@ -219,6 +219,19 @@ mod tests {
     }
 
     #[test]
+    fn store_of_a_new_group_does_not_replace_the_last_snapshot_of_the_old_one() {
+        let path = tempfile::tempdir().unwrap();
+        for (group, content) in [("old", "day 6"), ("old", "day 7"), ("new", "fresh"), ("new", "later")] {
+            let mut directory = Directory::create(path.path()).unwrap();
+            let file = directory.add_yaml("store", &content).unwrap();
+            directory.update(|index| index.add_store("net", group, file)).unwrap();
+        }
+        let directory = Directory::open(path.path()).unwrap();
+        let kept: Vec<String> = directory.index.files().map(|file| directory.read_yaml(file).unwrap()).collect();
+        assert_eq!(kept, ["later", "day 7"]);
+    }
+
+    #[test]
     fn backup_of_version_1_opens() {
         let directory = Directory::open(&sample("70e15b6f/backup.v1")).unwrap();
         assert_eq!(directory.index.files().filter(|file| directory.verify(file).is_ok()).count(), 4);

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use sidecar_data::Area;
 
 /// The format version. Version 2 adds the PVC's identity and the loss record to [`Volume`], and version 3 adds
-/// [`Cause::Takeover`].
+/// [`Cause::Takeover`] and the snapshots of earlier groups.
 pub(super) const VERSION: u32 = 3;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -17,6 +17,12 @@ pub(super) struct Index {
     pub(super) chart: Option<Chart>,
     /// Store snapshots, keyed by Network name.
     pub(super) stores: BTreeMap<String, StoredFile>,
+    /// The ID of the group that each of those snapshots is from.
+    #[serde(default, rename = "storeGroups", skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) store_groups: BTreeMap<String, String>,
+    /// The last snapshot of each group that was replaced, keyed by its ID.
+    #[serde(default, rename = "earlierStores", skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) earlier_stores: BTreeMap<String, StoredFile>,
     /// The backups of each workload, keyed by `NAMESPACE/KIND/NAME`.
     pub(super) nodes: BTreeMap<String, Backups>,
 }
@@ -123,7 +129,20 @@ impl Index {
             .iter()
             .flat_map(|chart| [&chart.values, &chart.resources])
             .chain(self.stores.values())
+            .chain(self.earlier_stores.values())
             .chain(of_workloads)
+    }
+
+    /// Records the snapshot of a Network's store. The previous one is kept if it is from another group, because a new
+    /// group starts without the old keys.
+    pub(super) fn add_store(&mut self, network: &str, group: &str, snapshot: StoredFile) {
+        let previous = self.stores.insert(network.into(), snapshot);
+        if let Some(previous_group) = self.store_groups.insert(network.into(), group.into())
+            && previous_group != group
+            && let Some(previous) = previous
+        {
+            self.earlier_stores.insert(previous_group, previous);
+        }
     }
 }
 
