@@ -135,7 +135,8 @@ fn settings_change_without_images(server: &Server) -> Result<()> {
     let install = "kubectl mycelium install --yes";
     let policies = "--set 'networkPolicy.enabled=true,networkPolicy.namespaces={default,typo}'";
     server.refuses(&format!("{install} {policies}"), "\"typo\" not found")?;
-    server.prints("kubectl get networkpolicies --all-namespaces", "No resources found")?;
+    let left = server.kubectl.run(&["get", "networkpolicies", "--all-namespaces", "--output=name"])?;
+    ensure!(left.trim() == "networkpolicy.networking.k8s.io/validator-first", "the chart has left policies: {left}");
     server.prints(install, "Nothing to do")?;
 
     // Earlier releases left a rejected revision in the history.
