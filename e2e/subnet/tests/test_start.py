@@ -78,7 +78,7 @@ except KeyboardInterrupt:
 """
     command = [str(python("bittensor-10")), "-B", "-c", code]
     if is_below_uv:
-        uv = os.environ.get("UV") or shutil.which("uv") or pytest.skip("this test needs uv")
+        uv = str(Path(sys.executable).with_name("uv"))
         command = [uv, "run", "--no-project", "--offline", "--no-cache", "--python", command[0], *command]
     ended = in_container(command, MYCELIUM_INIT=stop)
     assert (ended.stdout, ended.returncode) == (f"40 reaped\n{last_words}", status), ended.stderr
