@@ -190,6 +190,10 @@ fn validator_on_testnet_stays_there() {
         "command: run --subtensor.network test",
         "environment: [NETWORK=test]",
         "environment: [BITTENSOR_NETWORK=testnet]",
+        "command: sh -c 'run --subtensor.network $$NET'\nenvironment: [NET=test]",
+        "command: sh -c 'run --subtensor.network $${NET:-test}'",
+        "command: sh -c 'run --subtensor.network $${NET-test}'",
+        "command: sh -c 'run --subtensor.network $${NET-finney}'\nenvironment: [NET=test]",
     ] {
         let imported = Project::validator(lines).compose();
         assert!(imported.spec()["networkRef"]["name"] == "test-7" && imported.notes.contains(", on testnet"));

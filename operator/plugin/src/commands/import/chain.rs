@@ -29,7 +29,12 @@ pub(super) fn redirect(service: &mut Service, is_program: bool, has_hook: bool, 
     let endpoint = Text::new(ENDPOINT, Origin::Reference);
     for flag in flags::of(service).into_iter().rev() {
         let name = format!("--{}", flag.name);
-        let Some((is_replaced, level, message)) = judge(&name, &flag.value, is_known(&name)) else { continue };
+        let Some((value, _)) = flag.expanded(service) else { continue };
+        // A variable that the SDKs read is replaced below.
+        if is_known(flag.value.trim_matches(['$', '{', '}'])) {
+            continue;
+        }
+        let Some((is_replaced, level, message)) = judge(&name, &value, is_known(&name)) else { continue };
         service.report.add(level, &service.args_place, format!("the chain in the command {message}"));
         if let Some(word) =
             service.entrypoint.iter_mut().chain(&mut service.args).nth(flag.word).filter(|_| is_replaced)
@@ -55,7 +60,16 @@ pub(super) fn endpoints(program: &Service) -> Vec<String> {
     let is_chain = |(name, value): &(String, String)| {
         judge(name, value, is_known(name), true).is_some_and(|(is_replaced, ..)| is_replaced || is_testnet(value))
     };
-    program.settings().filter(is_chain).map(|(_, value)| value).collect()
+    let mut endpoints: Vec<_> = settings(program).filter(is_chain).map(|(_, value)| value).collect();
+    endpoints.dedup();
+    endpoints
+}
+
+/// Returns the flags and environment variables of a service, with the shell variables in flags expanded.
+fn settings(service: &Service) -> impl Iterator<Item = (String, String)> {
+    let expand = |flag: flags::Flag| Some((format!("--{}", flag.name), flag.expanded(service)?.0));
+    let variables = service.environment.iter().map(|(name, variable)| (name.clone(), variable.text.reveal()));
+    flags::of(service).into_iter().filter_map(expand).chain(variables)
 }
 
 /// Returns whether the main service runs on testnet. Fails if its settings also name another chain, because only the
@@ -64,7 +78,7 @@ pub(super) fn uses_testnet(program: &Service) -> Result<bool> {
     let endpoints = endpoints(program);
     let is_named = endpoints.iter().any(|endpoint| is_testnet(endpoint));
     // `endpoints` omits a `finney` in a setting that the SDKs do not read, such as `NETWORK`.
-    let names_mainnet = program.settings().any(|(_, value)| value == "finney");
+    let names_mainnet = settings(program).any(|(_, value)| value == "finney");
     if is_named && (names_mainnet || !endpoints.iter().all(|endpoint| is_testnet(endpoint))) {
         return Err(program.place.error(
             "the settings name both testnet and another endpoint: remove the one that is not used, \
@@ -72,7 +86,7 @@ pub(super) fn uses_testnet(program: &Service) -> Result<bool> {
         ));
     }
     let selects = |(name, value): (String, String)| endpoints.contains(&value) && selects_chain(&name);
-    if is_named && !program.settings().any(selects) {
+    if is_named && !settings(program).any(selects) {
         return Err(program.place.error(
             "the settings name testnet, but do not show whether it is used: remove that setting, \
              or create a Network for the right chain and select it with --network (docs/testnet.md)",

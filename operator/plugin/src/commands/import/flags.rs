@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use super::service::Service;
+use super::source::Place;
 
 pub(super) struct Flag {
     /// The name without leading dashes, and with `.` between its words: `--wallet_name` becomes `wallet.name`.
@@ -11,6 +12,24 @@ pub(super) struct Flag {
     /// The index of the word in [`Service::words`] that contains the value. `range` locates the value in that word.
     pub(super) word: usize,
     pub(super) range: Range<usize>,
+}
+
+impl Flag {
+    /// Returns the value after the container's shell has expanded `$NAME` or `${NAME:-DEFAULT}`, and where it is set.
+    pub(super) fn expanded(&self, service: &Service) -> Option<(String, Place)> {
+        let Some(reference) = self.value.strip_prefix('$') else {
+            return Some((self.value.clone(), service.args_place.clone()));
+        };
+        let reference = reference.trim_matches(['{', '}']);
+        let name = reference.split([':', '-', '?']).next()?;
+        let default = || {
+            Some((
+                reference[name.len()..].trim_start_matches(':').strip_prefix('-')?.into(),
+                service.args_place.clone(),
+            ))
+        };
+        service.variable(name).or_else(default)
+    }
 }
 
 pub(super) fn of(service: &Service) -> Vec<Flag> {

@@ -144,6 +144,12 @@ impl Service {
         flags.chain(self.environment.iter().map(|(name, variable)| (name.clone(), variable.text.reveal())))
     }
 
+    /// Returns the value of an environment variable that is not empty, and where it is set.
+    pub(super) fn variable(&self, name: &str) -> Option<(String, Place)> {
+        let variable = self.environment.get(name).filter(|variable| !variable.text.0.is_empty())?;
+        Some((variable.text.reveal(), variable.place.clone()))
+    }
+
     /// Returns whether the image name, without its registry and owner, contains `word`.
     pub(super) fn image_is(&self, word: &str) -> bool {
         self.image.as_ref().and_then(|image| image.rsplit('/').next()).is_some_and(|name| name.contains(word))

@@ -45,18 +45,10 @@ pub(super) const AXON_PORT: Setting = Setting { flags: &["axon.port"], variables
 
 impl Setting {
     pub(super) fn find(&self, service: &Service) -> Option<(String, Place)> {
-        let variable = |name: &str| {
-            let variable = service.environment.get(name).filter(|variable| !variable.text.0.is_empty())?;
-            Some((variable.text.reveal(), variable.place.clone()))
-        };
         let flags = flags::of(service);
         let flag = self.flags.iter().find_map(|name| flags.iter().rfind(|flag| flag.name == *name));
-        let flag = flag.and_then(|flag| match flag.value.strip_prefix('$') {
-            // The value is a variable that the container's shell would expand.
-            Some(name) => variable(name.trim_matches(['{', '}']).split(':').next()?),
-            None => Some((flag.value.clone(), service.args_place.clone())),
-        });
-        flag.or_else(|| self.variables.iter().find_map(|name| variable(name)))
+        let of_flag = flag.and_then(|flag| flag.expanded(service));
+        of_flag.or_else(|| self.variables.iter().find_map(|name| service.variable(name)))
     }
 
     /// Finds and parses the setting. The error does not show the value, which may be a secret.
