@@ -170,6 +170,26 @@ def test_state_with_missing_data_leaves_the_old_file(tmp_path: Path, change: str
     assert not list(tmp_path.glob(".mycelium-partial-*"))
 
 
+@pytest.mark.parametrize("remedy", ["restore", "rename"])
+def test_fresh_scores_on_an_emptied_volume_do_not_replace_the_old_file(tmp_path: Path, remedy: str) -> None:
+    shell(tmp_path / "a", "echo day-7 >scores")
+    fleet, backup = Fleet(tmp_path, a="a"), "backup state a scores.tar.gz --force"
+    fleet.run(backup)
+    before = (tmp_path / "scores.tar.gz").read_bytes()
+    shell(tmp_path / "a", "rm scores")
+    fleet.run(backup, code=1)
+    shell(tmp_path / "a", "echo fresh >scores")
+    assert "was found empty after `scores.tar.gz` was saved" in fleet.run(backup, code=1)
+    assert (tmp_path / "scores.tar.gz").read_bytes() == before
+    if remedy == "restore":
+        fleet.run("restore state a scores.tar.gz --replace")
+    else:
+        (tmp_path / "scores.tar.gz").rename(tmp_path / "day-7.tar.gz")
+        next_second()
+        fleet.run(backup)
+    fleet.run(backup)
+
+
 def test_archive_without_files_is_not_restored(tmp_path: Path) -> None:
     shell(tmp_path, "mkdir a empty; echo day-7 >a/scores; tar -czf empty.tar.gz -C empty .")
     assert "has no files" in Fleet(tmp_path, a="a").run("restore state a empty.tar.gz --replace", code=1)

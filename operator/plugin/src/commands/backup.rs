@@ -159,11 +159,16 @@ fn check_state(target: &Target, report: &ExportReport, file: &Path) -> Result<()
         };
         bail!("there is no usable copy of {}: {fix}, or add it to spec.state.exclude", describe(missing));
     }
-    ensure!(
-        !report.data_files.is_empty(),
-        "the volume contains no data: check that state.path is where the validator writes"
-    );
-    let Some(claim) = storage::data_claims(target)?.remove(DATA_VOLUME) else { return Ok(()) };
+    let claim = storage::data_claims(target)?.remove(DATA_VOLUME);
+    if report.data_files.is_empty() {
+        const EMPTY: &str = "the volume contains no data: check that state.path is where the validator writes";
+        // The validator soon writes fresh scores, which the next backup could not tell from the lost ones.
+        if let Some(claim) = claim.filter(|_| file.exists()) {
+            storage::mark_empty(target, &claim).context(EMPTY)?;
+        }
+        bail!(EMPTY);
+    }
+    let Some(claim) = claim else { return Ok(()) };
     let claim: PersistentVolumeClaim = target.kubectl.get(&[&format!("persistentvolumeclaim/{claim}")])?;
     fleet::check_replacement(file, &claim.metadata, report, &storage::settings(&target.workload).exclude)
 }

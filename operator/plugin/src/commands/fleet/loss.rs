@@ -17,7 +17,7 @@ use sidecar_data::{Area, ExportReport, Reason, Takeover};
 use super::directory::Directory;
 use super::index::{Backups, Cause, Loss, Saved, Volume};
 use super::{RESTORED_FROM, contents, patterns};
-use crate::cluster::storage::FILLED_AT;
+use crate::cluster::storage::{FILLED_AT, FOUND_EMPTY_AT};
 use crate::cluster::workload::Workload;
 use crate::output;
 
@@ -113,6 +113,10 @@ pub(in crate::commands) fn check_replacement(
     const FIX: &str = "restore it, or rename or delete it to accept the loss";
     let Ok(archive) = File::open(file) else { return Ok(()) };
     let (archive_time, name) = (Timestamp::try_from(archive.metadata()?.modified()?)?, file.display());
+    let found_empty = claim.annotations.as_ref().and_then(|all| all.get(FOUND_EMPTY_AT)?.parse::<Timestamp>().ok());
+    if found_empty.is_some_and(|time| time > archive_time) {
+        bail!("the volume was found empty after `{name}` was saved, so that archive is kept: {FIX}");
+    }
     let now = Found::new(claim, report);
     let takeovers = now.takeovers_since(archive_time);
     if takeovers.is_empty() {
