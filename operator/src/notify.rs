@@ -93,9 +93,8 @@ impl Notifier {
     async fn read_urls(&self, client: &Client) -> kube::Result<Urls> {
         let secret = Api::<Secret>::namespaced(client.clone(), &self.namespace).get_opt(&self.secret).await?;
         let data = secret.and_then(|secret| secret.data).unwrap_or_default();
-        // A value read from a file may end with a line break and start with a byte order mark.
-        let text =
-            |key: &str| Some(String::from_utf8_lossy(sidecar_util::without_bom(&data.get(key)?.0)).trim().to_owned());
+        // A value read from a file may end with a line break.
+        let text = |key: &str| Some(sidecar_util::decode_text(&data.get(key)?.0).trim().to_owned());
         let [messages, heartbeat] = [URL, HEARTBEAT_URL].map(|key| text(key).filter(|url| !url.is_empty()));
         Ok(Urls { messages, heartbeat })
     }

@@ -77,7 +77,7 @@ pub(crate) enum NetworkConfigError {
 /// The content is invalid. The error names the file, the field and the fix.
 pub(crate) fn parse_network(path: &Path, read: std::io::Result<Vec<u8>>) -> Result<NetworkConfig, NetworkConfigError> {
     let bytes = read.map_err(|error| NetworkConfigError::Read { path: path.to_owned(), cause: error.to_string() })?;
-    let network: NetworkConfig = serde_json::from_slice(sidecar_util::without_bom(&bytes))
+    let network: NetworkConfig = serde_json::from_str(&sidecar_util::decode_text(&bytes))
         .map_err(|error| NetworkConfigError::Parse { path: path.to_owned(), cause: error.to_string() })?;
     check(&network).map_err(|cause| NetworkConfigError::Field { path: path.to_owned(), cause })?;
     Ok(network)

@@ -308,13 +308,12 @@ impl Genesis {
     /// # Errors
     /// Returns [`GenesisError`] with the line and the field of each problem.
     pub fn read(path: &Path) -> Result<Self, GenesisError> {
-        let text =
-            std::fs::read_to_string(path).map_err(|source| GenesisError::Read { path: path.to_owned(), source })?;
-        Self::parse(path, &text)
+        let content = std::fs::read(path).map_err(|source| GenesisError::Read { path: path.to_owned(), source })?;
+        Self::parse(path, &content)
     }
 
-    fn parse(path: &Path, text: &str) -> Result<Self, GenesisError> {
-        let text = text.trim_start_matches('\u{feff}');
+    fn parse(path: &Path, content: &[u8]) -> Result<Self, GenesisError> {
+        let text = &*sidecar_util::decode_text(content);
         let invalid = |problems| GenesisError::Content { path: path.to_owned(), problems };
         let mut source = Source::read(text, &rules::GENESIS);
         check_consistency(&mut source);
@@ -707,7 +706,7 @@ mod tests {
     use super::*;
 
     fn problems(text: &str) -> Vec<String> {
-        match Genesis::parse(Path::new("genesis.json"), text) {
+        match Genesis::parse(Path::new("genesis.json"), text.as_bytes()) {
             Err(GenesisError::Content { problems, .. }) => problems.iter().map(ToString::to_string).collect(),
             other => panic!("{other:?}"),
         }

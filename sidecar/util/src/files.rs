@@ -1,17 +1,18 @@
 //! Helpers for persistent files: writes that survive a power failure, and format version checks.
 //!
 //! A reader checks the version before it decodes anything else, so that a newer file is not reported as damaged. A file
-//! without a version is version 1. A writer uses the oldest version that can represent the content, so that an older
-//! release can still read the file after a rollback.
+//! without a version is version 1.
 
+use std::borrow::Cow;
 use std::fs::{File, OpenOptions};
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-/// Strips the byte order mark that some editors add to the start of a file.
-pub fn without_bom(content: &[u8]) -> &[u8] {
-    content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(content)
+/// Decodes a text file as editors save it: in UTF-8, or in UTF-16 with a byte order mark. Removes that mark, and replaces
+/// invalid bytes with U+FFFD.
+pub fn decode_text(content: &[u8]) -> Cow<'_, str> {
+    encoding_rs::UTF_8.decode(content).0
 }
 
 /// The error for a file that a newer release wrote in an unsupported format version. The file must be left untouched.

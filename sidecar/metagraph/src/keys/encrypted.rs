@@ -22,10 +22,10 @@ use fernet::Fernet;
 use hmac::{Hmac, Mac};
 use pbkdf2::pbkdf2_hmac;
 use sha2::Sha256;
-use sidecar_util::without_bom;
+use sidecar_util::decode_text;
 use zeroize::Zeroizing;
 
-use super::{ANSIBLE, FILE_BYTES_MAX, HotkeyPair, KeyError, NACL, is_encrypted, parse_hotkey};
+use super::{ANSIBLE, FILE_BYTES_MAX, HotkeyPair, KeyError, NACL, decode_key_file, is_encrypted, parse_hotkey};
 
 /// Salt of all `$NACL` files.
 const NACL_SALT: [u8; 16] =
@@ -83,7 +83,7 @@ impl Password {
             Ok(bytes)
         };
         let content = read().map_err(|source| KeyError::PasswordFile { path: path.to_owned(), source })?;
-        let mut bytes = Zeroizing::new(without_bom(&content).to_vec());
+        let mut bytes = Zeroizing::new(decode_text(&content).into_owned().into_bytes());
         if bytes.last() == Some(&b'\n') {
             bytes.pop();
             if bytes.last() == Some(&b'\r') {
@@ -133,10 +133,11 @@ pub fn read_hotkey(path: &Path) -> Result<HotkeyPair, KeyError> {
 /// The error contains the file, the field and the fix, but never the content or the password.
 pub fn read_hotkey_with(path: &Path, password: Option<&Password>) -> Result<HotkeyPair, KeyError> {
     let bytes = read(path).map_err(|source| KeyError::Read { path: path.to_owned(), source })?;
+    let content = decode_key_file(&bytes);
     let opened = match password {
-        Some(password) if is_encrypted(without_bom(&bytes).trim_ascii()) && bytes.len() as u64 <= FILE_BYTES_MAX => {
+        Some(password) if is_encrypted(content.trim_ascii()) && bytes.len() as u64 <= FILE_BYTES_MAX => {
             // The end is not trimmed, because an encrypted key may end in any byte.
-            decrypt(without_bom(&bytes).trim_ascii_start(), password)
+            decrypt(content.trim_ascii_start(), password)
         }
         _ => Ok(bytes),
     };

@@ -189,24 +189,15 @@ pub(super) fn read(path: &Path) -> Result<String> {
 pub(super) fn decode(input: impl Read) -> Result<String> {
     let mut bytes = Vec::new();
     input.take(LIST_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
-    // Drop zero bytes, so that the search also matches ASCII text encoded as UTF-16.
-    let start: Vec<u8> = bytes.iter().copied().filter(|byte| *byte != 0).take(MAX_BYTES).collect();
-    if String::from_utf8_lossy(&start).contains("\"pm2_env\"") {
+    let text = sidecar_util::decode_text(&bytes);
+    if text.contains("\"pm2_env\"") {
         let fix = "keep only the apps of one subnet, such as with `jq`";
         ensure!(bytes.len() <= LIST_BYTES_MAX, "the pm2 process list is larger than 16 MiB: {fix}");
     } else {
         ensure!(bytes.len() <= MAX_BYTES, "it is larger than 1 MiB: remove what the validator or miner does not need");
     }
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        String::from_utf16(&bytes.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>()).ok()
-    };
-    let text = match bytes[..] {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
-        _ => String::from_utf8(bytes).ok(),
-    };
-    let text = text.filter(|text| !text.contains('\0')).context("it is not text: save it as UTF-8")?;
-    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
+    ensure!(!text.contains(['\0', char::REPLACEMENT_CHARACTER]), "it is not text: save it as UTF-8");
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
     ensure!(!(text.trim_start().starts_with('{') && is_key_file(&text)), "it is a wallet key: name another file");
     Ok(text)
 }
