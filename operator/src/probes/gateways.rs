@@ -4,9 +4,8 @@
 //! hostname resolves to in its pod. To authenticate the gateways, the operator creates a key in a Secret that they
 //! mount, and adds the key's ID to their addresses in each network file.
 //!
-//! Gateways from earlier releases do not support TLS. The addresses therefore stay unencrypted while the gateways
-//! respond in plain text, but only until one of them has proved that it holds the key. The Secret records this proof,
-//! so that nobody can disable TLS again by impersonating a gateway.
+//! If the Secret is lost, the gateways keep the old key until the kubelet has mounted the new one. The addresses
+//! therefore only change once a gateway has proved that it holds the new key.
 
 #[cfg(test)]
 mod tests;
@@ -23,7 +22,7 @@ use kube::api::Patch;
 use kube::{Api, Client, ResourceExt as _};
 use parking_lot::Mutex;
 use sidecar_transport::identity::{Identity, KeyId};
-use sidecar_transport::{NotTheGateway, try_handshake};
+use sidecar_transport::try_handshake;
 use sidecar_util::Endpoint;
 
 use crate::args::Args;
@@ -56,35 +55,6 @@ pub(crate) enum GatewayKey {
     Known(KeyId),
     /// The gateways are reached without TLS. The message explains why, and how to fix it.
     Missing(String),
-}
-
-/// The result of a handshake with one gateway.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Handshake {
-    Proved,
-    PlainText,
-    /// The gateway is down, or the kubelet has not mounted the key yet.
-    Failed,
-}
-
-impl GatewayKey {
-    /// Returns how to connect to the gateways, given the results of TLS handshakes with the key `id`. Only called until
-    /// a gateway has proved that it holds that key.
-    fn next(self, id: KeyId, handshakes: &[Handshake]) -> Self {
-        if handshakes.contains(&Handshake::Proved) {
-            return Self::Known(id);
-        }
-        if handshakes.contains(&Handshake::PlainText) {
-            return Self::Missing(
-                "the gateway is from an earlier release: upgrade the chart with its sidecar image".into(),
-            );
-        }
-        match self {
-            Self::Unknown => Self::Known(id),
-            // Keep the previous state. If the Secret was lost, the gateways use the old key for about another minute.
-            before => before,
-        }
-    }
 }
 
 /// The chain gateways that the Helm chart deploys, with the state of their TLS key.
@@ -194,10 +164,10 @@ impl Gateways {
             *self.key.lock() = GatewayKey::Known(id);
             return Ok(true);
         }
-        let handshakes = join_all(self.endpoints.iter().map(|gateway| handshake(gateway, id))).await;
-        let next = self.key.lock().clone().next(id, &handshakes);
-        *self.key.lock() = next;
-        let is_proved = handshakes.contains(&Handshake::Proved);
+        let is_proved = join_all(self.endpoints.iter().map(|gateway| has_key(gateway, id))).await.contains(&true);
+        if is_proved || self.is_key_unknown() {
+            *self.key.lock() = GatewayKey::Known(id);
+        }
         if is_proved {
             self.write(secrets, name, pem, Some(id)).await?;
         }
@@ -229,11 +199,9 @@ fn key_in(secret: &Secret) -> Option<(String, KeyId)> {
     Some((pem, id))
 }
 
-async fn handshake(gateway: &Endpoint, id: KeyId) -> Handshake {
+/// Returns whether the gateway proves that it holds the key. It cannot while it is down, or before the kubelet has
+/// mounted the key.
+async fn has_key(gateway: &Endpoint, id: KeyId) -> bool {
     let endpoint = gateway.with_key_id(Some(&id.to_string()));
-    match tokio::time::timeout(HANDSHAKE_DEADLINE, try_handshake(&endpoint)).await {
-        Ok(Ok(())) => Handshake::Proved,
-        Ok(Err(cause)) if cause.downcast_ref().is_some_and(NotTheGateway::lacks_tls) => Handshake::PlainText,
-        _ => Handshake::Failed,
-    }
+    matches!(tokio::time::timeout(HANDSHAKE_DEADLINE, try_handshake(&endpoint)).await, Ok(Ok(())))
 }

@@ -75,14 +75,13 @@ impl Lab {
 }
 
 #[tokio::test]
-async fn gateway_of_an_earlier_release_is_reached_in_plain_text_only_until_the_key_was_proved() {
+async fn answer_in_plain_text_never_turns_tls_off() {
     let lab = Lab::new().await;
     let operator = lab.operator();
     assert!(operator.is_key_unknown());
-    assert_eq!(lab.id_after(&operator, Answer::PlainText).await, None);
-    assert!(operator.lack_of_key(&lab.url.as_str().into()).unwrap().contains("earlier release"));
-    assert_eq!(lab.id_after(&operator, Answer::Nothing).await, None, "the kubelet has yet to bring the key");
+    let id = lab.id_after(&operator, Answer::PlainText).await;
     let key = lab.stored();
+    assert_eq!(id, Some(key.id));
     assert_eq!(lab.id_after(&operator, Answer::Key(key.clone())).await, Some(key.id));
 
     lab.server.take_writes();
