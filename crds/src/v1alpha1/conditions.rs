@@ -196,8 +196,6 @@ pub mod reason {
     /// The new hotkey is not registered on the subnet. The pod keeps running with the old hotkey until you swap the
     /// hotkeys on the chain or register the new one.
     pub const AWAITING_REGISTRATION: &str = "AwaitingRegistration";
-    /// The restart is waiting for this epoch's weights. Only earlier operator releases report this reason.
-    pub const WEIGHTS_DUE: &str = "WeightsDue";
     /// The change is not applied to this pod because it failed on another validator or miner.
     pub const HELD_BACK: &str = "HeldBack";
     /// The change is being tested on another validator or miner first.

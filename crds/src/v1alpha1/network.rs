@@ -568,12 +568,6 @@ pub struct NetworkGroupStatus {
     /// Whether the group has been bootstrapped. After that, validators can only join the group.
     #[serde(default)]
     pub bootstrapped: bool,
-    /// Deprecated: use `bootstrapMember`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub founder: Option<String>,
-    /// Deprecated: use `bootstrapped`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub founded: Option<bool>,
     /// IDs of the groups that this group replaced, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub previous: Vec<String>,

@@ -62,7 +62,6 @@ pub fn neuron_status(neuron: &Neuron, metagraph: &Metagraph) -> NeuronStatus {
         axon: neuron.axon.as_ref().map(|axon| AxonStatus {
             endpoint: SocketAddr::new(axon.ip, axon.port).to_string(),
             published_at_block: axon.block,
-            served_at_block: Some(axon.block),
         }),
         block: metagraph.block,
     }

@@ -226,9 +226,6 @@ pub struct AxonStatus {
     /// Block at which the axon was published.
     #[serde(default)]
     pub published_at_block: u64,
-    /// Deprecated: use `publishedAtBlock`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub served_at_block: Option<u64>,
 }
 
 /// State of a sidecar.

@@ -64,7 +64,7 @@ fn miner_container_signs_and_publishes_through_its_socket() -> Result<()> {
     wait_until(PATIENCE, "the axon in status", || {
         let axon = world.get("miner", "miner-2")?["status"]["neuron"]["axon"].clone();
         let block = &published["block"];
-        let expected = json!({ "endpoint": format!("{ip}:8091"), "publishedAtBlock": block, "servedAtBlock": block });
+        let expected = json!({ "endpoint": format!("{ip}:8091"), "publishedAtBlock": block });
         ensure!(axon == expected, "{axon} instead of {expected}");
         world.expect_condition("miner", "miner-2", "AxonPublished", "True")
     })?;

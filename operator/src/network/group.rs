@@ -46,8 +46,6 @@ pub(crate) fn next(
         joined_through,
         bootstrap_member: after.bootstrap_member.to_string(),
         bootstrapped: after.bootstrapped,
-        founder: Some(after.bootstrap_member.to_string()),
-        founded: Some(after.bootstrapped),
         previous: after.previous,
         cluster_id: after.cluster_id,
     })
