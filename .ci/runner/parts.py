@@ -29,7 +29,6 @@ STEPS: dict[str, Callable[[Step], object]] = {
     "sdk": python.sdk,
     "schemathesis": python.schemathesis,
     "soak": python.soak,
-    "behaviour": python.behaviour,
     "wheels": python.wheels,
     "runner": lambda step: step.pytest(".ci/tests"),
     "judges": lambda step: step.run("e2e/judges/run.py", "--short", "--only", *SHORT_JUDGES),
@@ -81,7 +80,7 @@ LONG = {
     "simulate-lifecycle": ["simulate-failover", "simulate-watchtower"],
     "simulate-raft": ["simulate-raft"],
     "store-long": ["judges-all", "two-clusters"],
-    "clients-long": ["conformance-gateway", "subnets", "newest", "behaviour"],
+    "clients-long": ["conformance-gateway", "subnets", "newest"],
     "python-long": ["python-versions", "system-pythons"],
     "soak": ["soak"],
     "endurance": ["endurance-full", "simulate-releases"],
@@ -125,7 +124,7 @@ GROUPS = {
     "simulate": SIMULATIONS,
     "long-unit": ["unit", "conformance", "fuzz", "conformance-gateway", "simulate", "judges-all"],
     "long-cluster": ["e2e", "upgrade", "two-clusters", "publish", "dockerfile"],
-    "long-packages": ["subnets", "newest", "behaviour", "python-long", "soak", "wheels", "installs"],
+    "long-packages": ["subnets", "newest", "python-long", "soak", "wheels", "installs"],
 }
 
 

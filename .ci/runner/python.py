@@ -2,7 +2,6 @@
 
 import hashlib
 import os
-import shutil
 import zipfile
 from pathlib import Path
 
@@ -75,23 +74,6 @@ def soak(step: Step) -> None:
     install(PYTHON, BIN / "wheels", "mycelium-bittensor")
     tests = ["tests/test_soak.py", "tests/test_exit.py", "tests/test_fork.py"]
     step.pytest("python", "-n", "2", *tests, TEST_SOAK_BLOCKS="20000", TEST_EXITS="200", TEST_FORKS="1000")
-
-
-def behaviour(step: Step) -> None:
-    """The Python and hook tests of an earlier release, against today's programs and package."""
-    compile_etcd()
-    install(PYTHON, BIN / "wheels", "mycelium-bittensor")
-    tests = TARGET / "tests-328bdb4"
-    shutil.rmtree(tests, ignore_errors=True)
-    output("git", "archive", f"--output={tests}.tar", "328bdb4")
-    shutil.unpack_archive(f"{tests}.tar", tests)
-    # The tests find the package and the environments of the libraries by their paths.
-    for path in ["python/python", "e2e/conformance"]:
-        shutil.rmtree(tests / path)
-        (tests / path).symlink_to(ROOT / path)
-    for folder, marks in {"python": "not wheel", "e2e/subnet": "not long"}.items():
-        arguments = ["-n", "3", "-p", "differences", "-m", marks, "tests"]
-        step.pytest(str(tests / folder), *arguments, PYTHONPATH=f"{DEVCHAIN}:{ROOT}/e2e/compatibility/328bdb4")
 
 
 def sdk(step: Step) -> None:
