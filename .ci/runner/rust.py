@@ -66,13 +66,13 @@ def named(names: list[str]) -> str:
 
 
 def run(step: Step, tests: str, *arguments: str, **variables: str) -> None:
-    """Run the tests of a filter, as far as this machine can. The flag keeps variables from turning retries on."""
+    """Run the tests of a filter, as far as this machine can."""
     for need in NEEDS:
         if not need.is_met():
             lacking = rust_tests("--filterset", f"({tests}) and ({need.tests})")
             step.skipped += [f"{test}: {need.reason}" for test in lacking]
             tests = f"({tests}) and not ({need.tests})"
-    step.nextest("--retries=0", "--filterset", tests, *arguments, **variables)
+    step.nextest("--filterset", tests, *arguments, **variables)
 
 
 def quick(step: Step) -> None:

@@ -24,7 +24,6 @@ DEVCHAIN = str(ROOT / "e2e/devchain/python")
 TOTALS = re.compile(r"\s*Summary \[|test result: |(\d+ (passed|failed|errors?)\b)")
 PASSED = re.compile(r"(\d+) passed")
 FAILED = re.compile(r"(\d+) (?:failed|errors?|timed out)")
-RETRIED = re.compile(r"\s*FLAKY \S+ \[.*?\] (?:\(.*?\) )?(.+)")
 # From pytest. What nextest calls skipped is in another step.
 SKIPPED = re.compile(r"SKIPPED \[(\d+)\] (.+)")
 
@@ -38,7 +37,6 @@ class Step:
     failed: int = 0
     # One entry for each test, with its reason.
     skipped: list[str] = field(default_factory=list)
-    retried: list[str] = field(default_factory=list)
     problem: str = ""
     seconds: float = 0
 
@@ -75,14 +73,12 @@ class Step:
         if TOTALS.match(line):
             self.passed += sum(map(int, PASSED.findall(line)))
             self.failed += sum(map(int, FAILED.findall(line)))
-        elif retried := RETRIED.match(line):
-            self.retried.append(retried[1])
         elif skipped := SKIPPED.match(line):
             self.skipped += [skipped[2]] * int(skipped[1])
 
     def nextest(self, *arguments: str, **variables: str) -> None:
-        """Run Rust tests."""
-        self.run(*nextest("run"), *arguments, cwd=".", **variables)
+        """Run Rust tests. The flag keeps environment variables from turning retries on."""
+        self.run(*nextest("run"), "--retries=0", *arguments, cwd=".", **variables)
 
     def pytest(self, folder: str, *arguments: str, python: Path = PYTHON, **variables: str) -> None:
         """Run Python tests. `-ra` prints the reason of each skipped one."""

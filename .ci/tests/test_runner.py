@@ -63,14 +63,9 @@ def test_step_without_tests_fails_the_run(run):
 
 
 # `#[ignore]` marks a test that needs a cluster.
-def test_totals_name_a_cluster_test_that_needed_its_retry(run):
-    code, output = run("release", f"mod empty_cluster {{ mod release {{ #[test] #[ignore] {FAILS_ONCE} }} }}")
-    assert code == 0
-    assert "needed a retry: sample empty_cluster::release::once" in output
-
-
-def test_cluster_test_of_stored_data_has_no_retry(run):
-    code, output = run("cluster-long", f"mod store {{ #[test] #[ignore] {FAILS_ONCE} }}")
+def test_cluster_test_that_fails_once_fails_the_run(run):
+    source = f"mod empty_cluster {{ mod release {{ #[test] #[ignore] {FAILS_ONCE} }} }}"
+    code, output = run("release", source, NEXTEST_RETRIES="2")
     assert code == 1
     assert "tests: 0 passed, 1 failed" in output
 
