@@ -183,8 +183,8 @@ generate-etcd: ## Generate the messages of etcd's API from sidecar/etcd/api/prot
 
 # The prerequisites of all test targets. The argument lists further tools.
 TESTED = preflight-tests $(VENV)/.test $(VENV)/.libraries $(NEXTEST) test-tools $(1) announce build package
-test test-all test-long unit e2e: TO_COMPILE := all programs and their tests
-test test-all test-long unit e2e: COMPILE_MINUTES := 15 to 30
+test test-all test-long: TO_COMPILE := all programs and their tests
+test test-all test-long: COMPILE_MINUTES := 15 to 30
 
 # `ONLY` names parts or steps. `.ci/test --list` shows them, and when each has last run.
 .PHONY: test test-all test-long
@@ -201,13 +201,6 @@ test-long: $(call TESTED,$(GO)) ## Run all tests, with a new seed. A part takes 
 	@.ci/test --new-seed $(or $(ONLY),$(TESTS))
 
 # The steps of `.ci/test` call most of the following targets. Contributors call them to select single cases.
-
-# The tests that need no cluster, and those that need one.
-.PHONY: unit e2e
-unit: TESTS := unit
-e2e: TESTS := e2e
-unit e2e: $(call TESTED,$(GO))
-	@.ci/test $(or $(ONLY),$(TESTS))
 
 # The whole workspace is named so that the dependencies keep the features, and the builds, of the tests.
 SIMULATE := cargo test --quiet --profile $(PROFILE) --workspace --lib -- --exact --nocapture

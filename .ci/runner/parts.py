@@ -109,23 +109,9 @@ SCHEDULED = {
     "before-tag": ["soak", "endurance", "python-long", "packages", "wheels", "fuzz", "store-long", "simulate-raft"],
 }
 
-# Further names for `ONLY`, which stand for several parts or steps.
-GROUPS = {
-    **SCHEDULED,
-    "all": [*ALL],
-    "long": [*PARTS],
-    "rest": [name for name in ALL if name != "quick"],
-    "unit": ["quick", "runner", "weights", "slow", "sdk", "schemathesis", "store", "docs"],
-    "e2e": ["release", "cluster-all", "failover"],
-    "cluster": ["tour", "day", "operator", "plugin"],
-    "cluster-all": ["cluster", "machines", "cluster-long"],
-    "failover": ["day", "machines", "failover-long", "failover-releases"],
-    "dockerfile": ["images", "dockerfile-long"],
-    "simulate": SIMULATIONS,
-    "long-unit": ["unit", "conformance", "fuzz", "conformance-gateway", "simulate", "judges-all"],
-    "long-cluster": ["e2e", "upgrade", "two-clusters", "publish", "dockerfile"],
-    "long-packages": ["subnets", "newest", "python-long", "soak", "wheels", "installs"],
-}
+# Further names for `ONLY`, which stand for several parts. `all` and `long` are what `make test-all` and
+# `make test-long` run by default.
+GROUPS = {**SCHEDULED, "all": [*ALL], "long": [*PARTS]}
 
 
 def steps_of(names: list[str]) -> list[str]:
