@@ -97,9 +97,8 @@ mod tests {
     }
 
     #[test]
-    fn hidden_flag_and_flags_before_the_mode_are_accepted() {
-        assert!(!message_for("import --help").contains("--wait-for-state"));
-        for line in ["import compose.yaml --wait-for-state", "backup --stop all saved", "restore --yes all saved sn7"] {
+    fn flags_before_the_mode_are_accepted() {
+        for line in ["backup --stop all saved", "restore --yes all saved sn7"] {
             Args::command().try_get_matches_from(format!("plugin {line}").split(' ')).unwrap();
         }
     }

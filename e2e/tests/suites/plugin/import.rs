@@ -143,7 +143,7 @@ fn compose_validator_with_redis_sets_weights_for_a_pm2_miner() -> Result<()> {
     let user = User::new(Subnet::start("import")?)?;
     user.deploy_compose(&sdk, &redis, &[])?;
     let line = "pm2 start miner.py --kill-timeout 1000 -- --wallet.name owner --wallet.hotkey miner --axon.port 18191";
-    user.deploy("miner", &[line, "--image", &sdk, "--wait-for-state"])?;
+    user.deploy("miner", &[line, "--image", &sdk])?;
     let subnet = &user.subnet;
     user.move_data()?;
     subnet.until_weights()?;

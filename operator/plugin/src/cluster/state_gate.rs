@@ -6,7 +6,8 @@
 //!
 //! `import` mounts the ConfigMap, so the kubelet does not create any part of the pod. The sidecar therefore
 //! cannot detect a second signer, no host port takes connections from the old process, and no database starts empty.
-//! With `--wait-for-state`, only the program's container depends on the ConfigMap, through `envFrom`.
+//! `restore all` needs a running sidecar, so it holds back only the other containers, with an `envFrom` entry. Users'
+//! manifests can contain that entry too.
 //!
 //! For a workload that has already run, the operator creates the mounted ConfigMap itself.
 

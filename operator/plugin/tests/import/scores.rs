@@ -8,8 +8,6 @@ use serde_json::json;
 
 use crate::{PHRASE, Project, has_secret};
 
-const ARGS: &[&str] = &["compose.yaml", "--netuid=7", "--wait-for-state"];
-
 /// A fake kubectl for a cluster whose pod appears after the first query. It records each change in `calls`.
 /// The validator is suspended from the start if the file `data/suspended` exists.
 const KUBECTL: &str = r#"#!/bin/sh
@@ -33,11 +31,14 @@ fn assert_order(text: &str, parts: &[&str]) {
     assert!(places.is_some_and(|places| places.is_sorted()), "{text}");
 }
 
-/// Imports a project with this additional file, then packs and restores the scores. Returns the recorded kubectl calls,
-/// and the error if the restore failed.
+/// Packs a project's scores with this additional file, and restores them to a validator whose container waits for them.
+/// Returns the recorded kubectl calls, and the error if the restore failed.
 fn restore(file: &str, content: &str, flags: &[&str]) -> (String, Option<String>) {
     let project = Project::validator("volumes: ['./data:/app/data']");
-    let imported = project.write("kubectl", KUBECTL).write("data/scores.json", "[1]").write(file, content).import(ARGS);
+    project.write("kubectl", KUBECTL).write("data/scores.json", "[1]").write(file, content);
+    let mut workload = project.import(&["compose.yaml", "--netuid=7", "--with-data=false"]).workload().clone();
+    workload["spec"]["template"]["spec"]["containers"][0]["envFrom"] =
+        json!([{ "configMapRef": { "name": "validator-sn7-state-restored" } }]);
     let pod = |uid: &str| {
         let spec = json!({
             "nodeName": "m", "volumes": [{ "name": "mycelium-data", "persistentVolumeClaim": { "claimName": "data" } }], "initContainers": [{ "name": "sidecar" }], "containers": [],
@@ -45,7 +46,7 @@ fn restore(file: &str, content: &str, flags: &[&str]) -> (String, Option<String>
         let status = json!({ "conditions": [{ "type": "Ready", "status": "True" }] });
         json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "uid": uid }, "spec": spec, "status": status })
     };
-    let (workload, mut suspended) = (imported.workload(), imported.workload().clone());
+    let mut suspended = workload.clone();
     suspended["spec"]["suspend"] = json!(true);
     project.write("pod.json", pod("files").to_string());
     for (name, items) in [
@@ -59,17 +60,10 @@ fn restore(file: &str, content: &str, flags: &[&str]) -> (String, Option<String>
     let kubectl = project.0.path().join("kubectl");
     fs::set_permissions(&kubectl, Permissions::from_mode(0o755)).unwrap();
 
-    let after = |start: &str| imported.notes.lines().find_map(|line| Some(line.split_once(start)?.1)).unwrap();
-    assert!(
-        Command::new("sh")
-            .args(["-c", &format!("tar {}", after("  tar "))])
-            .current_dir(&project.0)
-            .status()
-            .unwrap()
-            .success()
-    );
+    let tar = Command::new("tar").args(["-czf", "scores.tar.gz", "-C", "data", "."]).current_dir(&project.0).status();
+    assert!(tar.unwrap().success());
     let mut command = Command::new(env!("CARGO_BIN_EXE_kubectl-mycelium"));
-    command.args(after("  kubectl mycelium ").split(' ')).args(flags).arg("--timeout=1m");
+    command.args(["restore", "state", "validator/sn7", "scores.tar.gz"]).args(flags).arg("--timeout=1m");
     let output = command.env("KUBECTL_PATH", kubectl).current_dir(&project.0).output().unwrap();
     let notes = String::from_utf8(output.stderr).unwrap();
     assert!(!has_secret(&notes), "{notes}");
@@ -78,17 +72,8 @@ fn restore(file: &str, content: &str, flags: &[&str]) -> (String, Option<String>
 }
 
 #[test]
-fn steps_have_a_safe_order_and_only_the_program_waits() {
-    let project = Project::sample("validator");
-    let imported = project.import(ARGS);
-    let steps = ["\n  kubectl create secret", "Stop the old", "validator)\":/app/data/.", "Apply", "restore state"];
-    assert_order(&imported.notes, &steps);
-    let source = &imported.container("validator")["envFrom"][1];
-    assert_eq!(source["configMapRef"]["name"], "validator-sn7-owner-hot-state-restored");
-    assert!(!imported.container("redis").to_string().contains("configMapRef"));
-    assert!(!imported.pod().to_string().contains("first-start"));
-
-    let empty = project.import(&["compose.yaml", "--with-data=false"]);
+fn pod_without_data_does_not_wait() {
+    let empty = Project::sample("validator").import(&["compose.yaml", "--with-data=false"]);
     assert_order(&empty.notes, &["empty volumes", "create secret", "Stop the old", "Apply"]);
     assert!(!empty.pod().to_string().contains("state-restored"));
 }

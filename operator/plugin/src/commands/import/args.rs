@@ -112,13 +112,8 @@ pub(crate) struct Args {
     /// Print the commands that copy all existing data, and delay the first start until you run `kubectl mycelium
     /// start`. With `--with-data=false`, the pod starts at once with empty volumes.
     #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true)]
-    #[arg(default_value_t = true, default_missing_value = "true", default_value_if("wait_for_state", "true", "false"))]
-    #[arg(help_heading = heading::DATA)]
+    #[arg(default_value_t = true, default_missing_value = "true", help_heading = heading::DATA)]
     pub(super) with_data: bool,
-    /// Start the pod, but hold back the validator or miner container until `kubectl mycelium restore state` has filled
-    /// the spec.state directory.
-    #[arg(long, hide = true, conflicts_with = "with_data", help_heading = heading::DATA)]
-    pub(super) wait_for_state: bool,
     /// Allow access to the host's Docker daemon, and preserve settings such as `privileged`. The subnet's code can then
     /// read every key on that host.
     #[arg(long, help_heading = heading::HOST)]

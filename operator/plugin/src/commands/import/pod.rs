@@ -27,14 +27,8 @@ pub(super) struct Pod {
     pub(super) secrets: Vec<(String, Hidden)>,
 }
 
-/// Builds the pod from the services. The first `programs` services receive the wallet.
-pub(super) fn build(
-    services: &mut [Service],
-    volumes: &mut Volumes,
-    prefix: &str,
-    programs: usize,
-    args: &Args,
-) -> Result<Pod> {
+/// Builds the pod from the services.
+pub(super) fn build(services: &mut [Service], volumes: &mut Volumes, prefix: &str, args: &Args) -> Result<Pod> {
     set_limits(&mut services[0], args);
     for (name, address) in &args.add_host {
         for service in &mut *services {
@@ -57,9 +51,6 @@ pub(super) fn build(
             let secret = format!("{prefix}-{name}-{:08x}", u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]));
             sources.push(json!({ "secretRef": { "name": secret } }));
             secrets.push((secret, hidden));
-        }
-        if args.wait_for_state && index < programs {
-            sources.push(json!({ "configMapRef": { "name": state_gate::name(prefix) } }));
         }
         container["envFrom"] = sources.into();
         containers.insert(index, container);

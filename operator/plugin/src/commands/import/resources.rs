@@ -49,13 +49,7 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
     let hotkey_secret =
         args.hotkey_secret.clone().unwrap_or_else(|| slug(&format!("hotkey-{}-{}", wallet.name, wallet.hotkey), 253));
     let mut volumes = Volumes::new(services, state, &prefix, args);
-    if args.wait_for_state && volumes.state.is_none() {
-        bail!(
-            "{}: --wait-for-state needs a directory that only the main service writes to: remove `.bittensor/miners` from the other services",
-            services[0].place
-        );
-    }
-    let mut pod = pod::build(services, &mut volumes, &prefix, selection.programs, args)?;
+    let mut pod = pod::build(services, &mut volumes, &prefix, args)?;
     pod.template["spec"]["nodeSelector"] = json!(kube_node.map(|name| json!({ "kubernetes.io/hostname": name })));
 
     let mode = args.mount_hotkey.is_some().then_some("Mounted");
@@ -108,7 +102,6 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
         hotkey: (hotkey_secret, wallet.file.clone()),
         ports: ports::opened(services),
         data: steps::data(&volumes, &services[0], context),
-        state: volumes.old_state(&services[0], context.is_compose),
         files: volumes.files,
         old,
     };

@@ -101,8 +101,7 @@ impl Running {
         for (flag, is_given, reason) in [
             ("--profile", !args.profile.is_empty(), "adopt reads the running configuration"),
             ("--project-name", args.project_name.is_some(), "adopt takes the project from the name PROJECT/SERVICE"),
-            ("--wait-for-state", args.wait_for_state, "adopt copies all data"),
-            ("--with-data=false", !args.with_data && !args.wait_for_state, "adopt copies all data"),
+            ("--with-data=false", !args.with_data, "adopt copies all data"),
             ("--git", args.git.is_some(), "adopt uses the clone's repository"),
             (
                 "--env-file",

@@ -149,7 +149,6 @@ pub(super) fn miners(services: &[Service], context: &Context) -> Vec<String> {
     let args = context.args;
     let is_for_one = !args.service.is_empty()
         || !args.port.is_empty()
-        || args.wait_for_state
         || [&args.name, &args.hotkey_secret, &args.command].iter().any(|flag| flag.is_some())
         || args.wallet.is_some();
     let candidates = candidates(services, &profiles(context), args);

@@ -14,7 +14,6 @@ use super::{Args, Context};
 use crate::cluster::kubectl::Kubectl;
 use crate::output::shell;
 
-const ARCHIVE: &str = "scores.tar.gz";
 const GO_BACK: &str = "To revert the migration:";
 
 /// The Compose or pm2 commands that manage the old validator or miner.
@@ -86,7 +85,6 @@ pub(super) struct Steps {
     pub(super) files: BTreeMap<String, (&'static str, PathBuf)>,
     pub(super) ports: Vec<OpenedPort>,
     pub(super) data: Vec<(Origin, String)>,
-    pub(super) state: Option<Origin>,
     pub(super) old: OldProgram,
 }
 
@@ -120,7 +118,7 @@ pub(super) fn lines(workloads: &[Steps], kubectl: &Kubectl, args: &Args) -> Vec<
         .flat_map(|workload| &workload.ports)
         .map(|port| format!("opens: {}", port.description))
         .collect();
-    if !args.with_data && !args.wait_for_state {
+    if !args.with_data {
         lines.push("The pod starts with empty volumes, unless it has run in the cluster before.".into());
     } else if workloads.len() > 1 {
         lines.push("To keep the other miners serving, stop, copy and start one miner at a time.".into());
@@ -168,8 +166,8 @@ impl Steps {
                 vec![diff.clone(), "# If Docker finds no container, import again with the --project-name that `docker compose ls` shows.".into()],
             ));
         }
-        match &self.state {
-            _ if args.with_data => steps.extend([
+        if args.with_data {
+            steps.extend([
                 (
                     "Apply the output, which starts nothing yet. Download and install:",
                     vec![apply, run(&format!("mycelium prepare {workload} --timeout=2h"))],
@@ -183,19 +181,9 @@ impl Steps {
                         if self.data.is_empty() { " --force" } else { "" }
                     ))],
                 ),
-            ]),
-            Some(state) if args.wait_for_state => steps.extend([
-                stop,
-                (
-                    "Pack its scores. Other volumes start empty, unless you import without --wait-for-state:",
-                    vec![self.pack(state)],
-                ),
-                (
-                    "Apply the output. Copy the scores, and start:",
-                    vec![apply, run(&format!("mycelium restore state {workload} {ARCHIVE}"))],
-                ),
-            ]),
-            _ => steps.extend([stop, ("Apply the output:", vec![apply])]),
+            ]);
+        } else {
+            steps.extend([stop, ("Apply the output:", vec![apply])]);
         }
         if workload.starts_with("validator/") {
             let wait = run(&format!("wait {workload} --for='jsonpath={{.status.watchdog.appliedBlock}}' --timeout=6h"));
@@ -259,13 +247,6 @@ impl Steps {
             commands.push("# Copy other files from your home directory in the same way, if the app uses them.".into());
         }
         commands
-    }
-
-    fn pack(&self, state: &Origin) -> String {
-        match state {
-            Origin::Host(directory) => format!("tar -czf {ARCHIVE} -C {} .", local(directory)),
-            Origin::Container { service, path } => format!("{} | gzip > {ARCHIVE}", self.old.archive(service, path)),
-        }
     }
 }
 
