@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const TAKEOVER_SECONDS: u64 = 20;
 
 /// Returns a warning to show before any status if no operator is running. Also returns `None` if the user may not list
-/// Leases, or if the operator is from an earlier release.
+/// Leases, or if the operator has no Lease.
 pub(crate) fn outage(kubectl: &Kubectl) -> Option<String> {
     let kubectl = kubectl.until(Instant::now() + TIMEOUT);
     let leases: List<Lease> = kubectl.get(&["leases", "--all-namespaces", SELECTOR]).ok()?;

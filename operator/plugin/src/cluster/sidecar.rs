@@ -1,22 +1,11 @@
 //! Runs `mycelium-sidecar` commands in a pod.
 
-use std::fmt;
 use std::process::Stdio;
 
 use anyhow::{Context as _, Result, ensure};
 
 use crate::cluster::kubectl::Kubectl;
 use crate::output;
-
-/// The error returned when the sidecar does not recognise a subcommand or flag.
-#[derive(Debug)]
-pub(crate) struct SidecarTooOld;
-
-impl fmt::Display for SidecarTooOld {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the sidecar is too old for this command: upgrade it")
-    }
-}
 
 /// Runs `mycelium-sidecar` in a pod's sidecar container, streaming its input and output. Prints its warnings.
 pub(crate) fn exec(kubectl: &Kubectl, pod: &str, args: &[&str], input: Option<Stdio>, result: Stdio) -> Result<()> {
@@ -43,7 +32,7 @@ pub(crate) fn exec_in(
     let message = message.trim().trim_end_matches("command terminated with exit code 1").trim_end();
     ensure!(
         !message.contains("error: unrecognized subcommand") && !message.contains("error: unexpected argument"),
-        SidecarTooOld
+        "the sidecar is too old for this command: upgrade it"
     );
     ensure!(ended.status.success(), "{}", message.trim_start_matches("error: "));
     Ok(message.into())

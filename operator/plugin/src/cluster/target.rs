@@ -189,14 +189,10 @@ impl Target {
             if !stays || now.current(UP_TO_DATE).is_none_or(|condition| is_changing(&condition.reason)) {
                 return Ok(now.explain(UP_TO_DATE));
             }
-            match now.workload.status.phase {
-                None => bail!(
-                    "the operator is older than this plugin: upgrade the operator, \
-                     or use the plugin from the same release"
-                ),
-                Some(Phase::RollingBack) => Ok(Progress::Pending("the rollback has not finished yet".into())),
-                Some(_) => Ok(Progress::Done(now)),
+            if now.workload.status.phase == Some(Phase::RollingBack) {
+                return Ok(Progress::Pending("the rollback has not finished yet".into()));
             }
+            Ok(Progress::Done(now))
         })
     }
 

@@ -29,11 +29,9 @@ pub(crate) const DIRECTORY: &str = "/var/lib/mycelium-state";
 const LIFETIME_SECONDS: i64 = 3600;
 /// The maximum lifetime of a pod that transfers an archive, which can have any size.
 const TRANSFER_SECONDS: i64 = 86_400;
-/// The default size limit of an archive for an older sidecar, which holds it in memory.
-pub(crate) const IN_MEMORY_MIB: u32 = 256;
-/// The default memory limit of each container in the temporary pod. It is enough for the names of a few million files,
+/// The memory limit of each container in the temporary pod. It is enough for the names of a few million files,
 /// and file contents are streamed.
-pub(crate) const MEMORY_MIB: u32 = 1024;
+const MEMORY_MIB: u32 = 1024;
 /// The name of the `emptyDir` volume in which large SQLite databases are buffered.
 const BUFFER: &str = "mycelium-buffer";
 /// Label on the temporary pod that says whose volumes it mounts. Its value is the name of the workload's own pod.
@@ -48,14 +46,12 @@ pub(crate) struct VolumePod {
 }
 
 impl VolumePod {
-    /// Starts a pod that mounts the `spec.state` volume. `max_mib` is the archive's size limit, if any. The memory limit
-    /// allows for four times that size, which older sidecars need.
-    pub(crate) fn start(target: &Target, max_mib: Option<u32>, timeout: &Timeout) -> Result<Self> {
+    /// Starts a pod that mounts the `spec.state` volume.
+    pub(crate) fn start(target: &Target, timeout: &Timeout) -> Result<Self> {
         let name = format!("mycelium-files-{:08x}", random::value::<u32>());
         let pod = storage::model_pod(target)?;
         state_volume(&pod).context("the pod has no spec.state volume: add that field, or use `store` for the store")?;
-        let memory_mib = MEMORY_MIB.max(64 + 4 * max_mib.unwrap_or(IN_MEMORY_MIB));
-        let mut manifest = manifest(&pod, &[VOLUME], |_| storage::settings(&target.workload), memory_mib)?;
+        let mut manifest = manifest(&pod, &[VOLUME], |_| storage::settings(&target.workload))?;
         manifest.active_deadline_seconds = Some(TRANSFER_SECONDS);
         let started = Self::create(target, name, &manifest)?;
         started.until(timeout, |pod| {
@@ -147,12 +143,7 @@ fn container_name(volume: usize) -> String {
 
 /// Builds a pod spec that mounts the given volumes of `pod`. Each volume gets its own container, because the files on
 /// different volumes can belong to different users.
-pub(crate) fn manifest(
-    pod: &PodSpec,
-    volumes: &[&str],
-    settings: impl Fn(&str) -> Settings,
-    memory_mib: u32,
-) -> Result<PodSpec> {
+pub(crate) fn manifest(pod: &PodSpec, volumes: &[&str], settings: impl Fn(&str) -> Settings) -> Result<PodSpec> {
     let mut made = beside(pod);
     for (position, volume) in volumes.iter().enumerate() {
         // Escape `$`, because the kubelet expands `$(NAME)` in environment variables.
@@ -162,7 +153,7 @@ pub(crate) fn manifest(
             name: container_name(position),
             volume_mounts: Some(vec![mount(volume, DIRECTORY), mount(BUFFER, "/tmp")]),
             env: Some(vec![variable]),
-            ..reader_of(pod, volume, memory_mib)?
+            ..reader_of(pod, volume)?
         });
     }
     let claims = pod.volumes.iter().flatten().filter(|one| volumes.contains(&&*one.name)).cloned();
@@ -177,8 +168,8 @@ pub(crate) fn manifest(
 }
 
 /// Returns an idle sidecar container that runs as a user who can read the volume.
-pub(crate) fn reader_of(pod: &PodSpec, volume: &str, memory_mib: u32) -> Result<Container> {
-    let sidecar_as = |user: Option<&SecurityContext>| idle_sidecar(pod, user, memory_mib);
+pub(crate) fn reader_of(pod: &PodSpec, volume: &str) -> Result<Container> {
+    let sidecar_as = |user: Option<&SecurityContext>| idle_sidecar(pod, user);
     let users = containers(pod).filter(|one| mounts(one).any(|mount| mount.name == volume));
     let mut readers = users.map(|one| sidecar_as(one.security_context.as_ref())).collect::<Result<Vec<_>>>()?;
     // The state volume belongs to the first container that mounts it. Other PVCs need root if several users share them.
@@ -210,7 +201,7 @@ pub(crate) fn beside(pod: &PodSpec) -> PodSpec {
 }
 
 /// Returns a container that runs the sidecar image as the user of `program`, and waits for commands.
-pub(crate) fn idle_sidecar(pod: &PodSpec, program: Option<&SecurityContext>, memory_mib: u32) -> Result<Container> {
+pub(crate) fn idle_sidecar(pod: &PodSpec, program: Option<&SecurityContext>) -> Result<Container> {
     let sidecar = containers(pod).find(|one| one.name == "sidecar").context("the pod has no sidecar")?;
     let own = program.cloned().unwrap_or_default();
     let of_pod = pod.security_context.clone().unwrap_or_default();
@@ -240,7 +231,7 @@ pub(crate) fn idle_sidecar(pod: &PodSpec, program: Option<&SecurityContext>, mem
         security_context: Some(security),
         resources: Some(ResourceRequirements {
             requests: Some([amount("cpu", "10m"), amount("memory", "16Mi")].into()),
-            limits: Some([amount("memory", &format!("{memory_mib}Mi"))].into()),
+            limits: Some([amount("memory", &format!("{MEMORY_MIB}Mi"))].into()),
             claims: None,
         }),
         ..Container::default()
@@ -262,7 +253,7 @@ mod tests {
                 "initContainers": [{ "name": "sidecar", "securityContext": { "runAsUser": 65532 } }],
                 "containers": [{}, { "securityContext": of_program, "volumeMounts": [{ "name": VOLUME }] }],
             });
-            let made = manifest(&serde_json::from_value(spec).unwrap(), &[VOLUME], |_| Settings::default(), 1).unwrap();
+            let made = manifest(&serde_json::from_value(spec).unwrap(), &[VOLUME], |_| Settings::default()).unwrap();
             assert_eq!(json!(made.volumes), json!([{ "name": VOLUME }, { "name": BUFFER, "emptyDir": {} }]));
             user_of(&made.containers[0])
         };

@@ -92,8 +92,6 @@ fn waiting(target: &Target) -> Option<Release> {
         return None;
     }
     let updates = target.workload.status.updates.clone()?;
-    let first = updates.available?;
-    // Older operators track a single image and do not report a digest, so take it from the image reference.
-    let digest = updates.available_digest.or_else(|| Some(first.split_once('@')?.1.to_owned()))?;
-    Some(Release { images: [vec![first], updates.also_available].concat(), digest })
+    let images = [vec![updates.available?], updates.also_available].concat();
+    Some(Release { images, digest: updates.available_digest? })
 }

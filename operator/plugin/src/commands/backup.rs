@@ -9,12 +9,12 @@ use sidecar_data::{ExportReport, Reason, describe};
 
 use super::fleet;
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::sidecar::{SidecarTooOld, exec};
+use crate::cluster::sidecar::exec;
 use crate::cluster::space::Space;
 use crate::cluster::storage;
 use crate::cluster::target::Target;
 use crate::cluster::transfer::{Data, Download};
-use crate::cluster::volume_pod::{IN_MEMORY_MIB, VolumePod};
+use crate::cluster::volume_pod::VolumePod;
 use crate::cluster::wait::Timeout;
 use crate::help::heading;
 use crate::host::local_file::LocalFile;
@@ -79,11 +79,6 @@ impl Transfer {
     pub(super) fn limit(&self) -> String {
         self.max_mib.map_or("--all".into(), |mib| format!("--max-mib={mib}"))
     }
-
-    /// Returns the flag for a sidecar that is too old to stream an archive, and therefore needs a limit.
-    pub(super) fn limit_in_memory(&self) -> String {
-        format!("--max-mib={}", self.max_mib.unwrap_or(IN_MEMORY_MIB))
-    }
 }
 
 pub(super) fn run(kubectl: &Kubectl, Args { transfer, file, force, space, fleet }: &Args) -> Result<()> {
@@ -100,7 +95,7 @@ pub(super) fn run(kubectl: &Kubectl, Args { transfer, file, force, space, fleet 
     let target = Target::find(kubectl, &transfer.name)?;
     // Only check that the file can be created, so that Ctrl-C while waiting for the pod does not leave a partial file.
     drop(LocalFile::create(file, *force)?);
-    let volume = (transfer.data == Data::State).then(|| VolumePod::start(&target, transfer.max_mib, &transfer.timeout));
+    let volume = (transfer.data == Data::State).then(|| VolumePod::start(&target, &transfer.timeout));
     let (volume, backup) = (volume.transpose()?, LocalFile::create(file, *force)?);
     let reserve = space.reserve_at(kubectl, file, [&target.workload])?;
     let activity = &format!("{}: saving to {}", target.workload.reference(), file.display());
@@ -127,20 +122,11 @@ fn save_state(
 ) -> Result<Vec<String>> {
     let (limit, is_stopped) = (transfer.limit(), target.pod.is_none() && transfer.max_mib.is_none());
     let flags: &[&str] = if is_stopped { &[&limit, "--stopped"] } else { &[&limit] };
-    let mut omissions = Vec::new();
-    match volume.export(0, flags, archive) {
-        Err(error) if error.is::<SidecarTooOld>() => {
-            ensure!(!target.workload.has_source(), "the sidecar is too old to save /code: upgrade it");
-            archive.receive(|output| volume.state(&["export", &transfer.limit_in_memory()], None, output))?;
-            Data::State.check_download(archive.file)?;
-        }
-        Err(error) => return Err(error),
-        Ok(report) => {
-            ensure!(!is_stopped || target.now()?.pod.is_none(), "its pod started during the copy: try again");
-            check_state(target, &report, file).context("nothing was saved")?;
-            omissions.extend(report.skipped.iter().map(|wallet| format!("the archive leaves out {wallet}")));
-        }
-    }
+    let report = volume.export(0, flags, archive)?;
+    ensure!(!is_stopped || target.now()?.pod.is_none(), "its pod started during the copy: try again");
+    check_state(target, &report, file).context("nothing was saved")?;
+    let mut omissions: Vec<_> =
+        report.skipped.iter().map(|wallet| format!("the archive leaves out {wallet}")).collect();
     let claims = storage::template_claims(&target.workload).into_values();
     omissions.extend(claims.map(|claim| format!("the archive lacks the PVC `{claim}`: use `backup all`")));
     Ok(omissions)

@@ -74,7 +74,7 @@ pub(crate) fn prepare(target: &Target, check: &load_check::Flags, space: Space, 
     space.check_download(&target)?;
     let images = containers(pod).filter_map(|container| container.image.as_deref()).collect();
     let user = pod.containers.first().and_then(|program| program.security_context.as_ref());
-    let sidecar = volume_pod::idle_sidecar(pod, user, volume_pod::MEMORY_MIB)?;
+    let sidecar = volume_pod::idle_sidecar(pod, user)?;
     let mut steps = installation(pod);
     steps.extend(check.container(pod));
     let prepared = run_pod(&target, &manifest(pod, &images, sidecar, steps), timeout)?;

@@ -14,7 +14,7 @@ use sidecar_data::{INTERNAL, SOURCE, for_each_tar_entry};
 use super::backup::{Transfer, store_pod};
 use super::fleet;
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::sidecar::{SidecarTooOld, exec};
+use crate::cluster::sidecar::exec;
 use crate::cluster::suspension::{PAUSED, STOPPED};
 use crate::cluster::target::Target;
 use crate::cluster::transfer::{Data, upload};
@@ -146,28 +146,22 @@ fn state(target: &Target, origin: Origin<'_>, args: &Args) -> Result<()> {
         target.check_managed()?;
         target.check_hotkey_is_settled()?;
     }
-    let volume = VolumePod::start(&target, args.transfer.max_mib, timeout)?;
-    let import = |limit: &str, flags: &[&str]| match origin {
+    let volume = VolumePod::start(&target, timeout)?;
+    let limit = args.transfer.limit();
+    let import = |flags: &[&str]| match origin {
         Origin::Archive(file) => {
-            let command = with_replace(&[&["import", limit], flags].concat(), args.replace);
+            let command = with_replace(&[&["import", limit.as_str()], flags].concat(), args.replace);
             let verb = if flags.is_empty() { "restoring" } else { "checking" };
             let activity = format!("{}: {verb} {}", target.workload.reference(), file.display());
             upload(open(file)?, &activity, |input| volume.state(&command, Some(input), Stdio::null()))
         }
         Origin::Set(set) => volume.state(&[&["restore-set", "--set", set], flags].concat(), None, Stdio::null()),
     };
-    let mut limit = args.transfer.limit();
-    match import(&limit, &["--dry-run"]) {
-        Err(error) if error.is::<SidecarTooOld>() => {
-            limit = args.transfer.limit_in_memory();
-            import(&limit, &["--dry-run"])?;
-        }
-        checked => checked?,
-    }
+    import(&["--dry-run"])?;
     let claim = storage::data_claims(&target)?.remove(DATA_VOLUME);
     let replace = || -> Result<()> {
         target.until_stopped(timeout)?;
-        import(&limit, &[])?;
+        import(&[])?;
         // Only mark the PVC for an archive. A saved set comes from the same volume, so it cannot contain an earlier
         // PVC's data.
         if let (Origin::Archive(_), Some(claim)) = (origin, &claim) {

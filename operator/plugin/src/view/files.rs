@@ -17,7 +17,7 @@ const LIST_TIMEOUT: Timeout = Timeout::new(Duration::from_secs(30));
 
 /// Lists the file sets saved on the state volume, oldest first.
 pub(crate) fn saved_sets(target: &Target) -> Result<Vec<SetSummary>> {
-    VolumePod::start(target, None, &LIST_TIMEOUT)?.sets()
+    VolumePod::start(target, &LIST_TIMEOUT)?.sets()
 }
 
 /// Returns the init container's message about what it did with the files before the program started.
@@ -42,8 +42,7 @@ pub(crate) fn report(target: &Target, pod: &Pod, is_asked: bool) -> Result<()> {
     match result(pod) {
         Some(result) => crate::output::print(&format!("Files: {}\n", crate::output::line(result))),
         None if is_asked => bail!(
-            "the files of {} are unchanged: the code did not change, watchdog.copyFiles is false, \
-             or the operator or the sidecar is too old for that",
+            "the files of {} are unchanged: the code did not change, or watchdog.copyFiles is false",
             target.workload.reference()
         ),
         None => Ok(()),

@@ -40,9 +40,7 @@ impl Requests {
             Row { fate, label, hour: hour.with_fate(fate), day: day.with_fate(fate), cause: result.map(explain_result) }
         };
         let rows = Vec::from(fates.map(row));
-        let hint = if day.is_empty() && requests.last_answer_time.is_some() && requests.seen.is_empty() {
-            Some("This sidecar is too old to count requests: restart the miner with a newer one.")
-        } else if rows[3].day > 0 && rows[..3].iter().all(|row| row.day == 0) {
+        let hint = if rows[3].day > 0 && rows[..3].iter().all(|row| row.day == 0) {
             Some(
                 "The gate has not verified any request. Unrelated traffic can cause these refusals, but if the subnet uses its own signature scheme, remove axon.gate.",
             )

@@ -60,7 +60,7 @@ pub(super) struct Mechanism {
 }
 
 impl Subject {
-    /// Builds the subject from the workload's status, for migrations that an earlier release began without a baseline.
+    /// Builds the subject from the workload's status, for a migration whose record has no baseline (format version 1).
     pub(super) fn of(workload: &Workload) -> Option<Self> {
         let netuid = workload.status.netuid?;
         let hotkey = workload.status.hotkey.clone()?;
@@ -74,8 +74,8 @@ impl Subject {
     }
 
     fn hotkey_state(&self, subnet: &SubnetWeights) -> HotkeyState {
-        let age_limit = subnet.age_limit.unwrap_or(subnet.activity_cutoff / 2);
-        let mut hotkey_state = HotkeyState { block: subnet.block, age_limit, ..HotkeyState::default() };
+        let mut hotkey_state =
+            HotkeyState { block: subnet.block, age_limit: subnet.age_limit, ..HotkeyState::default() };
         let lifetime = hotkey_state.lifetime();
         let is_recent = |block: u64| block.saturating_add(lifetime) >= subnet.block;
 
@@ -115,7 +115,7 @@ impl Mechanism {
 
         let has_set_weights = own.last_update > own.registered_at;
         let last_update = if has_set_weights && is_recent(own.last_update) { Some(own.last_update) } else { None };
-        Self { last_update, weights, consensus, is_unpaid: mechanism.is_paid == Some(false) }
+        Self { last_update, weights, consensus, is_unpaid: !mechanism.is_paid }
     }
 }
 

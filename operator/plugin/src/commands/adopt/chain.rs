@@ -35,10 +35,8 @@ pub(super) struct Chain {
 #[derive(Deserialize)]
 pub(super) struct SubnetWeights {
     pub(super) block: u64,
-    pub(super) activity_cutoff: u64,
-    /// The maximum age of a validator's last weights, in blocks, before they count as late. Older sidecars omit this
-    /// field and `is_paid`.
-    pub(super) age_limit: Option<u64>,
+    /// The maximum age of a validator's last weights, in blocks, before they count as late.
+    pub(super) age_limit: u64,
     pub(super) mechanisms: Vec<MechanismWeights>,
 }
 
@@ -46,7 +44,7 @@ pub(super) struct SubnetWeights {
 pub(super) struct MechanismWeights {
     pub(super) neurons: Vec<Neuron>,
     pub(super) rows: Vec<WeightRow>,
-    pub(super) is_paid: Option<bool>,
+    pub(super) is_paid: bool,
 }
 
 /// The output of `mycelium-sidecar subnets`.
@@ -112,7 +110,9 @@ impl Chain {
 
     pub(super) fn weights(&self, netuid: u16) -> Result<SubnetWeights> {
         let text = host::run(self.sidecar("subnet-weights").arg(format!("--netuid={netuid}")));
-        Ok(serde_json::from_str(&text.with_context(|| format!("cannot read the weights at {}", self.description))?)?)
+        let text = text.with_context(|| format!("cannot read the weights at {}", self.description))?;
+        serde_json::from_str(&text)
+            .with_context(|| format!("cannot use the output of {SIDECAR}: install the same release as this plugin"))
     }
 
     /// Builds a `mycelium-sidecar` command. The endpoint URL can contain an API key, so it is passed in an environment

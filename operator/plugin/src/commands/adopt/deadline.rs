@@ -147,7 +147,7 @@ impl Watch {
         }
 
         let Some(baseline) = &record.baseline else {
-            // An earlier release began this migration without a baseline. The pod has not set weights yet, so the chain
+            // A record of format version 1 has no baseline. The pod has not set weights yet, so the chain
             // still shows the old validator's.
             self.last_read = Some(Instant::now());
             if let Some(workload) = workload

@@ -95,8 +95,8 @@ fn are_foreign(hotkey_state: &HotkeyState, watchdog: &WatchdogStatus, signing: &
     }
 }
 
-/// Reads the chain state of the migration's hotkey. A migration that an earlier release began has no baseline to name
-/// the hotkey, so the workload's status is used instead.
+/// Reads the chain state of the migration's hotkey. A record of format version 1 has no baseline to name the hotkey,
+/// so the workload's status is used instead.
 fn read_hotkey_state(kubectl: &Kubectl, record: &Migration) -> Result<HotkeyState> {
     if let Some(baseline) = &record.baseline {
         return baseline.subject.read(kubectl);

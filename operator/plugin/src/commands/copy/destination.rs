@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Container, PodSpec, VolumeMount};
 
 use super::rules::plain;
 use crate::cluster::storage;
-use crate::cluster::volume_pod::{self, DIRECTORY, MEMORY_MIB, containers, idle_sidecar, mounts};
+use crate::cluster::volume_pod::{self, DIRECTORY, containers, idle_sidecar, mounts};
 
 /// Splits `CONTAINER:PATH`.
 pub(crate) fn split_container(text: &str) -> Option<(&str, &str)> {
@@ -35,7 +35,7 @@ pub(in crate::commands) fn destination(
     let home = container.env.iter().flatten().rfind(|variable| variable.name == "HOME");
     let path = path_in_pod(text, Path::new(home.and_then(|home| home.value.as_deref()).unwrap_or("/root")));
 
-    let mut sidecar = idle_sidecar(pod, container.security_context.as_ref(), MEMORY_MIB)?;
+    let mut sidecar = idle_sidecar(pod, container.security_context.as_ref())?;
     let (claims, mut permanent) = (storage::claims(pod.clone()), Vec::new());
     for mount in mounts(container).filter(|mount| claims.contains_key(&mount.name)) {
         let own = mount.mount_path.as_str();

@@ -23,8 +23,7 @@ pub(crate) struct Request<'a> {
     pub(crate) is_file: bool,
     /// The Unix time at which the files were copied to the pod. Newer files were written by the workload.
     pub(crate) since: i64,
-    /// The files to compare with, or `None` if the migration has no file list. In that case, the sidecar may be too old
-    /// to compare files.
+    /// The files to compare with, or `None` if the migration has no file list.
     pub(crate) compare: Option<&'a PackRequest>,
 }
 

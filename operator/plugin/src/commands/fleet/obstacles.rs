@@ -33,7 +33,7 @@ pub(super) fn check(directory: &Directory, plan: &WorkloadPlan, request: &Reques
     let mut manifest = save::manifest(&target, &model, &claims.keys().map(String::as_str).collect::<Vec<_>>())?;
     let templates: BTreeSet<_> = volume_pod::containers(&model).filter_map(|one| one.image.as_deref()).collect();
     let images = templates.iter().map(|image| revisions.image_for(image).unwrap_or(image)).collect();
-    let like = volume_pod::reader_of(&model, DATA_VOLUME, volume_pod::MEMORY_MIB)?;
+    let like = volume_pod::reader_of(&model, DATA_VOLUME)?;
     manifest.containers.extend(prepare::downloads(&model, &images, &like));
     let (pod, missing) = rebuild::start_pod(&target, &manifest, request)?;
 

@@ -148,7 +148,7 @@ fn start_writer(
     }
     let mut manifest = save::manifest(target, &model, &claims.keys().map(String::as_str).collect::<Vec<_>>())?;
     if manifest.containers.is_empty() {
-        manifest.containers.push(volume_pod::idle_sidecar(&model, None, volume_pod::MEMORY_MIB)?);
+        manifest.containers.push(volume_pod::idle_sidecar(&model, None)?);
     }
     let (pod, missing) = start_pod(target, &manifest, request)?;
     if missing.is_empty() {

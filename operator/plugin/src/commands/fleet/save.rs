@@ -267,7 +267,7 @@ pub(super) fn manifest(target: &Target, model: &PodSpec, volumes: &[&str]) -> Re
         exclude: patterns::of_volume(&target.workload, volume),
         ..storage::settings(&target.workload)
     };
-    let mut pod = volume_pod::manifest(model, volumes, settings, volume_pod::MEMORY_MIB)?;
+    let mut pod = volume_pod::manifest(model, volumes, settings)?;
     pod.active_deadline_seconds = Some(prepare::LIFETIME_SECONDS);
     Ok(pod)
 }

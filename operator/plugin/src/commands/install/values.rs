@@ -19,7 +19,7 @@ use crate::host;
 const PUBLIC_ENDPOINTS: [&str; 2] = ["wss://entrypoint-finney.opentensor.ai:443", FALLBACK];
 /// The Bittensor SDK's fallback endpoint, which a third party operates.
 const FALLBACK: &str = "wss://lite.sub.latent.to:443";
-/// Two names for the same server, which were the default endpoints of earlier releases.
+/// Two names for the same server, so that one is no fallback for the other.
 const ALIASES: [&str; 2] = ["wss://entrypoint-finney.opentensor.ai", "wss://lite.chain.opentensor.ai"];
 /// The default priority class of the operator and the gateway on k3s. The kubelet does not evict pods of this class.
 const PRIORITY_CLASS: &str = "system-cluster-critical";

@@ -105,7 +105,6 @@ fn ready_workload_can_have_a_problem() {
     let workload = validator(1, &[(c::WALLET_HOOK, "False", reason::HOOK_NOT_LOADED)]);
     assert_eq!(verdict(&workload).0, Health::Failing);
     assert_eq!(verdict(&validator(1, &[(c::UP_TO_DATE, "False", reason::ROLLED_BACK)])).0, Health::Warning);
-    assert_eq!(verdict(&validator(1, &[(c::UP_TO_DATE, "False", reason::WEIGHTS_DUE)])).0, Health::Ok);
 }
 
 #[test]
