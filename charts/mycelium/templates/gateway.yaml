@@ -56,7 +56,6 @@ spec:
             - --rate={{ . }}
             {{- end }}
           env:
-            # Not a flag, because an image of an earlier release would refuse that.
             - name: MYCELIUM_GATEWAY_IDENTITY_FILE
               value: /etc/mycelium-identity/identity.pem
             {{- with concat $authorities.env ($gateway.env | default list) }}

@@ -35,7 +35,7 @@
 
 {{- /*
 Nodes have two kinds of policy. The operator labels each pod that has a policy of its own, in which it opens the published ports to the nodes in
-`peer-namespaces`. So "isolated-nodes" admits no node. The other pods, which are from earlier releases, accept nodes on all ports.
+`peer-namespaces`. So "isolated-nodes" admits no node. The other pods, which 0.3.0 or an earlier release created, accept nodes on all ports.
 */}}
 {{- $policies := dict "isolated-nodes" "nodes" }}
 {{- range $part := keys $calls }}{{ $_ := set $policies $part $part }}{{ end }}
