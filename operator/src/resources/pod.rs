@@ -3,8 +3,6 @@
 //! The hashes cover what users write, not the pod that the operator builds from it. An operator upgrade therefore does
 //! not replace pods, unless `FORM` is increased.
 
-use std::collections::BTreeMap;
-
 use crds::v1alpha1::{AxonExposure, Network, first_start};
 use k8s_openapi::api::core::v1::{
     Container, ContainerPort, EnvVar, LocalObjectReference, NodeSelectorRequirement, NodeSelectorTerm, Pod,
@@ -23,7 +21,6 @@ use super::sidecar::{
 };
 use super::{checkpoint, drain, mounts, owned_meta, raw_sockets, service_account, settings, source, variables};
 use crate::model::labels;
-use crate::model::revision::Revision;
 use crate::model::workload::{Workload, WorkloadSpec};
 
 /// The environment variable that gives the user's code the path of the sidecar's socket.
@@ -61,25 +58,13 @@ const FORM: u32 = 1;
 /// rollback must not return to a manifest without the addition, once the same revision has run with it.
 const DEFAULTS: &str = "1";
 
-/// Returns whether a pod created by an earlier release matches the workload's spec. That release left the template's
-/// annotations out of the hash, and updated them in the running pod instead.
-pub(crate) fn is_asked_in_earlier_form(live: &Pod, workload: &Workload, context: PodContext<'_>) -> bool {
-    let annotations = template_annotations(workload);
-    !annotations.is_empty()
-        && annotations.iter().all(|(name, value)| live.annotations().get(name) == Some(value))
-        && Revision::of(live).spec_hash == asked(workload, context, &BTreeMap::new())
-}
-
-fn template_annotations(workload: &Workload) -> BTreeMap<String, String> {
-    workload.spec.template.metadata.clone().unwrap_or_default().annotations
-}
-
-fn asked(workload: &Workload, context: PodContext<'_>, annotations: &BTreeMap<String, String>) -> String {
+fn asked(workload: &Workload, context: PodContext<'_>) -> String {
     let WorkloadSpec { template, secret, hotkey, signer, axon, sidecar, wallet, state, .. } = &workload.spec;
     let mut lasting = json!({ "template": { "spec": template.spec }, "source": workload.spec.source });
     if workload.is_in_first_start {
         first_start::remove_instructions(&mut lasting);
     }
+    let annotations = template.metadata.as_ref().map(|metadata| &metadata.annotations);
     let has_own_state = !workload.spec.is_state_implied;
     // Only the checkpoint container reads the patterns while the pod runs.
     let has_exclude = workload.spec.checkpoint().is_some() && !workload.spec.exclude().is_empty();
@@ -93,7 +78,7 @@ fn asked(workload: &Workload, context: PodContext<'_>, annotations: &BTreeMap<St
     // Hash only where the policy comes from, because the sidecar reloads its content at run time.
     let policy = signer.policy.as_ref().map(|_| json!("inline")).or(signer.policy_ref.as_ref().map(|file| json!(file)));
     let later = [
-        ("annotations", json!(Some(annotations).filter(|annotations| !annotations.is_empty()))),
+        ("annotations", json!(annotations.filter(|annotations| !annotations.is_empty()))),
         ("hotkey", json!(hotkey.as_ref().filter(|_| secret.is_none()))),
         ("delegate", json!(signer.delegate)),
         ("remote", json!(signer.remote)),
@@ -193,7 +178,7 @@ pub(crate) fn pod(workload: &Workload, context: PodContext<'_>) -> Pod {
     all_labels.extend(metadata.labels.take().unwrap_or_default());
     metadata.labels = Some(all_labels);
 
-    annotations.insert(labels::SPEC_HASH.into(), asked(workload, context, &template_annotations(workload)));
+    annotations.insert(labels::SPEC_HASH.into(), asked(workload, context));
     annotations.insert(labels::SETTINGS_HASH.into(), made(workload, context));
     annotations.insert(labels::SIDECAR_IMAGE.into(), sidecar_image(workload, context.network, context.default_image));
     annotations.insert(labels::POD_DEFAULTS.into(), DEFAULTS.into());

@@ -12,14 +12,11 @@ use crds::v1alpha1::conditions::reason;
 use crds::v1alpha1::{Network, Phase};
 use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use serde_json::json;
 use sidecar_util::Hotkey;
 
 use crate::lifecycle::{self, Action, Facts, Report};
-use crate::model::labels;
-use crate::model::revision::Revision;
 use crate::model::workload::Workload;
-use crate::resources::pod::{DefaultImage, PodContext, config_version_of, is_asked_in_earlier_form, pod};
+use crate::resources::pod::{DefaultImage, PodContext, config_version_of, pod};
 use crate::rollout::decide::DisruptionReason;
 use crate::workload::blocked::{BlockedReason, blocked_reason};
 use crate::workload::observe::{Observed, Reservation, proves_hotkey};
@@ -106,15 +103,6 @@ fn plan_steps(workload: &Workload, observed: &Observed, default_image: &DefaultI
         settings: objects::observed_settings(workload, observed),
     };
     let asked = pod(workload, context);
-    // An earlier release hashed the same spec differently. Update the hash instead of replacing the pod.
-    if let Some(live) = &observed.pod
-        && is_asked_in_earlier_form(live, workload, context)
-    {
-        let annotations = json!({ labels::SPEC_HASH: Revision::of(&asked).spec_hash });
-        steps.push(Step::PatchPod(json!({ "metadata": { "annotations": annotations } })));
-        return plan_only(steps, &facts, observed);
-    }
-
     let repair = active::repair(workload, observed, &leases, now);
     let plan = plan_pods(steps, &Facts { asked: Some(&asked), may_replace: true, repair, ..facts }, observed, &leases);
     Plan { steps: owners::with_reservation(plan.steps, workload, observed), ..plan }

@@ -12,6 +12,8 @@ use super::*;
 use crate::cluster::caches::Cached as _;
 use crate::fixtures::{GENESIS, bad_hotkey_file, hotkey, observed, status_body, validator};
 use crate::lifecycle::history::{History, Working};
+use crate::model::labels;
+use crate::model::revision::Revision;
 use crate::model::workload::WorkloadResource as _;
 use crate::probes::sidecars::PollResult;
 use crate::resources::pod::DefaultImage;
@@ -313,11 +315,6 @@ fn changed_annotation_of_the_template_replaces_the_pod() {
     for (workload, pod) in [(with("a"), &plain), (with("b"), &annotated), (validator(|_| {}), &annotated)] {
         assert_eq!(last(&workload, pod), ["replace pod"]);
     }
-
-    let mut of_earlier_release = plain;
-    of_earlier_release.annotations_mut().insert("checksum/config".into(), "a".into());
-    assert_eq!(last(&with("a"), &of_earlier_release), ["patch pod"]);
-    assert_eq!(last(&with("b"), &of_earlier_release), ["replace pod"]);
 }
 
 /// Gives a pod a status that has not changed for `seconds`.
