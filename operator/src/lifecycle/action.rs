@@ -14,7 +14,6 @@ use crate::model::revision::{Revision, SharedRevision};
 use crate::model::{labels, pod_health};
 use crate::resources::download::Pulls;
 use crate::resources::pod::prefer_kube_node;
-use crate::resources::sidecar::has_settings;
 use crate::resources::source;
 use crate::rollout::decide::DisruptionReason;
 
@@ -123,16 +122,14 @@ fn converge(
     }
     let entry = chosen.entry_in(history);
     let has_failed = assessment.phase == Phase::RollingBack;
-    // Pods created by an earlier operator version do not mount the settings.
-    let lacks_settings = facts.needs_settings && !has_settings(pod) && has_settings(&chosen.pod);
     let retries_tag = history.is_working(pod) && entry.is_some_and(|entry| awaits_new_pull(entry, pod));
-    if current == wanted && !has_failed && !lacks_settings && !retries_tag {
+    if current == wanted && !has_failed && !retries_tag {
         return Action::Keep;
     }
 
-    let only_sidecar_differs = current != wanted && !current.needs_new_pod(&wanted) && !lacks_settings;
+    let only_sidecar_differs = current != wanted && !current.needs_new_pod(&wanted);
     let has_other_spec = current.spec_hash != wanted.spec_hash && !current.spec_hash.is_empty();
-    let is_edited = has_other_spec || lacks_settings || retries_tag;
+    let is_edited = has_other_spec || retries_tag;
     let is_release = is_edited && chosen.change == Some(Change::Release);
     let was_kept = entry.is_some_and(|entry| entry.outcome == Outcome::Kept);
     let reason = if has_failed || chosen.change.is_none() {

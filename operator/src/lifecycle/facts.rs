@@ -37,8 +37,6 @@ pub(crate) struct Facts<'a> {
     pub(crate) kube_node: Option<&'a KubeNode>,
     /// The Kubernetes node on which the program last ran, if the pod has moved and the program has not run since.
     pub(crate) moved_from: Option<&'a String>,
-    /// Whether the workload has settings that the sidecar reads from a ConfigMap.
-    pub(crate) needs_settings: bool,
     /// The pod that pulls the next images.
     pub(crate) download: Option<&'a Pod>,
     /// The API server's rejection of the next pod in the last dry run, if any.

@@ -35,11 +35,7 @@ pub(crate) struct Refusal {
 impl Revision {
     pub(crate) fn of(pod: &Pod) -> Self {
         let annotation = |name: &str| pod.annotations().get(name).cloned().unwrap_or_default();
-        let mut containers = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
-        let sidecar = containers.find(|container| container.name == labels::SIDECAR);
-        // Pods of an earlier version of the operator lack the annotation.
-        let image = pod.annotations().get(labels::SIDECAR_IMAGE).or_else(|| sidecar?.image.as_ref());
-        let sidecar = image.cloned().unwrap_or_default();
+        let sidecar = annotation(labels::SIDECAR_IMAGE);
         Self {
             spec_hash: annotation(labels::SPEC_HASH),
             shared: SharedRevision { settings_hash: annotation(labels::SETTINGS_HASH), sidecar },

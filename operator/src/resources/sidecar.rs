@@ -7,7 +7,7 @@ use crds::v1alpha1::{DelegateGrant, HotkeyScheme, Network, RequestScheme};
 use k8s_openapi::api::core::v1::{
     Capabilities, ConfigMapProjection, ConfigMapVolumeSource, Container, ContainerPort, DownwardAPIProjection,
     DownwardAPIVolumeFile, EmptyDirVolumeSource, EnvVar, HTTPGetAction, KeyToPath, ObjectFieldSelector,
-    PersistentVolumeClaimVolumeSource, Pod, Probe, ProjectedVolumeSource, ResourceRequirements, SeccompProfile,
+    PersistentVolumeClaimVolumeSource, Probe, ProjectedVolumeSource, ResourceRequirements, SeccompProfile,
     SecretProjection, SecretVolumeSource, SecurityContext, ServiceAccountTokenProjection, Volume, VolumeMount,
     VolumeProjection,
 };
@@ -34,7 +34,7 @@ pub(crate) const HOTKEY_VOLUME: &str = "mycelium-hotkey";
 pub(crate) const SOCKET_VOLUME: &str = "mycelium-socket";
 pub(crate) const STATE_VOLUME: &str = "mycelium-state";
 const API_VOLUME: &str = "mycelium-api";
-pub(crate) const SETTINGS_VOLUME: &str = "mycelium-settings";
+const SETTINGS_VOLUME: &str = "mycelium-settings";
 const POLICY_VOLUME: &str = "mycelium-policy";
 const AUTHORITIES_VOLUME: &str = "mycelium-authorities";
 const SNAPSHOTS_VOLUME: &str = "mycelium-snapshots";
@@ -162,12 +162,6 @@ fn from_config_map(file: File) -> Volume {
         }),
         ..Volume::default()
     }
-}
-
-/// Returns whether a pod mounts its workload's settings.
-pub(crate) fn has_settings(pod: &Pod) -> bool {
-    let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-    volumes.any(|volume| volume.name == SETTINGS_VOLUME)
 }
 
 fn from_secret(file: File) -> VolumeProjection {

@@ -22,7 +22,7 @@ use crate::model::labels;
 use crate::resources::mounts::DATA_VOLUME;
 use crate::resources::record::{Data, Record};
 use crate::resources::service;
-use crate::resources::sidecar::{SETTINGS_VOLUME, STATE_VOLUME};
+use crate::resources::sidecar::STATE_VOLUME;
 use crate::resources::wallet::{HOOK_VOLUME, WALLET_VOLUME};
 
 /// Serialises an object without `managedFields` and `resourceVersion`, which change with every write.
@@ -41,8 +41,7 @@ impl Cached for Pod {
         let mut pod = self.clone();
         if let Some(spec) = &mut pod.spec {
             (spec.affinity, spec.tolerations, spec.topology_spread_constraints) = (None, None, None);
-            let read =
-                |name: &str| [SETTINGS_VOLUME, STATE_VOLUME, DATA_VOLUME, WALLET_VOLUME, HOOK_VOLUME].contains(&name);
+            let read = |name: &str| [STATE_VOLUME, DATA_VOLUME, WALLET_VOLUME, HOOK_VOLUME].contains(&name);
             spec.volumes.iter_mut().for_each(|volumes| volumes.retain(|volume| read(&volume.name)));
             for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
                 let Container { name, image, resources, ports, restart_policy, .. } = std::mem::take(container);

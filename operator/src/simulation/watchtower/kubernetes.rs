@@ -203,7 +203,6 @@ impl Kubernetes {
             is_lost: false,
             kube_node: None,
             moved_from: None,
-            needs_settings: false,
             download: download.as_ref(),
             chain: &ChainState { metagraph: Some(Arc::clone(&metagraph)), attempted: true, ..ChainState::default() },
             neuron: metagraph.neurons.first(),

@@ -15,9 +15,8 @@ use crate::model::kube_node::KubeNode;
 use crate::model::revision::Revision;
 use crate::model::workload::Workload;
 use crate::model::{labels, pod_health, replicas};
-use crate::resources::settings::ObservedSettings;
 use crate::resources::sidecar::TOKEN_LIFETIME;
-use crate::resources::{lease, service_account, settings, standby};
+use crate::resources::{lease, service_account, standby};
 use crate::rollout::decide::DisruptionReason;
 use crate::workload::observe::{Observed, neuron};
 use crate::workload::signing_lease::SigningLeases;
@@ -26,8 +25,6 @@ use crate::workload::step::{Disruption, DisruptionMethod, Step};
 /// Collects the inputs of the lifecycle. As returned, they do not allow the pod to be changed: callers override
 /// `asked`, `may_replace` and `repair` to allow that.
 pub(super) fn facts<'a>(workload: &'a Workload, observed: &'a Observed, now: Timestamp) -> Facts<'a> {
-    let has_spec_settings = settings::config_map(workload, ObservedSettings::default()).is_some();
-    let has_axon_address = matches!(observed.axon, Some(Ok(_)));
     let scheduled_on = observed.pod.as_ref().and_then(|pod| observed.placement.kube_node_of(pod));
     Facts {
         workload,
@@ -39,7 +36,6 @@ pub(super) fn facts<'a>(workload: &'a Workload, observed: &'a Observed, now: Tim
         is_lost: false,
         kube_node: scheduled_on.or(observed.placement.active.sidecar.home.as_ref()),
         moved_from: observed.placement.active.sidecar.moved_from.as_ref().map(|kube_node| &kube_node.name),
-        needs_settings: has_spec_settings || has_axon_address,
         download: observed.download.as_deref(),
         refusal: observed.refusal.as_ref(),
         chain: &observed.chain,

@@ -993,21 +993,15 @@ fn memory_and_volume_of_a_validator_follow_the_size_of_the_store() {
 fn settings_reach_a_running_pod_without_a_restart() {
     let workload = |change: fn(&mut Value)| validator(change);
     let plain = workload(|_| {});
-    let mut pod = running(&plain, &observed());
+    let pod = running(&plain, &observed());
     let accepting = workload(|value| value["spec"]["signer"] = json!({ "acceptForeignBefore": 1000 }));
     let all = steps(&accepting, &Observed { pod: Some(pod.clone()), ..observed() });
     assert_eq!(kinds(&all), [&LASTING[..], &["settings", "patch pod"]].concat());
 
     // A setting that is removed from the spec is also removed from the sidecar's ConfigMap.
-    let all = steps(&plain, &Observed { pod: Some(pod.clone()), has_settings: true, ..observed() });
+    let all = steps(&plain, &Observed { pod: Some(pod), has_settings: true, ..observed() });
     let Some(Step::Settings(settings)) = all.last() else { panic!("{all:?}") };
     assert_eq!(settings.data.as_ref().unwrap()["settings.json"], "{}");
-
-    // A pod from an earlier release cannot read the settings.
-    pod.spec.as_mut().unwrap().volumes.as_mut().unwrap().retain(|volume| volume.name != "mycelium-settings");
-    assert_eq!(kinds(&steps(&plain, &Observed { pod: Some(pod.clone()), ..observed() })), LASTING);
-    let all = steps(&accepting, &Observed { pod: Some(pod), ..observed() });
-    assert_eq!(kinds(&all), [&LASTING[..], &["settings", "patch pod", "replace pod"]].concat());
 }
 
 #[test]
