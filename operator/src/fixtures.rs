@@ -192,6 +192,13 @@ pub(crate) fn shared_reservation(workload: &serde_json::Value, number: u8) -> (S
     (name, reservation)
 }
 
+/// Returns the command line with which a pod copies or restores its files, if it does.
+pub(crate) fn state_switch(pod: &k8s_openapi::api::core::v1::Pod) -> Option<String> {
+    let mut containers = pod.spec.as_ref()?.init_containers.iter().flatten();
+    let container = containers.find(|container| container.name == crds::v1alpha1::files::CONTAINER)?;
+    Some(container.args.as_ref()?.join(" "))
+}
+
 /// Returns a synced watch store that contains these objects.
 pub(crate) fn watched<K>(objects: Vec<K>) -> Watched<K>
 where

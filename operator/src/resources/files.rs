@@ -1,13 +1,9 @@
 //! The init container that copies the files in `spec.state` before an update, and swaps the copy back in for a
 //! rollback. It is not part of the pod's revision.
-//!
-//! The container runs the sidecar's `state switch` command. Older sidecars lack that command, and must not prevent the
-//! pod from starting. The command is therefore passed in an environment variable, together with a `--version` argument
-//! that makes an older sidecar exit immediately.
 
 use crds::v1alpha1::files::{CONTAINER, SETS_DIR};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Container, EmptyDirVolumeSource, EnvVar, Pod, VolumeMount};
+use k8s_openapi::api::core::v1::{Container, EmptyDirVolumeSource, Pod, VolumeMount};
 use serde_json::json;
 use sidecar_data::Settings;
 
@@ -18,7 +14,6 @@ use super::wallet::empty_dir;
 use crate::model::workload::Workload;
 use crate::model::{labels, pod_health};
 
-pub(crate) const COMMAND_ENV: &str = "MYCELIUM_NEWER_COMMAND";
 const SETS_SUB_PATH: &str = ".mycelium-state/files-v1";
 const COVER_VOLUME: &str = "mycelium-files-cover";
 
@@ -60,20 +55,25 @@ pub(crate) fn add(workload: &Workload, pod: &mut Pod, switch: Option<(Code, Time
 
     let mut flags = Vec::new();
     if let Some((code, id)) = switch {
-        flags.push(format!("--to={} --id={id}", format!("{code:?}").to_lowercase()));
+        flags.push(format!("--to={code:?}").to_lowercase());
+        flags.push(format!("--id={id}"));
     }
     if let Some(time) = clean {
         flags.push(format!("--clean={}", time.as_millisecond()));
     }
     let sidecar = spec.init_containers.iter().flatten().find(|container| container.name == labels::SIDECAR);
     let (Some(sidecar), false) = (sidecar, flags.is_empty()) else { return };
-    let command = format!("state switch --dir={} --report=/dev/termination-log {}", checkpoint::DIR, flags.join(" "));
+    let command = vec![
+        "state".into(),
+        "switch".into(),
+        format!("--dir={}", checkpoint::DIR),
+        "--report=/dev/termination-log".into(),
+    ];
     let container = Container {
         name: CONTAINER.into(),
         // Reuse the sidecar's resources, which the namespace's quotas and policies accept.
         resources: sidecar.resources.clone(),
-        args: Some(vec!["--version".into()]),
-        env: Some(vec![EnvVar { name: COMMAND_ENV.into(), value: Some(command), value_from: None }]),
+        args: Some([command, flags].concat()),
         ..checkpoint::with_state(workload, spec, sidecar)
     };
     // Run after the restore container, because a promoted standby has no files until then. Run before the save
@@ -93,7 +93,6 @@ pub(crate) fn configure(pod: &mut Pod, settings: &Settings) {
 
 /// Returns the report of the init container that copies or restores `spec.state`, once it has finished successfully.
 pub(crate) fn result(pod: &Pod) -> Option<String> {
-    const TOO_OLD: &str = "the files were neither saved nor restored, because the sidecar image is too old";
     let end = pod_health::end_of(pod, CONTAINER).filter(|end| end.exit_code == 0)?;
-    Some(end.message.clone().filter(|message| !message.is_empty()).unwrap_or(TOO_OLD.into()))
+    Some(end.message.clone().unwrap_or_default())
 }

@@ -88,11 +88,8 @@ impl Kubernetes {
 
     /// Models what `state switch` does to the files when a pod starts.
     fn switch(&mut self, pod: &Pod) {
-        let steps = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
-        let mut variables = steps.flat_map(|step| step.env.iter().flatten());
-        let variable = variables.find(|variable| variable.name == crate::resources::files::COMMAND_ENV);
-        let command = variable.and_then(|variable| variable.value.as_ref());
-        let Some((code, id)) = command.and_then(|command| command.split_once("--to=")?.1.split_once(' ')) else {
+        let command = crate::fixtures::state_switch(pod).unwrap_or_default();
+        let Some((code, id)) = command.split_once("--to=").and_then(|(_, flags)| flags.split_once(' ')) else {
             return;
         };
         let ([copy, aside], own) = (&mut self.sets, Some((id.to_owned(), self.program.files)));

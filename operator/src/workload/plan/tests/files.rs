@@ -5,7 +5,7 @@ use crds::v1alpha1::files::CONTAINER;
 
 use super::trial::{Effect, Run};
 use super::*;
-use crate::resources::files::COMMAND_ENV;
+use crate::fixtures::state_switch;
 
 /// Returns a validator with `spec.state` that has set weights with image 1.
 fn working(watchdog: &Value) -> Run {
@@ -25,7 +25,7 @@ impl Run {
     /// `state switch`.
     fn next_state_switch(&mut self, seconds: u64) -> Option<(String, String)> {
         self.settle(seconds);
-        let command = self.next_variable(CONTAINER, COMMAND_ENV)?;
+        let command = state_switch(&self.next_pod()?)?;
         let (code, id) = command.split_once("--to=")?.1.split_once(' ')?;
         Some((code.into(), id.into()))
     }

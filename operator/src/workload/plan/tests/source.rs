@@ -326,8 +326,7 @@ fn an_installation_that_has_failed_after_an_outage_gets_no_further_start() {
 
 #[test]
 fn clean_follows_an_undo_and_also_a_rollback_which_it_makes_final() {
-    let command =
-        |run: &Run| run.next_variable("mycelium-files", crate::resources::files::COMMAND_ENV).unwrap_or_default();
+    let command = |run: &Run| run.next_pod().as_ref().and_then(crate::fixtures::state_switch).unwrap_or_default();
     for is_rolled_back in [false, true] {
         let mut run = proven(json!({}));
         run.push("b");
