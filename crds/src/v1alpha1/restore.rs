@@ -16,6 +16,8 @@ pub const REVISIONS: &str = "restored.v1.json";
 pub const HISTORY: &str = "history.v2.json";
 /// The key of a revision history in version 1 of the format.
 pub const HISTORY_V1: &str = "history.v1.json";
+/// The key of the last working pod, to which a rollback returns.
+pub const WORKING_POD: &str = "pod.json";
 /// Suffix of the history ConfigMap's name, which is `POD-last-good`.
 pub const HISTORY_SUFFIX: &str = "last-good";
 

@@ -20,7 +20,6 @@ use crate::resources::claim;
 use crate::rollout::decide::DisruptionReason;
 
 #[derive(Clone, Copy)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent observations")]
 pub(crate) struct Facts<'a> {
     pub(crate) workload: &'a Workload,
     pub(crate) now: Timestamp,
@@ -47,9 +46,6 @@ pub(crate) struct Facts<'a> {
     pub(crate) is_endpoint_slow: bool,
     pub(crate) sidecar: &'a PollResult,
     pub(crate) registry: &'a Checks,
-    /// Numbers of the history entries that the user wants retried. These requests are made by editing or deleting a
-    /// history ConfigMap, as in release 328bdb4.
-    pub(crate) retried: &'a [u32],
     /// The new Network settings and sidecar images that the next pod is allowed to use, because they have worked on
     /// another workload. `None` while a pod exists, because this only matters when one is created.
     pub(crate) cleared_changes: Option<&'a BTreeSet<String>>,

@@ -20,9 +20,6 @@ const ROLLED_BACK: &str =
 /// Returns the event for a command such as `kubectl mycelium undo`, or `None` if no command would change the history.
 /// `undo` comes first, then `--clean`, and then `retry` and `update`.
 pub(super) fn event(facts: &Facts<'_>, history: &History, target: &Target) -> Option<Event> {
-    if !facts.retried.is_empty() {
-        return Some(Event::Retry(facts.retried.to_vec()));
-    }
     let pod = facts.live()?;
     if is_cleaning(facts, history) {
         return None;

@@ -10,6 +10,7 @@ use crate::model::workload::{Workload, WorkloadKey};
 
 pub(crate) type Data = BTreeMap<String, String>;
 
+/// The operator only writes `LastGood`. It reads the others to migrate their content.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Record {
     LastGood,
@@ -33,6 +34,7 @@ impl Record {
     }
 }
 
-pub(crate) fn config_map(workload: &Workload, record: Record, data: Data) -> ConfigMap {
-    ConfigMap { metadata: owned_meta(workload, record.name(&workload.key)), data: Some(data), ..ConfigMap::default() }
+pub(crate) fn config_map(workload: &Workload, data: Data) -> ConfigMap {
+    let metadata = owned_meta(workload, Record::LastGood.name(&workload.key));
+    ConfigMap { metadata, data: Some(data), ..ConfigMap::default() }
 }

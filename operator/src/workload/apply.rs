@@ -21,8 +21,8 @@ use crate::cluster::stores::StoredWorkload;
 use crate::cluster::writes::{self, ignore_missing, refusal};
 use crate::context::Context;
 use crate::error::{ApiContext as _, Error};
-use crate::lifecycle::stored::{self, StoredState};
-use crate::lifecycle::{Report, Transition};
+use crate::lifecycle::Report;
+use crate::lifecycle::stored;
 use crate::model::replicas::Placement;
 use crate::model::workload::Workload;
 use crate::model::{kube_node, labels};
@@ -77,7 +77,7 @@ pub(crate) async fn apply(
     let rejected = observed.config_problem.clone();
     let behind = lifecycle.behind.clone();
     let mut outcome = Outcome { rejected, behind, waits_for_kube_node, requeue_after, lifecycle, ..Outcome::default() };
-    if let StoredState::Unreadable(file) = &observed.history_state {
+    if let Some(file) = &observed.unreadable_history {
         outcome.rejected = Some(format!(
             "the operator cannot read `{file}` in the ConfigMap {}, so it neither updates nor rolls back: \
              upgrade the operator, or remove that key",
@@ -151,7 +151,8 @@ async fn apply_in_order(
         match step {
             Step::Fallback(pod) => next_fallback = Some(pod),
             Step::Record(transition) => {
-                let result = store_history(ctx, workload, &transition).await;
+                let config_map = stored::config_map(workload, &transition.history);
+                let result = ctx.writer().apply_if_needed(&workload.key.namespace, config_map).await;
                 let is_written = unless_refused(result, outcome)? == Some(true);
                 if is_written {
                     outcome.messages.extend(transition.event);
@@ -185,15 +186,6 @@ async fn port_in_use(ctx: &Context, observed: &Observed, step: &Step) -> Option<
         }
         _ => None,
     }
-}
-
-/// Stores the history of revisions, and returns whether anything had to be written.
-async fn store_history(ctx: &Context, workload: &Workload, transition: &Transition) -> Result<bool, Error> {
-    let mut is_written = false;
-    for config_map in stored::config_maps(workload, &transition.history) {
-        is_written |= ctx.writer().apply_if_needed(&workload.key.namespace, config_map).await?;
-    }
-    Ok(is_written)
 }
 
 /// Creates the download pod, which fetches the next images and git commit while the current pod still runs.

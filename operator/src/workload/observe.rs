@@ -17,7 +17,6 @@ use crate::cluster::hotkeys::FoundHotkey;
 use crate::context::Context;
 use crate::error::{ApiContext as _, Error};
 use crate::lifecycle::history::History;
-use crate::lifecycle::stored::StoredState;
 use crate::model::replicas::Placement;
 use crate::model::revision::Refusal;
 use crate::model::workload::{Kind, Workload};
@@ -90,7 +89,8 @@ pub(crate) struct Observed {
     /// The axon address for the sidecar to publish, or why there is none yet. `None` if publishing is disabled.
     pub(crate) axon: Option<Result<SocketAddr, String>>,
     pub(crate) history: History,
-    pub(crate) history_state: StoredState,
+    /// The key of a stored history that cannot be read, and must not be overwritten.
+    pub(crate) unreadable_history: Option<String>,
     /// The download pod, which pulls the next images in advance.
     pub(crate) download: Option<Box<Pod>>,
     /// Whether the axon address that is published on the chain accepts connections.

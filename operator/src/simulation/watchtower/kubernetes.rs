@@ -206,7 +206,6 @@ impl Kubernetes {
             is_endpoint_slow: subnet.habits.has_slow_endpoint,
             sidecar: &PollResult::Status(Arc::new(sidecar)),
             registry: &Checks { answers, next_in: None, version_key: Some(subnet.version_key(block)) },
-            retried: &[],
             cleared_changes: None,
             refusal: None,
         };

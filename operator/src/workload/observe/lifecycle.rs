@@ -18,7 +18,7 @@ use crate::resources::{claim, download};
 pub(super) fn complete(ctx: &Context, workload: &Workload, mut observed: Observed) -> Observed {
     let stored = history(ctx, workload, &observed.claim_name);
     observed.history = stored.history;
-    observed.history_state = stored.state;
+    observed.unreadable_history = stored.unreadable;
 
     observed.download =
         ctx.caches.pods.get(&workload.key.namespace, &download::name(&workload.key)).map(|pod| Box::new(pod.read()));

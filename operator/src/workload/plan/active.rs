@@ -9,7 +9,6 @@ use kube::ResourceExt as _;
 use serde_json::json;
 
 use super::{objects, pods};
-use crate::lifecycle::stored::StoredState;
 use crate::lifecycle::{Action, Decision, DownloadStep, Facts};
 use crate::model::kube_node::KubeNode;
 use crate::model::revision::Revision;
@@ -43,7 +42,6 @@ pub(super) fn facts<'a>(workload: &'a Workload, observed: &'a Observed, now: Tim
         is_endpoint_slow: is_endpoint_slow(observed),
         sidecar: &observed.sidecar,
         registry: &observed.registry,
-        retried: if let StoredState::Edited(entries) = &observed.history_state { entries } else { &[] },
         cleared_changes: observed.cleared_changes.as_ref(),
     }
 }
@@ -101,7 +99,7 @@ fn has_outdated_hotkey(observed: &Observed) -> bool {
 pub(super) fn bookkeeping(observed: &Observed, decision: &Decision) -> Vec<Step> {
     let mut steps = Vec::new();
     if let Some(transition) = &decision.transition
-        && !matches!(observed.history_state, StoredState::Unreadable(_))
+        && observed.unreadable_history.is_none()
     {
         steps.push(Step::Record(Box::new(transition.clone())));
     }

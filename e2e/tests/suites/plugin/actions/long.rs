@@ -14,7 +14,8 @@ use crate::world::condition_of;
 fn until_proven(subnet: &Subnet, words: &str) -> Result<()> {
     wait_until(PATIENCE, &format!("a working pod with {words}"), || {
         let data = subnet.get(&format!("configmap/{POD}-last-good"))?["data"].take();
-        let record = format!("{} {}", data["pod.json"], data["images.json"]);
+        let history: serde_json::Value = serde_json::from_str(data["history.v2.json"].as_str().unwrap_or_default())?;
+        let record = format!("{} {}", data["pod.json"], history["working"]["images"]);
         ensure!(record.contains(words), "{record}");
         Ok(())
     })

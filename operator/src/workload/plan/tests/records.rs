@@ -3,9 +3,7 @@
 use crds::v1alpha1::{Outcome, Proof};
 
 use super::trial::{DIGEST, Effect, NO_WEIGHTS, OTHER_DIGEST, Run};
-use super::updates::following;
 use super::*;
-use crate::lifecycle::stored::StoredState;
 
 const RELEASED: &str = include_str!("../../../../../e2e/compatibility/328bdb4/operator.json");
 const HISTORY_V1: &str = include_str!("../../../../../e2e/compatibility/b397633/history.v1.json");
@@ -68,32 +66,22 @@ fn trials_of_328bdb4_continue_and_its_failures_are_final() {
 }
 
 #[test]
-fn the_commands_of_328bdb4_still_retry() {
-    let mut edit = Run::with_edited_image();
-    edit.crash_next_pod(100);
-    edit.prove_next_pod(140);
-    edit.records["last-good"].as_object_mut().unwrap().remove("failed").unwrap();
-
-    let mut release = following(json!({}), "1.5.0");
-    release.assert_image_current(0, "Updating", "");
-    release.crash_next_pod(110);
-    release.prove_next_pod(140);
-    release.records["updates"].take();
-
-    for (run, reason) in [(&mut edit, DisruptionReason::Edit), (&mut release, DisruptionReason::Release)] {
-        assert_eq!(run.reconcile_at_block(141), Effect::None);
-        run.load_history();
-        assert_eq!(run.reconcile_at_block(142), Effect::Disrupted(reason));
-        assert_eq!(run.observed.history_state, StoredState::Current);
-    }
+fn update_of_328bdb4_does_not_return_if_the_history_is_removed() {
+    let mut run = upgraded("release on trial");
+    assert_eq!(run.set_weights_at_block(140), Effect::Proven(Proof::Weights));
+    run.records["updates"]["updates.v1.json"] = json!(r#"{"update": {"template": "a", "image": "outdated"}}"#);
+    let installed = run.observed.history.updates.clone();
+    run.records["last-good"].as_object_mut().unwrap().remove("history.v2.json").unwrap();
+    run.load_history();
+    assert_eq!(run.observed.history.updates, installed);
 }
 
 #[test]
 fn version_2_opens_whole() {
     let mut run = Run::with_edited_image();
     let pod = json!(run.observed.pod).to_string();
-    let last_good = json!({ "history.v2.json": HISTORY_V2, "pod.json": pod, "previous.json": pod, "failed": "" });
-    run.records = json!({ "last-good": last_good, "updates": {} });
+    let last_good = json!({ "history.v2.json": HISTORY_V2, "pod.json": pod, "previous.json": pod });
+    run.records = json!({ "last-good": last_good });
     run.load_history();
     assert_eq!(json!(run.observed.history), serde_json::from_str::<Value>(HISTORY_V2).unwrap());
 }
@@ -103,11 +91,11 @@ fn version_1_opens_whole_and_a_newer_version_stays_untouched() {
     let mut sample: Value = serde_json::from_str(HISTORY_V1).unwrap();
     let mut released = Run::with_edited_image();
     let pod = json!(released.observed.pod).to_string();
-    // The sample has no pods. Without `failed` and the second ConfigMap, its rollbacks would be retried.
-    let last_good = json!({ "history.v1.json": HISTORY_V1, "pod.json": pod, "previous.json": pod, "failed": "" });
-    released.records = json!({ "last-good": last_good, "updates": {} });
+    // The sample has no pods.
+    let last_good = json!({ "history.v1.json": HISTORY_V1, "pod.json": pod, "previous.json": pod });
+    released.records = json!({ "last-good": last_good });
     released.load_history();
-    assert_eq!(released.observed.history_state, StoredState::Current);
+    assert_eq!(released.observed.unreadable_history, None);
     for working in ["working", "previous"] {
         (sample[working]["has_stopped"], sample[working]["copy"]) = (json!(false), Value::Null);
     }
@@ -136,7 +124,7 @@ fn history_and_status_of_2f496c57_open_whole() {
     run.records = json!({ "last-good": data("-last-good"), "updates": data("-updates") });
     run.load_history();
     let history: Value = serde_json::from_str(data("-last-good")["history.v2.json"].as_str().unwrap()).unwrap();
-    assert_eq!((json!(run.observed.history), run.observed.history_state), (history, StoredState::Current));
+    assert_eq!((json!(run.observed.history), run.observed.unreadable_history), (history, None));
 
     let others: serde_json::Map<_, _> = serde_json::from_str(STATUS).unwrap();
     for stored in others.values().chain([&objects[0]["status"]]) {

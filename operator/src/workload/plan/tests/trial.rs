@@ -158,7 +158,7 @@ impl Run {
         let stored =
             stored::read(|record| serde_json::from_value(self.records[record.suffix()].clone()).ok().map(Arc::new));
         self.observed.history = stored.history;
-        self.observed.history_state = stored.state;
+        self.observed.unreadable_history = stored.unreadable;
     }
 
     /// Reconciles `seconds` later, repeating until the history stops changing.
@@ -169,13 +169,11 @@ impl Run {
                 self.workload.status.watchdog.clone_from(&plan.lifecycle.watchdog);
                 return plan;
             };
-            for map in stored::config_maps(&self.workload, &next.history) {
-                let record = &mut self.records[map.name_any().splitn(3, '-').last().unwrap()];
-                let before = std::mem::replace(record, json!(map.data));
-                // A server-side apply keeps the key that the plugin has written.
-                if let Some(restored) = before.get(crds::v1alpha1::restore::REVISIONS) {
-                    record[crds::v1alpha1::restore::REVISIONS] = restored.clone();
-                }
+            let record = &mut self.records["last-good"];
+            let before = std::mem::replace(record, json!(stored::config_map(&self.workload, &next.history).data));
+            // A server-side apply keeps the key that the plugin has written.
+            if let Some(restored) = before.get(crds::v1alpha1::restore::REVISIONS) {
+                record[crds::v1alpha1::restore::REVISIONS] = restored.clone();
             }
             self.load_history();
             assert_eq!(self.observed.history, next.history, "the history has changed in its ConfigMaps");
