@@ -13,7 +13,6 @@ use sidecar_util::http::{ChainStatus, GroupRole, GroupStatus, NodeKind, Registry
 use sidecar_util::{Alpha, BlockHash, Hotkey, Metagraph, NetUid, Neuron, RAO_PER_TAO, Score, Tao, Uid};
 
 use crate::cluster::stores::Watched;
-use crate::model::labels;
 use crate::model::workload::{Kind, Workload, WorkloadKey, WorkloadResource as _};
 use crate::probes::chains::ChainState;
 use crate::workload::observe::{FileCause, FileProblem, Observed, Reservation};
@@ -169,27 +168,10 @@ pub(crate) fn observed() -> Observed {
         },
         hotkey: Some(Ok(hotkey(1))),
         reservation: Reservation::Held,
-        shared_reservation: Reservation::Free,
         claim_name: key().claim_name(),
         config_version: Some("c1".into()),
         ..Observed::default()
     }
-}
-
-/// Returns the name and manifest of a shared reservation, with which earlier releases allowed a workload to sign on all
-/// subnets.
-pub(crate) fn shared_reservation(workload: &serde_json::Value, number: u8) -> (String, serde_json::Value) {
-    let name = crate::resources::reservation::name(GENESIS, None, &hotkey(number));
-    let meta = &workload["metadata"];
-    let holder =
-        json!({ "kind": workload["kind"], "namespace": meta["namespace"], "name": meta["name"], "uid": meta["uid"] });
-    let reservation = json!({
-        "apiVersion": "mycelium.network/v1alpha1",
-        "kind": "HotkeyReservation",
-        "metadata": { "name": name, "uid": name, "labels": labels::of_network("default") },
-        "spec": { "genesisHash": GENESIS, "hotkey": hotkey(number).to_string(), "holder": holder },
-    });
-    (name, reservation)
 }
 
 /// Returns the command line with which a pod copies or restores its files, if it does.

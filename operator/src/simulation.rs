@@ -17,7 +17,6 @@ mod failover;
 mod kube_nodes;
 mod miners;
 mod releases;
-mod upgrade;
 mod watchtower;
 
 use std::collections::BTreeMap;

@@ -223,9 +223,6 @@ pub mod reason {
     pub const PAUSED: &str = "Paused";
     /// The Network's `spec.rollout.paused` is true, so the pod is not replaced.
     pub const ROLLOUT_PAUSED: &str = "RolloutPaused";
-    /// Another Validator or Miner signs with this hotkey, and its sidecar may be too old to share a hotkey across
-    /// subnets.
-    pub const HOTKEY_SHARED: &str = "HotkeyShared";
     /// The sidecar is signing, but the previous pod appears to be setting weights as well, from an unreachable
     /// Kubernetes node.
     pub const PREVIOUS_POD_ACTIVE: &str = "PreviousPodActive";

@@ -30,8 +30,7 @@ use serde::{Deserialize, Serialize};
 pub struct HotkeyReservationSpec {
     /// Genesis hash of the chain.
     pub genesis_hash: String,
-    /// ID of the subnet on which the holder may use the hotkey. Absent in reservations created by earlier Mycelium
-    /// releases, which give the holder exclusive use of the hotkey.
+    /// ID of the subnet on which the holder may use the hotkey. A reservation without it has no effect, and is deleted when the holder's pod is replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub netuid: Option<u16>,
     /// SS58 address of the hotkey.

@@ -15,34 +15,22 @@ use crate::model::workload::Workload;
 
 const FLAG: &str = "--lease=";
 
-/// A pod's access to its signing Lease.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct LeaseAccess<'a> {
-    pub(crate) name: &'a str,
-    /// Whether the sidecar may hold the Lease. If not, it can only read the Lease, and does not submit extrinsics.
-    pub(crate) may_hold: bool,
-}
-
-/// Returns the Lease name for a chain, subnet and hotkey. Without a netuid, returns the name of the shared Lease that
-/// earlier releases use. The chart's admission policy requires the `signer-` prefix.
+/// Returns the Lease name for a chain, subnet and hotkey. The chart's admission policy requires the `signer-` prefix.
+/// The form without a netuid names no Lease, but is part of each pod's hash.
 pub(crate) fn name(genesis: &str, netuid: Option<NetUid>, hotkey: &Hotkey) -> String {
     format!("signer-{}", reservation::name(genesis, netuid, hotkey))
 }
 
 /// Sets the sidecar's `--lease` flag and the Lease annotation on a pod that has not been created yet.
-pub(crate) fn assign(pod: &mut Pod, lease: LeaseAccess<'_>) {
-    let flag = format!("{FLAG}{}/{}", pod.namespace().unwrap_or_default(), lease.name);
+pub(crate) fn assign(pod: &mut Pod, lease: &str) {
+    let flag = format!("{FLAG}{}/{lease}", pod.namespace().unwrap_or_default());
     let mut containers = pod.spec.iter_mut().flat_map(|spec| spec.init_containers.iter_mut().flatten());
     if let Some(sidecar) = containers.find(|container| container.name == labels::SIDECAR) {
         let args = sidecar.args.get_or_insert_default();
         args.retain(|arg| !arg.starts_with(FLAG));
         args.push(flag);
     }
-    if lease.may_hold {
-        pod.annotations_mut().insert(labels::LEASE.into(), lease.name.into());
-    } else {
-        pod.annotations_mut().remove(labels::LEASE);
-    }
+    pod.annotations_mut().insert(labels::LEASE.into(), lease.into());
 }
 
 pub(crate) fn lease(workload: &Workload, name: &str, hotkey: &Hotkey) -> Lease {

@@ -13,7 +13,7 @@ use kube::ResourceExt as _;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::lease::{self, LeaseAccess};
+use super::lease;
 use super::ports::chain_port;
 use super::sidecar::{
     SIDECAR_ID, SOCKET_DIR, SOCKET_VOLUME, mount, own_socket, sidecar, sidecar_image, snapshot_claim, store_tls_secret,
@@ -40,10 +40,10 @@ pub(crate) struct PodContext<'a> {
     pub(crate) network: &'a Network,
     /// Sidecar image for Networks that do not specify one.
     pub(crate) default_image: &'a DefaultImage,
-    pub(crate) lease: LeaseAccess<'a>,
-    /// Name of the Lease that earlier releases used for this hotkey on all subnets. It represents the chain and hotkey
-    /// in the revision hash, whichever Lease the pod actually uses.
-    pub(crate) shared_lease: &'a str,
+    /// Name of the signing Lease.
+    pub(crate) lease: &'a str,
+    /// Represents the chain and the hotkey in the revision hash.
+    pub(crate) hotkey_id: &'a str,
     /// Name of the sidecar's PVC for this hotkey.
     pub(crate) claim: &'a str,
     /// Hash of the network file, or `None` while it is unknown, such as just after the operator starts.
@@ -73,7 +73,7 @@ fn asked(workload: &Workload, context: PodContext<'_>) -> String {
         "secret": secret,
         "hostPort": (axon.exposure == AxonExposure::HostPort).then_some(axon.port),
         "sidecar": [json!(sidecar.containers), json!(sidecar.resources), json!(sidecar.log)],
-        "lease": context.shared_lease,
+        "lease": context.hotkey_id,
     });
     // Hash only where the policy comes from, because the sidecar reloads its content at run time.
     let policy = signer.policy.as_ref().map(|_| json!("inline")).or(signer.policy_ref.as_ref().map(|file| json!(file)));

@@ -8,8 +8,7 @@ use sidecar_util::{Hotkey, NetUid};
 use crate::model::labels;
 use crate::model::workload::Workload;
 
-/// Returns the reservation name for a chain, subnet and hotkey. Without a netuid, returns the name of the shared
-/// reservation that earlier releases use.
+/// Returns the reservation name for a chain, subnet and hotkey. [`super::lease::name`] also uses the form without a netuid.
 pub(crate) fn name(genesis: &str, netuid: Option<NetUid>, hotkey: &Hotkey) -> String {
     let digest = match netuid {
         Some(netuid) => Sha256::digest(format!("{genesis}/{netuid}/{hotkey}")),

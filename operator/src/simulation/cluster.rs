@@ -112,8 +112,6 @@ pub(super) struct Cluster {
     addresses: u16,
     /// Whether the chain has stalled, in which case no sidecar is ready.
     pub(super) chain_stalled: bool,
-    /// The sidecar image that behaves like an earlier release.
-    earlier_image: Option<&'static str>,
     /// Names of miner pods whose requests fail regardless of their image.
     pub(super) broken_gpus: BTreeSet<String>,
     /// The first invariant violation, if there has been one.
@@ -282,13 +280,11 @@ impl Cluster {
     fn check_signers(&mut self) {
         let signers = self.pods.values().filter_map(|pod| Some((pod, pod.sidecar.as_ref().filter(|one| one.signs)?)));
         for (pod, one) in signers.clone() {
-            // The kubelet stops a container as soon as its image changes.
-            let is_earlier = pod.ready && pod.images.first().and_then(Value::as_str) == self.earlier_image;
             let collides = |other: &Sidecar| {
                 let both_sign = one.has_lease && other.has_lease;
                 // A force-deleted pod keeps running, and only its Lease stops it from signing.
                 (other.netuid == one.netuid && (both_sign || !self.kube_nodes.has_local_volumes))
-                    || (both_sign && (is_earlier || other.lease == one.lease))
+                    || (both_sign && other.lease == one.lease)
             };
             let mut others = signers.clone().filter(|(other, _)| other.ip != pod.ip).map(|(_, other)| other);
             if let Some(other) = others.find(|other| other.hotkey == one.hotkey && collides(other)) {
@@ -297,16 +293,6 @@ impl Cluster {
                 self.problem.get_or_insert(problem);
             }
         }
-    }
-
-    /// Restarts all sidecars with the current flags of their pods. Afterwards, a sidecar with `image` does not tolerate
-    /// another signer on any subnet.
-    pub(super) fn restart_as_earlier_release(&mut self, server: &ApiServer, image: &'static str) {
-        for object in server.all(&format!("{NAMESPACE}/pods/")) {
-            self.pods.get_mut(object["metadata"]["uid"].as_str().unwrap()).unwrap().sidecar = sidecar(server, &object);
-        }
-        self.earlier_image = Some(image);
-        self.renew_leases(server);
     }
 
     fn renew_leases(&mut self, server: &ApiServer) {

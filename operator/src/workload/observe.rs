@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::{Api, ListParams};
-use sidecar_util::{Hotkey, NetUid, Neuron};
+use sidecar_util::{Hotkey, Neuron};
 
 use crate::cluster::caches::Reserved;
 use crate::cluster::hotkeys::FoundHotkey;
@@ -60,9 +60,6 @@ pub(crate) struct Observed {
     pub(crate) reservation: Reservation,
     /// An owner reference to the reservation of the pod's hotkey, if this workload holds it.
     pub(crate) reservation_owner: Option<OwnerReference>,
-    /// The state of the hotkey's reservation for all subnets, which only earlier releases create. While it exists, only
-    /// its holder may sign with the hotkey.
-    pub(crate) shared_reservation: Reservation,
     /// This workload's reservations of other hotkeys, which neither the spec nor the pod needs any more.
     pub(crate) outdated: Vec<Reserved>,
     /// When the workload's ServiceAccount was created.
@@ -213,14 +210,10 @@ pub(crate) async fn observe(ctx: &Context, workload: &Workload) -> Result<Observ
     let config = ctx.config_version(&workload.spec.network, &workload.key);
 
     let mut reservation = Reservation::Unknown;
-    let mut shared_reservation = Reservation::Unknown;
     if let Some(network) = network.as_deref()
         && let Some(hotkey) = wanted
     {
-        let found = FoundHotkey { hotkey, has_secret };
-        let netuid = NetUid(network.spec.netuid);
-        reservation = reservations::reservation_of(ctx, workload, network, Some(netuid), found).await?;
-        shared_reservation = reservations::reservation_of(ctx, workload, network, None, found).await?;
+        reservation = reservations::reservation_of(ctx, workload, network, FoundHotkey { hotkey, has_secret }).await?;
     }
 
     let observed = Observed {
@@ -237,7 +230,6 @@ pub(crate) async fn observe(ctx: &Context, workload: &Workload) -> Result<Observ
             _ => None,
         },
         reservation,
-        shared_reservation,
         outdated,
         account_created: ctx.caches.service_accounts.get(namespace, &name).flatten(),
         axon,

@@ -20,7 +20,7 @@ use crate::resources::pod::{DefaultImage, PodContext, config_version_of, pod};
 use crate::rollout::decide::DisruptionReason;
 use crate::workload::blocked::{BlockedReason, blocked_reason};
 use crate::workload::observe::{Observed, Reservation, proves_hotkey};
-use crate::workload::signing_lease::SigningLeases;
+use crate::workload::signing_lease::SigningLease;
 use crate::workload::step::{DisruptionMethod, Step};
 
 mod active;
@@ -76,9 +76,9 @@ fn plan_steps(workload: &Workload, observed: &Observed, default_image: &DefaultI
         return plan_only(remove_pods(observed), &facts, observed);
     }
     let Some(network) = observed.network.as_deref() else { return plan_only(Vec::new(), &facts, observed) };
-    let Some(leases) = SigningLeases::of(workload, observed) else { return plan_only(Vec::new(), &facts, observed) };
+    let Some(lease) = SigningLease::of(workload, observed) else { return plan_only(Vec::new(), &facts, observed) };
     if let Some(blocked) = blocked {
-        return plan_blocked(&blocked, &facts, observed, network, &leases, default_image);
+        return plan_blocked(&blocked, &facts, observed, network, &lease);
     }
     let Some(Ok(hotkey)) = &observed.hotkey else { return plan_only(Vec::new(), &facts, observed) };
 
@@ -89,22 +89,21 @@ fn plan_steps(workload: &Workload, observed: &Observed, default_image: &DefaultI
         return plan_only(reserve, &facts, observed);
     }
 
-    let mut steps = objects::of_spec(workload, observed, network, hotkey, &leases);
-    steps.extend(leases.upgrade_step(default_image));
+    let steps = objects::of_spec(workload, observed, network, hotkey, &lease);
 
     let running_config_version = observed.pod.as_ref().and_then(config_version_of);
     let context = PodContext {
         network,
         default_image,
-        lease: leases.next(),
-        shared_lease: &leases.shared,
+        lease: &lease.name,
+        hotkey_id: &lease.hotkey_id,
         claim: &observed.claim_name,
         config_version: observed.config_version.as_deref().or(running_config_version),
         settings: objects::observed_settings(workload, observed),
     };
     let asked = pod(workload, context);
-    let repair = active::repair(workload, observed, &leases, now);
-    let plan = plan_pods(steps, &Facts { asked: Some(&asked), may_replace: true, repair, ..facts }, observed, &leases);
+    let repair = active::repair(workload, observed, &lease, now);
+    let plan = plan_pods(steps, &Facts { asked: Some(&asked), may_replace: true, repair, ..facts }, observed, &lease);
     Plan { steps: owners::with_reservation(plan.steps, workload, observed), ..plan }
 }
 
@@ -121,24 +120,19 @@ fn plan_blocked(
     facts: &Facts<'_>,
     observed: &Observed,
     network: &Network,
-    leases: &SigningLeases<'_>,
-    default_image: &DefaultImage,
+    lease: &SigningLease<'_>,
 ) -> Plan {
     let workload = facts.workload;
     match blocked {
-        BlockedReason::Suspended => {
-            let mut steps = remove_pods(observed);
-            steps.extend(leases.upgrade_step(default_image));
-            plan_only(steps, facts, observed)
-        }
+        BlockedReason::Suspended => plan_only(remove_pods(observed), facts, observed),
         BlockedReason::Invalid { .. } | BlockedReason::Unregistered(_) if may_restore(workload, observed) => {
             let may_replace = can_recreate_working_pod(blocked, observed);
             let steps = if observed.pod.is_none() {
-                objects::of_working_pod(workload, observed, network, leases)
+                objects::of_working_pod(workload, observed, network, lease)
             } else {
                 Vec::new()
             };
-            plan_pods(steps, &Facts { may_replace, ..*facts }, observed, leases)
+            plan_pods(steps, &Facts { may_replace, ..*facts }, observed, lease)
         }
         // A workload with the private key has taken over the reservation. Stop this pod, which would become a second
         // signer if the hotkey's owner authorised it later.
@@ -185,7 +179,7 @@ fn remove_pods(observed: &Observed) -> Vec<Step> {
 /// 3. Create, patch or replace the active pod, unless the failover holds it.
 /// 4. Delete the standby pod of a replica that has become active.
 /// 5. Bring the other standbys in line with the active pod, if the spec is valid.
-fn plan_pods(mut steps: Vec<Step>, facts: &Facts<'_>, observed: &Observed, leases: &SigningLeases<'_>) -> Plan {
+fn plan_pods(mut steps: Vec<Step>, facts: &Facts<'_>, observed: &Observed, lease: &SigningLease<'_>) -> Plan {
     let workload = facts.workload;
     let now = facts.now;
     let failover = failover::plan(workload, observed, now);
@@ -196,7 +190,7 @@ fn plan_pods(mut steps: Vec<Step>, facts: &Facts<'_>, observed: &Observed, lease
     steps.extend(failover.steps);
     steps.extend(active::bookkeeping(observed, &decision));
     if !failover.holds_pod {
-        steps.extend(active::steps(&facts, observed, leases, &decision));
+        steps.extend(active::steps(&facts, observed, lease, &decision));
     }
 
     steps.extend(standbys::promote(observed));
@@ -204,7 +198,7 @@ fn plan_pods(mut steps: Vec<Step>, facts: &Facts<'_>, observed: &Observed, lease
     if is_spec_valid && let Some(target) = &decision.target {
         let has_worked = matches!(decision.report.phase, Some(Phase::Working | Phase::Starting));
         let is_settled = has_worked && matches!(decision.action, Action::Keep);
-        let wanted = active::complete(target, observed, leases);
+        let wanted = active::complete(target, observed, lease);
         steps.extend(standbys::plan(workload, observed, &wanted, is_settled, now));
     }
 

@@ -21,7 +21,6 @@ use crate::probes::sidecars::PollResult;
 use crate::workload::apply::Outcome;
 use crate::workload::blocked::{BlockedReason, blocked_reason};
 use crate::workload::observe::{Observed, Reservation, hotkey, neuron, proves_hotkey};
-use crate::workload::signing_lease::SigningLeases;
 
 mod axon;
 pub(crate) mod checkpoint;
@@ -193,7 +192,7 @@ fn verdicts(
 
     verdicts.push((c::VOLUME_BOUND, volume_bound(observed)));
     verdicts.extend(replicas::verdicts(workload, observed));
-    verdicts.push((c::SIGNING, signing(workload, observed)));
+    verdicts.push((c::SIGNING, wallet::signing(observed).unwrap_or_else(|| signer_verdict(observed))));
     verdicts.push((c::AXON_PUBLISHED, axon::published(workload, observed, neuron)));
     if let Some(verdict) = axon::exposed(workload, observed, neuron) {
         verdicts.push((c::AXON_EXPOSED, verdict));
@@ -232,13 +231,12 @@ fn keep_what_is_not_known_yet(verdicts: &mut [(&'static str, Verdict)], workload
         c::WEIGHTS_CURRENT,
         c::AXON_PUBLISHED,
     ];
-    const OF_SIDECAR: [&str; 5] = [c::VOTER, c::SNAPSHOTS_WRITTEN, c::STATE_COPIED, c::WALLET_HOOK, c::SERVING];
+    const OF_SIDECAR: [&str; 6] =
+        [c::SIGNING, c::VOTER, c::SNAPSHOTS_WRITTEN, c::STATE_COPIED, c::WALLET_HOOK, c::SERVING];
 
-    // If the workload is waiting for another workload with the same hotkey, `Signing` does not depend on the sidecar.
-    let is_signing_of_sidecar = hotkey_shared(workload, observed).is_none();
     for (type_, verdict) in verdicts {
         let needs_chain = OF_CHAIN.contains(type_);
-        let needs_sidecar = OF_SIDECAR.contains(type_) || (*type_ == c::SIGNING && is_signing_of_sidecar);
+        let needs_sidecar = OF_SIDECAR.contains(type_);
         let waits_for_chain = needs_chain && !observed.chain.attempted;
         let waits_for_sidecar = needs_sidecar && matches!(observed.sidecar, PollResult::NotPolled);
         if waits_for_chain || waits_for_sidecar {
@@ -494,32 +492,6 @@ fn snapshots_written(observed: &Observed) -> Option<Verdict> {
             Verdict::unknown("there is no snapshot yet: the store has no keys, or the validator has just started")
         }
     })
-}
-
-/// Returns the `Signing` condition. The sidecar's report decides it, unless the pod has a mounted wallet or must wait
-/// for another workload with the same hotkey.
-fn signing(workload: &Workload, observed: &Observed) -> Verdict {
-    if let Some(verdict) = wallet::signing(observed) {
-        return verdict;
-    }
-    if let Some(verdict) = hotkey_shared(workload, observed) {
-        return verdict;
-    }
-    signer_verdict(observed)
-}
-
-/// Returns the `Signing` condition for a workload that is waiting for another workload's sidecar to be upgraded.
-fn hotkey_shared(workload: &Workload, observed: &Observed) -> Option<Verdict> {
-    let leases = SigningLeases::of(workload, observed)?;
-    let ReservationHolder { kind, namespace, name, .. } = leases.waits_for()?;
-    let message = format!(
-        "the hotkey is also used by {kind} {namespace}/{name}, whose sidecar may be from an earlier release, \
-         and would then stop as soon as this pod signs: upgrade that sidecar; \
-         if sidecar.image of that {kind} or of its Network names the image, \
-         run `kubectl delete hotkeyreservation {}` afterwards",
-        leases.shared_reservation
-    );
-    Some(Verdict::no(reason::HOTKEY_SHARED, message))
 }
 
 /// Converts the signer state that the sidecar reports into the `Signing` condition. The transient states during startup

@@ -48,7 +48,10 @@ pub(super) async fn outdated(
     pod: Option<&Pod>,
 ) -> Result<Vec<Reserved>, Error> {
     let wanted = wanted.to_string();
-    let is_other = |held: &Reserved| held.spec.holder.uid == workload.uid && held.spec.hotkey != wanted;
+    // A stored reservation without a netuid has no effect any more.
+    let is_other = |held: &Reserved| {
+        held.spec.holder.uid == workload.uid && (held.spec.hotkey != wanted || held.spec.netuid.is_none())
+    };
     let mut others = ctx.caches.reservations.select(is_other);
 
     let mounted = pod.and_then(claim::mounted).map(base_name);
@@ -103,7 +106,7 @@ pub(crate) async fn is_gone(ctx: &Context, holder: &ReservationHolder) -> Result
 }
 
 /// Returns whether the holder's status says that it has not proved that it can sign with the hotkey. A holder whose
-/// status does not say either way, for example because an earlier release wrote it, keeps its reservation.
+/// status does not say either way keeps its reservation.
 fn is_unproved(ctx: &Context, holder: &ReservationHolder, hotkey: &Hotkey) -> bool {
     let is_unproved = |status: &WorkloadStatus| {
         let reserved = status.condition(c::HOTKEY_RESERVED);
@@ -113,8 +116,7 @@ fn is_unproved(ctx: &Context, holder: &ReservationHolder, hotkey: &Hotkey) -> bo
     ctx.stores.has_holder(holder) && ctx.stores.keys_with(is_unproved).contains(&WorkloadKey::of_holder(holder))
 }
 
-/// Returns the state of a hotkey's reservation on the subnet `netuid`. Without a `netuid`, this reads the shared
-/// reservation, with which an earlier release reserved the hotkey on all subnets.
+/// Returns the state of a hotkey's reservation on the Network's subnet.
 ///
 /// 1. Computes the reservation's name, which needs the chain's genesis hash.
 /// 2. Checks whether the reservation is free, or is held by this workload.
@@ -123,7 +125,6 @@ pub(super) async fn reservation_of(
     ctx: &Context,
     workload: &Workload,
     network: &Network,
-    netuid: Option<NetUid>,
     FoundHotkey { hotkey, has_secret }: FoundHotkey,
 ) -> Result<Reservation, Error> {
     let is_wrong_chain = ctx.chains.state(network).problem.is_some_and(|problem| problem.reason == GENESIS_MISMATCH);
@@ -131,7 +132,7 @@ pub(super) async fn reservation_of(
         return Ok(Reservation::Unknown);
     }
     let Some(genesis) = genesis(network) else { return Ok(Reservation::Unknown) };
-    let name = reservation::name(genesis, netuid, &hotkey);
+    let name = reservation::name(genesis, Some(NetUid(network.spec.netuid)), &hotkey);
 
     let Some(found) = ctx.caches.reservations.get("", &name) else { return Ok(Reservation::Free) };
     let holder = found.spec.holder;
@@ -139,7 +140,7 @@ pub(super) async fn reservation_of(
         return Ok(Reservation::Held);
     }
 
-    let has_better_proof = has_secret && netuid.is_some() && is_unproved(ctx, &holder, &hotkey);
+    let has_better_proof = has_secret && is_unproved(ctx, &holder, &hotkey);
     if has_better_proof || is_gone(ctx, &holder).await? {
         return Ok(Reservation::Abandoned { name, uid: found.uid });
     }

@@ -18,7 +18,7 @@ use crate::resources::sidecar::TOKEN_LIFETIME;
 use crate::resources::{lease, service_account, standby};
 use crate::rollout::decide::DisruptionReason;
 use crate::workload::observe::{Observed, neuron};
-use crate::workload::signing_lease::SigningLeases;
+use crate::workload::signing_lease::SigningLease;
 use crate::workload::step::{Disruption, DisruptionMethod, Step};
 
 /// Collects the inputs of the lifecycle. As returned, they do not allow the pod to be changed: callers override
@@ -60,7 +60,7 @@ fn is_endpoint_slow(observed: &Observed) -> bool {
 pub(super) fn repair(
     workload: &Workload,
     observed: &Observed,
-    leases: &SigningLeases<'_>,
+    lease: &SigningLease<'_>,
     now: Timestamp,
 ) -> Option<DisruptionReason> {
     let live = observed.pod.as_ref()?;
@@ -68,7 +68,7 @@ pub(super) fn repair(
         return Some(DisruptionReason::Hotkey);
     }
     let cannot_sign =
-        leases.needs_new_pod() || has_rejected_token(workload, observed, live, now) || has_outdated_hotkey(observed);
+        lease.needs_new_pod() || has_rejected_token(workload, observed, live, now) || has_outdated_hotkey(observed);
     if cannot_sign { Some(DisruptionReason::Repair) } else { None }
 }
 
@@ -122,9 +122,9 @@ pub(super) fn remove_download(observed: &Observed) -> Option<Step> {
 }
 
 /// Adds the workload's current Lease and Network config version to a pod that the lifecycle has chosen.
-pub(super) fn complete(pod: &Pod, observed: &Observed, leases: &SigningLeases<'_>) -> Pod {
+pub(super) fn complete(pod: &Pod, observed: &Observed, lease: &SigningLease<'_>) -> Pod {
     let mut pod = pod.clone();
-    lease::assign(&mut pod, leases.next());
+    lease::assign(&mut pod, &lease.name);
     pod.annotations_mut().insert(labels::LENIENT_TAGS.into(), "true".into());
     if let Some(version) = &observed.config_version {
         pod.annotations_mut().insert(labels::CONFIG_VERSION.into(), version.clone());
@@ -143,13 +143,13 @@ pub(super) fn complete(pod: &Pod, observed: &Observed, leases: &SigningLeases<'_
 pub(super) fn steps(
     facts: &Facts<'_>,
     observed: &Observed,
-    leases: &SigningLeases<'_>,
+    lease: &SigningLease<'_>,
     decision: &Decision,
 ) -> Vec<Step> {
     let workload = facts.workload;
     let placement = &observed.placement;
     let for_active_replica =
-        |pod: &Pod| Box::new(standby::assign(complete(pod, observed, leases), workload, &placement.active));
+        |pod: &Pod| Box::new(standby::assign(complete(pod, observed, lease), workload, &placement.active));
 
     if let Action::Create { pod, fallback } = &decision.action {
         // Wait for the Network's config file, because a pod that is created before it has to wait for the kubelet to

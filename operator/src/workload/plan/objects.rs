@@ -14,7 +14,7 @@ use crate::resources::{
 };
 use crate::workload::axon_address;
 use crate::workload::observe::{Observed, Reservation};
-use crate::workload::signing_lease::SigningLeases;
+use crate::workload::signing_lease::SigningLease;
 use crate::workload::step::Step;
 
 /// Returns the steps for all objects that a valid spec requires, apart from pods.
@@ -29,20 +29,17 @@ pub(super) fn of_spec(
     observed: &Observed,
     network: &Network,
     hotkey: &Hotkey,
-    leases: &SigningLeases<'_>,
+    lease: &SigningLease<'_>,
 ) -> Vec<Step> {
     let mut steps = vec![Step::ServiceAccount(Box::new(service_account::service_account(workload)))];
-    let access = leases.current();
-    if let Some(access) = access {
-        steps.push(Step::Role(Box::new(role::role(workload, access))));
+    if lease.is_in_use() {
+        steps.push(Step::Role(Box::new(role::role(workload, &lease.name))));
     }
     let last_working = observed.history.working.iter().map(|working| &*working.pod);
     let pods = observed.pod.iter().chain(last_working);
     steps.push(Step::RoleBinding(Box::new(role_binding::role_binding(workload, pods))));
-    if let Some(access) = access
-        && access.may_hold
-    {
-        steps.push(Step::Lease(Box::new(lease::lease(workload, access.name, hotkey))));
+    if lease.is_in_use() {
+        steps.push(Step::Lease(Box::new(lease::lease(workload, &lease.name, hotkey))));
     }
 
     let ports = sidecar_ports(workload, observed.pod.as_ref());
@@ -100,18 +97,15 @@ pub(super) fn of_working_pod(
     workload: &Workload,
     observed: &Observed,
     network: &Network,
-    leases: &SigningLeases<'_>,
+    lease: &SigningLease<'_>,
 ) -> Vec<Step> {
     let active = &observed.placement.active;
-    let access = leases.next();
-    let mut steps = vec![Step::Role(Box::new(role::role(workload, access)))];
+    let mut steps = vec![Step::Role(Box::new(role::role(workload, &lease.name)))];
     let Some(hotkey) = workload.recorded_hotkey() else { return steps };
     if active.volumes().any(|volume| volume.claim.is_none()) {
         steps.extend(claims(workload, observed, network, &hotkey, active));
     }
-    if access.may_hold {
-        steps.push(Step::Lease(Box::new(lease::lease(workload, access.name, &hotkey))));
-    }
+    steps.push(Step::Lease(Box::new(lease::lease(workload, &lease.name, &hotkey))));
     steps
 }
 

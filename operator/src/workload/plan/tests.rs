@@ -26,6 +26,7 @@ mod capabilities;
 mod expiry;
 mod files;
 mod isolation;
+mod leases;
 mod mechanisms;
 mod programs;
 mod records;
@@ -37,7 +38,6 @@ mod scores;
 mod source;
 mod trial;
 mod updates;
-mod upgrade;
 
 const IMAGE: &str = "example/sidecar:1";
 

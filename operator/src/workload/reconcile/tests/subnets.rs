@@ -48,21 +48,21 @@ async fn each_subnet_of_a_hotkey_has_its_own_lease() {
 }
 
 #[tokio::test]
-async fn a_shared_reservation_ends_when_its_holder_gets_another_hotkey() {
+async fn a_reservation_without_a_netuid_blocks_nobody_and_ends_with_its_pod() {
     let world = World::new().with_secret();
-    // The operator cannot tell which release this image is from.
-    world.server.put(VALIDATOR, written(|value| value["spec"]["sidecar"]["image"] = json!("mirror/sidecar:0")));
-    let (name, shared) = crate::fixtures::shared_reservation(&world.stored(), 1);
-    world.server.put(&format!("{RESERVATIONS}/{name}"), shared);
+    world.server.put(VALIDATOR, written(|_| {}));
     world.settle().await;
+    let mut stored = world.server.all(RESERVATIONS).remove(0);
+    stored["metadata"]["name"] = json!("all-subnets");
+    stored["metadata"]["uid"] = json!("all-subnets");
+    stored["spec"].as_object_mut().unwrap().remove("netuid").unwrap();
+    let path = format!("{RESERVATIONS}/all-subnets");
+    world.server.put(&path, stored);
     let world = world.with_second_subnet().await;
-    assert_eq!(world.usable_lease("validator-v1"), Some(format!("signer-{name}")));
-    assert_eq!(world.usable_lease("validator-other"), None);
-    assert!(world.server.get(OTHER).unwrap()["status"].to_string().contains("HotkeyShared"));
-
-    world.ask_for(2);
-    world.settle().await;
-    world.settle_at(OTHER).await;
-    assert_eq!(world.reserved("validator-uid"), [hotkey(2).to_string()]);
     assert!(world.usable_lease("validator-v1").is_some() && world.usable_lease("validator-other").is_some());
+
+    world.server.remove(POD);
+    world.settle().await;
+    assert_eq!(world.server.get(&path), None);
+    assert_eq!(world.reserved("validator-uid"), [hotkey(1).to_string()]);
 }

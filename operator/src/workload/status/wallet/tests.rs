@@ -7,7 +7,6 @@ use super::*;
 use crate::cluster::events;
 use crate::fixtures::{observed, status_body, validator};
 use crate::workload::apply::Outcome;
-use crate::workload::observe::Reservation;
 use crate::workload::status::workload_status;
 
 fn at(seconds: i64) -> Timestamp {
@@ -158,21 +157,6 @@ fn the_status_shows_the_mode_of_the_running_pod() {
     world.pod["spec"]["volumes"] = json!([]);
     world.reconcile(1000);
     assert_eq!(world.workload.status.wallet, None);
-}
-
-#[test]
-fn program_with_a_mounted_key_signs_although_another_subnet_has_the_shared_lease() {
-    let signing = |volumes: Value| {
-        let World { workload, mut pod, .. } = World::new();
-        pod["spec"]["volumes"] = volumes;
-        let holder = json!({ "kind": "Validator", "namespace": "other", "name": "first", "uid": "1" });
-        let shared_reservation = Reservation::Taken(serde_json::from_value(holder).unwrap());
-        let observed = Observed { pod: serde_json::from_value(pod).unwrap(), shared_reservation, ..observed() };
-        let status = workload_status(&workload, &observed, &Outcome::default(), at(0));
-        status.conditions.into_iter().find(|condition| condition.type_ == c::SIGNING).unwrap().status
-    };
-    assert_eq!(signing(json!([{ "name": "mycelium-wallet" }])), "True");
-    assert_eq!(signing(json!([{ "name": "mycelium-wallet" }, { "name": "mycelium-hook" }])), "False");
 }
 
 #[test]
