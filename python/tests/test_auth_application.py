@@ -450,7 +450,7 @@ def test_large_response_travels_in_small_tokens(verifier: Verifier) -> None:
 
 
 def test_reader_does_not_copy_an_incomplete_token() -> None:
-    # Earlier releases send a whole body as one token.
+    # The sender chooses the size of its tokens.
     key, body = Fernet(Fernet.generate_key()), bytes(2**21)
     token = key.encrypt(b"nonce\n0\n1\n" + body)
     opener = sealed.Opener(key, "nonce")

@@ -13,7 +13,8 @@ from mycelium.chain.fetch_nodes import get_nodes_for_netuid
 from mycelium.chain.interface import SubstrateInterface, get_substrate
 from mycelium.chain.metagraph import Metagraph, get_metagraph
 from mycelium.errors import MissingExtraError
-from mycelium.sidecar import Neuron, Sidecar
+from mycelium.models import Neuron
+from mycelium.sidecar import Sidecar
 from processes import ALICE, BOB, CHARLIE, CHARLIES_AXON, DAVE, NETUID, Devchain
 
 pytestmark = pytest.mark.usefixtures("both")

@@ -9,8 +9,6 @@ from importlib import import_module
 import pytest
 
 from mycelium import connection, models, sidecar
-from mycelium.connection.receipts import _Event
-from mycelium.connection.results import as_builtin
 from snippets import DOCS, ROOT
 
 # For each old path and own module: the names that both have.
@@ -20,18 +18,20 @@ MOVED = {
     ("chain.metagraph", "metagraph"): "Performance Statistics follow_metagraph get_metagraph get_metagraphs "
     "get_performance logger statistics validators",
     ("chain.metagraph", "weights"): "get_weights",
-    ("chain.fetch_nodes", "metagraph"): "get_neurons read_metagraph",
-    ("chain.fetch_nodes", "connection"): "HasUrl own_connection",
+    ("chain.fetch_nodes", "metagraph"): "get_neurons",
+    ("chain.fetch_nodes", "connection"): "HasUrl SubstrateInterface",
+    ("chain.weights", "connection"): "SubstrateInterface",
+    ("chain.metagraph", "connection"): "SubstrateInterface",
+    ("chain.chain_utils", "keypair"): "Keypair",
     ("chain.interface", "connection"): "TIMEOUT Block Call ChainValue ExtrinsicReceipt QueryMapResult SignedExtrinsic "
     "StorageKey",
-    ("chain.results", "connection.results"): "ChainValue QueryMapResult StorageKey as_builtin storage_value",
-    ("chain.receipts", "connection.receipts"): "ExtrinsicReceipt",
     ("chain.chain_utils", "connection"): "get_block_time",
     ("chain.chain_utils", "stake"): "add_stake get_stake move_stake remove_stake",
     ("chain.chain_utils", "subnets"): "get_hyperparameters get_netuids",
     ("chain.chain_utils", "wallet"): "get_coldkeypub_file_path get_hotkey_file_path load_coldkeypub_keypair "
     "load_hotkey_keypair",
-    ("chain.commitments", "commitments"): "get_raw_commitment publish_raw_commitment query_commitment set_commitment",
+    ("chain.commitments", "commitments"): "get_raw_commitment logger publish_raw_commitment query_commitment "
+    "set_commitment",
     ("chain.models", "commitments"): "CommitmentDataField CommitmentDataFieldType CommitmentQuery RawCommitmentQuery",
     ("validator.handshake", "auth"): "connect connect_async",
     ("sidecar", "models"): "Author Axon Event MatrixRow Metagraph Neuron Status Submission ValueProof",
@@ -49,7 +49,7 @@ def test_old_path_gives_the_same_objects(old: str, own: str) -> None:
         assert not FIBER_PATH.match(getattr(found, "__module__", ""))
 
 
-def test_matrix_of_the_sidecar_keeps_its_old_name() -> None:
+def test_pickles_find_the_matrix_of_the_sidecar() -> None:
     assert sidecar.Matrix is models.RawMatrix
 
 
@@ -58,8 +58,6 @@ def test_matrix_of_the_sidecar_keeps_its_old_name() -> None:
     [
         ("chain.interface", connection.Block(1, "0x00")),
         ("chain.interface", connection.SubstrateInterface("ws://127.0.0.1:1", connect=False)),
-        ("chain.results", [as_builtin(value) for value in (1, "text", [1], {"key": 1})]),
-        ("chain.receipts", _Event(("System", "Remarked", {}))),
         ("sidecar", models.MatrixRow(uid=0, values=[models.MatrixValue(uid=1, value=2)])),
     ],
 )

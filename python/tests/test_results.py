@@ -17,8 +17,8 @@ import pytest
 
 from mycelium import Keypair
 from mycelium.chain.fetch_nodes import _ss58_encode
-from mycelium.chain.results import as_builtin
 from mycelium.connection import ChainValue, SubstrateInterface, _from_json, get_substrate
+from mycelium.connection.results import as_builtin
 from mycelium.errors import ArgumentError, ChainError, ExtrinsicError
 from mycelium_devchain import Devchain
 from processes import ALICE, BOB, CHARLIE, DAVE, EVE, FERDIE

@@ -22,8 +22,9 @@ from mycelium.chain.chain_utils import load_hotkey_keypair
 from mycelium.chain.interface import get_substrate
 from mycelium.chain.metagraph import get_metagraph
 from mycelium.errors import ArgumentError, ScoresError, StoreConnectionError
+from mycelium.models import Metagraph
 from mycelium.scores import ScoreTable, proportional, share_for_uid, softmax, top_k
-from mycelium.sidecar import Metagraph, Sidecar
+from mycelium.sidecar import Sidecar
 from mycelium.store import Store
 from mycelium.validator.client import ValidatorClient
 from processes import (

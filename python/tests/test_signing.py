@@ -10,7 +10,8 @@ import mycelium
 from mycelium.chain.chain_utils import load_hotkey_keypair
 from mycelium.chain.interface import get_substrate
 from mycelium.errors import SidecarError, SignerError, WalletError
-from mycelium.sidecar import NewBlock, RegistrySnapshot, Sidecar
+from mycelium.models import NewBlock, RegistrySnapshot
+from mycelium.sidecar import Sidecar
 from processes import ALICE, BOB, CHARLIE, GENESIS, Devchain, SidecarProcess, network_config, until
 
 

@@ -19,7 +19,7 @@ from fastapi.testclient import TestClient
 from mycelium import Keypair, SubstrateInterface, auth
 from mycelium.chain import metagraph
 from mycelium.miner.server import synchronised
-from mycelium.sidecar import Metagraph
+from mycelium.models import Metagraph
 from mycelium.validator.client import ValidatorClient
 from mycelium_devchain import Devchain, DevchainError
 from processes import free_port, until

@@ -23,7 +23,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from mycelium import aio
 from mycelium.errors import ArgumentError, SidecarError, StoreConnectionError, StoreError, StoreTimeoutError
-from mycelium.sidecar import Author, Consensus, Sidecar
+from mycelium.models import Author, Consensus
+from mycelium.sidecar import Sidecar
 from mycelium.store import Compare, Delete, Event, Get, Put, Store
 from processes import ALICE, BOB, DEADLINE_S, assert_interruptible, program, until
 from snippets import STORE, blocks

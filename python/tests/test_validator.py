@@ -13,7 +13,7 @@ import pytest
 
 from mycelium import Keypair, SubstrateInterface
 from mycelium.errors import ArgumentError, NotRegisteredError
-from mycelium.sidecar import Metagraph
+from mycelium.models import Metagraph
 from mycelium.validator.client import ValidatorClient
 from mycelium.validator.validator_client import Scores
 from mycelium_devchain import Devchain

@@ -21,7 +21,8 @@ from mycelium.errors import (
     SignerError,
 )
 from mycelium.keypair import Keypair, KeypairType
-from mycelium.sidecar import _SUBMISSION_TIMEOUT, Neuron, Sidecar, Submission, Wait
+from mycelium.models import Neuron, Submission
+from mycelium.sidecar import _SUBMISSION_TIMEOUT, Sidecar, Wait
 
 # The sidecar puts messages of this domain into `<Bytes>` and `</Bytes>`, which `Keypair.verify` and Fiber accept.
 _MESSAGES = "bytes"

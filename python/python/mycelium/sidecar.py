@@ -3,7 +3,6 @@
 The results are the classes of `mycelium.models`.
 """
 
-# ruff: noqa: F401
 import contextlib
 import json
 import operator
@@ -13,17 +12,15 @@ import uuid
 from base64 import b64encode
 from collections.abc import Iterable, Iterator, Mapping
 from numbers import Number
-from typing import TYPE_CHECKING, Literal, SupportsIndex, TypeVar
+from typing import Literal, SupportsIndex, TypeVar
 from urllib.parse import quote
 
 from pydantic import Field, ValidationError
 
 from mycelium import _arguments, _pod, _scores
-from mycelium._conversions import MatrixConversions, NeuronTable
 from mycelium._native import SidecarClient
 from mycelium.errors import ArgumentError, SidecarError, SidecarUnavailableError
-from mycelium.keypair import KeypairType
-from mycelium.models import *  # noqa: F403  # Programs import the models from here too.
+from mycelium.models import *  # noqa: F403  # Stored pickles name the models under this module.
 from mycelium.models import (
     Access,
     Author,
@@ -51,11 +48,8 @@ from mycelium.models import (
     _Response,
 )
 
-# Programs and pickles use this name. Type checkers need the assignment, and griffe needs the import.
-if TYPE_CHECKING:
-    Matrix = RawMatrix
-else:
-    from mycelium.models import RawMatrix as Matrix
+# Stored pickles use this name.
+Matrix = RawMatrix
 
 _Body = TypeVar("_Body", bound="_Response")
 

@@ -62,7 +62,7 @@ def new_nonce() -> str:
 def allow(scope: Scope, key: Key, nonce: str, *, errors: bool = False) -> None:
     """Let `SealResponses` encrypt the response if the sender has requested that.
 
-    `errors` includes the statuses from 400. Earlier senders cannot decrypt those.
+    `errors` includes the statuses from 400. Without it, those responses are not encrypted, as in Fiber.
     """
     if nonce.endswith(SUFFIX) and _SCOPE_KEY in scope:
         scope[_SCOPE_KEY][:] = [(key, nonce, errors)]

@@ -1,24 +1,20 @@
 """Fiber's helpers for wallets, signatures and storage values."""
 
-# ruff: noqa: F401
 from typing import Any
 
 from mycelium import _arguments
-from mycelium._native import SecretKey
-from mycelium._pod import socket_of_pod
 from mycelium.chain import interface
 from mycelium.chain.interface import get_substrate
 from mycelium.chain.post_ip_to_chain import post_node_ip_to_chain
 from mycelium.chain.signatures import sign_message, verify_signature
 from mycelium.connection import (
-    ExtrinsicReceipt,
     HasUrl,
     SubstrateInterface,
     get_block_time,
     own_connection,
 )
-from mycelium.errors import ArgumentError, MyceliumError, SubnetNotFoundError, WalletError
-from mycelium.keypair import ColdWallet, Keypair, KeypairLike, coldkey_of
+from mycelium.errors import MyceliumError
+from mycelium.keypair import Keypair as Keypair  # noqa: PLC0414  # Fiber's module has this name too.
 from mycelium.stake import add_stake, get_stake, move_stake, remove_stake
 from mycelium.subnets import get_hyperparameters, get_netuids
 from mycelium.wallet import get_coldkeypub_file_path, get_hotkey_file_path, load_coldkeypub_keypair, load_hotkey_keypair

@@ -1,39 +1,30 @@
 """Reads the nodes of a subnet, as Fiber does."""
 
-# ruff: noqa: F401
 from collections.abc import Iterable, Sequence
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, cast
 
 from mycelium import _arguments, _pod
 from mycelium._native import decode_address, encode_address
-from mycelium.chain import interface
 from mycelium.chain.interface import get_substrate
 from mycelium.connection import HasUrl, SubstrateInterface, own_connection
-from mycelium.errors import ArgumentError, SubnetNotFoundError
 
 if TYPE_CHECKING:
     from mycelium._native import _NodeFields
     from mycelium.chain.models import Node
-    from mycelium.metagraph import get_neurons, read_metagraph
+    from mycelium.metagraph import get_neurons
 
 __all__ = ["HasUrl", "get_neurons", "get_nodes_for_netuid", "get_substrate"]
 
 _GET_SUBSTRATE = get_substrate
 
 # Models take time to load, and most programs read nodes only.
-_MODULES = {
-    "Node": "mycelium.chain.models",
-    "get_neurons": "mycelium.metagraph",
-    "read_metagraph": "mycelium.metagraph",
-}
-
 if not TYPE_CHECKING:
 
     def __getattr__(name: str) -> Any:  # noqa: ANN401
-        if name not in _MODULES:
+        if name != "get_neurons":
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        return getattr(import_module(_MODULES[name]), name)
+        return import_module("mycelium.metagraph").get_neurons
 
 
 def get_nodes_for_netuid(substrate: HasUrl, netuid: int | str, block: int | None = None) -> "list[Node]":

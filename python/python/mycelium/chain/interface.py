@@ -1,13 +1,10 @@
 """Fiber's path of `mycelium.connection`. Its connections return `None` for a missing entry, as Fiber's do."""
 
-# ruff: noqa: F401
 from collections.abc import Iterable, Sequence
 from typing import Any
 
 from mycelium import connection, constants
-from mycelium._native import ChainClient
-from mycelium._pod import in_pod, shown_address
-from mycelium._turns import turn_of_call
+from mycelium._pod import in_pod
 from mycelium.connection import (
     TIMEOUT,
     Block,
@@ -17,13 +14,9 @@ from mycelium.connection import (
     QueryMapResult,
     SignedExtrinsic,
     StorageKey,
-    _reopen,  # Pickles name this function.
+    _reopen,  # noqa: F401  # Stored pickles name this function.
 )
 from mycelium.connection import _get_chain_endpoint as _get_chain_endpoint  # noqa: PLC0414
-from mycelium.connection._following import read_each
-from mycelium.connection.results import as_builtin, storage_value
-from mycelium.errors import ArgumentError, ChainError, ExtrinsicError
-from mycelium.keypair import KeypairLike, Wallet, hotkey_of, sign
 
 __all__ = [
     "TIMEOUT",

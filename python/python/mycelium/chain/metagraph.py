@@ -1,6 +1,5 @@
 """Fiber's `Metagraph`, which keeps the nodes of a subnet current. The other names are those of `mycelium.metagraph`."""
 
-# ruff: noqa: F401
 import json
 import logging
 import threading
@@ -9,13 +8,13 @@ from pathlib import Path
 
 from pydantic import BaseModel
 
-from mycelium import _arguments, constants, sidecar
+from mycelium import _arguments, constants
 from mycelium._conversions import NeuronTable
 from mycelium.chain.fetch_nodes import get_nodes_for_netuid
 from mycelium.chain.models import Node
-from mycelium.connection import HasUrl, SubstrateInterface, own_connection
-from mycelium.connection._following import read_each
-from mycelium.errors import ArgumentError, ChainError, MyceliumError, SubnetNotFoundError
+from mycelium.connection import HasUrl
+from mycelium.connection import SubstrateInterface as SubstrateInterface  # noqa: PLC0414  # As in Fiber's module.
+from mycelium.errors import ArgumentError, MyceliumError
 from mycelium.metagraph import (
     Performance,
     Statistics,
@@ -23,7 +22,6 @@ from mycelium.metagraph import (
     get_metagraph,
     get_metagraphs,
     get_performance,
-    read_metagraph,
     statistics,
     validators,
 )
@@ -43,9 +41,6 @@ __all__ = [
 ]
 
 logger = logging.getLogger("mycelium.metagraph")
-
-# Start of the message of an error with the reason `StateDiscarded`.
-PRUNED = "the node no longer has the state"
 
 # Seconds between two synchronisations.
 _INTERVAL = 300.0

@@ -1,6 +1,5 @@
 """Publishes the address of a miner on the chain, as Fiber does."""
 
-# ruff: noqa: F401
 import logging
 from functools import partial
 
@@ -8,8 +7,7 @@ from mycelium import _arguments
 from mycelium._axon import *  # noqa: F403
 from mycelium._axon import _publish_axon
 from mycelium._outcome import succeeds
-from mycelium.connection import HasUrl, own_connection
-from mycelium.errors import ArgumentError
+from mycelium.connection import HasUrl
 from mycelium.keypair import KeypairLike, Wallet
 
 logger = logging.getLogger("mycelium.axon")

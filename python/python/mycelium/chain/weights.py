@@ -1,37 +1,18 @@
 """Fiber's functions for weights. The other names are those of `mycelium.weights`."""
 
-# ruff: noqa: F401
 import warnings
 from collections.abc import Sequence
 
-from mycelium import _arguments, constants
-from mycelium._conversions import MatrixConversions
-from mycelium._pod_keypair import PodKeypair, public_error
-from mycelium._weights_record import WeightsRecord
+from mycelium import _arguments
 from mycelium.chain.chain_utils import query_substrate
-from mycelium.connection import HasUrl, StorageKey, SubstrateInterface, own_connection
+from mycelium.connection import HasUrl, own_connection
+from mycelium.connection import SubstrateInterface as SubstrateInterface  # noqa: PLC0414  # As in Fiber's module.
 from mycelium.errors import (
     ArgumentError,
-    ChainConnectionError,
-    ChainError,
-    ChainTimeoutError,
     ExtrinsicError,
-    InsufficientStakeError,
-    InvalidWeightsError,
     MyceliumError,
-    NotRegisteredError,
-    NoValidatorPermitError,
-    OutcomeUnknownError,
-    SidecarError,
-    SignerError,
-    SubnetNotFoundError,
-    WeightsError,
-    WeightsTooSoonError,
-    WeightsVersionError,
 )
-from mycelium.keypair import KeypairLike, Wallet, hotkey_of, sign
-from mycelium.metagraph import read_metagraph
-from mycelium.models import Neuron
+from mycelium.keypair import KeypairLike, Wallet
 from mycelium.weights import *  # noqa: F403
 from mycelium.weights import Wait, _no_subnet, logger, set_weights
 from mycelium.weights import _normalize_and_quantize_weights as _normalize_and_quantize_weights  # noqa: PLC0414
