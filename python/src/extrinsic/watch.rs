@@ -3,7 +3,6 @@
 //! Transaction pools replace and drop extrinsics without notice. This module therefore asks the chain's runtime, at a
 //! finalised block, whether the extrinsic is dead.
 
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use serde_json::json;
@@ -80,7 +79,7 @@ impl Watch {
         if finalized.number <= self.best.number {
             return Ok(None);
         }
-        let (extrinsic, at) = (to_hex(&self.extrinsic), finalized.hash.to_string());
+        let (extrinsic, at) = (hex::encode(&self.extrinsic), finalized.hash.to_string());
         let arguments = format!("0x{EXTERNAL}{extrinsic}{}", at.trim_start_matches("0x"));
         let validation = [json!("TaggedTransactionQueue_validate_transaction"), json!(arguments), json!(at)];
         let validity = self.connection.call("state_call", &validation).await?;
@@ -100,11 +99,4 @@ impl Watch {
         }
         Ok(Some(end))
     }
-}
-
-fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }

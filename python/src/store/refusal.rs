@@ -1,7 +1,7 @@
 //! Classifies the store's errors for `StoreError.kind`.
 //!
 //! etcd's API has no field for this, and several causes share one gRPC code. So, like etcd's own clients, this module
-//! compares the message. That also works with etcd itself, and with the sidecars of earlier releases.
+//! compares the message. That also works with etcd itself.
 
 /// Why the store refused a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
