@@ -26,7 +26,7 @@ use self::{
 };
 use crate::{
     command,
-    layout::{Layout, keep_only},
+    layout::{Layout, keep_only, scratch_beside},
     packages,
     progress::{Step, megabytes},
     sha256_hex,
@@ -251,7 +251,7 @@ fn installed_wheel(step: &Step, layout: &Layout, wheel: &Path, python_version: &
     if cached.exists() {
         return Layer::read(&cached);
     }
-    let folder = layout.image_cache().join(format!("wheel-{key}.{}", std::process::id()));
+    let folder = scratch_beside(&cached)?;
     let mut pip = Command::new(layout.python()?);
     pip.args([
         "-m",
@@ -263,25 +263,22 @@ fn installed_wheel(step: &Step, layout: &Layout, wheel: &Path, python_version: &
         "--no-input",
         "--target",
     ])
-    .arg(&folder)
+    .arg(folder.path())
     .args(["--implementation", "cp", "--only-binary=:all:", "--python-version", python_version])
     .args(platforms().iter().flat_map(|platform| ["--platform", platform]).collect::<Vec<_>>())
     .arg(wheel);
     step.say("installing the wheel");
-    let installed = command::run(&mut pip).context("cannot install the wheel for the example image").and_then(|_| {
-        let mut files = Files::default();
-        files.add_tree(&folder, "usr/lib/python3/dist-packages")?;
-        // `direct_url.json` contains the path of the wheel, and `RECORD` contains the hash of `direct_url.json`. With
-        // these files, the layer would be different in each checkout.
-        for path in files.below("usr/lib/python3/dist-packages") {
-            if path.ends_with(".dist-info/RECORD") || path.ends_with(".dist-info/direct_url.json") {
-                files.take(&path);
-            }
+    command::run(&mut pip).context("cannot install the wheel for the example image")?;
+    let mut files = Files::default();
+    files.add_tree(folder.path(), "usr/lib/python3/dist-packages")?;
+    // `direct_url.json` contains the path of the wheel, and `RECORD` contains the hash of `direct_url.json`. With
+    // these files, the layer would be different in each checkout.
+    for path in files.below("usr/lib/python3/dist-packages") {
+        if path.ends_with(".dist-info/RECORD") || path.ends_with(".dist-info/direct_url.json") {
+            files.take(&path);
         }
-        files.into_layer()
-    });
-    let _ = fs::remove_dir_all(&folder);
-    let layer = installed?;
+    }
+    let layer = files.into_layer()?;
     layer.write(&cached)?;
     keep_only(&layout.image_cache(), "wheel-", &cached)?;
     Ok(layer)

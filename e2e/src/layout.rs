@@ -9,6 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
+use tempfile::TempDir;
 
 /// Length of the longest socket path after the cluster's directory. Linux allows 107 bytes for the whole path.
 const SOCKET_TAIL_BYTES: usize = "/run/mycelium-99/containerd.sock.ttrpc".len();
@@ -207,6 +208,14 @@ pub fn write_file(path: &Path, content: &[u8], mode: u32) -> Result<bool> {
         .and_then(|()| fs::rename(&draft, path));
     written.with_context(|| format!("cannot write `{}`", path.display()))?;
     Ok(true)
+}
+
+/// A temporary directory beside a cache entry. Its name starts with the entry's, so that [`keep_only`] also removes the
+/// directory of a killed run.
+pub(crate) fn scratch_beside(entry: &Path) -> Result<TempDir> {
+    let (cache, name) = entry.parent().zip(entry.file_name()).context("the cache entry has no name")?;
+    fs::create_dir_all(cache).with_context(|| format!("cannot create `{}`", cache.display()))?;
+    TempDir::with_prefix_in(name, cache).with_context(|| format!("cannot write to `{}`", cache.display()))
 }
 
 /// Removes all entries whose names start with `prefix`, except `keep`. Older versions in a cache are never used again.

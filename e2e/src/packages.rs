@@ -1,10 +1,6 @@
 //! Finds the programs that a local cluster needs, and installs their Debian packages.
 
-use std::{
-    env, fs,
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::{env, fs, path::PathBuf, process::Command};
 
 use anyhow::{Context as _, Result, bail};
 
@@ -61,18 +57,13 @@ pub fn ensure(step: &Step) -> Result<()> {
 
 /// Searches PATH for a program, and also the system directories such as `/usr/sbin`, which are not in every PATH.
 pub fn find(program: &str) -> Option<PathBuf> {
-    if program.starts_with('/') {
-        return Some(PathBuf::from(program)).filter(|path| path.exists());
-    }
     let path = env::var_os("PATH").unwrap_or_default();
     let folders = env::split_paths(&path).chain(["/usr/sbin", "/usr/bin", "/sbin", "/bin"].map(PathBuf::from));
     find_in(program, folders)
 }
 
 fn find_in(program: &str, folders: impl Iterator<Item = PathBuf>) -> Option<PathBuf> {
-    use std::os::unix::fs::PermissionsExt as _;
-    let runs = |path: &Path| path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0);
-    folders.map(|folder| folder.join(program)).find(|path| runs(path))
+    which::which_in(program, env::join_paths(folders).ok(), "/").ok()
 }
 
 /// Programs that moved to a package of their own in Debian 13, with that package.

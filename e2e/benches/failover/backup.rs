@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use e2e::bench::chain::peak_mb;
 use e2e::bench::{Baseline, Good, Measured};
 use serde_json::json;
 
@@ -29,10 +30,9 @@ fn megabytes() -> f64 {
         if !words.contains("\0backup\0all\0") && !words.contains("\0state\0export\0") {
             return None;
         }
-        let status = fs::read_to_string(process.path().join("status")).ok()?;
-        status.split_once("VmHWM:")?.1.split_whitespace().next()?.parse::<f64>().ok()
+        peak_mb(process.file_name().to_str()?.parse().ok()?).ok()
     };
-    fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(of_process).sum::<f64>() * 1024.0 / 1e6
+    fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(of_process).sum()
 }
 
 /// Seconds and megabytes.

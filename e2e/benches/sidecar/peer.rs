@@ -12,6 +12,8 @@ use async_trait::async_trait;
 use e2e::bench::{Baseline, Good, Measured, median};
 use futures::FutureExt;
 use http::{HeaderMap, HeaderName, HeaderValue};
+use procfs_core::FromRead as _;
+use procfs_core::process::Schedstat;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use schnorrkel::{ExpansionMode, Keypair, MiniSecretKey};
@@ -79,8 +81,7 @@ pub(crate) fn verification() -> anyhow::Result<Vec<Measured>> {
 /// CPU time of this thread in seconds. Other programs on the machine do not affect it.
 #[expect(clippy::cast_precision_loss, reason = "nanoseconds of a short bench")]
 fn cpu_s() -> f64 {
-    let stat = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
-    stat.split_whitespace().next().unwrap().parse::<u64>().unwrap() as f64 / 1e9
+    Schedstat::from_file("/proc/thread-self/schedstat").unwrap().sum_exec_runtime as f64 / 1e9
 }
 
 #[expect(clippy::cast_precision_loss, reason = "counts are small")]

@@ -11,10 +11,12 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use e2e::bench::chain::Chain;
+use e2e::bench::chain::{Chain, peak_mb};
 use e2e::bench::{Baseline, Good, Measured};
 use e2e::cluster::store::HOTKEYS;
 use futures::future::join_all;
+use procfs_core::FromRead as _;
+use procfs_core::process::Schedstat;
 use rustix::process::{Pid, Signal, kill_process, setpriority_process};
 use serde_json::json;
 use sidecar_etcd_api::etcdserverpb::kv_client::KvClient;
@@ -135,8 +137,8 @@ fn longest_wait(group: &Group) -> anyhow::Result<Duration> {
     for member in &group.members {
         for thread in std::fs::read_dir(format!("/proc/{}/task", member.pid()))? {
             // A thread can end meanwhile.
-            let Ok(times) = std::fs::read_to_string(thread?.path().join("schedstat")) else { continue };
-            longest = longest.max(times.split(' ').nth(1).context("schedstat has no waiting time")?.parse()?);
+            let Ok(times) = Schedstat::from_file(thread?.path().join("schedstat")) else { continue };
+            longest = longest.max(times.run_delay);
         }
     }
     Ok(Duration::from_nanos(longest))
@@ -179,13 +181,6 @@ async fn put_times(url: String, put: PutRequest, pause: Duration, duration: Dura
         sleep(pause).await;
     }
     Ok(times)
-}
-
-/// The most resident memory that a process has had.
-fn peak_mb(pid: u32) -> anyhow::Result<f64> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).context("a member has ended")?;
-    Ok(line.trim().trim_end_matches(" kB").parse::<f64>()? * 1024.0 / 1e6)
 }
 
 fn seed(number: u16) -> [u8; 32] {

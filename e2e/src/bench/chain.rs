@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context as _, ensure};
+use procfs_core::FromRead as _;
+use procfs_core::process::{Stat, Status};
 use serde_json::{Value, json};
 
 /// Netuid of the subnet in [`genesis`].
@@ -145,22 +147,27 @@ pub fn http(address: &str, method: &str, path: &str, body: &str) -> anyhow::Resu
 
 /// Resident memory of a process in megabytes.
 pub fn rss_mb(pid: u32) -> anyhow::Result<f64> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS")?;
-    let kib: f64 = line.trim().trim_end_matches(" kB").parse()?;
-    Ok(kib * 1024.0 / 1e6)
+    let status = Status::from_file(format!("/proc/{pid}/status"))?;
+    Ok(megabytes(status.vmrss.context("the process has ended")?))
+}
+
+/// The most resident memory that a process has had, in megabytes.
+pub fn peak_mb(pid: u32) -> anyhow::Result<f64> {
+    let status = Status::from_file(format!("/proc/{pid}/status"))?;
+    Ok(megabytes(status.vmhwm.context("the process has ended")?))
+}
+
+#[expect(clippy::cast_precision_loss, reason = "memory sizes are far below 2^52 KiB")]
+fn megabytes(kibibytes: u64) -> f64 {
+    kibibytes as f64 * 1024.0 / 1e6
 }
 
 /// CPU time of a process since its start, in seconds.
 pub fn cpu_s(pid: u32) -> anyhow::Result<f64> {
     /// Clock ticks per second, which is the same on all supported platforms.
     const TICKS_PER_SECOND: f64 = 100.0;
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    // The process name in parentheses may contain spaces. User and system time are fields 14 and 15 of the line.
-    let (_, fields) = stat.rsplit_once(')').context("no name in stat")?;
-    let mut times = fields.split_whitespace().skip(11).take(2).map(str::parse::<f64>);
-    let (user, system) = (times.next().context("no user time")??, times.next().context("no system time")??);
-    Ok((user + system) / TICKS_PER_SECOND)
+    let stat = Stat::from_file(format!("/proc/{pid}/stat"))?;
+    Ok(f64::from(u32::try_from(stat.utime + stat.stime)?) / TICKS_PER_SECOND)
 }
 
 #[cfg(test)]

@@ -17,6 +17,10 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
+use procfs_core::{
+    FromRead as _,
+    process::{Stat, Status},
+};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -186,7 +190,7 @@ impl Registry {
         let identity = daemon.identity()?;
         let child = command.spawn().with_context(|| format!("cannot start `{}`", command::line(&command)))?;
         let pid = i32::try_from(child.id()).context("process id out of range")?;
-        let start_ticks = stat(pid).map_or(0, |stat| stat.start_ticks);
+        let start_ticks = stat(pid).map_or(0, |stat| stat.starttime);
         let record = Record { pid, start_ticks, boot_id: boot_id(), identity };
         layout::write_file(&self.record_file(&daemon.name), &serde_json::to_vec(&record)?, 0o644)?;
         Ok(())
@@ -274,15 +278,8 @@ impl Registry {
 impl Record {
     fn is_alive(&self) -> bool {
         self.boot_id == boot_id()
-            && stat(self.pid).is_some_and(|stat| stat.start_ticks == self.start_ticks && !stat.dead)
+            && stat(self.pid).is_some_and(|stat| stat.starttime == self.start_ticks && !is_dead(&stat))
     }
-}
-
-struct Stat {
-    start_ticks: u64,
-    dead: bool,
-    /// Size of the environment. `None` during an `exec`.
-    environment_bytes: Option<u64>,
 }
 
 /// The variables of a process, each with a zero byte at its end. Empty if the process is gone, or belongs to another user.
@@ -291,7 +288,7 @@ fn environment(pid: i32) -> Vec<u8> {
     let begun = Instant::now();
     loop {
         let Ok(variables) = fs::read(format!("/proc/{pid}/environ")) else { return Vec::new() };
-        let is_whole = stat(pid).is_none_or(|stat| stat.environment_bytes == Some(variables.len() as u64));
+        let is_whole = stat(pid).is_none_or(|stat| environment_bytes(&stat) == Some(variables.len() as u64));
         if is_whole || begun.elapsed() > EXEC_MAX {
             return variables;
         }
@@ -300,20 +297,20 @@ fn environment(pid: i32) -> Vec<u8> {
 }
 
 fn stat(pid: i32) -> Option<Stat> {
-    parse_stat(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
+    Stat::from_file(format!("/proc/{pid}/stat")).ok()
 }
 
-fn parse_stat(text: &str) -> Option<Stat> {
-    // The second field is the process name in parentheses. The name may contain spaces and parentheses.
-    let fields: Vec<&str> = text.rsplit_once(')')?.1.split_whitespace().collect();
-    let dead = matches!(*fields.first()?, "Z" | "X");
-    // The fields are numbered as in proc_pid_stat(5).
-    let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
-    let (memory_bytes, code_address) = (field(23)?, field(26)?);
+fn is_dead(stat: &Stat) -> bool {
+    matches!(stat.state, 'Z' | 'X')
+}
+
+/// Size of the environment. `None` during an `exec`.
+fn environment_bytes(stat: &Stat) -> Option<u64> {
     // An `exec` sets the address of the code after it has copied the environment. Kernel threads have no memory.
-    let is_in_exec = memory_bytes > 0 && code_address == 0;
-    let environment_bytes = if is_in_exec { None } else { Some(field(51)?.saturating_sub(field(50)?)) };
-    Some(Stat { start_ticks: field(22)?, dead, environment_bytes })
+    if stat.vsize > 0 && stat.startcode == 0 {
+        return None;
+    }
+    Some(stat.env_end?.saturating_sub(stat.env_start?))
 }
 
 /// Id of the current boot. Processes of an earlier boot no longer exist.
@@ -338,7 +335,7 @@ pub fn signal(pid: i32, signal: Signal) {
 pub fn wait_gone(pids: &[i32], patience: Duration) -> bool {
     let begun = Instant::now();
     loop {
-        if pids.iter().all(|pid| stat(*pid).is_none_or(|stat| stat.dead)) {
+        if pids.iter().all(|pid| stat(*pid).is_none_or(|stat| is_dead(&stat))) {
             return true;
         }
         if begun.elapsed() > patience {
@@ -350,9 +347,8 @@ pub fn wait_gone(pids: &[i32], patience: Duration) -> bool {
 
 /// Resident memory of a process in bytes, including shared pages.
 pub fn resident_bytes(pid: i32) -> Option<u64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    line.trim().trim_end_matches("kB").trim().parse::<u64>().ok().map(|kilobytes| kilobytes * 1024)
+    let status = Status::from_file(format!("/proc/{pid}/status")).ok()?;
+    Some(status.vmrss? * 1024)
 }
 
 /// Removes a file if it exists.
@@ -379,21 +375,11 @@ mod tests {
     }
 
     #[test]
-    fn parentheses_in_a_process_name_are_parsed() {
-        let text = "12 (a) b (c)) S 1 12 12 0 -1 4194560 1 0 0 0 0 0 0 0 20 0 1 0 777 4096 2 0 64 96 \
-                    0 0 0 0 0 0 0 0 0 0 17 0 0 0 0 0 0 0 0 0 0 0 500 530 0";
-        let stat = parse_stat(text).unwrap();
-        assert_eq!((stat.start_ticks, stat.dead, stat.environment_bytes), (777, false, Some(30)));
-        assert!(parse_stat(&text.replace(") S", ") Z")).unwrap().dead);
-        assert!(parse_stat("no brackets").is_none());
-    }
-
-    #[test]
     fn reused_process_id_does_not_count_as_running() {
         let folder = tempfile::tempdir().unwrap();
         let registry = registry(folder.path());
         let own = i32::try_from(std::process::id()).unwrap();
-        let ticks = stat(own).unwrap().start_ticks;
+        let ticks = stat(own).unwrap().starttime;
         let record = |start_ticks, boot_id: &str| {
             let record = Record { pid: own, start_ticks, boot_id: boot_id.to_owned(), identity: String::new() };
             layout::write_file(&registry.record_file("x"), &serde_json::to_vec(&record).unwrap(), 0o644).unwrap();

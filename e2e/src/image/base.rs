@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, bail};
 use super::layer::{Files, Layer, MERGED, USER};
 use crate::{
     command,
-    layout::{Layout, keep_only},
+    layout::{Layout, keep_only, scratch_beside},
     packages,
     progress::Step,
     sha256_hex,
@@ -75,10 +75,9 @@ fn key(release: &str) -> Result<String> {
 }
 
 fn create(step: &Step, folder: &Path) -> Result<()> {
-    let fetched = folder.with_extension(format!("packages-{}", std::process::id()));
-    let result = fetch(step, &[&BASE[..], &PYTHON].concat(), &fetched).and_then(|()| unpack(step, &fetched, folder));
-    let _ = fs::remove_dir_all(&fetched);
-    result
+    let fetched = scratch_beside(folder)?;
+    fetch(step, &[&BASE[..], &PYTHON].concat(), fetched.path())?;
+    unpack(step, fetched.path(), folder)
 }
 
 /// Files of further packages and their dependencies, for a layer above the base. `scratch` gets the downloads.

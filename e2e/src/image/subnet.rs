@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     command,
-    layout::{Layout, keep_only},
+    layout::{Layout, keep_only, scratch_beside},
     packages,
     progress::Step,
     sha256_hex,
@@ -168,10 +168,8 @@ impl SubnetImage {
         if path.exists() {
             return Layer::read(&path);
         }
-        let scratch = path.with_extension(std::process::id().to_string());
-        let files = create(&scratch);
-        let _ = fs::remove_dir_all(&scratch);
-        let layer = files?.into_layer()?;
+        let scratch = scratch_beside(&path)?;
+        let layer = create(scratch.path())?.into_layer()?;
         layer.write(&path)?;
         keep_only(&layout.image_cache(), &prefix, &path)?;
         Ok(layer)
