@@ -135,14 +135,6 @@ pub fn weights_age(neuron: &NeuronStatus, now: Timestamp) -> Option<(u64, u64)> 
     Some((seconds, neuron.weights_age_blocks?.max(seconds / BLOCK_SECONDS)))
 }
 
-impl NeuronStatus {
-    /// The age above which the weights are late for any validator. Earlier operator releases wrote only the activity
-    /// cutoff.
-    pub fn weights_age_limit(&self) -> Option<u64> {
-        self.weights_age_limit_blocks.or(self.activity_cutoff_blocks.map(|cutoff| cutoff / 2))
-    }
-}
-
 impl WorkloadStatus {
     /// Returns the condition with the given type.
     pub fn condition(&self, type_: &str) -> Option<&Condition> {
@@ -289,7 +281,7 @@ fn late_weights(workload: &WorkloadStatus, now: Timestamp) -> Option<Problem> {
 
 fn late_at_age(neuron: &NeuronStatus, age: u64) -> Option<Problem> {
     let (last, cutoff) = (neuron.last_weights_block, neuron.activity_cutoff_blocks?);
-    let due = neuron.weights_due_block.unwrap_or(last + neuron.weights_age_limit()?);
+    let due = neuron.weights_due_block.unwrap_or(last + neuron.weights_age_limit_blocks?);
     // The chain only compares the age with the cutoff at the end of an epoch, so weights above a short cutoff can be on time.
     if last + age <= due {
         return None;
@@ -305,8 +297,6 @@ fn late_at_age(neuron: &NeuronStatus, age: u64) -> Option<Problem> {
 
 fn no_own_weights(workload: &WorkloadStatus) -> Option<Problem> {
     workload.condition(c::WEIGHTS_CURRENT).filter(|current| current.status == "True")?;
-    // An operator of an earlier release writes no phase, and does not record the validator's own weights.
-    workload.phase?;
     let message = "the chain has not applied any weights from this validator yet, \
         and those set before it started do not count: if this takes longer than its warm-up plus a reveal, \
         check the validator's log";

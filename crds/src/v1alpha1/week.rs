@@ -102,7 +102,7 @@ pub struct EarningsFall {
 }
 
 impl EarningsFall {
-    /// Time at which the warning ends. Earlier releases did not record it.
+    /// Time at which the warning ends: after a day, unless `until` is set.
     pub fn end(&self) -> Timestamp {
         self.until.as_ref().map_or(self.since.0 + DAY, |until| until.0)
     }

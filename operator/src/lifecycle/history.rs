@@ -118,8 +118,7 @@ impl Update {
         feed::is_source(&self.template)
     }
 
-    /// Reads the updates from a pod's annotation, which contains either a list or, as in earlier releases, a single
-    /// update.
+    /// Reads the updates from a pod's annotation, which contains either a list or a single update.
     pub(super) fn of(pod: &Pod) -> Vec<Self> {
         let Some(text) = pod.annotations().get(labels::UPDATE) else { return Vec::new() };
         if let Ok(list) = serde_json::from_str(text) {
@@ -171,7 +170,7 @@ impl Working {
     pub(super) fn has_container(&self, other: &Container) -> bool {
         let settings = |one: &Container| {
             let mut settings = Container { image: None, image_pull_policy: None, ..one.clone() };
-            // The pods of earlier releases lack this default, which is not a change by the user.
+            // The recorded pod may lack this default, which is not a change by the user.
             raw_sockets::drop_capability(&mut settings);
             settings
         };

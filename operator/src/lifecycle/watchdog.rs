@@ -143,7 +143,7 @@ fn track_weights(status: &mut WatchdogStatus, facts: &Facts<'_>, history: &Histo
         status.applied_block = None;
         return;
     };
-    // The block is missing from a restored status, and from one written by an earlier release.
+    // The block is missing from a restored status.
     if working.proof == Proof::Weights && status.applied_block.is_none() {
         status.applied_block = newest;
     }
@@ -310,8 +310,7 @@ fn sent_weights(facts: &Facts<'_>, newest: Option<u64>) -> Option<u64> {
 
 /// Updates the measured warm-up or weight interval with the weights that were sent in block `sent`.
 fn note_weights(status: &mut WatchdogStatus, facts: &Facts<'_>, metagraph: &Metagraph, sent: u64) {
-    // A status written by an earlier release lacks `sent_block`.
-    let before = status.sent_block.or(status.newest_weights_block).unwrap_or(0);
+    let before = status.sent_block.unwrap_or(0);
     status.sent_block = Some(sent);
     let Some(started) = status.started_block else { return };
     if sent <= before {
@@ -471,7 +470,7 @@ pub(super) fn is_version_refused(facts: &Facts<'_>, status: &WatchdogStatus) -> 
     }
     rejected_commits(facts, status).into_iter().any(|commit| match &commit.reason {
         Some(reason) => reason == "IncorrectWeightVersionKey",
-        // The sidecar could not read the cause, or is too old to report it.
+        // The sidecar could not read the cause.
         None => is_version_key_raised(status),
     })
 }

@@ -87,7 +87,7 @@ fn stored_baseline(week: &WeekStatus) -> Option<Epoch> {
 /// Returns the baseline earnings: the higher of the stored baseline and the level in `rows`. A new baseline is stored
 /// in `week` once there are enough days.
 fn update_baseline(week: &mut WeekStatus, rows: &[Epoch], now: Timestamp) -> Option<Epoch> {
-    // Rows from earlier releases lack the peers' earnings, and would make a burn look like the miner's own loss for a
+    // A stored row may lack the peers' earnings, and would then make a burn look like the miner's own loss for a
     // month.
     let is_usable = |stored: &Epoch| now < stored.time + BASELINE_AGE_MAX && stored.peers_alpha_per_day.is_some();
     let stored = stored_baseline(week).filter(|stored| week.earnings_fall.is_some() || is_usable(stored));

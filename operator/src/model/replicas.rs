@@ -207,7 +207,7 @@ impl Placement {
     }
 
     /// Returns whether the standbys depend on checkpoints. They do not until the active replica has mounted the volume
-    /// that `wallet` implies, because a pod of an earlier release lacks that volume, and saves no checkpoint.
+    /// that `wallet` implies, because a running pod without that volume saves no checkpoint.
     pub(crate) fn has_files_to_copy(&self, workload: &Workload) -> bool {
         let is_used = self.active.program.as_ref().is_some_and(|volume| volume.home.is_some());
         workload.spec.checkpoint().is_some() && (is_used || !workload.spec.is_state_implied)

@@ -45,7 +45,7 @@ pub(super) fn file(network: &Network, group: Option<&NetworkGroupStatus>) -> Net
 
 /// Returns the subnet's registration block, if the network file needs it.
 ///
-/// Sidecars remember their subnet themselves, and sidecars from earlier releases reject this field. It is therefore
+/// Sidecars remember their subnet themselves, so this field is
 /// written only after the netuid has been reused. It first identifies the old subnet, for sidecars on new volumes, and
 /// then the new subnet once the spec accepts it.
 fn subnet_registered_at(network: &Network) -> Option<u64> {
@@ -80,7 +80,7 @@ pub(super) fn store_access(spec: &StoreSpec) -> StoreAccess {
         bindings: spec.bindings.iter().filter_map(binding).collect(),
         deny: spec.deny.iter().filter_map(denial).collect(),
         limits: spec.limits.iter().filter_map(limit).collect(),
-        // Omit default values, because sidecars from earlier releases reject these fields.
+        // The sidecar has the same defaults.
         size_mib: spec.size_mib.filter(|size| *size != SIZE_MIB_DEFAULT),
         retention_blocks: spec.retention_blocks.filter(|blocks| *blocks != RETENTION_BLOCKS_DEFAULT),
     }

@@ -37,7 +37,7 @@ async fn a_reused_netuid_is_a_problem_until_the_spec_accepts_it() {
     assert_eq!(
         reconcile(&chains, &mut network).await,
         ("AsExpected".into(), None),
-        "earlier sidecars refuse the field"
+        "sidecars remember their subnet themselves"
     );
 
     chain.replace_subnet(metagraph(&[(2, 1000)]).neurons);

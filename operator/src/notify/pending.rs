@@ -117,7 +117,7 @@ fn can_weights_wait(status: &WorkloadStatus, now: Timestamp) -> bool {
     }
     let Some(neuron) = &status.neuron else { return false };
     let age = problems::weights_age(neuron, now).map(|(_, blocks)| blocks);
-    age.zip(neuron.weights_age_limit()).is_some_and(|(age, limit)| age <= limit)
+    age.zip(neuron.weights_age_limit_blocks).is_some_and(|(age, limit)| age <= limit)
 }
 
 fn change(status: &WorkloadStatus, now: Timestamp) -> Option<Change> {

@@ -54,8 +54,7 @@ impl PollResult {
     }
 
     /// Returns the sidecar's report on whether a miner serves requests, if the report is about the port in the spec.
-    /// Sidecars and pods from earlier releases send no report, and a running pod keeps its old port when the spec
-    /// changes.
+    /// A running pod keeps its old port when the spec changes.
     pub(crate) fn serving(&self, workload: &Workload) -> Option<&ServingStatus> {
         let verdict = self.body()?.serving.as_ref()?;
         (workload.serves_axon() && i32::from(verdict.port) == workload.spec.axon.program_port()).then_some(verdict)

@@ -1,7 +1,7 @@
 //! The `NetworkPolicy` that keeps other validators and miners away from a pod's private ports, such as a database's.
 //!
 //! Each pod has its own policy, with the pod's name. The policy selects the pod by [`LABEL`], which a pod only receives
-//! when it is created. A pod from an earlier release therefore keeps its traffic until it is replaced.
+//! when it is created. A pod without the label keeps its traffic until it is replaced.
 //!
 //! Policies add up, so this one could admit clients that the chart's or the user's policies exclude. To prevent that,
 //! it opens nothing of its own accord while another ingress policy selects the pod.

@@ -272,7 +272,6 @@ fn gate_args(workload: &Workload) -> Vec<String> {
 
 fn env(workload: &Workload, network: &Network) -> Vec<EnvVar> {
     let set = |name: &str, value: String| EnvVar { name: name.into(), value: Some(value), ..EnvVar::default() };
-    // Use an environment variable, because the spec can select an older sidecar that would reject an unknown flag.
     let mut env = vec![set("MYCELIUM_SETTINGS", format!("{SETTINGS_DIR}/{}", settings::SETTINGS_FILE))];
     if workload.spec.sidecar.ca_bundle.is_some() || network.spec.sidecar.ca_bundle.is_some() {
         env.push(set("SSL_CERT_FILE", format!("{AUTHORITIES_DIR}/{AUTHORITIES_FILE}")));
@@ -291,7 +290,7 @@ fn env(workload: &Workload, network: &Network) -> Vec<EnvVar> {
     if workload.spec.signer.strict_lease {
         env.push(set("MYCELIUM_STRICT_LEASE", "true".into()));
     }
-    // Pods of earlier releases lack this variable, so a new sidecar image does not change what they may sign.
+    // This is a variable of the pod, so that a new sidecar image does not change what a running pod may sign.
     env.push(set("MYCELIUM_PROTECT_FUNDS", "true".into()));
     env.push(field_variable("MYCELIUM_MACHINE", "spec.nodeName"));
     match &workload.spec.axon.gate {

@@ -21,8 +21,7 @@ use crate::model::labels;
 use crate::model::replicas::{self, Replica};
 use crate::model::workload::{Workload, WorkloadKey};
 
-/// The environment variable that passes the replica number to the sidecar. It is not a flag, because older sidecars
-/// would reject an unknown flag.
+/// The environment variable that passes the replica number to the sidecar.
 const REPLICA_ENV: &str = "MYCELIUM_REPLICA";
 /// Name prefix of the ephemeral containers that pull the user's images.
 const PULL_PREFIX: &str = "mycelium-pull-";

@@ -408,7 +408,7 @@ fn permit(neuron: Option<&Neuron>, consensus: EpochConsensus) -> Verdict {
 /// Returns the `VolumeBound` condition, which covers the PVC of `spec.state` and the sidecar's PVC.
 fn volume_bound(observed: &Observed) -> Verdict {
     let mut program_claim = observed.placement.active.program.as_ref().and_then(|volume| volume.claim.as_ref());
-    // A pod of an earlier release lacks the volume that `wallet` implies, so that PVC stays pending until the next pod.
+    // The running pod may lack the volume that `wallet` implies, so that PVC stays pending until the next pod.
     if observed.pod.as_ref().is_some_and(|pod| crate::resources::claim::mounted_by_program(pod).is_none()) {
         program_claim = None;
     }

@@ -73,8 +73,8 @@ pub(super) fn complete(ctx: &Context, workload: &Workload, mut observed: Observe
     observed
 }
 
-/// Returns whether the pod is from a release that only installed exact semantic versions. Upgrading the operator must
-/// not replace such a pod because of a tag like `v1.10`, unless the user asks for or approves that update.
+/// Returns whether the pod only gets exact semantic versions, because it lacks the annotation. Upgrading the operator
+/// must not replace such a pod because of a tag like `v1.10`, unless the user asks for or approves that update.
 fn reads_tags_strictly(workload: &Workload, observed: &Observed) -> bool {
     let Some(pod) = &observed.pod else { return false };
     let needs_approval = workload.spec.updates.as_ref().is_some_and(|updates| updates.require_approval);

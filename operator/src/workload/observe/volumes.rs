@@ -41,7 +41,7 @@ pub(super) fn claim_of(ctx: &Context, workload: &Workload, hotkey: &Hotkey) -> (
 
 /// Returns the name and hotkey of the previous hotkey's PVC if it lacks the hotkey label.
 ///
-/// Earlier releases of the operator created PVCs without that label, so only the status records their hotkey.
+/// If a stored PVC lacks that label, only the status records its hotkey.
 pub(super) fn unlabelled_claim(
     ctx: &Context,
     workload: &Workload,

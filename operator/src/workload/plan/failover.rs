@@ -147,7 +147,7 @@ pub(super) fn record_volumes(replica: &Replica, pod: Option<&Pod>, now: Timestam
     };
     let has_run = mounted_on.is_some() && pod.is_some_and(pod_health::program_has_run);
 
-    // A pod of an earlier release lacks the volume that `wallet` implies.
+    // A pod only gets the volume that `wallet` implies when it is created, so the running one may lack it.
     let mut volumes = vec![&replica.sidecar];
     if pod.is_none_or(|pod| claim::mounted_by_program(pod).is_some()) {
         volumes.extend(&replica.program);
@@ -193,9 +193,7 @@ fn record_kube_node(volume: &Volume, claim: &PersistentVolumeClaim, kube_node: &
     }
 
     let annotations = json!({ labels::MACHINE: kube_node, labels::LAST_RUN_ON: last_run_on });
-    // Also remove a label that earlier releases put on PVCs, because it makes Argo CD prune them.
-    let metadata = json!({ "annotations": annotations, "labels": { labels::INSTANCE: null } });
-    Some(Step::PatchClaim(claim.name_any(), json!({ "metadata": metadata })))
+    Some(Step::PatchClaim(claim.name_any(), json!({ "metadata": { "annotations": annotations } })))
 }
 
 /// Plans for a pod that has started, but whose user container has not run yet. If the pod has moved with its volumes

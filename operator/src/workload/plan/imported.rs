@@ -61,8 +61,8 @@ fn claim_meta(workload: &Workload) -> ObjectMeta {
     meta
 }
 
-/// Returns the step that keeps a PVC from being pruned, if it needs one. Earlier releases of `import` put the PVC into
-/// the manifest, so it looks obsolete as soon as a newer manifest is applied. Values that the user has set are kept.
+/// Returns the step that keeps a PVC from being pruned, if it needs one. A PVC that a manifest has created looks
+/// obsolete as soon as that manifest no longer contains it. Values that the user has set are kept.
 fn protect(workload: &Workload, live: &PersistentVolumeClaim) -> Option<Step> {
     let wanted = claim_meta(workload);
     let mut labels = Map::new();

@@ -71,16 +71,7 @@ pub(super) fn lost_commits(workload: &Workload, observed: &Observed, neuron: Opt
         return Vec::new();
     }
 
-    let reports: &[MechanismStatus] = match observed.sidecar.body() {
-        Some(sidecar) if sidecar.neuron.is_some() => {
-            // A sidecar from an earlier release does not report mechanisms, so a recorded loss would never be cleared.
-            if sidecar.mechanisms.is_empty() {
-                return Vec::new();
-            }
-            &sidecar.mechanisms
-        }
-        _ => &[],
-    };
+    let reports: &[MechanismStatus] = observed.sidecar.body().map_or(&[], |sidecar| &sidecar.mechanisms);
     let is_same_neuron =
         workload.status.netuid == Some(metagraph.netuid.0) && workload.recorded_hotkey() == hotkey(workload, observed);
     let recorded: &[LostCommitStatus] = if is_same_neuron { &workload.status.lost_commits } else { &[] };

@@ -17,12 +17,13 @@ pub(crate) fn validator(age_blocks: u64, unusual: &[(&str, &str, &str)]) -> Work
         )),
         weights_age_blocks: Some(0),
         weights_due_block: Some(720),
+        weights_age_limit_blocks: Some(2500),
         activity_cutoff_blocks: Some(5000),
         ..NeuronStatus::default()
     };
     let status = json!({
         "conditions": unusual.iter().chain(&normal).map(condition).collect::<Value>(),
-        "netuid": 7, "neuron": neuron, "pod": { "name": "validator-a" }, "watchdog": { "intervalBlocks": 360 },
+        "netuid": 7, "neuron": neuron, "pod": { "name": "validator-a" }, "watchdog": { "intervalBlocks": 360, "appliedBlock": 0 },
     });
     let workload = json!({ "kind": "Validator", "metadata": { "name": "a", "namespace": "team" }, "status": status });
     serde_json::from_value(workload).expect("the node is valid")
@@ -62,6 +63,7 @@ fn workload_that_has_not_worked_since_its_start_or_a_rollback_says_so_first() {
     let first = |phase: &str, unusual: &[(&str, &str, &str)]| {
         let mut status = validator(1, unusual).status;
         status.phase = serde_json::from_value(json!(phase)).unwrap();
+        status.watchdog = None;
         rank(&status, true, NOW).remove(0).reason
     };
     let crashes = (c::READY, "False", reason::POD_FAILING);

@@ -446,7 +446,7 @@ fn a_miner_that_answered_must_answer_again() {
     assert_eq!(
         run(None),
         [Effect::Proven(Proof::Axon), Effect::None, Effect::None],
-        "the sidecar of an earlier release has no verdict"
+        "the sidecar has no verdict on this port"
     );
     assert_eq!(
         run(Some(ServingState::Starting)),
@@ -487,11 +487,7 @@ fn the_recorded_digest_returns_if_the_tag_moves_to_a_broken_image() {
     let mut run = Run::new("example/validator:1", Proof::Ready, &json!({}));
     let good = format!("docker.io/example/validator@{DIGEST}");
     run.observed.pod = Some(with_image_id(ready_pod(&run.workload), &good));
-    assert_eq!(
-        run.reconcile_at_block(100),
-        Effect::Proven(Proof::Ready),
-        "the record of an earlier release gets the digest"
-    );
+    assert_eq!(run.reconcile_at_block(100), Effect::Proven(Proof::Ready), "a record without a digest gets it");
     assert_eq!(run.reconcile_at_block(101), Effect::None);
 
     let crashing = aged(ready_pod(&run.workload), 60, false, Some("CrashLoopBackOff"));

@@ -27,13 +27,11 @@ fn with_updates(first: u64, second: u64) -> Observed {
     observed
 }
 
-/// Returns a validator with current weights, and a sidecar whose status has these extra fields. Without any, the status
-/// looks like that of an earlier release.
+/// Returns a validator with current weights, and a sidecar whose status has these extra fields.
 fn with_sidecar(fields: Value) -> Observed {
     let mut body = json!(status_body());
     body["neuron"] = json!(metagraph(&[(1, 1000)]).neurons[0]);
     let object = body.as_object_mut().unwrap();
-    object.remove("mechanisms");
     object.extend(serde_json::from_value::<serde_json::Map<_, _>>(fields).unwrap());
     Observed { sidecar: PollResult::Status(Arc::new(serde_json::from_value(body).unwrap())), ..with_updates(90, 90) }
 }
@@ -97,14 +95,6 @@ fn lost_commit_stays_on_record_until_newer_weights_are_applied() {
     assert_eq!(workload.status.lost_commits[0].reason.as_deref(), Some("DuplicateUids"));
     assert_eq!(reconcile(&mut workload, &with_results(Some(90), None)).0, reason::AS_EXPECTED);
     assert_eq!(workload.status.lost_commits, []);
-}
-
-#[test]
-fn sidecar_of_an_earlier_release_has_no_lost_commits() {
-    let mut workload = validator(|_| {});
-    assert_eq!(reconcile(&mut workload, &with_results(None, Some(70))).0, reason::COMMIT_LOST);
-    let earlier = with_sidecar(json!({"submissions": {"open": 0, "open_since_s": null, "next_reveal_block": null}}));
-    assert_eq!(reconcile(&mut workload, &earlier).0, reason::AS_EXPECTED);
 }
 
 #[test]
