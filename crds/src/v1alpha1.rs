@@ -21,6 +21,7 @@ mod signer;
 pub mod source;
 mod state;
 mod status;
+pub mod support;
 mod updates;
 mod validator;
 mod wallet;

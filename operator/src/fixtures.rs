@@ -93,7 +93,7 @@ pub(crate) fn group_report(cluster_id: &str, role: GroupRole, leader: Option<u8>
 
 pub(crate) fn status_body() -> StatusBody {
     StatusBody {
-        version: "0.1.0".into(),
+        version: env!("CARGO_PKG_VERSION").into(),
         network: "default".into(),
         kind: NodeKind::Validator,
         hotkey: hotkey(1),

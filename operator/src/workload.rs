@@ -17,3 +17,4 @@ mod spec_check;
 pub(crate) mod status;
 mod step;
 mod taken_ports;
+mod unsupported;

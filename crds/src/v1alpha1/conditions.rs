@@ -49,6 +49,8 @@ pub const WALLET_REQUESTS: &str = "WalletRequests";
 /// The running pod matches the spec. When false, the reason and message explain what the operator is waiting for or
 /// what was rejected.
 pub const UP_TO_DATE: &str = "UpToDate";
+/// The pod and its sidecar are recent enough for this operator. Present only when false.
+pub const SUPPORTED: &str = "Supported";
 /// The pod runs the latest image selected by `spec.updates`. Present only if auto-update is enabled.
 pub const IMAGE_CURRENT: &str = "ImageCurrent";
 /// The chain endpoint's rate limit is not causing long delays. If this remains false, you need your own subtensor node.
@@ -180,6 +182,10 @@ pub mod reason {
     /// The pod was created by an earlier Mycelium release, whose checkpoints do not include the git checkout or the
     /// home directory.
     pub const CHECKOUT_NOT_COPIED: &str = "CheckoutNotCopied";
+    /// The sidecar is too old for this operator. It keeps running, but the next pod gets the default sidecar image.
+    pub const SIDECAR_TOO_OLD: &str = "SidecarTooOld";
+    /// An operator that is no longer supported created the pod. It keeps running until you restart it.
+    pub const POD_TOO_OLD: &str = "PodTooOld";
     /// The operator is waiting for the old pod to terminate before it creates the new one.
     pub const REPLACING: &str = "Replacing";
     /// The restart is waiting for another pod in the Network to restart first.

@@ -232,6 +232,7 @@ pub fn rank(workload: &WorkloadStatus, is_validator: bool, now: Timestamp) -> Ve
         only(c::UP_TO_DATE, Warning, &CHANGE_IS_STUCK),
         unmet(c::IMAGE_CURRENT, Warning)
             .filter(|problem| ![reason::UPDATE_PENDING, reason::UPDATING].contains(&problem.reason.as_str())),
+        unmet(c::SUPPORTED, Warning),
         week::low_vtrust(workload),
         week::earnings_fell(workload, is_validator),
         week::disk_filling(workload),

@@ -70,6 +70,9 @@ pub struct WorkloadStatus {
     /// State of the sidecar. Absent while the sidecar does not respond.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sidecar: Option<SidecarStatus>,
+    /// Sidecar images that have reported an unsupported version. A new pod gets the operator's default image instead.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unsupported_sidecars: Vec<String>,
     /// State of the validator in the Raft group. Absent for miners.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<GroupMemberStatus>,

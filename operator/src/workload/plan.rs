@@ -22,6 +22,7 @@ use crate::workload::blocked::{BlockedReason, blocked_reason};
 use crate::workload::observe::{Observed, Reservation, proves_hotkey};
 use crate::workload::signing_lease::SigningLease;
 use crate::workload::step::{DisruptionMethod, Step};
+use crate::workload::unsupported;
 
 mod active;
 mod failover;
@@ -58,10 +59,11 @@ pub(crate) struct Plan {
 /// 4. Plan the objects that the pods depend on.
 /// 5. Build the pod that the spec asks for, and plan the active pod and the standbys in [`plan_pods`].
 /// 6. Make the hotkey's reservation a second owner of a validator's pods and Services.
-/// 7. Plan each pod's network policy.
+/// 7. Plan each pod's network policy, and keep unsupported sidecars out of new pods.
 pub(crate) fn plan(workload: &Workload, observed: &Observed, default_image: &DefaultImage, now: Timestamp) -> Plan {
     let mut plan = policies::add(plan_steps(workload, observed, default_image, now), workload, observed);
     plan.steps.splice(0..0, imported::steps(workload, observed));
+    unsupported::replace_sidecars(&mut plan.steps, &workload.status.unsupported_sidecars, default_image);
     Plan { label_claim: observed.unlabelled_claim.clone(), ..plan }
 }
 

@@ -21,6 +21,7 @@ use crate::probes::sidecars::PollResult;
 use crate::workload::apply::Outcome;
 use crate::workload::blocked::{BlockedReason, blocked_reason};
 use crate::workload::observe::{Observed, Reservation, hotkey, neuron, proves_hotkey};
+use crate::workload::unsupported;
 
 mod axon;
 pub(crate) mod checkpoint;
@@ -70,6 +71,7 @@ pub(crate) fn workload_status(
             PollResult::NotPolled => workload.status.sidecar.clone(),
             answer => answer.body().map(sidecar_status),
         },
+        unsupported_sidecars: unsupported::images(workload, observed),
         group: match &observed.sidecar {
             PollResult::NotPolled => workload.status.group.clone(),
             answer => answer.body().and_then(group_status),
@@ -203,6 +205,10 @@ fn verdicts(
     verdicts.extend(wallet::verdicts(workload, observed, wallet, now));
     if let Some(verdict) = funds_exposed(workload, observed) {
         verdicts.push((c::FUNDS_EXPOSED, verdict));
+    }
+
+    if let Some(verdict) = unsupported::verdict(workload, observed) {
+        verdicts.push((c::SUPPORTED, verdict));
     }
 
     keep_what_is_not_known_yet(&mut verdicts, workload, observed);

@@ -37,6 +37,7 @@ mod rollbacks;
 mod scores;
 mod source;
 mod trial;
+mod unsupported;
 mod updates;
 
 const IMAGE: &str = "example/sidecar:1";
