@@ -1,6 +1,8 @@
 //! The saved record of a migration. It contains the old validator's environment variables, so it is stored in a
 //! directory that only the user can read.
 
+mod legacy;
+
 use std::env;
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::Write as _;
@@ -206,11 +208,7 @@ impl Migration {
     fn parse(value: Value) -> Result<Self> {
         let version = &value["version"];
         ensure!((1..=VERSION).any(|known| *version == known), "it uses format version {version}: upgrade the plugin");
-        let mut record: Self = serde_json::from_value(value)?;
-        if record.version == 1 && record.stage == Stage::Migrated {
-            record.verdict = Some(Verdict::NoReference);
-        }
-        Ok(Self { version: VERSION, ..record })
+        Ok(legacy::upgrade(serde_json::from_value(value)?))
     }
 
     pub(super) fn name(&self) -> &str {
@@ -296,42 +294,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn record_and_inventory_of_version_2_open() {
-        let text = include_str!("../../../../../e2e/compatibility/70e15b6f/adopt.v2/move.json");
-        let mut sample: Value = serde_json::from_str(text).unwrap();
-        let record = Migration::parse(sample.clone()).unwrap();
-        sample["version"] = VERSION.into();
-        assert_eq!(serde_json::to_value(record).unwrap(), sample);
-        let text = include_str!("../../../../../e2e/compatibility/70e15b6f/adopt.v2/copied-1.json");
-        assert!(serde_json::from_str::<Inventory>(text).unwrap()[Path::new("scores")].has_stamp(0, 1_800_000_000));
-    }
-
-    #[test]
     fn record_of_version_3_opens() {
         let text = include_str!("../../../../../e2e/compatibility/187c083b/move.v3.json");
         let sample: Value = serde_json::from_str(text).unwrap();
         let record = Migration::parse(sample.clone()).unwrap();
         assert_eq!(record.stopped_names(), "updater, subnet-validator-1, watchtower");
         assert_eq!(serde_json::to_value(record).unwrap(), sample);
-    }
-
-    #[test]
-    fn records_of_version_1_keep_all_their_fields() {
-        let samples: Vec<Value> = serde_json::from_str(include_str!("../../../tests/adopt/moves-v1.json")).unwrap();
-        let released = [
-            include_str!("../../../../../e2e/compatibility/2f496c57/move-pm2.json"),
-            include_str!("../../../../../e2e/compatibility/2f496c57/move-compose.json"),
-        ];
-        for sample in samples.into_iter().chain(released.map(|text| serde_json::from_str(text).unwrap())) {
-            let record = Migration::parse(sample.clone()).unwrap();
-            assert_eq!(record.has_succeeded(), record.stage == Stage::Migrated);
-            let written = serde_json::to_value(record).unwrap();
-            // `cachedAt` can be dropped: without the time of the early copy, the final copy includes the whole cache.
-            for (name, value) in
-                sample.as_object().unwrap().iter().filter(|(name, _)| *name != "version" && *name != "cachedAt")
-            {
-                assert_eq!(written[name], *value, "{name}");
-            }
-        }
     }
 }
