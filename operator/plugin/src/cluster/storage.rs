@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use crds::v1alpha1::annotations::{ACTIVE_REPLICA, LEFT_BEHIND};
 use crds::v1alpha1::files::{DATA_VOLUME, SIDECAR_ID, data_claim};
-use crds::v1alpha1::{GROUP, Network};
+use crds::v1alpha1::{GROUP, Network, home};
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{
@@ -77,10 +77,33 @@ pub(crate) fn data_claims(target: &Target) -> Result<BTreeMap<String, String>> {
     Ok(all)
 }
 
-/// Returns whether the pod is from an earlier release, which did not give a validator a volume for its wallet alone.
-pub(crate) fn lacks_implied_state(target: &Target) -> bool {
+/// Returns whether the pod runs without the state volume that its validator's wallet implies. The volume only arrives
+/// with the pod's next replacement.
+fn lacks_implied_state(target: &Target) -> bool {
     let spec = target.pod.as_ref().and_then(|pod| pod.spec.as_ref());
     target.workload.is_state_implied() && spec.is_some_and(|spec| volume_pod::state_volume(spec).is_none())
+}
+
+/// Fails if the scores are in the container's own file system, where no backup can reach them.
+pub(crate) fn check_scores_are_on_volume(target: &Target) -> Result<()> {
+    if !lacks_implied_state(target) {
+        return Ok(());
+    }
+    let containers = template(&target.workload).containers;
+    let name = target.workload.spec["sidecar"]["containers"][0].as_str();
+    let program = containers.into_iter().find(|one| name.is_none_or(|name| name == one.name)).unwrap_or_default();
+    let scores = home::of(&program, home::OF_IMAGE).join(home::BITTENSOR).join("miners");
+    let scores = output::shell([&*scores.to_string_lossy()]);
+    let flags = output::shell(target.kubectl.flags().iter().map(String::as_str));
+    let (pod, workload, container) = (target.object_name(), target.workload.reference(), &program.name);
+    bail!(
+        "the backup does not contain the scores, because the pod has no volume for them yet. Save them yourself:\n  \
+         kubectl exec {pod} {flags} --container={container} -- tar -czC {scores} . >{pod}.tar.gz\n\
+         Once Mycelium is upgraded, save them again, and then move them to the new volume:\n  \
+         kubectl mycelium stop {workload} {flags}\n  \
+         kubectl mycelium restore state {workload} {pod}.tar.gz {flags}\n  \
+         kubectl mycelium start {workload} {flags}"
+    )
 }
 
 pub(crate) fn first_state_claim(target: &Target) -> String {

@@ -93,6 +93,9 @@ pub(super) fn run(kubectl: &Kubectl, Args { transfer, file, force, space, fleet 
     let file =
         file.as_ref().context("the name of the local file is missing: add it after the name of the validator")?;
     let target = Target::find(kubectl, &transfer.name)?;
+    if transfer.data == Data::State {
+        storage::check_scores_are_on_volume(&target)?;
+    }
     // Only check that the file can be created, so that Ctrl-C while waiting for the pod does not leave a partial file.
     drop(LocalFile::create(file, *force)?);
     let volume = (transfer.data == Data::State).then(|| VolumePod::start(&target, &transfer.timeout));

@@ -45,8 +45,8 @@ pub(super) struct Saver<'a> {
 type Archives = BTreeMap<String, (StoredFile, ExportReport)>;
 
 impl Saver<'_> {
-    /// Backs up a workload. If it does not restart after `--stop`, it is added to `failures`, but its backup remains
-    /// valid.
+    /// Backs up a workload. If it does not restart after `--stop`, or its scores are on no volume, it is added to
+    /// `failures`, but its backup remains valid.
     pub(super) fn save(
         &self,
         directory: &Directory,
@@ -55,6 +55,7 @@ impl Saver<'_> {
         failures: &mut Failures,
     ) -> Result<Saved> {
         let target = &until_settled(target, self.timeout)?;
+        failures.check(name, storage::check_scores_are_on_volume(target));
         let (time, revisions) = (Timestamp::now(), read_revisions(target)?);
         let claims = storage::data_claims(target)?;
         let (resources, omitted_keys) = self.resources(target, claims.get(DATA_VOLUME))?;
