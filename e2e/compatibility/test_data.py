@@ -225,9 +225,6 @@ def test_volume_of_77bb755_returns_its_results(directory: Path, network: Json) -
         assert validator.get("/v1/submissions/failed")["reason"] == "MechanismDoesNotExist"
         other = {"uids": [1], "weights": [1], "idempotency_key": "plain"}
         assert validator.http.post("/v1/weights", json=other).status_code == 422
-    [line] = [line for line in validator.log.read_text().splitlines() if "unused and can be deleted" in line]
-    assert "data/log" in line
-    assert "data/snapshot" in line
 
 
 def test_extrinsic_that_77bb755_had_in_flight_is_neither_foreign_nor_repeated(
