@@ -18,7 +18,6 @@ mod chain;
 mod checkpoint;
 mod commitments;
 mod consensus;
-mod cursor;
 mod freshness;
 mod nodes;
 mod openapi;
@@ -102,7 +101,6 @@ pub(crate) struct Api {
     pub(crate) app: Arc<App>,
     watchers: Watchers,
     recent: Recent,
-    pages: cursor::Pages,
     /// The metrics of each route, by its label.
     metrics: HashMap<&'static str, RouteMetrics>,
 }
@@ -111,13 +109,7 @@ impl Api {
     pub(crate) fn new(app: Arc<App>) -> Arc<Self> {
         let labels = ROUTER.routes.iter().map(|route| route.path).chain([OTHER]);
         let metrics = labels.map(|label| (label, app.subnet.metrics.route(label))).collect();
-        Arc::new(Self {
-            app,
-            watchers: Watchers::default(),
-            recent: Recent::default(),
-            pages: cursor::Pages::default(),
-            metrics,
-        })
+        Arc::new(Self { app, watchers: Watchers::default(), recent: Recent::default(), metrics })
     }
 
     /// Ends all `/v1/watch` streams, which would otherwise delay the shutdown.

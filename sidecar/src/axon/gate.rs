@@ -24,7 +24,7 @@ use tracing::debug;
 use super::AxonConfig;
 use super::forward::order::{Order, Ticket};
 use super::forward::{Upstream, UpstreamProblem};
-use super::requests::{Requests, Senders, Verified, read_claim};
+use super::requests::{Requests, Senders, Verified};
 use crate::net::body::{self, BodyLimits, BodyProblem};
 use crate::net::budget::Budget;
 use crate::net::client::Origin;
@@ -334,7 +334,7 @@ fn own_record(subnet: &Subnet, requests: &Requests, challenge: &str) -> PeerReco
 }
 
 fn claim(parts: &Parts, ip: IpAddr) -> Result<Claim, Denied> {
-    let claim = read_claim(&parts.headers).map_err(|(scheme, refusal)| Denied::Refused(scheme, refusal))?;
+    let claim = Claim::read_any(&parts.headers).map_err(|(scheme, refusal)| Denied::Refused(scheme, refusal))?;
     Ok(claim.with_address(ip))
 }
 

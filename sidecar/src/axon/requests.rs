@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::HeaderMap;
 use sidecar_peer::Entry;
 use sidecar_peer::handshake::auth_error::AuthError;
 use sidecar_peer::handshake::btauth::{self, NonceClock};
@@ -18,24 +17,6 @@ use crate::subnet::Subnet;
 
 /// Maximum number of signatures that are verified in parallel.
 const LANES: usize = 2;
-
-/// The end of the error message for requests that use the obsolete `mycelium-v1` scheme.
-pub(crate) const FORMER_SCHEME: &str = "names the scheme `mycelium-v1`, which was replaced: use `btauth/1`";
-
-/// Reads the headers of a signed request in any scheme.
-///
-/// # Errors
-/// The headers are invalid, or belong to the former scheme `mycelium-v1`.
-pub(crate) fn read_claim(headers: &HeaderMap) -> Result<Claim, (Scheme, AuthError)> {
-    const FORMER_HEADER: &str = "mycelium-scheme";
-    Claim::read_any(headers).map_err(|error| {
-        if headers.contains_key(FORMER_HEADER) {
-            (Scheme::Btauth, AuthError::MalformedHeader { header: FORMER_HEADER, expected: FORMER_SCHEME })
-        } else {
-            error
-        }
-    })
-}
 
 /// Signs and verifies requests.
 pub(crate) struct Requests {

@@ -64,7 +64,11 @@ impl Commits {
     /// Fills in the reveal state of a submission, if it is a timelocked commit that has been included in a block.
     pub(crate) fn describe(&self, body: &mut SubmissionBody, mechanism: u8, tempo: Option<u16>) {
         let is_included = matches!(body.state, SubmissionState::Included | SubmissionState::Finalized);
-        let Some(block) = body.block.filter(|_| is_included && body.method == "timelocked") else { return };
+        let is_timelocked = body.call.starts_with("commit_timelocked_") || body.call.starts_with("commit_crv3_");
+        if !is_included || !is_timelocked {
+            return;
+        }
+        let Some(block) = body.block else { return };
         let Some((last_update, tracker)) = self.trackers.get(usize::from(mechanism)) else {
             body.reveal_state = Some(RevealState::Unknown);
             return;

@@ -1,6 +1,5 @@
 //! `nodes`: lists the validators and miners of the subnet.
 
-use anyhow::bail;
 use clap::Args;
 use sidecar_util::http::{NodeBody, NodesBody};
 
@@ -31,12 +30,6 @@ pub(crate) struct NodesArgs {
     /// Maximum vtrust, from 0 to 1
     #[arg(long)]
     max_vtrust: Option<String>,
-    /// Removed: use --min-vtrust
-    #[arg(long, hide = true)]
-    min_trust: Option<String>,
-    /// Removed: use --max-vtrust
-    #[arg(long, hide = true)]
-    max_trust: Option<String>,
     /// Minimum incentive, from 0 to 1
     #[arg(long)]
     min_incentive: Option<String>,
@@ -76,11 +69,6 @@ pub(crate) struct NodesArgs {
 }
 
 pub(super) async fn run(args: &NodesArgs) -> anyhow::Result<()> {
-    for (bound, value) in [("min", &args.min_trust), ("max", &args.max_trust)] {
-        if value.is_some() {
-            bail!("--{bound}-trust was removed: use --{bound}-vtrust");
-        }
-    }
     let given = [
         ("kind", &args.kind),
         ("state", &args.state),

@@ -29,10 +29,6 @@ const READERS: [&str; 14] = [
 /// endpoint were busy.
 const WAIT_MAX: Duration = Duration::from_secs(4);
 
-/// Maximum time that `/v1/status` waits for a refresh. It is shorter because earlier releases of the operator give up
-/// after two seconds.
-const STATUS_WAIT_MAX: Duration = Duration::from_millis(1500);
-
 /// Refreshes the metagraph of an idle sidecar, if the request for `uri` needs it.
 pub(super) async fn catch_up(subnet: &Subnet, uri: &Uri) {
     let is_reader = uri.path().split('/').nth(2).is_some_and(|route| READERS.contains(&route));
@@ -49,6 +45,6 @@ pub(super) async fn catch_up(subnet: &Subnet, uri: &Uri) {
                 registry.next().await;
             }
         };
-        let _ = timeout(if uri.path() == "/v1/status" { STATUS_WAIT_MAX } else { WAIT_MAX }, current).await;
+        let _ = timeout(WAIT_MAX, current).await;
     }
 }

@@ -12,7 +12,6 @@ use sidecar_util::{Coldkey, Hotkey, Neuron, Score, Tao, Uid, ValueError};
 use utoipa::{IntoParams, ToSchema};
 use warp::reply::Response;
 
-use super::cursor::{self, Cursor};
 use super::parameters::{Query, Segment, parse};
 use super::recent::{NodeListing, NodeState};
 use super::{Call, Problem, held, json};
@@ -106,9 +105,6 @@ struct Selection {
     sort: Sort,
     descending: bool,
     limit: usize,
-    cursor: Option<Cursor>,
-    /// Hash of the filters and the order.
-    hash: String,
 }
 
 #[derive(Debug, Default)]
@@ -203,26 +199,17 @@ impl Selection {
         };
         let sorts =
             [("uid", Sort::Uid), ("stake", Sort::Stake), ("incentive", Sort::Incentive), ("vtrust", Sort::Vtrust)];
-        query.alias("sort", "trust", "vtrust");
         let sort = query.word("sort", &sorts).unwrap_or_default();
         let descending = query.one("desc", flag).unwrap_or_default();
         let limit = query.one("limit", |value| {
             let limit = value.parse().ok().filter(|limit| (1..=LIMIT_MAX).contains(limit));
             limit.ok_or_else(|| format!("is not a number from 1 to {LIMIT_MAX}"))
         });
-        for (name, replacement) in [("min_trust", "min_vtrust"), ("max_trust", "max_vtrust")] {
-            query.deprecated::<()>(name, |_| Err(format!("is for a removed parameter: use `{replacement}`")));
-        }
-        let hash = cursor::hash(&format!("{filter:?} {sort:?} {descending}"));
-        let cursor = query.deprecated("cursor", |value| {
-            let cursor = Cursor::parse(value).filter(|cursor| cursor.selection == hash);
-            cursor.ok_or_else(|| "is no cursor of this list: send `next` with the same filters".to_owned())
-        });
         filter.stake.check("stake", &mut query);
         filter.trust.check("vtrust", &mut query);
         filter.incentive.check("incentive", &mut query);
         query.finish()?;
-        Ok(Self { filter, sort, descending, limit: limit.unwrap_or(LIMIT_MAX), cursor, hash })
+        Ok(Self { filter, sort, descending, limit: limit.unwrap_or(LIMIT_MAX) })
     }
 
     fn compare(&self, one: &Neuron, other: &Neuron) -> Ordering {
@@ -252,38 +239,27 @@ fn parse_share(text: &str) -> Option<Score> {
     get,
     path = "/v1/nodes",
     tag = "subnet",
-    params(
-        Parameters,
-        ("cursor" = Option<String>, Query, deprecated, pattern = "^[0-9a-f]{112}$", description = "Deprecated: leave out `limit` to get all neurons. `next` of the previous page"),
-        ("min_trust" = Option<f64>, Query, deprecated, description = "Removed, and rejected with an error: use `min_vtrust`"),
-        ("max_trust" = Option<f64>, Query, deprecated, description = "Removed, and rejected with an error: use `max_vtrust`"),
-    ),
+    params(Parameters),
     responses(
-        (status = 200, description = "Page of the list", body = NodesBody),
+        (status = 200, description = "The matching validators and miners", body = NodesBody),
         (status = 304, description = "Not modified since the client's `ETag`"),
         (status = 400, description = "`urn:mycelium:invalid-parameter`: `errors` lists all invalid parameters"),
-        (status = 410, description = "`urn:mycelium:cursor-expired`: start again without `cursor`"),
         (status = 503, description = "`urn:mycelium:chain-unavailable`: the chain has not been read yet"),
     )
 )]
 pub(crate) fn list(call: Call, query: Query) -> Result<Response, Problem> {
     let selection = Selection::parse(query)?;
-    let (listing, start) = match &selection.cursor {
-        Some(cursor) => (call.api.pages.listing(cursor)?, cursor.offset),
-        None => (call.api.recent.listing(&call.app, &held(&call.app)?), 0),
-    };
+    let listing = call.api.recent.listing(&call.app, &held(&call.app)?);
     Ok(call.tagged(&listing.etag(), || {
         let block = listing.metagraph.block;
         let mut nodes: Vec<_> =
             listing.nodes().filter(|(neuron, node)| selection.filter.has(neuron, node, block)).collect();
         nodes.sort_by(|(one, _), (other, _)| selection.compare(one, other));
-        let end = start.saturating_add(selection.limit);
         json(&NodesBody {
             block,
             block_hash: listing.metagraph.block_hash,
             total: nodes.len(),
-            next: (end < nodes.len()).then(|| call.api.pages.cursor(&listing, &selection.hash, end)),
-            nodes: nodes.into_iter().skip(start).take(selection.limit).map(NodeListing::body).collect(),
+            nodes: nodes.into_iter().take(selection.limit).map(NodeListing::body).collect(),
         })
     }))
 }

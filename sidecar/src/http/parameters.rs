@@ -91,21 +91,6 @@ impl Query {
         }
     }
 
-    /// Reads a deprecated parameter. Works like [`Self::one`], but error messages never suggest this parameter.
-    pub(crate) fn deprecated<T>(&mut self, name: &'static str, parse: impl Fn(&str) -> Result<T, String>) -> Option<T> {
-        let value = self.one(name, parse);
-        self.known.pop();
-        self.pairs.retain(|(found, _)| found != name);
-        value
-    }
-
-    /// Replaces the value `deprecated` of the parameter `name` with `current`.
-    pub(crate) fn alias(&mut self, name: &str, deprecated: &str, current: &str) {
-        for (_, value) in self.pairs.iter_mut().filter(|(found, value)| found == name && value == deprecated) {
-            current.clone_into(value);
-        }
-    }
-
     /// Parses a parameter that may appear at most once. Returns `None` if it is absent, and also records an error if it
     /// is invalid or repeated.
     pub(crate) fn one<T>(&mut self, name: &'static str, parse: impl Fn(&str) -> Result<T, String>) -> Option<T> {
@@ -159,17 +144,10 @@ impl Query {
         Some(parsed.collect())
     }
 
-    /// Works like [`Self::finish`], but ignores unknown parameters unless they look like a misspelling of a known
-    /// parameter. This is for routes whose clients rely on unknown parameters being ignored.
-    pub(crate) fn finish_tolerantly(mut self) -> Result<(), Problem> {
-        self.pairs.retain(|(name, _)| self.known.iter().any(|known| is_near(name, known)));
-        self.finish()
-    }
-
     /// Fails with all recorded errors, plus an error for each parameter that the handler did not read.
     pub(crate) fn finish(mut self) -> Result<(), Problem> {
         for (name, value) in self.pairs.iter().filter(|(name, _)| !self.known.contains(&name.as_str())) {
-            let hint = match self.known.iter().find(|known| is_near(name, known)) {
+            let hint = match self.known.iter().find(|known| strsim::levenshtein(name, known) <= 1) {
                 Some(near) => format!("did you mean `{near}`?"),
                 None => format!("use one of {}", self.known.join(", ")),
             };
@@ -184,15 +162,6 @@ pub(crate) fn parse<T: FromStr<Err = ValueError>>(value: &str) -> Result<T, Stri
     value.parse().map_err(|error: ValueError| error.expected)
 }
 
-/// Whether two names differ by one added, missing or wrong letter.
-fn is_near(one: &str, other: &str) -> bool {
-    let (one, other) = (one.as_bytes(), other.as_bytes());
-    let head = one.iter().zip(other).take_while(|(a, b)| a == b).count();
-    let (one, other) = (&one[head..], &other[head..]);
-    let tail = one.iter().rev().zip(other.iter().rev()).take_while(|(a, b)| a == b).count();
-    one.len() - tail <= 1 && other.len() - tail <= 1
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -202,16 +171,6 @@ mod tests {
         assert_eq!(decode("a+%C3%BC").unwrap(), "a+ü");
         for text in ["%", "%4", "%zz", "%+1", "%ff", "%c3"] {
             assert!(decode(text).is_err(), "{text}");
-        }
-    }
-
-    #[test]
-    fn near_names_differ_by_one_letter() {
-        for (one, other) in [("sortt", "sort"), ("srt", "sort"), ("sart", "sort"), ("limi", "limit")] {
-            assert!(is_near(one, other), "{one} {other}");
-        }
-        for (one, other) in [("uid", "kind"), ("x", "sort"), ("minstake", "max_stake")] {
-            assert!(!is_near(one, other), "{one} {other}");
         }
     }
 }

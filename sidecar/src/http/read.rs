@@ -101,7 +101,7 @@ struct MetagraphParameters {
 )]
 pub(crate) async fn metagraph(call: Call, mut query: Query) -> Result<Response, Problem> {
     let mechanism = query.mechanism();
-    query.finish_tolerantly()?;
+    query.finish()?;
     let metagraph = held(&call.app)?;
     let count = metagraph.mechanism_count();
     if usize::from(mechanism) >= count {

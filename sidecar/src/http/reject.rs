@@ -44,8 +44,6 @@ pub(crate) enum Problem {
     UnknownNode(String),
     /// No submission has this idempotency key.
     UnknownSubmission(String),
-    /// The listing that a pagination cursor refers to is no longer in memory.
-    CursorExpired,
     /// The requested block or data does not exist on the chain.
     Absent(String),
     /// The store has no such key.
@@ -137,7 +135,6 @@ impl Problem {
             Self::NotFound => (StatusCode::NOT_FOUND, "not-found", "Not found"),
             Self::UnknownNode(_) => (StatusCode::NOT_FOUND, "unknown-node", "Unknown node"),
             Self::UnknownSubmission(_) => (StatusCode::NOT_FOUND, "unknown-submission", "Unknown submission"),
-            Self::CursorExpired => (StatusCode::GONE, "cursor-expired", "Cursor expired"),
             Self::Absent(_) => (StatusCode::NOT_FOUND, "not-on-chain", "Not found on the chain"),
             Self::UnknownKey(_) => (StatusCode::NOT_FOUND, "unknown-key", "Unknown key"),
             Self::KeyDenied(_) => (StatusCode::FORBIDDEN, "key-denied", "No right to read the key"),
@@ -182,7 +179,6 @@ impl Problem {
             Self::UnknownSubmission(key) => {
                 format!("nothing was submitted with key `{key}` in the last 48 hours: see /v1/submissions for all keys")
             }
-            Self::CursorExpired => "start again without `cursor`, or leave out `limit` to get all nodes".to_owned(),
             Self::Absent(what) => what,
             Self::UnknownKey(key) => format!("the store has no key `{key}`"),
             Self::KeyDenied(reason) => format!("{reason}: `mycelium-sidecar can-i` shows the fix"),
@@ -290,7 +286,6 @@ pub(crate) fn every_kind() -> Vec<Kind> {
         Problem::NotFound,
         Problem::UnknownNode(String::new()),
         Problem::UnknownSubmission(String::new()),
-        Problem::CursorExpired,
         Problem::Absent(String::new()),
         Problem::UnknownKey(String::new()),
         Problem::KeyDenied(String::new()),

@@ -16,7 +16,7 @@ use utoipa::ToSchema;
 use super::reject::SignerProblem;
 use super::{Call, Problem, own_api};
 use crate::app::App;
-use crate::axon::requests::{FORMER_SCHEME, Requests, Senders, read_claim};
+use crate::axon::requests::{Requests, Senders};
 use crate::signer::Refusal;
 
 /// Maximum length of the target (path and query) of a request to sign or verify.
@@ -41,15 +41,9 @@ pub(crate) struct SignHttpRequest<'a> {
     /// HTTP method in upper case
     #[schema(pattern = "^[A-Z]{1,16}$")]
     method: String,
-    /// Required. Path and query, exactly as in the request line. The percent-encoding must not change after the signature
+    /// Path and query, exactly as in the request line. The percent-encoding must not change after the signature
     #[schema(pattern = "^/[!-\"$-~]*$", max_length = 8192)]
-    target: Option<String>,
-    /// Deprecated: use `target`. Percent-encoded path
-    #[schema(deprecated, pattern = "^/[!-\"$->@-~]*$", max_length = 8192)]
-    path: Option<String>,
-    /// Deprecated: use `target`. Percent-encoded query of `path`, without its `?`
-    #[schema(deprecated, pattern = "^[!-\"$-~]*$", max_length = 8192)]
-    query: Option<String>,
+    target: String,
     /// SHA-256 hash of the body, as 64 lower-case hex digits. Alternative to `body`
     #[serde(default)]
     #[schema(pattern = "^[0-9a-f]{64}$")]
@@ -86,15 +80,9 @@ pub(crate) struct VerifyHttpRequest<'a> {
     /// HTTP method in upper case
     #[schema(pattern = "^[A-Z]{1,16}$")]
     method: String,
-    /// Required. Path and query, exactly as in the request line. The percent-encoding must not change after the signature
+    /// Path and query, exactly as in the request line. The percent-encoding must not change after the signature
     #[schema(pattern = "^/[!-\"$-~]*$", max_length = 8192)]
-    target: Option<String>,
-    /// Deprecated: use `target`. Percent-encoded path
-    #[schema(deprecated, pattern = "^/[!-\"$->@-~]*$", max_length = 8192)]
-    path: Option<String>,
-    /// Deprecated: use `target`. Percent-encoded query of `path`, without its `?`
-    #[schema(deprecated, pattern = "^[!-\"$-~]*$", max_length = 8192)]
-    query: Option<String>,
+    target: String,
     /// Names and values of the headers
     headers: Vec<(String, String)>,
     /// SHA-256 hash of the body, as 64 lower-case hex digits. Alternative to `body`
@@ -150,19 +138,6 @@ fn hash(body: Option<&Encoded<'_>>, hash: Option<&String>) -> Result<(Option<Str
     Ok(((!bytes.is_empty()).then(|| body_hash(&bytes)), Some(bytes)))
 }
 
-/// Returns a request's path and query, from either `target` or the deprecated fields `path` and `query`.
-fn target(target: Option<String>, path: Option<String>, query: Option<String>) -> Result<String, Problem> {
-    match (target, path, query.filter(|query| !query.is_empty())) {
-        (Some(target), None, None) | (None, Some(target), None) => Ok(target),
-        (None, Some(path), Some(query)) => Ok(format!("{path}?{query}")),
-        (Some(target), ..) => {
-            Err(ValueError::new("target", target, "is given together with `path` or `query`: give only `target`")
-                .into())
-        }
-        (None, None, _) => Err(Problem::InvalidBody("body: missing field `target`: see /v1/openapi.json".to_owned())),
-    }
-}
-
 /// Checks that method and target can be part of a request line, and of a signed text.
 fn check_line(method: &str, target: &str) -> Result<(), ValueError> {
     if method.is_empty() || method.len() > 16 || !method.bytes().all(|byte| byte.is_ascii_uppercase()) {
@@ -196,9 +171,6 @@ fn check_line(method: &str, target: &str) -> Result<(), ValueError> {
 pub(crate) async fn sign(call: Call) -> Result<SignedHttpHeaders, Problem> {
     let (app, input) = (&call.app, call.json::<SignHttpRequest<'_>>()?);
     let requests = requests(app)?;
-    if matches!(&*input.scheme, "mycelium-v1" | "strict") {
-        return Err(ValueError::new("scheme", &input.scheme, FORMER_SCHEME).into());
-    }
     let scheme = Scheme::parse(&input.scheme)
         .filter(|scheme| Scheme::NATIVE.contains(scheme))
         .ok_or_else(|| ValueError::new("scheme", &input.scheme, "is not `btauth/1`, `plain` or `encrypted`"))?;
@@ -208,10 +180,9 @@ pub(crate) async fn sign(call: Call) -> Result<SignedHttpHeaders, Problem> {
     }
     let receiver: Hotkey =
         input.receiver_hotkey.parse().map_err(|error: ValueError| Problem::from(error.of_field("receiver_hotkey")))?;
-    let target = target(input.target, input.path, input.query)?;
-    check_line(&input.method, &target)?;
+    check_line(&input.method, &input.target)?;
     if scheme == Scheme::Btauth && receiver == app.subnet.hotkey {
-        own_api::check_request("target", &input.method, &target).map_err(Refusal::Policy)?;
+        own_api::check_request("target", &input.method, &input.target).map_err(Refusal::Policy)?;
     }
     let (hash, _) = hash(input.body.as_ref(), input.body_sha256.as_ref())?;
     let uuid = input.symmetric_key_uuid.as_deref().unwrap_or_default();
@@ -222,7 +193,7 @@ pub(crate) async fn sign(call: Call) -> Result<SignedHttpHeaders, Problem> {
         return Err(ValueError::new("symmetric_key_uuid", uuid, expected).into());
     }
     let signer = app.signer.get().ok_or(SignerProblem::Starting)?;
-    let request = Request { method: &input.method, target: &target, body_hash: hash.as_deref() };
+    let request = Request { method: &input.method, target: &input.target, body_hash: hash.as_deref() };
     let headers = requests.sign(scheme, &receiver, request, uuid);
     let headers = signer.request(call.principal.caller(), scheme.name(), headers).await?;
     Ok(SignedHttpHeaders { hotkey: app.subnet.hotkey, scheme: scheme.name(), headers })
@@ -245,8 +216,7 @@ pub(crate) async fn sign(call: Call) -> Result<SignedHttpHeaders, Problem> {
 pub(crate) async fn verify(call: Call) -> Result<VerifiedHttpRequest, Problem> {
     let (app, input) = (&call.app, call.json::<VerifyHttpRequest<'_>>()?);
     let requests = requests(app)?;
-    let target = target(input.target, input.path, input.query)?;
-    check_line(&input.method, &target)?;
+    check_line(&input.method, &input.target)?;
     let (hash, body) = hash(input.body.as_ref(), input.body_sha256.as_ref())?;
     let mut headers = HeaderMap::new();
     for (name, value) in &input.headers {
@@ -255,7 +225,7 @@ pub(crate) async fn verify(call: Call) -> Result<VerifiedHttpRequest, Problem> {
         let value = HeaderValue::from_str(value).map_err(|_| wrong("has an invalid value"))?;
         headers.append(header, value);
     }
-    let claim = match read_claim(&headers) {
+    let claim = match Claim::read_any(&headers) {
         // Callers of this route trust the body of a valid request, and have not chosen to accept more schemes.
         Ok(Claim { scheme, .. }) | Err((scheme, _)) if !Scheme::NATIVE.contains(&scheme) => {
             return Ok(refused(scheme, &AuthError::GateOnly { scheme: scheme.name() }));
@@ -265,7 +235,7 @@ pub(crate) async fn verify(call: Call) -> Result<VerifiedHttpRequest, Problem> {
     };
     let verified = async {
         let admitted = requests.admit(&app.subnet, &claim, Senders::Validators).await?;
-        let request = Request { method: &input.method, target: &target, body_hash: hash.as_deref() };
+        let request = Request { method: &input.method, target: &input.target, body_hash: hash.as_deref() };
         let verified = requests.prove(&app.subnet, &claim, admitted, request).await?;
         let content = match &body {
             Some(token) if claim.scheme == Scheme::Encrypted && !token.is_empty() => {

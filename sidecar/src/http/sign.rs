@@ -61,7 +61,6 @@ pub(crate) fn signer(call: Call) -> Outcome<SignerBody> {
     post,
     path = "/v1/sign",
     tag = "pod",
-    params(("Idempotency-Key" = Option<String>, Header, deprecated, description = "Deprecated and ignored")),
     request_body = SignRequest,
     responses(
         (status = 200, description = "Signature", body = SignBody),

@@ -193,8 +193,6 @@ pub(super) fn body_of(Call { app, .. }: &Call, submission: Submission) -> Submis
     let (reason, detail) = submission.problem.unzip();
     let requested_at = i64::try_from(submission.made_at_s).ok().and_then(|at| Timestamp::from_second(at).ok());
     let mut body = SubmissionBody {
-        finalized: matches!(submission.state, SubmissionState::Finalized | SubmissionState::Unchanged),
-        method: method_of(&submission.call, submission.state).to_owned(),
         idempotency_key: submission.key,
         state: submission.state,
         call: submission.call,
@@ -212,20 +210,6 @@ pub(super) fn body_of(Call { app, .. }: &Call, submission: Submission) -> Submis
     let tempo = app.subnet.chain.view().metagraph.as_ref().map(|metagraph| metagraph.tempo);
     app.node.borrow().commits.describe(&mut body, submission.mechanism, tempo);
     body
-}
-
-/// Returns the value of a submission's deprecated `method` field.
-pub(super) fn method_of(call: &str, state: SubmissionState) -> &'static str {
-    let has = |word| call.contains(word);
-    match call {
-        "set_commitment" => "set",
-        _ if has("serve_axon") && state == SubmissionState::Unchanged => "already",
-        _ if has("serve_axon") => "served",
-        _ if !has("weights") => "",
-        _ if has("timelocked") || has("crv3") => "timelocked",
-        _ if has("commit") || has("reveal") => "hash_commit",
-        _ => "plain",
-    }
 }
 
 /// Builds the response for a submission. The status is 202 if the extrinsic was sent but is not in a block yet, and 200

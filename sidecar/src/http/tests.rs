@@ -526,42 +526,6 @@ async fn limit_returns_the_first_nodes_of_the_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn deprecated_cursor_reads_all_pages_at_one_block() {
-    let bench = Bench::synced_with(twenty()).await;
-    let list = "/v1/nodes?sort=trust&desc=true&limit=8";
-    let first: NodesBody = serde_json::from_value(bench.get(list).await.2).unwrap();
-    let (mut nodes, mut next) = (first.nodes, first.next.clone());
-    while let Some(cursor) = next {
-        bench.advance().await;
-        let page: NodesBody = serde_json::from_value(bench.get(&format!("{list}&cursor={cursor}")).await.2).unwrap();
-        assert_eq!(page.block, first.block);
-        nodes.extend(page.nodes);
-        next = page.next;
-    }
-    assert_eq!(nodes.iter().map(|node| node.neuron.uid.0).collect::<Vec<_>>(), (0..20).rev().collect::<Vec<_>>());
-
-    let cursor = first.next.unwrap();
-    assert_eq!(bench.problem(&format!("{list}&kind=miner&cursor={cursor}")).await.0, 400, "other filters");
-    for _ in 0..8 {
-        bench.advance().await;
-        bench.get(list).await;
-    }
-    assert_eq!(bench.problem(&format!("{list}&cursor={cursor}")).await.1, "urn:mycelium:cursor-expired");
-}
-
-#[test]
-fn deprecated_method_follows_from_the_call() {
-    for (call, method) in [
-        ("set_mechanism_weights_for", "plain"),
-        ("commit_weights", "hash_commit"),
-        ("commit_timelocked_mechanism_weights", "timelocked"),
-        ("add_stake", ""),
-    ] {
-        assert_eq!(submissions::method_of(call, SubmissionState::Sent), method);
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn all_bad_parameters_are_told_at_once() {
     let bench = Bench::synced().await;
     let (status, _, body) = bench.get("/v1/nodes?kind=both&min_stake=x&limit=0&nodes=1").await;
@@ -586,15 +550,13 @@ async fn invalid_parameter_is_named_with_its_value_and_the_fix() {
         ("max_vtrust=1.5", "max_vtrust: `1.5` is not a number from 0 to 1"),
         ("uid=1,x", "uid: `x` is not a whole number"),
         ("limit=0", "limit: `0` is not a number from 1 to 4096"),
+        ("min_trust=0.5", "min_trust: `0.5` is for an unknown parameter: did you mean `min_vtrust`?"),
         ("sortt=uid", "sortt: `uid` is for an unknown parameter: did you mean `sort`?"),
         ("min_stake=2&max_stake=1", "min_stake: `2` is greater than max_stake"),
         ("kind=miner&kind=miner", "kind: `miner` is given twice"),
         ("min_vtrust=nan", "min_vtrust: `nan` is not a number from 0 to 1"),
         ("kind=%ff", "kind: `%ff` is not UTF-8"),
         ("%zz=1", "%zz: `1` has a % that is not followed by two hex digits"),
-        ("min_trust=0.5", "min_trust: `0.5` is for a removed parameter: use `min_vtrust`"),
-        ("max_trust=0.5", "max_trust: `0.5` is for a removed parameter: use `max_vtrust`"),
-        ("cursor=7", "cursor: `7` is no cursor"),
         ("uid=", "uid: `` is an empty list"),
         ("kind", "kind: `` is not one of"),
     ] {

@@ -13,7 +13,7 @@ use sidecar_util::wallet::{
 
 use super::reject::SignerProblem;
 use super::sign::{KeyHeader, Outcome, bytes_of, held};
-use super::submissions::{SubmissionResponses, body_of, key_or_new, method_of, wait_of};
+use super::submissions::{SubmissionResponses, body_of, key_or_new, wait_of};
 use super::{Call, Problem, own_api};
 use crate::app::App;
 use crate::signer::Refusal;
@@ -180,7 +180,5 @@ fn unchanged(key: &str, call: &DecodedCall) -> SubmissionBody {
             "the sidecar publishes the address of the axon, with the version and protocol of this call".into(),
         ),
         requested_at: Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
-        finalized: false,
-        method: method_of(call.name.call, SubmissionState::Unchanged).to_owned(),
     }
 }

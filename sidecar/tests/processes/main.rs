@@ -3,7 +3,6 @@
 //! `MYCELIUM_DEVCHAIN` is the path of the chain's binary (default: the one in cargo's target directory).
 #![expect(clippy::unwrap_used, clippy::panic, reason = "clippy treats helpers of integration tests as production code")]
 
-mod aliases;
 mod axon;
 mod chain;
 mod checkpoints;

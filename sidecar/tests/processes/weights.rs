@@ -118,7 +118,7 @@ fn weights_of_the_second_mechanism_are_revealed_with_few_calls() {
     for (query, status, part) in [
         ("mechanism=1", 200, "\"mechanism\":1"),
         ("mechanism=2", 404, "mechanism: `2` is not a mechanism of subnet 1, which has 2"),
-        ("netuid=1", 200, "neurons"),
+        ("netuid=1", 400, "is for an unknown parameter"),
         ("mechanism=-1", 400, "is not a whole number"),
         ("mechanisms=1", 400, "did you mean `mechanism`?"),
     ] {

@@ -191,8 +191,4 @@ pub struct NodesBody {
     pub total: usize,
     /// Validators and miners, in the requested order.
     pub nodes: Vec<NodeBody>,
-    /// Deprecated: leave out `limit` to get all neurons. `cursor` of the next page; absent on the last page.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(deprecated)]
-    pub next: Option<String>,
 }

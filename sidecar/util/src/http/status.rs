@@ -143,10 +143,10 @@ pub struct SubmissionsStatus {
     /// Why the sidecar cannot set weights with the chain's current runtime, and the fix; null if it can.
     #[serde(default)]
     pub unsupported: Option<String>,
-    /// Newest block with weights or a commit that this sidecar has sent in the last 48 hours, or 0; null for an earlier release.
+    /// Newest block with weights or a commit that this sidecar has sent in the last 48 hours, or 0.
     #[serde(default)]
     pub weights_block: Option<u64>,
-    /// Mechanisms for which the validator has requested weights in the last 48 hours. Absent for an earlier release.
+    /// Mechanisms for which the validator has requested weights in the last 48 hours. Absent in version 0.2.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weights_mechanisms: Option<Vec<u8>>,
     /// Time at which the validator requested the weights of `weights_block`, in seconds since 1970; absent without

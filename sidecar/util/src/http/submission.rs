@@ -181,15 +181,6 @@ pub struct SubmissionBody {
     pub detail: Option<String>,
     /// Time of the request, in RFC 3339.
     pub requested_at: String,
-    /// Deprecated: use `state`. Whether a final block contains the extrinsic or the unchanged axon.
-    #[serde(default)]
-    #[schema(deprecated)]
-    pub finalized: bool,
-    /// Deprecated: use `call` and `state`. `plain`, `hash_commit` or `timelocked` for weights, `served` or `already` for axons,
-    /// `set` for commitments, and empty for other calls.
-    #[serde(default)]
-    #[schema(deprecated)]
-    pub method: String,
 }
 
 /// Response of `GET /v1/submissions`.
