@@ -102,9 +102,3 @@ pub(crate) struct PartRequest {
 pub(crate) fn now_ms() -> u64 {
     u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or_default()
 }
-
-/// Formats a size for messages, such as `1.5 MiB`, rounding up.
-pub(crate) fn mebibytes(bytes: u64) -> String {
-    let tenths = bytes.saturating_mul(10).div_ceil(1 << 20);
-    format!("{}.{} MiB", tenths / 10, tenths % 10)
-}

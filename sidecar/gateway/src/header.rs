@@ -1,5 +1,6 @@
 //! Block headers. Subscriptions deliver a header without its hash, so the gateway computes the hash to save a call.
 
+use codec::{Compact, Encode as _};
 use serde::Deserialize;
 use sidecar_util::BlockHash;
 
@@ -42,10 +43,10 @@ impl Header {
         let logs = fields.digest.logs.iter().map(hex::decode).collect::<Result<Vec<_>, _>>().ok()?;
 
         let mut encoded = fields.parent_hash.0.to_vec();
-        encoded.extend(compact(number));
+        encoded.extend(Compact(number).encode());
         encoded.extend(fields.state_root.0);
         encoded.extend(fields.extrinsics_root.0);
-        encoded.extend(compact(u32::try_from(logs.len()).ok()?));
+        encoded.extend(Compact(u32::try_from(logs.len()).ok()?).encode());
         encoded.extend(logs.iter().flatten());
 
         let upgrades = logs.iter().any(|log| *log == RUNTIME_UPDATED);
@@ -61,27 +62,4 @@ pub(crate) fn hex_number(text: &str) -> Option<u32> {
 pub(crate) fn blake2(bytes: &[u8]) -> [u8; 32] {
     let hash = blake2b_simd::Params::new().hash_length(32).hash(bytes);
     hash.as_bytes().try_into().expect("the hash has the requested length")
-}
-
-/// Encodes a number as a SCALE compact integer.
-fn compact(number: u32) -> Vec<u8> {
-    let shifted = u64::from(number) << 2;
-    let (value, length) = match number {
-        0..0x40 => (shifted, 1),
-        0x40..0x4000 => (shifted | 1, 2),
-        0x4000..0x4000_0000 => (shifted | 2, 4),
-        _ => (shifted << 6 | 3, 5),
-    };
-    value.to_le_bytes()[..length].to_vec()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn compact_numbers_have_four_forms() {
-        let encoded = [63, 64, 16_383, 16_384, (1 << 30) - 1, 1 << 30].map(|number| hex::encode(compact(number)));
-        assert_eq!(encoded, ["fc", "0101", "fdff", "02000100", "feffffff", "0300000040"]);
-    }
 }

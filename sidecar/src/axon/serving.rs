@@ -12,6 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use procfs_core::net::{TcpNetEntries, TcpState};
+use procfs_core::{ExplicitSystemInfo, FromBufReadSI as _};
 use sidecar_peer::handshake::UnixTime;
 use sidecar_util::http::{RequestsStatus, ServingStatus};
 use sidecar_util::{Metagraph, Uid, ValueError};
@@ -172,15 +174,13 @@ impl Drop for OpenRequest {
 
 /// Whether Linux lists an established connection to a port of this network namespace.
 async fn has_connection(port: u16) -> bool {
-    const ESTABLISHED: &str = "01";
-    let port = format!(":{port:04X}");
+    let is_little_endian = cfg!(target_endian = "little");
+    let system = ExplicitSystemInfo { boot_time_secs: 0, ticks_per_second: 0, page_size: 0, is_little_endian };
     for file in ["/proc/net/tcp", "/proc/net/tcp6"] {
-        for line in tokio::fs::read_to_string(file).await.unwrap_or_default().lines() {
-            if let [_, local, _, ESTABLISHED] = line.split_whitespace().take(4).collect::<Vec<_>>()[..]
-                && local.ends_with(&port)
-            {
-                return true;
-            }
+        let table = tokio::fs::read(file).await.unwrap_or_default();
+        let Ok(TcpNetEntries(sockets)) = TcpNetEntries::from_buf_read(&table[..], &system) else { continue };
+        if sockets.iter().any(|socket| socket.state == TcpState::Established && socket.local_address.port() == port) {
+            return true;
         }
     }
     false

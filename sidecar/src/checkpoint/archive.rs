@@ -4,8 +4,7 @@
 //! unchanged parts. The format is not tar, because tar needs extensions for exact timestamps, and tar readers accept
 //! more than a restore running as root should write.
 //!
-//! The list contains the files in `state.path`. Everything else follows in an extension with its own version. Earlier
-//! releases ignore the extension, so a standby with an older sidecar can still start.
+//! The list contains the files in `state.path`. Everything else follows in an extension with its own version.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;

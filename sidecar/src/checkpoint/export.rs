@@ -15,7 +15,7 @@ use anyhow::{Context as _, ensure};
 use flate2::CrcReader;
 use sidecar_data::{
     Area, Class, Database, Entry, ExportReport, Need, PACKAGES, Reason, Scope, Selection, Size, Skipped, Tree,
-    database_file,
+    database_file, format_size,
 };
 use tempfile::SpooledTempFile;
 
@@ -25,7 +25,7 @@ use super::directory::Directory;
 use super::scan::{PATIENCE, QUIET};
 use super::staging::{Attributes, Item};
 use super::tarball::Writer;
-use super::{mebibytes, packages, sqlite, takeovers};
+use super::{packages, sqlite, takeovers};
 
 /// Minimum number of repeated passes while files keep changing. One pass over many files can outlast [`PATIENCE`].
 const PASSES_MIN: u32 = 4;
@@ -80,9 +80,9 @@ pub(crate) fn export(
     let size = selection.fit(&Area::ALL, limit, &|entry| extent.need(entry))?;
     ensure!(
         size.fits(limit),
-        "state.path contains {}, and the limit is {}: raise --max-mib, or add patterns to state.exclude",
-        mebibytes(size.bytes),
-        mebibytes(limit.bytes)
+        "state.path contains {}, which exceeds the limit of {}: raise --max-mib, or add patterns to state.exclude",
+        format_size(size.bytes),
+        format_size(limit.bytes)
     );
 
     let mut export = Export {

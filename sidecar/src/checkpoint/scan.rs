@@ -13,12 +13,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use sidecar_data::{
-    Area, Class, PatternError, ReadError, Reason, SQLITE_SUFFIXES, Selection, Skipped, database_file, open,
+    Area, Class, PatternError, ReadError, Reason, SQLITE_SUFFIXES, Selection, Skipped, database_file, format_size, open,
 };
 
 use super::archive::{Content, Entry, Files, leads_down};
 use super::files::read;
-use super::{mebibytes, sqlite};
+use super::sqlite;
 
 /// How long the files must remain unchanged for a copy to count as consistent. This delays a pod's final checkpoint,
 /// and therefore every planned move to another replica.
@@ -37,9 +37,9 @@ pub(super) const NAMES_MAX: u64 = 10_000;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ScanError {
     #[error(
-        "the directory has {}, and the limit is {}. The largest file is `{}`: raise `spec.state.checkpoint.maxMiB` (--max-mib), or \
-         add files that the validator can create again to `spec.state.exclude`",
-        mebibytes(*bytes), mebibytes(*bytes_max), largest.display()
+        "the directory has {}, which exceeds the limit of {}. The largest file is `{}`: raise `spec.state.checkpoint.maxMiB` \
+         (--max-mib), or add files that the validator can create again to `spec.state.exclude`",
+        format_size(*bytes), format_size(*bytes_max), largest.display()
     )]
     TooLarge { bytes: u64, bytes_max: u64, largest: PathBuf },
     #[error(
@@ -176,7 +176,7 @@ impl Scan {
             }
         } else if kind.is_symlink() {
             let target = found.link()?;
-            // Earlier releases refuse a checkpoint if a link in `state.path` is absolute or contains `..`.
+            // A restore refuses a checkpoint if a link in `state.path` is absolute or contains `..`.
             if is_state && !leads_down(&target) {
                 self.unsupported.push((path, "a link whose target starts with `/` or contains `..`"));
             } else {

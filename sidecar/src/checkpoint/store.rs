@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use sidecar_consensus::{ConsensusManager, RequestError, Writer};
+use sidecar_data::format_size;
 use sidecar_store::access::{Access, CHECKPOINTS};
 use sidecar_store::keyspace::{
     Command, Compare, CompareResult, CompareTarget, Delete, KeyRange, KeyValue, Keyspace, KeyspaceError,
@@ -22,7 +23,7 @@ use sidecar_store::keyspace::{
 use sidecar_util::NetUid;
 use tokio::time::timeout;
 
-use super::{Checkpoint, NewestCheckpointBody, PublishRequest, VERSION, mebibytes};
+use super::{Checkpoint, NewestCheckpointBody, PublishRequest, VERSION};
 use crate::signer::{Cipher, NotHeld, Signer};
 
 /// Maximum time to wait for a majority of the group to confirm a read. An election within one region takes less than
@@ -50,7 +51,7 @@ pub(crate) enum CheckpointError {
     Denied(String),
     #[error(
         "the store has no room for {} of changes beside the previous checkpoint: raise {field}, or delete keys or files",
-        mebibytes(*bytes)
+        format_size(*bytes)
     )]
     NoRoom { bytes: u64, field: &'static str },
     #[error(

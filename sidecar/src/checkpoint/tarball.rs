@@ -1,9 +1,8 @@
 //! Reads and writes the validator's files as a `.tar.gz` archive, which users can open or create with their own tools.
 //!
 //! Paths in the archive match those on the volume. A version 1 archive only contains `state.path`. Version 2 adds
-//! `/code` below `.mycelium-state/source`, which earlier releases ignore, and ends with a [`Manifest`]. That directory
-//! is ignored unless the archive also starts with a manifest, because it looks empty to a user who runs `tar` in the
-//! pod.
+//! `/code` below `.mycelium-state/source`, and ends with a [`Manifest`]. That directory is ignored unless the archive
+//! also starts with a manifest, because it looks empty to a user who runs `tar` in the pod.
 //!
 //! The content of each large file is a separate gzip member. An unchanged model therefore has the same bytes in every
 //! archive, and a tool such as restic stores it only once.
@@ -17,13 +16,12 @@ use flate2::Compression;
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
 use serde::{Deserialize, Serialize};
-use sidecar_data::{Class, Exclusions, Layout, SOURCE, Scope, for_each_tar_entry};
+use sidecar_data::{Class, Exclusions, Layout, SOURCE, Scope, for_each_tar_entry, format_size};
 use sidecar_util::check_version;
 use tar::{EntryType, Header};
 
 use super::archive::leads_down;
 use super::files::RECORD_BYTES_MAX;
-use super::mebibytes;
 use super::staging::{Attributes, Item, Staging};
 
 const VERSION: u32 = 2;
@@ -174,7 +172,7 @@ pub(crate) fn read(input: impl Read, bytes_max: Option<u64>, staging: &mut Stagi
         if let (Some(limit), false) = (bytes_max, is_source) {
             // A file that has changed during the backup is in the archive more than once.
             bytes = bytes.saturating_add(found.size()) - sizes.insert(path.clone(), found.size()).unwrap_or_default();
-            ensure!(bytes <= limit, "the files have more than {}: raise --max-mib", mebibytes(limit));
+            ensure!(bytes <= limit, "the files have more than {}: raise --max-mib", format_size(limit));
         }
         if found.link_name()?.is_some_and(|target| !leads_down(&target)) {
             outward_link = Some(path.clone());

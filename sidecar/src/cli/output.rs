@@ -1,7 +1,5 @@
 //! Formats API responses as tables, in the style of kubectl.
 
-use std::fmt::Write as _;
-
 use comfy_table::{ContentArrangement, Table, presets};
 use sidecar_util::http::SignerStatus;
 use sidecar_util::{RAO_PER_TAO, Score, Tao};
@@ -10,20 +8,20 @@ use sidecar_util::{RAO_PER_TAO, Score, Tao};
 pub(super) const NONE: &str = "-";
 
 pub(super) fn table(heads: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled).set_header(heads.to_vec());
-    for row in rows {
-        table.add_row(row);
-    }
+    align(Table::new().set_header(heads.to_vec()).add_rows(rows))
+}
+
+/// Formats names and values as a list with one pair per line, and aligns the values.
+pub(super) fn list(rows: &[(&str, String)]) -> String {
+    align(Table::new().add_rows(rows.iter().map(|(name, value)| [*name, value.as_str()])))
+}
+
+fn align(table: &mut Table) -> String {
+    table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
     for column in table.column_iter_mut() {
         column.set_padding((0, 3));
     }
-    let mut text = String::new();
-    for line in table.to_string().lines() {
-        text.push_str(line.trim_end());
-        text.push('\n');
-    }
-    text
+    table.trim_fmt() + "\n"
 }
 
 /// Returns the serialised name of a unit enum variant.
@@ -53,14 +51,4 @@ pub(super) fn amount(tao: Tao) -> String {
 
 pub(super) fn state_of(signer: &SignerStatus) -> String {
     word(signer.state) + &signer.detail.as_ref().map(|detail| format!(": {detail}")).unwrap_or_default()
-}
-
-/// Formats names and values as a list with one pair per line, and aligns the values.
-pub(super) fn list(rows: &[(&str, String)]) -> String {
-    let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or_default();
-    rows.iter().fold(String::new(), |mut text, (name, value)| {
-        // Writing to a string cannot fail.
-        let _ = writeln!(text, "{name:width$}   {value}");
-        text
-    })
 }

@@ -8,9 +8,9 @@
 
 use std::env;
 use std::ffi::OsString;
-use std::fs::{self, OpenOptions, Permissions};
-use std::io::{ErrorKind, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::fs::{self, Permissions};
+use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ use serde_json::json;
 use sidecar_metagraph::QuerierHandle;
 use sidecar_metagraph::keys::{decode_key_file, public_hotkey};
 use sidecar_util::wallet::{WalletMode, WalletStatus};
-use sidecar_util::{AccountId, Coldkey, CryptoType, Hotkey, ValueError, random};
+use sidecar_util::{AccountId, Coldkey, CryptoType, Hotkey, ValueError};
+use tempfile::NamedTempFile;
 use tracing::warn;
 
 use super::WalletConfig;
@@ -238,13 +239,14 @@ fn read(path: &Path) -> anyhow::Result<Option<Vec<u8>>> {
 /// Replaces a file atomically, because the subnet's code may start and read it at any time.
 fn write(path: &Path, content: &[u8], mode: u32) -> anyhow::Result<()> {
     let attempt = || {
-        fs::create_dir_all(path.parent().unwrap_or(path))?;
-        let new = path.with_file_name(format!(".new-{:016x}", random::value::<u64>()));
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&new)?;
-        file.set_permissions(Permissions::from_mode(mode))?;
+        let directory = path.parent().unwrap_or(path);
+        fs::create_dir_all(directory)?;
+        let mut file = NamedTempFile::new_in(directory)?;
+        file.as_file().set_permissions(Permissions::from_mode(mode))?;
         file.write_all(content)?;
-        file.sync_all()?;
-        fs::rename(&new, path)
+        file.as_file().sync_all()?;
+        file.persist(path)?;
+        io::Result::Ok(())
     };
     attempt().with_context(|| format!("cannot write `{}`: name a writable directory", path.display()))
 }

@@ -315,7 +315,7 @@ fn bad_directory_gets_a_problem_and_the_previous_checkpoint_stays() {
     // A large file matters once it changes.
     assert!(problem(pod, "StaticFilesSkipped").contains("`model` (3 MiB"));
     File::open(state.join("model")).unwrap().set_modified(SystemTime::now()).unwrap();
-    stays("TooLarge", ["has 3.1 MiB, and the limit is 1.0 MiB. The largest file is `model`", "maxMiB"]);
+    stays("TooLarge", ["has 3 MiB, which exceeds the limit of 1 MiB. The largest file is `model`", "maxMiB"]);
     fs::write(state.join("private"), "").unwrap();
     fs::set_permissions(state.join("private"), Permissions::from_mode(0o000)).unwrap();
     fs::remove_file(state.join("model")).unwrap();
@@ -362,7 +362,7 @@ fn program_with_a_mounted_key_needs_no_lease() {
     let mut replicas = Replicas::new(&chain, 1);
     let pod = &mut replicas.pods[0];
     // A directory cannot be locked as a lease.
-    fs::create_dir(pod.path("unusable")).unwrap();
+    fs::create_dir(pod.path("unusable.1")).unwrap();
     pod.flags = vec![format!("--lease-file={}", pod.path("unusable").display())];
     pod.run();
     fs::write(restore(pod).join("scores"), "mounted").unwrap();

@@ -2,6 +2,7 @@
 
 use std::net::TcpStream;
 
+use codec::{Compact, Decode as _, Encode as _};
 use serde_json::{Value, json};
 use sidecar_metagraph::keys::HotkeyPair;
 use sidecar_util::{BlockHash, Hotkey};
@@ -146,13 +147,8 @@ pub(crate) fn numbers(numbers: &[u16]) -> Vec<u8> {
     [compact(numbers.len() as u64), numbers.iter().flat_map(|number| number.to_le_bytes()).collect()].concat()
 }
 
-/// Encodes a compact number below 2^30, which is enough for these tests.
 fn compact(number: u64) -> Vec<u8> {
-    match number {
-        0..64 => vec![u8::try_from(number << 2).unwrap()],
-        64..16_384 => u16::try_from(number << 2 | 1).unwrap().to_le_bytes().to_vec(),
-        _ => u32::try_from(number << 2 | 2).unwrap().to_le_bytes().to_vec(),
-    }
+    Compact(number).encode()
 }
 
 /// Reader of SCALE-encoded bytes.
@@ -166,16 +162,7 @@ impl<'a> Scale<'a> {
     }
 
     fn compact(&mut self) -> u64 {
-        let first = self.0[0];
-        let length = match first & 3 {
-            0 => 1,
-            1 => 2,
-            2 => 4,
-            _ => usize::from(first >> 2) + 5,
-        };
-        let bytes = self.take(length);
-        let (bytes, shift) = if first & 3 == 3 { (&bytes[1..], 0) } else { (bytes, 2) };
-        bytes.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte)) >> shift
+        Compact::<u64>::decode(&mut self.0).unwrap().0
     }
 
     fn row(&mut self) -> Row {

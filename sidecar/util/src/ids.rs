@@ -57,8 +57,7 @@ pub struct BlockHash(pub [u8; 32]);
 
 impl fmt::Display for BlockHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("0x")?;
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&hex::encode_prefixed(self.0))
     }
 }
 
@@ -72,17 +71,10 @@ impl FromStr for BlockHash {
     type Err = ValueError;
 
     fn from_str(text: &str) -> Result<Self, ValueError> {
-        let wrong = || ValueError::new("block hash", text, "is not 0x followed by 64 hex digits");
-        let digits = text
-            .strip_prefix("0x")
-            .filter(|digits| digits.len() == 64 && digits.bytes().all(|digit| digit.is_ascii_hexdigit()))
-            .ok_or_else(wrong)?;
-        let mut bytes = [0; 32];
-        for (byte, pair) in bytes.iter_mut().zip(digits.as_bytes().chunks_exact(2)) {
-            let pair = std::str::from_utf8(pair).map_err(|_| wrong())?;
-            *byte = u8::from_str_radix(pair, 16).map_err(|_| wrong())?;
+        match hex::decode_to_array(text) {
+            Ok(bytes) if text.starts_with("0x") => Ok(Self(bytes)),
+            _ => Err(ValueError::new("block hash", text, "is not 0x followed by 64 hex digits")),
         }
-        Ok(Self(bytes))
     }
 }
 
@@ -117,6 +109,7 @@ mod tests {
         let text = format!("0x{}", "ab".repeat(32));
         assert_eq!(text.parse::<BlockHash>().unwrap().to_string(), text);
         assert!("0xabcd".parse::<BlockHash>().is_err());
+        assert!(text[2..].parse::<BlockHash>().is_err());
         assert!(format!("0x+{}", "a".repeat(63)).parse::<BlockHash>().is_err());
     }
 }

@@ -1,7 +1,8 @@
 //! A least-recently-used (LRU) cache of results, with a size limit in bytes.
 
-use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
+
+use lru::LruCache;
 
 use crate::Json;
 
@@ -9,29 +10,22 @@ use crate::Json;
 const ENTRY_BYTES: usize = 320;
 
 pub(super) struct Cache<Key> {
-    /// Each result, with the sequence number of its last use.
-    entries: HashMap<Key, (Json, u64)>,
-    by_use: BTreeMap<u64, Key>,
-    uses: u64,
+    entries: LruCache<Key, Json>,
     pub(super) bytes: usize,
     bytes_max: usize,
 }
 
-impl<Key: Copy + Eq + Hash> Cache<Key> {
+impl<Key: Eq + Hash> Cache<Key> {
     pub(super) fn new(bytes_max: usize) -> Self {
-        Self { entries: HashMap::new(), by_use: BTreeMap::new(), uses: 0, bytes: 0, bytes_max }
+        Self { entries: LruCache::unbounded(), bytes: 0, bytes_max }
     }
 
     pub(super) fn has(&self, key: &Key) -> bool {
-        self.entries.contains_key(key)
+        self.entries.contains(key)
     }
 
     pub(super) fn get(&mut self, key: &Key) -> Option<Json> {
-        let (result, used) = self.entries.get_mut(key)?;
-        self.uses += 1;
-        self.by_use.remove(&std::mem::replace(used, self.uses));
-        self.by_use.insert(self.uses, *key);
-        Some(result.clone())
+        self.entries.get(key).cloned()
     }
 
     pub(super) fn insert(&mut self, key: Key, result: Json) {
@@ -39,11 +33,9 @@ impl<Key: Copy + Eq + Hash> Cache<Key> {
             return;
         }
         self.bytes += size(&result);
-        self.uses += 1;
-        self.entries.insert(key, (result, self.uses));
-        self.by_use.insert(self.uses, key);
+        self.entries.put(key, result);
         while self.bytes > self.bytes_max
-            && let Some((evicted, _)) = self.by_use.pop_first().and_then(|(_, key)| self.entries.remove(&key))
+            && let Some((_, evicted)) = self.entries.pop_lru()
         {
             self.bytes -= size(&evicted);
         }

@@ -5,10 +5,9 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
-use sidecar_data::{Settings, describe};
+use sidecar_data::{Settings, describe, format_size};
 
 use super::VolumeArgs;
-use crate::checkpoint::mebibytes;
 use crate::checkpoint::sets::{ASIDE, COPY, Sets};
 use crate::cli::client::show;
 
@@ -96,8 +95,8 @@ fn begin(sets: &Sets, code: Code, id: &str, settings: &Settings) -> String {
         Err(error) => not_exchanged(&error),
     };
     let copy = |set: &str, result: &str| match sets.copy(set, id, revision(set), &settings.exclude) {
-        Ok((bytes, skipped)) if skipped.is_empty() => format!("{result} ({})", mebibytes(bytes)),
-        Ok((bytes, skipped)) => format!("{result} ({}), without {}", mebibytes(bytes), describe(&skipped)),
+        Ok((bytes, skipped)) if skipped.is_empty() => format!("{result} ({})", format_size(bytes)),
+        Ok((bytes, skipped)) => format!("{result} ({}), without {}", format_size(bytes), describe(&skipped)),
         Err(error) => format!("there is no copy of the files, because {error:#}"),
     };
     let copied = format!("a rollback gets the copy of the files in {SHOWN}/{COPY}");
