@@ -182,9 +182,6 @@ pub struct RunArgs {
     /// that were detected before the given block
     #[arg(long, env = "MYCELIUM_SETTINGS")]
     pub settings: Option<PathBuf>,
-    /// Deprecated: use `accept_foreign_before` in --settings, or `signer acknowledge`
-    #[arg(long, env = "MYCELIUM_ACCEPT_FOREIGN_SIGNER_BEFORE", value_name = "BLOCK", hide = true)]
-    pub accept_foreign_signer_before: Option<u64>,
     /// Log format
     #[arg(long, env = "MYCELIUM_LOG_FORMAT", value_enum, default_value_t)]
     pub log_format: LogFormat,

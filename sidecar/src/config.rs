@@ -58,11 +58,10 @@ pub struct Config {
     /// Where the signing lease is stored. `None` selects this machine's default lock file for the hotkey.
     pub(crate) lease: Option<LeaseLocation>,
     pub is_strict: bool,
-    /// False in a pod that an earlier operator created, whose code must keep working when its sidecar is upgraded.
+    /// False in a pod without `--protect-funds`, whose code must keep working when only its sidecar is upgraded.
     pub protects_funds: bool,
     pub signer_policy: Option<PathBuf>,
     pub settings: Option<PathBuf>,
-    pub accept_foreign_signer_before: Option<u64>,
     pub wallet: Option<WalletConfig>,
 }
 
@@ -114,7 +113,6 @@ impl TryFrom<&RunArgs> for Config {
             protects_funds: args.protect_funds || args.lease.is_none(),
             signer_policy: args.signer_policy.clone(),
             settings: args.settings.clone(),
-            accept_foreign_signer_before: args.accept_foreign_signer_before,
             wallet: wallet(args)?.filter(|_| is_active),
         })
     }

@@ -78,16 +78,6 @@ struct Sidecar {
     sockets: Vec<PathBuf>,
 }
 
-/// Logs a warning if the data directory still has the Raft files of release 77bb755. They can be deleted, because they
-/// contain no user data and the group uses its own directory.
-fn report_unused_files(data_dir: &std::path::Path) {
-    let paths: Vec<PathBuf> =
-        ["log", "snapshot"].into_iter().map(|name| data_dir.join(name)).filter(|path| path.exists()).collect();
-    if !paths.is_empty() {
-        warn!(?paths, "the Raft files of an earlier release are unused and can be deleted");
-    }
-}
-
 impl Sidecar {
     async fn start(config: Config, keys: Keys) -> anyhow::Result<Self> {
         let signalled = stop_token()?;
@@ -97,7 +87,6 @@ impl Sidecar {
         let subnet_file = SubnetFile::open(&config.data_dir)?;
         let listeners = Listeners::open(&config).await?;
         listeners.log_start(&config, &keys)?;
-        report_unused_files(&config.data_dir);
         let Listeners { listener, sockets, peer_listener, axon_listener, chain_listener } = listeners;
 
         let mut networks = file.network.clone();
@@ -265,7 +254,6 @@ fn signer_parts(
         keys: keys.clone(),
         policy,
         settings: settings.clone(),
-        accept_foreign_before: config.accept_foreign_signer_before,
         folder: config.data_dir.join("signer"),
         chain: app.subnet.chain.clone(),
         network: app.subnet.network.clone(),
@@ -398,11 +386,6 @@ impl Listeners {
             version = env!("CARGO_PKG_VERSION"),
             "sidecar started"
         );
-        if config.accept_foreign_signer_before.is_some() {
-            warn!(
-                "--accept-foreign-signer-before is deprecated: use `signer acknowledge`, or `accept_foreign_before` in --settings"
-            );
-        }
         Ok(())
     }
 }
@@ -468,7 +451,7 @@ mod tests {
         let error = sidecar.until_stopped().await.unwrap_err();
         assert!(format!("{error:#}").contains("a listener has stopped"), "{error:#}");
         assert_eq!(signer.status().state, SignerState::Released);
-        std::fs::File::open(path("lease")).unwrap().try_lock().expect("another sidecar can sign");
+        std::fs::File::open(path("lease.1")).unwrap().try_lock().expect("another sidecar can sign");
     }
 
     #[derive(clap::Parser)]

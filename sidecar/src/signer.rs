@@ -109,9 +109,6 @@ pub(crate) struct SignerParts {
     pub(crate) policy: FileContent<Policy>,
     /// The administrator's settings for this validator or miner.
     pub(crate) settings: watch::Receiver<Arc<NodeSettings>>,
-    /// The value of the deprecated flag that corresponds to `accept_foreign_before` in the settings. If both are set,
-    /// the later block applies.
-    pub(crate) accept_foreign_before: Option<u64>,
     /// The directory that stores the signer's state and its journal of signed extrinsics. Only this sidecar may use it.
     pub(crate) folder: PathBuf,
     /// The handle through which the signer reads the chain.
@@ -242,7 +239,6 @@ pub(crate) struct Signer {
     policy: FileContent<Policy>,
     limits: Mutex<Arc<Limits>>,
     settings: watch::Receiver<Arc<NodeSettings>>,
-    accept_foreign_before: Option<u64>,
     foreign: Mutex<ForeignState>,
     pauses: Mutex<Pauses>,
     other_weights: Mutex<OtherWeights>,
@@ -278,7 +274,6 @@ impl Signer {
             keys,
             policy,
             settings,
-            accept_foreign_before,
             folder,
             chain,
             network,
@@ -308,7 +303,6 @@ impl Signer {
             keys,
             policy,
             settings,
-            accept_foreign_before,
             folder,
             submitter: Mutex::new(Err("the sidecar is starting".to_owned())),
             missing_grant: Mutex::default(),
@@ -643,7 +637,7 @@ impl Signer {
 
     /// Acknowledges the foreign signatures that `accept_foreign_before` covers.
     fn accept_configured(&self) {
-        let Some(before) = self.settings.borrow().accept_foreign_before.max(self.accept_foreign_before) else { return };
+        let Some(before) = self.settings.borrow().accept_foreign_before else { return };
         if let Err(refusal) = self.forget_foreign(Some(before)) {
             warn!(%refusal, before, "cannot accept all foreign signatures");
         }

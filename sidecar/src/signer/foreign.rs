@@ -5,15 +5,15 @@
 //! finding is stored in `signer.json`, so that it survives a restart. Without that flag, the sidecar only pauses (see
 //! [`super::pause`]), and turns a stored finding into a pause.
 //!
-//! The file has version 1, which is written without a version number: earlier releases reject unknown fields, and could
-//! not start after a rollback. Later versions have a `version` field. Files from release 77bb755 have the same two
-//! relevant fields.
+//! The file has version 1, which is written without a version number. Later versions have a `version` field.
+
+mod legacy;
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sidecar_util::{check_version, write_durably};
 
@@ -21,7 +21,7 @@ use sidecar_util::{check_version, write_durably};
 const VERSION: u32 = 1;
 
 /// An extrinsic that this process did not submit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, thiserror::Error)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error(
     "another process signs with this hotkey on this subnet, last seen in block {block}: stop that process, then run \
      `mycelium-sidecar signer acknowledge`"
@@ -32,7 +32,7 @@ pub(crate) struct ForeignSignature {
 
 #[derive(Deserialize)]
 struct Stored {
-    /// The signing account and the chain's genesis hash. Files from release 77bb755 have the netuid between them.
+    /// The signing account and the chain's genesis hash.
     subject: String,
     finding: Option<ForeignSignature>,
 }
@@ -51,10 +51,7 @@ impl ForeignState {
     /// # Errors
     /// The file is unreadable, damaged, or of a newer version.
     pub(crate) fn open(path: PathBuf, subject: String) -> anyhow::Result<Self> {
-        let is_own = |stored: &Stored| match stored.subject.split(' ').collect::<Vec<_>>()[..] {
-            [account, _netuid, genesis] => format!("{account} {genesis}") == subject,
-            _ => stored.subject == subject,
-        };
+        let is_own = |stored: &Stored| legacy::without_netuid(&stored.subject) == subject;
         let finding = read(&path)?.filter(is_own).and_then(|stored| stored.finding);
         Ok(Self { path, subject, finding })
     }
@@ -70,9 +67,7 @@ impl ForeignState {
     /// Stores or clears the detected foreign signature. The change takes effect even if the file cannot be written.
     pub(crate) fn set(&mut self, finding: Option<ForeignSignature>) -> std::io::Result<()> {
         self.finding = finding;
-        // Earlier releases require the fields with which they count the account's extrinsics, so write placeholders.
-        let finding = finding.map(|finding| json!({ "block": finding.block, "found": 1, "known": 0 }));
-        let stored = json!({ "subject": self.subject, "nonce": null, "finding": finding, "epoch": null });
+        let stored = json!({ "subject": self.subject, "finding": finding });
         if let Some(directory) = self.path.parent() {
             std::fs::create_dir_all(directory)?;
         }

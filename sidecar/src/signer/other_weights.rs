@@ -2,8 +2,7 @@
 //!
 //! That process is usually the subnet's validator for another mechanism, and must not pause this validator. It could
 //! also be an old copy of this validator, which becomes apparent as soon as this validator requests weights for the
-//! same mechanism. A file lets that check survive a restart. It is separate from `signer.json`, in which earlier
-//! releases reject unknown fields.
+//! same mechanism. A file lets that check survive a restart.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,6 +1,8 @@
 //! Checks the extrinsics that the user's container requests, passes them to the submitter, and guards each of the
 //! submitter's signatures.
 
+mod legacy;
+
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::{Arc, Weak};
@@ -235,8 +237,8 @@ impl Signer {
         (request, operation): (Request, Operation),
         wait: Wait,
     ) -> Result<Submission, Refusal> {
-        let own_key = match legacy_key(caller, key, &request) {
-            Some(legacy) if self.is_known(&legacy).await => legacy,
+        let own_key = match legacy::key(caller, key, &request) {
+            Some(stored) if self.is_known(&stored).await => stored,
             _ => intent_key(caller, key),
         };
         if !self.is_known(&own_key).await {
@@ -350,24 +352,9 @@ fn intent_key(caller: Caller, key: &str) -> String {
     format!("{:016x}:{key}", caller.container)
 }
 
-/// Returns the idempotency key under which release 77bb755 would have stored this request.
-fn legacy_key(caller: Caller, key: &str, request: &Request) -> Option<String> {
-    let operation = match request {
-        Request::Weights(_) => "weights",
-        Request::Axon(_) => "axon",
-        Request::Commitment { .. } => "commitment",
-        Request::Call { .. } => return None,
-    };
-    Some(format!("{operation}:{}:{key}", caller.uid))
-}
-
 /// Removes the caller's prefix from the submission's idempotency key, restoring the key that the caller supplied.
 fn without_caller(mut submission: Submission) -> Submission {
-    let with_caller = match submission.key.split_once(':') {
-        Some(("weights" | "axon" | "commitment", legacy)) => legacy,
-        _ => &submission.key,
-    };
-    if let Some((_, key)) = with_caller.split_once(':') {
+    if let Some((_, key)) = legacy::without_operation(&submission.key).split_once(':') {
         submission.key = key.to_owned();
     }
     submission

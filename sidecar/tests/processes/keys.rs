@@ -175,7 +175,5 @@ fn second_sidecar_with_default_flags_does_not_sign() {
     let core = limits.lines().find(|line| line.starts_with("Max core file size")).unwrap();
     let values: Vec<&str> = core.split_whitespace().skip(4).take(2).collect();
     assert_eq!(values, ["0", "0"], "a core dump would contain the hotkey");
-    for suffix in ["", ".1"] {
-        std::fs::remove_file(format!("/var/tmp/mycelium-{}.lease{suffix}", first.hotkey)).unwrap();
-    }
+    std::fs::remove_file(format!("/var/tmp/mycelium-{}.lease.1", first.hotkey)).unwrap();
 }

@@ -26,8 +26,8 @@ use super::request::Request;
 /// Format version of journal files for weights by UID, axons and plain commitments.
 const VERSION: u32 = 1;
 
-/// Format version of files that contain a [`Request::Call`]. Other files keep the lower version, so an older sidecar
-/// can still read a journal without such calls.
+/// Format version of files that contain a [`Request::Call`]. Each file has the lowest version that can express its
+/// request.
 const VERSION_OF_CALLS: u32 = 2;
 
 /// Format version of journal files for weights by hotkey and for timelocked commitments. This is the newest version, so
@@ -507,8 +507,7 @@ pub(crate) fn check_key(key: &str) -> Result<(), sidecar_util::ValueError> {
 }
 
 fn parse(bytes: &[u8]) -> Result<Entry, String> {
-    let is_legacy = serde_json::from_slice::<serde_json::Value>(bytes).is_ok_and(|file| file.get("call").is_some());
-    let entry = if is_legacy { legacy::parse(bytes) } else { serde_json::from_slice(bytes) };
+    let entry = if legacy::has_format(bytes) { legacy::parse(bytes) } else { serde_json::from_slice(bytes) };
     entry.map_err(|error| error.to_string())
 }
 

@@ -3,12 +3,10 @@
 //! A paused holder keeps the lock, so nobody can take over without its knowledge. The guard still tracks time, which is
 //! harmless. The kernel does not notice if the file is replaced, and a new file has a new lock, so the holder checks
 //! before each write that the path still leads to its file. The file contains what must outlive a process: the lease
-//! epoch and the last extrinsics. Open requests are stored in a second file, because they are larger than earlier
-//! releases can read or replace.
+//! epoch and the last extrinsics. Open requests are stored in a second file, because they can be much larger than
+//! the lease file's fixed size.
 //!
-//! The user specifies one file for all subnets, and each subnet's lease is `FILE.NETUID`. Sidecars of release f280815
-//! lock `FILE` itself, and stop if anybody else uses their account. Each sidecar therefore also holds a shared lock on
-//! `FILE`, so that old and new sidecars never sign at the same time.
+//! The user specifies one file for all subnets, and each subnet's lease is `FILE.NETUID`.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
@@ -47,14 +45,8 @@ pub(crate) struct FileStore {
     /// The path that the user specified, shared by all subnets. Each subnet's lease file adds `.NETUID` to this path.
     shared_path: PathBuf,
     subnet: Subnet,
-    locks: Arc<Mutex<Locks>>,
-}
-
-/// The files on which this process has a lock.
-#[derive(Default)]
-struct Locks {
-    shared: Option<File>,
-    subnet: Option<File>,
+    /// The lease file, while this process has a lock on it.
+    locked: Arc<Mutex<Option<File>>>,
 }
 
 /// The content of the file.
@@ -72,7 +64,7 @@ struct Content {
 
 impl FileStore {
     pub(crate) fn new(path: PathBuf, subnet: impl Fn() -> (NetUid, Option<BlockHash>) + Send + Sync + 'static) -> Self {
-        Self { shared_path: path, subnet: Box::new(subnet), locks: Arc::default() }
+        Self { shared_path: path, subnet: Box::new(subnet), locked: Arc::default() }
     }
 
     /// Fails if the subnet's lease file does not exist and cannot be created. A full disk is not an error here, because
@@ -95,13 +87,13 @@ impl FileStore {
     /// Runs `work` on a blocking thread. File operations block, possibly for a long time on a network file system.
     async fn blocking<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Path, &mut Locks, Option<BlockHash>) -> Result<T, StoreError> + Send + 'static,
+        work: impl FnOnce(&Path, &mut Option<File>, Option<BlockHash>) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let (netuid, chain) = (self.subnet)();
         let mut path = self.shared_path.clone();
         path.as_mut_os_string().push(format!(".{netuid}"));
-        let locks = self.locks.clone();
-        let done = tokio::task::spawn_blocking(move || work(&path, &mut locks.lock(), chain)).await;
+        let locked = self.locked.clone();
+        let done = tokio::task::spawn_blocking(move || work(&path, &mut locked.lock(), chain)).await;
         done.unwrap_or_else(|error| Err(StoreError::Failed(error.to_string())))
     }
 }
@@ -109,37 +101,12 @@ impl FileStore {
 #[async_trait]
 impl LeaseStore for FileStore {
     async fn read(&self) -> Result<Option<LeaseRecord>, StoreError> {
-        let shared_path = self.shared_path.clone();
-        self.blocking(move |path, locks, chain| {
-            if locks.shared.is_none() {
-                locks.shared = lock_shared(&shared_path)?;
-            }
-            if locks.shared.is_some() {
-                return read(path, &mut locks.subnet, chain);
-            }
-            let holder = Some("a sidecar of an earlier release".to_owned());
-            Ok(Some(LeaseRecord { alive: true, ..record(Content { holder, ..Content::default() }, false, chain) }))
-        })
-        .await
+        self.blocking(read).await
     }
 
     async fn write(&self, record: &LeaseRecord, over: Option<&str>) -> Result<LeaseRecord, StoreError> {
         let (record, over) = (record.clone(), over.map(str::to_owned));
-        self.blocking(move |path, locks, chain| write(path, &mut locks.subnet, (record, chain), over.as_deref())).await
-    }
-}
-
-/// Opens `path` and takes a shared lock on it. Returns `None` if another process holds an exclusive lock.
-fn lock_shared(path: &Path) -> Result<Option<File>, StoreError> {
-    if let Some(directory) = path.parent() {
-        std::fs::create_dir_all(directory).map_err(|error| failed(path, "has no directory", &error))?;
-    }
-    let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(MODE).open(path);
-    let file = file.map_err(|error| failed(path, "cannot be opened", &error))?;
-    match file.try_lock_shared() {
-        Ok(()) => Ok(Some(file)),
-        Err(TryLockError::WouldBlock) => Ok(None),
-        Err(TryLockError::Error(error)) => Err(failed(path, "cannot be locked", &error)),
+        self.blocking(move |path, locked, chain| write(path, locked, (record, chain), over.as_deref())).await
     }
 }
 
@@ -234,6 +201,9 @@ fn write(
 }
 
 fn create(path: &Path) -> Result<File, StoreError> {
+    if let Some(directory) = path.parent() {
+        std::fs::create_dir_all(directory).map_err(|error| failed(path, "has no directory", &error))?;
+    }
     let opened = OpenOptions::new().read(true).write(true).create_new(true).mode(MODE).open(path);
     let file = opened.map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => StoreError::Conflict,
@@ -353,18 +323,6 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn sidecars_of_this_and_of_an_earlier_release_wait_for_each_other() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("signer.lease");
-        let (earlier, own) = (File::create(&path).unwrap(), store(&path, 1));
-        earlier.lock().unwrap();
-        assert!(own.read().await.unwrap().unwrap().alive);
-        earlier.unlock().unwrap();
-        assert_eq!(own.read().await, Ok(None));
-        assert!(matches!(earlier.try_lock(), Err(TryLockError::WouldBlock)));
-    }
-
-    #[tokio::test]
     async fn what_cannot_be_used_says_why_and_stays() {
         let directory = tempfile::tempdir().unwrap();
         let (path, file) = (directory.path().join("signer.lease"), directory.path().join("signer.lease.1"));
@@ -375,7 +333,8 @@ mod tests {
             assert_eq!(store(&path, 1).write(&mine("first"), None).await, Err(StoreError::Conflict));
             assert_eq!(std::fs::read_to_string(&file).unwrap(), content);
         }
-        let error = store("/proc/x/signer.lease".as_ref(), 1).read().await.unwrap_err().to_string();
+        let error =
+            store("/proc/x/signer.lease".as_ref(), 1).write(&mine("first"), None).await.unwrap_err().to_string();
         assert!(error.contains("--lease-file"), "{error}");
     }
 

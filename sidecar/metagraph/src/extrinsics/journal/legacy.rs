@@ -72,6 +72,11 @@ enum LegacyCall {
     },
 }
 
+/// Returns whether a journal file has this format.
+pub(super) fn has_format(bytes: &[u8]) -> bool {
+    serde_json::from_slice::<Json>(bytes).is_ok_and(|file| file.get("call").is_some())
+}
+
 /// Converts the content of an old file.
 pub(super) fn parse(bytes: &[u8]) -> serde_json::Result<Entry> {
     let LegacyEntry { key, signer, genesis_hash, call, made_at_s, attempts, state } = serde_json::from_slice(bytes)?;
