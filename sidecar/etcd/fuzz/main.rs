@@ -143,7 +143,7 @@ fn corpus_is_current() {
     let commands = commands.map(|command| ExternalRequest::Submit(command).encode());
 
     // `Ping` and `ReadIndex` of node 1 to node 2, in the format of `sidecar-consensus`.
-    let members = [vec![1, 1, b'a', 7, 1, 2, 1], vec![1, 1, b'a', 7, 1, 2, 8]];
+    let members = [vec![1, 1, b'a', 7, 1, 2, 1, 0], vec![1, 1, b'a', 7, 1, 2, 8, 0]];
     assert!(members.iter().all(|message| PeerRequest::decode(message).is_ok()));
     let corpora: BTreeMap<&str, Vec<Vec<u8>>> = [
         ("requests", messages.collect()),

@@ -4,9 +4,8 @@
 //! heartbeat contains the faults of all members. The followers therefore know the campaign order when the leader fails,
 //! and the next leader starts from the same verdicts.
 //!
-//! Faults are not written to the log, because they affect neither safety nor membership, and members on earlier
-//! releases could not apply such entries. A member that lies about its disk can only choose between its usual rank and
-//! a lower one.
+//! Faults are not written to the log, because they affect neither safety nor membership. A member that lies about
+//! its disk can only choose between its usual rank and a lower one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -160,7 +160,7 @@ impl LeaderTask {
         let membership = self.raft.server_metrics().borrow_watched().membership_config.membership().clone();
         let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
         let mut reported = self.link.performance.flushes.lock().clone();
-        reported.insert(*self.raft.node_id(), Some(self.link.disk.log.flushes()));
+        reported.insert(*self.raft.node_id(), self.link.disk.log.flushes());
         reported.retain(|id, _| membership.get_node(id).is_some());
 
         let before = self.link.faults();
@@ -168,8 +168,7 @@ impl LeaderTask {
         let (judge, started) = self.disks.get_or_insert_with(|| (DiskJudge::default(), Instant::now()));
         if started.elapsed() >= PERIOD {
             *started = Instant::now();
-            let flushes = reported.iter().filter_map(|(id, flushes)| Some((*id, (*flushes)?)));
-            slow = judge.judge(flushes.collect(), &voters, slow);
+            slow = judge.judge(reported, &voters, slow);
         }
         let seen = self.stakes.borrow().clone();
         let judged = membership.nodes().map(|(id, node)| {
@@ -177,12 +176,7 @@ impl LeaderTask {
             let is_inactive = seen.as_ref().map_or(was_inactive, |seen| seen.inactive.contains(&node.hotkey));
             (*id, Faults { has_slow_disk: slow.contains(id), is_inactive })
         });
-        let mut faults: FaultTable = judged.filter(|(_, faults)| *faults != Faults::default()).collect();
-        // Ignore faults while a voter runs an earlier release, which reports no flushes. As the leader, that voter
-        // would hand the leadership back to a member with a fault.
-        if voters.iter().any(|id| reported.get(id) == Some(&None)) {
-            faults.clear();
-        }
+        let faults: FaultTable = judged.filter(|(_, faults)| *faults != Faults::default()).collect();
         if faults != before {
             tracing::info!(?faults, "the performance of the members has changed");
             *self.link.performance.faults.lock() = faults;
@@ -315,7 +309,7 @@ impl LeaderTask {
         match change {
             MembershipChange::Finish => self.change(ChangeMembers::ReplaceAllVoters(view.voters.clone()), view).await,
             MembershipChange::Record(member, node_id) => {
-                // Check before proposing, because members on an earlier release must never receive the command that
+                // Check before proposing, because the log of a version 1 state must not contain the command that
                 // records an additional replica of a hotkey.
                 let may_record = self.replica.read_state(|state| state.check_member(member.id(), node_id)).is_ok();
                 may_record && self.propose(Command::record(&member, node_id)).await == Some(Reply::Done)
@@ -482,7 +476,7 @@ impl LeaderTask {
             .replica
             .read_state(|state| (state.version(), state.check_member(hello.id(), hello.node_id)))
         {
-            (version, _) if version > hello.details.version.max(1) => {
+            (version, _) if version > hello.details.version => {
                 Some("it runs an earlier release than the group: upgrade its sidecar".to_owned())
             }
             (_, checked) => checked.err().map(|error| error.to_string()),

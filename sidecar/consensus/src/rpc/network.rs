@@ -81,8 +81,11 @@ impl Link {
         let reply = tokio::time::timeout(timeout, self.transport.call(peer, request, timeout))
             .await
             .map_err(|_| TransportError::Timeout { address: peer.address.clone(), timeout })??;
-        if is_heartbeat && matches!(reply.body, ReplyBody::Append(_)) {
-            self.performance.flushes.lock().insert(to, reply.flushes);
+        if is_heartbeat
+            && matches!(reply.body, ReplyBody::Append(_))
+            && let Some(flushes) = reply.flushes
+        {
+            self.performance.flushes.lock().insert(to, flushes);
         }
         match reply.body {
             ReplyBody::Refused(refusal) => {

@@ -9,7 +9,7 @@
 
 use std::fmt;
 
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 use sidecar_store::charter::Charter;
 use sidecar_util::config::TimingProfile;
 use sidecar_util::consensus::ElectionReason;
@@ -60,9 +60,7 @@ pub struct PeerRequest {
     /// Raft node id of the receiver, or 0 if the sender does not know the id.
     pub(crate) to: NodeId,
     pub(crate) body: RequestBody,
-    /// The faults that the leader has found, sent with heartbeats and hand-overs. Earlier releases neither send nor
-    /// read this field.
-    #[serde(deserialize_with = "or_default")]
+    /// The faults that the leader has found, sent with heartbeats and hand-overs.
     pub(crate) faults: Option<FaultTable>,
 }
 
@@ -95,7 +93,7 @@ pub(crate) enum RequestBody {
     /// Requests the newest charter (the signed members and rules of the group) that the receiver knows.
     Charter,
     /// Tells the receiver that its disk is older than what it has acknowledged, so that it sets its files aside.
-    /// Contains the leader's vote. Earlier releases refuse this request as unreadable.
+    /// Contains the leader's vote. Members before 0.4.0 refuse this request as unreadable.
     Outdated(#[serde(with = "crate::types::format")] Vote),
 }
 
@@ -117,9 +115,7 @@ pub(crate) struct SnapshotChunk {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct PeerReply {
     pub(crate) body: ReplyBody,
-    /// The member's flush counters, if the request contained `faults`. Earlier releases neither send nor read this
-    /// field.
-    #[serde(deserialize_with = "or_default")]
+    /// The member's flush counters, if the request contained `faults`.
     pub(crate) flushes: Option<Flushes>,
 }
 
@@ -163,15 +159,13 @@ pub(crate) struct Hello {
     /// The member's timing profile. All members need the same one, because leader leases of different lengths are
     /// unsafe.
     pub(crate) timing: TimingProfile,
-    /// Further details of the member. Members that only know state version 1 neither send nor read this field.
-    #[serde(deserialize_with = "or_default")]
     pub(crate) details: Details,
 }
 
-/// The fields of a [`Hello`] that members send from state version 2 on.
+/// The part of a [`Hello`] that determines whether the member fits the group's state and subnet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Details {
-    /// Newest version of the state that the member can apply. 0 for members that only know version 1.
+    /// Newest version of the state that the member can apply.
     pub(crate) version: u16,
     pub(crate) replica: u8,
     pub(crate) netuid: Option<NetUid>,
@@ -181,12 +175,6 @@ impl Hello {
     pub(crate) fn id(&self) -> MemberId {
         MemberId { hotkey: self.hotkey, replica: self.details.replica }
     }
-}
-
-/// Deserialises the last field of a message, or returns the default value if the field is missing or unreadable.
-#[expect(clippy::unnecessary_wraps, reason = "serde needs this signature")]
-fn or_default<'de, T: Default + Deserialize<'de>, D: Deserializer<'de>>(deserializer: D) -> Result<T, D::Error> {
-    Ok(T::deserialize(deserializer).unwrap_or_default())
 }
 
 /// The reason why a member refused a request.
@@ -392,32 +380,6 @@ mod tests {
         check(RequestBody::Progress, "progress", Lane::Control);
         check(RequestBody::Charter, "charter", Lane::Control);
         check(RequestBody::Outdated(Vote::new_committed(3, 1)), "outdated", Lane::Control);
-    }
-
-    #[test]
-    fn hello_of_version_1_has_no_details() {
-        let hotkey = Hotkey::from([1; 32]);
-        let old = postcard::to_stdvec(&(hotkey, 5_u64, 7_u64, true, TimingProfile::Lan)).unwrap();
-        let hello: Hello = postcard::from_bytes(&old).unwrap();
-        assert_eq!((hello.id(), hello.node_id, hello.details), (hotkey.into(), 5, Details::default()));
-        let new = Hello { details: Details { version: 2, replica: 1, netuid: Some(NetUid(9)) }, ..hello };
-        let bytes = postcard::to_stdvec(&new).unwrap();
-        assert!(bytes.starts_with(&old));
-        assert_eq!(postcard::from_bytes::<Hello>(&bytes).unwrap(), new);
-    }
-
-    #[test]
-    fn messages_of_328bdb4_have_no_performance() {
-        let (heartbeat, pong) = (append(Vec::new()), ReplyBody::Pong);
-        let (old_request, old_reply) = (encode(&("a", 7_u64, 1_u64, 2_u64, &heartbeat)), encode(&pong));
-        assert_eq!(PeerRequest::decode(&old_request).unwrap().faults, None);
-        assert_eq!(PeerReply::decode(&old_reply).unwrap().flushes, None);
-
-        let new_request = PeerRequest { faults: Some([(1, <_>::default())].into()), ..request(heartbeat) }.encode();
-        let new_reply = PeerReply { body: pong, flushes: Some(Flushes::default()) }.encode();
-        assert!(new_request.starts_with(&old_request) && new_reply.starts_with(&old_reply));
-        assert!(decode::<(String, u64, u64, u64, RequestBody)>(&new_request).is_ok());
-        assert!(decode::<ReplyBody>(&new_reply).is_ok());
     }
 
     #[test]

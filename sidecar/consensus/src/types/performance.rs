@@ -59,7 +59,6 @@ impl Flushes {
 pub(crate) struct Performance {
     /// The members that perform badly, according to the most recent leader.
     pub(crate) faults: Mutex<FaultTable>,
-    /// The flush counters from each member's last heartbeat reply, collected while this member leads. `None` for a
-    /// member on an earlier release, which reports no counters.
-    pub(crate) flushes: Mutex<BTreeMap<NodeId, Option<Flushes>>>,
+    /// The flush counters from each member's last heartbeat reply, collected while this member leads.
+    pub(crate) flushes: Mutex<BTreeMap<NodeId, Flushes>>,
 }
