@@ -21,7 +21,7 @@ impl ReplicatedState {
     }
 
     /// Returns the revision to compact, if the history is too large. Data and history together may take half of the
-    /// store's size, but the history may always take an eighth. In version 1, members propose this compaction.
+    /// store's size, but the history may always take an eighth.
     pub fn due_compaction(&self) -> Option<i64> {
         let size = self.size_bytes();
         self.keyspace.old_history((size / 2).saturating_sub(self.keyspace.data_bytes()).max(size / 8))

@@ -8,7 +8,7 @@ use tonic::metadata::MetadataMap;
 pub(crate) const SUBMIT: &str = "/mycelium.store.v1.Store/Submit";
 
 /// Metadata key of the `Submit` call. It declares that the client splits an envelope (signed batch) and resends the
-/// commands after [`sidecar_store::envelope::EnvelopeError::Mixed`].
+/// commands after [`sidecar_store::envelope::EnvelopeError::Mixed`]. Only members before 0.4.0 read it.
 pub(crate) const SPLITS: &str = "splits-envelopes";
 
 /// Metadata key of the `Submit` call. It declares that the envelope only revokes a lease, so that the member can choose

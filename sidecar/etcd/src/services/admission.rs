@@ -6,9 +6,6 @@
 //! An envelope from outside the group is signed as a whole. If it is refused, its sequence number remains unused. If
 //! only some of its commands would fail, the reply names them, and the client's sidecar signs the others again. If a
 //! command is refused on its own, the sidecar resends it unsigned to learn the reason.
-//!
-//! Sidecars from earlier releases do not split envelopes, and would lose the other commands. Their envelopes therefore
-//! enter the log if any command can take effect, and the caller is charged several times the envelope's size.
 
 use std::sync::Arc;
 
@@ -24,10 +21,6 @@ use crate::protocol::convert::rejection;
 use crate::protocol::errors::failure;
 use crate::services::api::Api;
 use crate::store::clients::Caller;
-
-/// Penalty for an envelope (signed batch) that enters the log with failing commands, as a multiple of its size. It is
-/// charged to the caller's write bandwidth on top of the normal cost.
-const FAILURE_PENALTY: u64 = 7;
 
 impl Api {
     /// Refuses a command that is not permitted, exceeds the caller's quota or is malformed. `bytes` is the request's size.
@@ -50,15 +43,8 @@ impl Api {
     }
 
     /// Checks a signed command from a client outside the group. Returns the reply if the command needs no log entry,
-    /// and `None` if it should be proposed. `bytes` is the request's size. `splits` is true if the client can split an
-    /// envelope (signed batch) in which only some commands would fail.
-    pub(crate) async fn admit_signed(
-        &self,
-        caller: &Arc<str>,
-        command: &mut Command,
-        bytes: u64,
-        splits: bool,
-    ) -> Result<Option<Reply>, Status> {
+    /// and `None` if it should be proposed.
+    pub(crate) async fn admit_signed(&self, caller: &Arc<str>, command: &mut Command) -> Result<Option<Reply>, Status> {
         let mut check = || {
             self.0.read_state(|state| match command {
                 Command::Certify(certificate) => state.check_certificate(certificate).map(drop),
@@ -72,20 +58,14 @@ impl Api {
             checked = check();
         }
         match (checked, command) {
-            (Ok(()), Command::Envelope(envelope)) => self.admit_commands(caller, envelope, bytes, splits).await,
+            (Ok(()), Command::Envelope(envelope)) => self.admit_commands(caller, envelope).await,
             (Ok(()), _) => Ok(None),
             (Err(EnvelopeError::Repeated), Command::Envelope(envelope)) => Ok(Some(self.0.repeated(envelope))),
             (Err(error), _) => Ok(Some(Reply::Envelope(Err(error)))),
         }
     }
 
-    async fn admit_commands(
-        &self,
-        name: &Arc<str>,
-        envelope: &Envelope,
-        bytes: u64,
-        splits: bool,
-    ) -> Result<Option<Reply>, Status> {
+    async fn admit_commands(&self, name: &Arc<str>, envelope: &Envelope) -> Result<Option<Reply>, Status> {
         let (caller, commands) = (Some(name.clone()), &envelope.commands);
         let transactions = || commands.iter().filter_map(keyspace::Command::transaction);
         let writes = &self.0.shares.writes;
@@ -117,30 +97,11 @@ impl Api {
             if !commands.iter().enumerate().any(has_effect) {
                 return Err(failure(RequestError::Denied));
             }
-            if splits {
-                return Ok(Some(Reply::Envelope(Err(EnvelopeError::Mixed { positions: failing }))));
-            }
-            writes.spend(name, FAILURE_PENALTY * bytes);
+            return Ok(Some(Reply::Envelope(Err(EnvelopeError::Mixed { positions: failing }))));
         }
         // Count the steps only after admission, because the client resends refused commands to get the reason.
         self.count_steps(&caller, uses.len());
         writes.spend(name, cost);
         Ok(None)
     }
-}
-
-/// Replaces the errors that sidecars on earlier releases cannot decode. These errors occur only if the state has
-/// changed since the command was admitted.
-pub(crate) fn compatible(reply: Reply) -> Reply {
-    let Reply::Envelope(Ok(mut replies)) = reply else { return reply };
-    for reply in &mut replies {
-        match reply {
-            // The client then asks for the reason.
-            Err(KeyspaceError::ReplyTooLarge { .. }) => *reply = Err(KeyspaceError::PermissionDenied),
-            // The client reports a timeout, and continues with the next sequence number.
-            Err(KeyspaceError::ReplyDropped { .. }) => return Reply::Envelope(Err(EnvelopeError::Repeated)),
-            _ => {}
-        }
-    }
-    Reply::Envelope(Ok(replies))
 }

@@ -20,10 +20,9 @@ use crate::limits::bandwidth::Busy;
 use crate::limits::connection_memory::ConnectionMemory;
 use crate::limits::local_memory::{self, Reservation};
 use crate::limits::pod_memory::WAITING_BYTES_MIN;
-use crate::protocol::calls::{REVOKES, SPLITS};
+use crate::protocol::calls::REVOKES;
 use crate::protocol::change::is_revocation;
 use crate::protocol::errors::{failure, with_data};
-use crate::services::admission::compatible;
 use crate::services::api::Api;
 use crate::store::member::Member;
 
@@ -124,7 +123,7 @@ impl Api {
         } else {
             self.caller(request.metadata()).await?;
         }
-        let (bytes, splits) = (request.get_ref().len(), request.metadata().contains_key(SPLITS));
+        let bytes = request.get_ref().len();
         // Decode only after getting the write permit, so that few decoded requests are in memory at once.
         let _turn = self.0.shares.start_write(&client.name, bytes).await.map_err(|Busy| self.busy("write"))?;
         let mut signed = ExternalRequest::decode(&request.into_inner())
@@ -139,15 +138,11 @@ impl Api {
             if matches!(command, Command::Envelope(envelope) if envelope.hotkey != client.hotkey) {
                 return Err(failure(RequestError::NotSigned));
             }
-            known = self.admit_signed(&client.name, command, bytes as u64, splits).await?;
+            known = self.admit_signed(&client.name, command).await?;
         }
         let reply = match known {
             Some(reply) => ExternalReply::Executed(reply),
             None => self.0.execute_signed(signed, client.hotkey).await?,
-        };
-        let reply = match reply {
-            ExternalReply::Executed(reply) => ExternalReply::Executed(compatible(reply)),
-            other @ ExternalReply::Generation(_) => other,
         };
         Ok(Response::new(reply.encode().into()))
     }

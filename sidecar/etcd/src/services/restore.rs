@@ -17,7 +17,7 @@ impl Member {
         self.confirm_read().await?;
         if self.read_state(ReplicatedState::version) < 2 {
             return Err(Status::failed_precondition(
-                "a validator of the group has an earlier release, or does not respond: upgrade and start all of them first",
+                "the group has not upgraded its state yet, which needs every validator: start all of them, and try again",
             ));
         }
         let (id, revision_min) = (random::value(), unused_revision());

@@ -146,28 +146,10 @@ impl Member {
         self.stopping.cancel();
     }
 
-    /// Executes a command of a caller on all members, and returns after it took effect on this one.
-    pub(crate) async fn propose(&self, caller: &Caller, command: Command) -> Result<Reply, Status> {
-        let reply = self.execute(caller, command).await?;
-        self.forget_old_history().await;
-        Ok(reply)
-    }
-
     /// Executes a request of a hotkey outside the group.
     pub(crate) async fn execute_signed(&self, request: ExternalRequest, from: Hotkey) -> Result<ExternalReply, Status> {
         let Log::Group(consensus) = &self.log else { return Err(Status::unimplemented("the store has no group")) };
-        let reply = consensus.handle_external(request, from).await.map_err(failure)?;
-        self.forget_old_history().await;
-        Ok(reply)
-    }
-
-    /// Compacts the history if that is due. This is only needed while the group has members on an earlier release,
-    /// because later state versions compact as the log is applied.
-    async fn forget_old_history(&self) {
-        if let Some(revision) = self.read_state(ReplicatedState::due_compaction) {
-            // Another client may have done the same in the meantime.
-            let _ = self.execute(&None, Command::Compact { revision }).await;
-        }
+        consensus.handle_external(request, from).await.map_err(failure)
     }
 
     /// Executes a restore command, which carries the next block of a backup file.
@@ -187,7 +169,8 @@ impl Member {
         }
     }
 
-    async fn execute(&self, caller: &Caller, command: Command) -> Result<Reply, Status> {
+    /// Executes a command of a caller on all members, and returns after it took effect on this one.
+    pub(crate) async fn propose(&self, caller: &Caller, command: Command) -> Result<Reply, Status> {
         let caller = caller.as_deref().map(str::to_owned);
         let reply = match &self.log {
             Log::Standalone(index) => {

@@ -5,12 +5,12 @@ use std::path::Path;
 use bytes::Bytes;
 use ed25519_dalek::SigningKey;
 use futures::future::join_all;
-use sidecar_store::keyspace::{self, KeyRange, KeyspaceError, Operation, Range};
+use sidecar_store::keyspace::{self, KeyRange, Operation, Range};
 
 use super::*;
 use crate::RawCodec;
 
-/// A miner that signs its envelopes itself. Like the sidecars of earlier releases, it cannot split a refused one.
+/// A miner that signs its envelopes itself. Unlike a sidecar, it does not split a refused one.
 struct Miner {
     group: Group,
     channel: Channel,
@@ -74,19 +74,14 @@ async fn envelope_that_would_change_nothing_stays_out_of_the_log() {
     assert_eq!(miner.submit(too_large).await, (Err(Code::ResourceExhausted), false));
 
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let mixed = miner.envelope(1, vec![denied, allowed]);
-    let (reply, is_logged) = miner.submit(mixed.clone()).await;
-    assert!(is_logged && matches!(reply.as_ref().unwrap().keys(), [Err(KeyspaceError::PermissionDenied), Ok(_)]));
-    assert_eq!(miner.submit(mixed).await, (reply, false), "a repeated envelope gets its first reply");
-    miner.group.end().await;
-}
+    let mixed = miner.envelope(1, vec![denied, allowed.clone()]);
+    assert_eq!(miner.submit(mixed).await, failed(EnvelopeError::Mixed { positions: vec![0] }));
 
-#[tokio::test(start_paused = true)]
-async fn large_command_that_fails_beside_another_one_uses_up_the_bandwidth() {
-    let miner = Miner::certified().await;
-    let commands = || vec![fake::put("shared/a", vec![0; 1_000_000]), fake::put(miner.key("a"), "1")];
-    assert!(miner.submit(miner.envelope(1, commands())).await.1);
-    assert_eq!(miner.submit(miner.envelope(2, commands())).await, (Err(Code::ResourceExhausted), false));
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let split = miner.envelope(1, vec![allowed]);
+    let (reply, is_logged) = miner.submit(split.clone()).await;
+    assert!(is_logged && matches!(reply.as_ref().unwrap().keys(), [Ok(_)]));
+    assert_eq!(miner.submit(split).await, (reply, false), "a repeated envelope gets its first reply");
     miner.group.end().await;
 }
 
