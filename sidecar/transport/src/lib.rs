@@ -23,7 +23,7 @@ mod stream;
 pub mod tls;
 pub mod websocket;
 
-pub use stream::{NotTheGateway, try_handshake};
+pub use stream::try_handshake;
 
 /// Directive that every log filter must include. Without it, jsonrpsee logs endpoint URLs with their API keys at
 /// `debug` level.

@@ -41,15 +41,7 @@ struct UntrustedCertificate(#[source] rustls::Error);
     "the server has not proved that it is the gateway ({0}): if this lasts for five minutes, check whether a program has \
      changed /etc/hosts, and whether the gateway has its key"
 )]
-pub struct NotTheGateway(io::Error);
-
-impl NotTheGateway {
-    /// Whether the server has answered in plain text, as the gateways of earlier releases do.
-    pub fn lacks_tls(&self) -> bool {
-        let error = self.0.get_ref().and_then(|error| error.downcast_ref());
-        matches!(error, Some(rustls::Error::InvalidMessage(_)))
-    }
-}
+struct NotTheGateway(io::Error);
 
 /// Opens and closes a socket, to check that the server authenticates with the endpoint's key.
 pub async fn try_handshake(endpoint: &Endpoint) -> Result<(), Cause> {
