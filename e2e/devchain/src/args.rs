@@ -108,22 +108,12 @@ pub struct RunArgs {
     /// when the parent is killed.
     #[arg(long)]
     pub stop_on_eof: bool,
-    /// Log format. Default: `text`.
-    #[arg(long, env = "DEVCHAIN_LOG_FORMAT", value_enum)]
-    log_format: Option<LogFormat>,
-    /// Deprecated alias of `--log-format`, which wins if both are set.
-    #[arg(long, env = "DEVCHAIN_LOG", value_enum, hide = true)]
-    log: Option<LogFormat>,
+    /// Log format.
+    #[arg(long, env = "DEVCHAIN_LOG_FORMAT", value_enum, default_value_t = LogFormat::Text)]
+    pub log_format: LogFormat,
     /// Log empty blocks as well.
     #[arg(long, env = "DEVCHAIN_VERBOSE")]
     pub verbose: bool,
-}
-
-impl RunArgs {
-    /// The selected log format.
-    pub fn log_format(&self) -> LogFormat {
-        self.log_format.or(self.log).unwrap_or(LogFormat::Text)
-    }
 }
 
 /// Type of netuids in the metadata.

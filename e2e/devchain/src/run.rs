@@ -24,7 +24,7 @@ const AUTHOR_CHECK: std::time::Duration = std::time::Duration::from_secs(1);
 /// # Errors
 /// Fails if the genesis file, the state directory or an address cannot be used, or if writing to the disk fails.
 pub async fn run(args: RunArgs) -> anyhow::Result<()> {
-    start_log(args.log_format(), args.verbose);
+    start_log(args.log_format, args.verbose);
     let finality_lag = if args.block_time == BlockTime::Instant { 0 } else { args.finality_lag };
     anyhow::ensure!(
         finality_lag < args.history,
@@ -120,7 +120,7 @@ fn greet(
     let peer = peer.map(|peer| peer.address.to_string());
     let mut out = std::io::stdout().lock();
     let (address_, genesis, best) = (server.address, node.genesis_hash(), node.best().header.number);
-    if args.log_format() == LogFormat::Json {
+    if args.log_format == LogFormat::Json {
         let accounts: Vec<String> = DEV_NAMES.iter().map(|name| dev_account(name).join(" ")).collect();
         let accounts = accounts.join(", ");
         tracing::info!(listen = %address_, peer, admin, faults, accounts, genesis = ?genesis, best, "started");
