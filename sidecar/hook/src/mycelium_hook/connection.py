@@ -1,6 +1,8 @@
 """HTTP/1.1 on the sidecar's unix socket.
 
-`http.client` is not used, because its parser of headers takes longer than a signature.
+`http.client` is not used. It needs about 160 µs of processor time for each request instead of 50, which nearly doubles
+the time for which signatures block the program's event loop. Its writes can also end the program with SIGPIPE, and
+tracing and mocking libraries in the subnet's code patch it.
 """
 
 from __future__ import annotations

@@ -122,7 +122,7 @@ def claim_fallback(name: str) -> str | None:
     try:
         return _request(b"/v1/wallet/report", body, _SETUP_WAIT_S, SIGN_WAIT_S).get("fallback")
     except RefusalError:
-        # The name is invalid, or the sidecar is from an earlier release.
+        # The name is invalid.
         return None
     except _DownError as error:
         raise refuse("SidecarDown", f"the missing wallet `{name}` has no fallback: {error}") from None
