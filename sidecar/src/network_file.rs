@@ -98,7 +98,7 @@ pub(crate) fn check(network: &NetworkConfig) -> Result<(), ValueError> {
     }
     network.store.check().map_err(|error| error.of_field("store"))?;
     if let Some(problem) = network.store.ignored_prefix() {
-        // Earlier releases have accepted this file, so the sidecar must still start.
+        // Stored files can contain such a prefix, and it must not stop a validator from starting.
         tracing::warn!(%problem, "a prefix in the rules for the store is ignored");
     }
     if let Some(store) = &network.remote_store {

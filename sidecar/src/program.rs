@@ -24,8 +24,8 @@ pub fn main() -> ExitCode {
     })
 }
 
-/// Returns the arguments, with a trailing `--version` replaced by `MYCELIUM_NEWER_COMMAND` if that is set. The operator
-/// passes a command this way if the image may be too old for it: such an image just prints its version.
+/// Returns the arguments, with a trailing `--version` replaced by `MYCELIUM_NEWER_COMMAND` if that is set. Operators
+/// before 0.4.0 pass the commands that save and restore files this way, and so do the pods that they have created.
 fn arguments() -> Vec<OsString> {
     let mut arguments: Vec<OsString> = std::env::args_os().collect();
     if let Ok(command) = std::env::var("MYCELIUM_NEWER_COMMAND")

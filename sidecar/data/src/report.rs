@@ -104,7 +104,7 @@ pub struct ExportReport {
     pub data_bytes: u64,
     /// The data that is missing, or that may be inconsistent.
     pub skipped: Vec<Skipped>,
-    /// The checkpoints that the files have passed through, the oldest first. Earlier releases do not report them.
+    /// The checkpoints that the files have passed through, the oldest first.
     #[serde(default)]
     pub takeovers: Vec<Takeover>,
 }

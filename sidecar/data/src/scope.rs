@@ -51,7 +51,7 @@ impl Scope {
 }
 
 /// Settings that the operator and the plugin pass to the sidecar's `state` commands. They are passed as JSON in an
-/// environment variable, because an earlier sidecar would reject an unknown flag.
+/// environment variable, so that a pod's sidecar can ignore the settings that its version does not know.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Settings {

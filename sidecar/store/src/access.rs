@@ -9,7 +9,7 @@
 //! caller that drops to a lower role therefore never gains a permission.
 //!
 //! Anyone can buy enough stake for the `validator` role, so only the Network's own validators have permissions on other
-//! callers' keys. Each of these validators has its own binding, which members on earlier releases also understand.
+//! callers' keys. Each of these validators has its own binding.
 //!
 //! A request needs permission for every key that it names, so a range that contains a denied key is denied as a whole.
 

@@ -137,7 +137,7 @@ fn sidecar_that_knows_the_key_uses_no_other_server() {
     std::fs::remove_file(&mounted).unwrap();
     assert_eq!(set_weights(&pod, "a").status, 200);
     websocket(&local);
-    // Other clients, and sidecars of earlier releases.
+    // Other clients, which do not know the gateway's key.
     websocket(&address);
     let program = Rpc { address: &local, genesis_hash: chain.genesis_hash.unwrap() };
     assert_eq!(program.ask("state_getMetadata", &json!([])), chain.rpc().ask("state_getMetadata", &json!([])));

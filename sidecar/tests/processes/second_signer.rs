@@ -85,7 +85,7 @@ fn stored_stop_becomes_a_pause() {
     let chain = start_chain(14);
     let mut pod = Pod::new("validator", 1);
     pod.configure(&network(&chain));
-    // A strict sidecar stores its stop as earlier releases did.
+    // A strict sidecar stores its stop in `signer.json`.
     pod.run_with(&["--strict-lease"]);
     wait_until_watching(&pod);
     set_weights_elsewhere(&chain, 1);
@@ -98,5 +98,5 @@ fn stored_stop_becomes_a_pause() {
     until_reason(&pod, "ForeignSignerSeen");
     assert_eq!(set_weights(&pod, "a").status, 200);
     let stored = std::fs::read_to_string(pod.path("data/signer/signer.json")).unwrap();
-    assert!(stored.contains(r#""finding":null"#), "an earlier release would stop again: {stored}");
+    assert!(stored.contains(r#""finding":null"#), "a strict sidecar would stop again: {stored}");
 }

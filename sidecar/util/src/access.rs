@@ -267,8 +267,7 @@ pub struct StoreAccess {
     pub deny: Vec<Denial>,
     /// Limits that replace the built-in ones.
     pub limits: Vec<LimitRule>,
-    /// Size limit for all keys and values, in MiB. The field is omitted for [`SIZE_MIB_DEFAULT`], because earlier
-    /// releases reject it.
+    /// Size limit for all keys and values, in MiB. The field is omitted for [`SIZE_MIB_DEFAULT`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub size_mib: Option<u32>,
     /// Number of blocks for which the store keeps a hotkey's data after the hotkey is deregistered. `None` means

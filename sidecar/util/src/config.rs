@@ -37,11 +37,11 @@ pub struct NetworkConfig {
     /// Expected genesis hash. Sidecars reject a chain with a different hash. If absent, any chain is accepted.
     pub genesis_hash: Option<BlockHash>,
     /// Block in which the subnet was registered, so that sidecars can reject a different subnet that reuses the netuid.
-    /// If absent, a sidecar stays with the first subnet that it reads. Earlier releases reject a file with this field.
+    /// If absent, a sidecar stays with the first subnet that it reads.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subnet_registered_at: Option<u64>,
     /// Accept private and loopback axon addresses, and short probe intervals. For networks that are not on the
-    /// internet. `local` is a deprecated alias. A file with both names is refused.
+    /// internet. Stored files may call this field `local`. A file with both names is refused.
     ///
     /// This also trusts the chain to supply the key that encrypts timelocked weights, unless it is a known public
     /// chain.
@@ -137,12 +137,12 @@ pub struct GroupConfig {
     /// Unique ID of the group. A sidecar whose disk holds another group's data does not take part, unless that group's
     /// ID is in `previous`.
     pub cluster_id: String,
-    /// The only member that may bootstrap the group, and only while `bootstrapped` is false. `founder` is a deprecated
-    /// alias.
+    /// The only member that may bootstrap the group, and only while `bootstrapped` is false. Stored files may call
+    /// this field `founder`.
     #[serde(alias = "founder")]
     pub bootstrap_member: Hotkey,
     /// Whether the operator has observed that the group was bootstrapped. From then on, no member bootstraps it again.
-    /// `founded` is a deprecated alias.
+    /// Stored files may call this field `founded`.
     #[serde(alias = "founded")]
     pub bootstrapped: bool,
     /// Ids of the groups that this one replaces, oldest first. See [`crate::group`].
@@ -155,7 +155,7 @@ pub struct GroupConfig {
     pub timing: TimingProfile,
     /// This owner's validators that may join the group, sorted by hotkey. Other owners' validators are in `shared`.
     pub members: Vec<Member>,
-    /// Settings for sharing the group with other owners' validators. Earlier releases reject a file with this field.
+    /// Settings for sharing the group with other owners' validators.
     #[serde(default, skip_serializing_if = "is_default")]
     pub shared: SharedGroup,
 }
@@ -219,7 +219,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 pub struct Member {
     /// Hotkey of the validator.
     pub hotkey: Hotkey,
-    /// Replica number of the validator's sidecar (`--replica`). Earlier releases reject a file with this field.
+    /// Replica number of the validator's sidecar (`--replica`).
     #[serde(default, skip_serializing_if = "is_default")]
     pub replica: u8,
     /// `host:port` at which the validator's sidecar accepts connections for the group.
@@ -247,7 +247,7 @@ pub struct RemoteStore {
     pub group: String,
     /// Validators of the group, with the addresses at which the clients reach them.
     pub validators: Vec<Member>,
-    /// Whether the containers of validators use this store too. Earlier releases refuse a file with this field.
+    /// Whether the containers of validators use this store too.
     #[serde(default, skip_serializing_if = "is_default")]
     pub for_validators: bool,
 }
@@ -270,7 +270,8 @@ pub struct NodeSettings {
 }
 
 /// Overrides for the axon address that a subnet's code publishes itself through its wallet. They are stored in a
-/// separate file next to the [`NodeSettings`] file, because earlier sidecars reject unknown settings.
+/// separate file next to the [`NodeSettings`] file, which rejects unknown fields and must remain readable by every
+/// supported sidecar.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AxonCorrection {
@@ -322,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn deprecated_names_are_accepted() {
+    fn field_names_of_stored_files_are_accepted() {
         let text = r#"{
             "network": "default", "endpoints": ["wss://chain:9944"], "netuid": 1, "genesis_hash": null,
             "local": true, "minimum_stake": "1000", "verification_ttl_s": 60,

@@ -9,8 +9,8 @@ use crate::ValueError;
 /// Minimum length of a word that [`Endpoint::redact`] hides. API keys are longer, and words such as `v2` are harmless.
 const SECRET_LENGTH_MIN: usize = 8;
 
-/// Prefix of the URL fragment that holds the ID of a gateway's TLS key. The ID is in a fragment because earlier
-/// releases ignore fragments, but would reject a new configuration field.
+/// Prefix of the URL fragment that holds the ID of a gateway's TLS key. The ID thus accompanies the URL
+/// wherever that is configured, and is never sent to the server.
 const KEY_ID: &str = "#id=";
 
 /// The names of networks that Bittensor's tools accept in place of an address.

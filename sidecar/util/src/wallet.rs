@@ -32,16 +32,12 @@ pub struct WalletStatus {
     /// Address of the axon, if the sidecar publishes it instead of the subnet's code.
     pub axon: Option<String>,
     /// Whether the hook leaves missing wallets and `finney` as they are.
-    #[serde(default = "strict_in_earlier_releases")]
+    #[serde(default)]
     pub strict: bool,
     /// The missing wallet that falls back to the hotkey: `WALLET/HOTKEY`, or `WALLET` if only its public coldkey was read.
     pub fallback: Option<String>,
     /// URL at which the sidecar relays connections to the chain; null without `--chain-listen`.
     pub relay: Option<String>,
-}
-
-fn strict_in_earlier_releases() -> bool {
-    true
 }
 
 /// A Python library whose signatures the hook sends to the sidecar.

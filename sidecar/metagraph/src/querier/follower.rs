@@ -63,7 +63,7 @@ const POLL_DEADLINE: Duration = Duration::from_secs(5);
 const FAILURES_MAX: u32 = 3;
 
 /// If a rate limit rejects a call only after this long, the call was queued, so the endpoint is busy but working.
-/// Gateways from earlier releases reject after 40 seconds, while this process's own limiter waits at most 15.
+/// The time exceeds the 15 seconds for which this process's own limiter queues a call.
 const QUEUE_TIME: Duration = Duration::from_secs(20);
 
 /// How long a busy endpoint may go without a successful refresh before it counts as failed. This allows four attempts

@@ -45,8 +45,8 @@ pub struct Author<'a> {
     pub quota: Usage,
 }
 
-/// Prefix of the placeholder name that marks an unused slot in the list of writers. No caller has such a name, and
-/// earlier releases can still read a snapshot that contains it.
+/// Prefix of the placeholder name that marks an unused slot in the list of writers. No caller has such a name, so
+/// snapshots need no separate list of unused slots.
 const FREE: &str = "#";
 
 /// The callers that have written keys, with their usage. Key versions refer to a caller by its number in this list. A
