@@ -45,7 +45,6 @@ pub(super) enum AcceptedLimitation {
 
   # Run a pm2 command line from a git repository, and follow its default branch
   kubectl mycelium import 'pm2 start neurons/validator.py -- --netuid 7' --git URL")]
-#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct Args {
     /// Compose file, `pm2 jlist` output, pm2 ecosystem file, script that calls `pm2 start`, quoted `pm2 start` command,
     /// or `-` for standard input.
