@@ -17,7 +17,7 @@ use crate::output::own_errors;
 
 /// Looks up a program in `PATH`.
 pub(crate) fn find(name: &str) -> Option<PathBuf> {
-    env::split_paths(&env::var_os("PATH")?).map(|directory| directory.join(name)).find(|path| path.is_file())
+    which::which(name).ok()
 }
 
 pub(crate) fn home() -> Result<PathBuf> {

@@ -3,11 +3,10 @@
 
 mod manifest;
 
-use std::borrow::Cow;
-use std::env;
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::{self, Write as _};
 
 use anyhow::Result;
+use comfy_table::{Table, presets};
 use serde::Serialize;
 use sidecar_util::escape;
 pub(crate) use sidecar_util::escape::{line, lines};
@@ -48,24 +47,14 @@ pub(crate) fn note(text: &str) {
     progress::suspend(|| writeln!(io::stderr(), "{}", lines(text))).ok();
 }
 
-/// Colours text if the output is a terminal and `NO_COLOR` is not set. `code` is an ANSI colour, such as 31 for red.
-pub(crate) fn paint(text: &str, code: u8) -> String {
-    let is_off = env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty())
-        || env::var_os("TERM").is_some_and(|term| term == "dumb")
-        || !io::stdout().is_terminal();
-    if is_off { text.into() } else { format!("\x1b[{code}m{text}\x1b[0m") }
-}
-
 /// Formats a table in the style of kubectl, and returns its lines. The first row is the header.
 pub(crate) fn table(rows: &[Vec<String>]) -> Vec<String> {
-    let rows: Vec<Vec<String>> = rows.iter().map(|row| row.iter().map(|cell| line(cell)).collect()).collect();
-    let width = |column: usize| rows.iter().filter_map(|row| Some(row.get(column)?.chars().count())).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..rows.first().map_or(0, Vec::len)).map(width).collect();
-    let pad = |row: &Vec<String>| {
-        let cells: Vec<_> = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}")).collect();
-        cells.join("   ").trim_end().to_owned()
-    };
-    rows.iter().map(pad).collect()
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING).add_rows(rows.iter().map(|row| row.iter().map(|cell| line(cell))));
+    for column in table.column_iter_mut() {
+        column.set_padding((0, 3));
+    }
+    table.lines().map(|row| row.trim_end().to_owned()).collect()
 }
 
 /// Returns the seconds since `time`, or 0 if clock skew puts it in the future.
@@ -91,26 +80,18 @@ pub(crate) fn change(ratio: f64) -> String {
     if percent == 0.0 { "0%".into() } else { format!("{percent:+}%") }
 }
 
-/// Joins words into a shell command, quoting only where necessary. `shlex` alone would also quote every `--flag=value`.
+/// Joins words into a shell command, quoting only where necessary.
 pub(crate) fn shell<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
-    let is_plain =
-        |word: &str| !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./=:@".contains(c));
-    let quote = |word: &'a str| {
-        if is_plain(word) {
-            Cow::from(word)
-        } else if word.contains(escape::is_unsafe) {
-            Cow::from(with_escapes(word))
-        } else {
-            shlex::try_quote(word).unwrap_or_default()
-        }
-    };
     words.into_iter().map(quote).collect::<Vec<_>>().join(" ")
 }
 
-/// Quotes a word as `$'…'`. The result contains no control characters, so escaping it for the terminal does not change
-/// it.
-fn with_escapes(word: &str) -> String {
-    format!("$'{}'", word.as_bytes().escape_ascii())
+fn quote(word: &str) -> String {
+    // `shlex` keeps control characters, and the command would no longer work once they are escaped for the terminal.
+    if word.contains(escape::is_unsafe) {
+        return format!("$'{}'", word.as_bytes().escape_ascii());
+    }
+    // Quote each side of `=` separately, so that `--flag=value` needs no quotes.
+    word.split('=').map(|part| shlex::try_quote(part).unwrap_or_default()).collect::<Vec<_>>().join("=")
 }
 
 /// Formats a flag and its value for a shell.
@@ -120,18 +101,9 @@ pub(crate) fn flag(name: &str, value: &str) -> String {
     format!("{name}{separator}{}", shell([value]))
 }
 
-/// Removes ANSI colour codes, which the Bittensor SDK writes even without a terminal. Other escape sequences are kept,
-/// and are later shown as text.
-pub(crate) fn without_colours(line: &str) -> String {
-    let mut parts = line.split("\x1b[");
-    let mut plain = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        match part.trim_start_matches(|c: char| c.is_ascii_digit() || c == ';').strip_prefix('m') {
-            Some(text) => plain.push_str(text),
-            None => plain.extend(["\x1b[", part]),
-        }
-    }
-    plain
+/// Removes ANSI escape sequences, such as the colours that the Bittensor SDK writes even without a terminal.
+pub(crate) fn without_colours(text: &str) -> String {
+    console::strip_ansi_codes(text).into_owned()
 }
 
 /// Returns a command's standard error without the exit code line that `kubectl exec` adds.
@@ -166,14 +138,29 @@ mod tests {
 
     #[test]
     fn printed_flag_reaches_a_program_unchanged() {
-        for value in
-            ["plain", "my scores", "$(exit 1) `a` $A", "it's \"a\" \\n", "~", "*", "-x y", "a\nb\x1b'é\u{202e}", ""]
-        {
+        for value in [
+            "plain",
+            "a=~",
+            "=a b=",
+            "my scores",
+            "$(exit 1) `a` $A",
+            "it's \"a\" \\n",
+            "~",
+            "*",
+            "-x y",
+            "a\nb\x1b'é\u{202e}",
+            "",
+        ] {
             let script = format!("printf '%s\\0' {}", line(&flag("--stop", value)));
             let output = std::process::Command::new("bash").args(["-c", &script]).output().unwrap().stdout;
             let words = String::from_utf8(output).unwrap();
             assert!([format!("--stop\0{value}\0"), format!("--stop={value}\0")].contains(&words), "{script}");
         }
+    }
+
+    #[test]
+    fn only_the_value_of_a_flag_is_quoted() {
+        assert_eq!(shell(["--namespace=sn7", "--context=my cluster"]), "--namespace=sn7 --context='my cluster'");
     }
 
     #[test]

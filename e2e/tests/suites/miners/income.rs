@@ -115,7 +115,7 @@ fn burn_is_named_as_the_cause_of_lower_earnings() -> Result<()> {
 
 /// Rewards the first miner, and the second one once the file `release` exists. It ends once when the file `crash` appears.
 const SCORER: &str = "
-print('started \\x1b[2J', time.time(), flush=True)
+print('started \\x07', time.time(), flush=True)
 while True:
     if os.path.exists('/tmp/crash'):
         sys.exit('crashed')
@@ -160,7 +160,7 @@ fn validator_with_old_scoring_is_told_and_keeps_running() -> Result<()> {
     let until_starts = |count: usize| {
         wait_until(PATIENCE, "the starts in the log", || {
             let text = fs::read_to_string(&log)?;
-            ensure!(text.matches(r"validator/third | started \u{1b}[2J").count() == count, "{text}");
+            ensure!(text.matches(r"validator/third | started \u{7}").count() == count, "{text}");
             Ok(())
         })
     };

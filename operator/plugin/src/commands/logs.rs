@@ -242,6 +242,6 @@ mod tests {
 
     #[test]
     fn line_keeps_its_text_and_loses_its_control_over_the_terminal() {
-        assert_eq!(plain("10%\r\x1b[32m90%\x1b[0m\tdone \x1b]0;title\x07"), r"90%    done \u{1b}]0;title\u{7}");
+        assert_eq!(plain("10%\r\x1b[32m90%\x1b[0m\tdone \x1b]0;title\x07\x08"), r"90%    done \u{8}");
     }
 }

@@ -9,6 +9,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use console::{Color, style};
 use crds::v1alpha1::Phase;
 use crds::v1alpha1::conditions::{IMAGE_CURRENT, SERVING, reason};
 use jiff::Timestamp;
@@ -117,9 +118,9 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
 fn text(workload: &Workload, answer: &Answer, now: Timestamp) -> Result<String> {
     let sentence = output::line(&format!("{} {}", workload.reference(), verdict(&answer.summary)));
     let colour = match answer.summary.health {
-        Health::Failing => 31,
-        Health::Warning | Health::Suspended => 33,
-        Health::Ok => 32,
+        Health::Failing => Color::Red,
+        Health::Warning | Health::Suspended => Color::Yellow,
+        Health::Ok => Color::Green,
     };
     let has_worked = |one: &&SubmissionBody| one.state == SubmissionState::Finalized && one.reveal_problem.is_none();
     let mut since_success = answer.submissions.iter().rev().take_while(|one| !has_worked(one));
@@ -152,9 +153,9 @@ fn text(workload: &Workload, answer: &Answer, now: Timestamp) -> Result<String> 
         ("Not enabled", answer.not_enabled.clone()),
         ("Not available", answer.missing.clone()),
     ];
-    let mut text = output::paint(&sentence, colour) + "\n";
+    let mut text = format!("{}\n", style(sentence).fg(colour));
     if let Some(outage) = &answer.operator_outage {
-        text = format!("{}\n\nLast known state: {text}", output::paint(outage, 33));
+        text = format!("{}\n\nLast known state: {text}", style(outage).yellow());
     }
     for (title, lines) in sections.iter().filter(|(_, lines)| !lines.is_empty()) {
         writeln!(text, "\n{title}:")?;

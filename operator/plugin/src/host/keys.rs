@@ -158,7 +158,7 @@ fn in_word(name: &str, word: &Word, bare: &str, depth: usize) -> Option<Kind> {
     if bare.matches(['-', '_']).count() >= 11 {
         found = search(name, bare.replace(['-', '_'], " ").as_bytes(), depth + 1);
     }
-    let digits = hex(bare);
+    let digits = hex::decode(bare).ok();
     // Only accept Base64 with padding, because the word could otherwise be a Base58 address.
     let is_bytes = digits.is_some() || word.rest.starts_with('=');
     let Some(bytes) = digits.or_else(|| decode(word.text)) else { return found };
@@ -202,12 +202,10 @@ fn words(line: &str) -> impl Iterator<Item = Word<'_>> {
     all.filter(|word| word.text != "-")
 }
 
-fn hex(text: &str) -> Option<Vec<u8>> {
-    let digits = text.trim_start_matches("0x");
-    (0..digits.len()).step_by(2).map(|index| u8::from_str_radix(digits.get(index..index + 2)?, 16).ok()).collect()
-}
-
 fn decode(text: &str) -> Option<Vec<u8>> {
     let text = text.trim_end_matches('=');
-    hex(text).or_else(|| BASE64_STANDARD_NO_PAD.decode(text).or_else(|_| BASE64_URL_SAFE_NO_PAD.decode(text)).ok())
+    hex::decode(text)
+        .or_else(|_| BASE64_STANDARD_NO_PAD.decode(text))
+        .or_else(|_| BASE64_URL_SAFE_NO_PAD.decode(text))
+        .ok()
 }

@@ -6,12 +6,25 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
+use jiff::Timestamp;
 use procfs_core::net::{TcpNetEntries, TcpNetEntry, TcpState};
 use procfs_core::process::Stat;
-use procfs_core::{ExplicitSystemInfo, FromRead as _, FromReadSI as _};
+use procfs_core::{ExplicitSystemInfo, FromRead as _, FromReadSI as _, KernelStats};
 
 /// The first ephemeral port. The kernel assigns these ports, and libraries listen on them for their own processes.
 const EPHEMERAL: u16 = 32768;
+/// What `procfs_core` needs to know about the host. Only the byte order affects the values that this module reads.
+const SYSTEM: ExplicitSystemInfo = ExplicitSystemInfo {
+    boot_time_secs: 0,
+    ticks_per_second: 0,
+    page_size: 0,
+    is_little_endian: cfg!(target_endian = "little"),
+};
+
+pub(crate) fn boot_time() -> Option<Timestamp> {
+    let stats = KernelStats::from_file("/proc/stat", &SYSTEM).ok()?;
+    Timestamp::from_second(stats.btime.try_into().ok()?).ok()
+}
 
 /// Returns the PIDs of a process and its descendants, parents first.
 pub(crate) fn tree(root: u32) -> Vec<u32> {
@@ -55,9 +68,7 @@ pub(crate) struct Sockets(Vec<TcpNetEntry>);
 impl Sockets {
     /// Returns all sockets in the network namespace of a process. Any user may read this list.
     pub(crate) fn beside(pid: u32) -> Self {
-        let is_little_endian = cfg!(target_endian = "little");
-        let system = ExplicitSystemInfo { boot_time_secs: 0, ticks_per_second: 0, page_size: 0, is_little_endian };
-        let read = |name| TcpNetEntries::from_file(format!("/proc/{pid}/net/{name}"), &system).ok();
+        let read = |name| TcpNetEntries::from_file(format!("/proc/{pid}/net/{name}"), &SYSTEM).ok();
         Self(["tcp", "tcp6"].into_iter().filter_map(read).flat_map(|table| table.0).collect())
     }
 

@@ -16,7 +16,7 @@ fn faults_of_neuron_pod_and_chain() -> Result<()> {
     let (image, subnet) = (image("bittensor-10")?, Subnet::start_with("why-pods", &limits)?);
     // The hook has two minutes to load, so this fault is checked late.
     subnet.deploy("validator", python(&image, &["-S", "-c", SLEEP]))?;
-    subnet.deploy("miner", python(&image, &["-c", r"print('\x1b[2Jno GPU found'); exit(3)"]))?;
+    subnet.deploy("miner", python(&image, &["-c", r"print('\x07no GPU found'); exit(3)"]))?;
     let mut sleeper = python(&image, &["-c", SLEEP]);
     sleeper["wallet"] = Value::Null;
     subnet.deploy("second", sleeper.clone())?;
@@ -35,7 +35,7 @@ fn faults_of_neuron_pod_and_chain() -> Result<()> {
 
     wait_until(PATIENCE, "the exit code", || {
         let text = fault(&subnet, "miner", "PodFailing", "kubectl logs pod/miner-miner")?;
-        ensure!(text.contains("exit code 3") && text.contains(r"\u{1b}[2Jno GPU found"), "{text}");
+        ensure!(text.contains("exit code 3") && text.contains(r"\u{7}no GPU found"), "{text}");
         Ok(())
     })?;
     fault(&subnet, "validator", "HookNotLoaded", "kubectl edit validator/validator")?;

@@ -3,7 +3,6 @@
 //! After a revert, the old validator may need as long as the pod to set its first weights. Each therefore gets half of
 //! the time until the activity cutoff.
 
-use std::fs;
 use std::time::{Duration, Instant};
 
 use crds::v1alpha1::WorkloadStatus;
@@ -16,6 +15,7 @@ use super::record::Migration;
 use super::worker::say;
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::workload::Workload;
+use crate::host::processes::boot_time;
 
 /// The minimum time that a validator's pod gets to set weights before the migration is reverted, even if the old
 /// weights are about to expire. `--revert-after` overrides it.
@@ -73,12 +73,6 @@ impl Deadline {
 fn is_extended_by_reboot(baseline: &Baseline, booted: Timestamp, now: Timestamp) -> bool {
     let Some(deadline) = baseline.deadline else { return false };
     booted > baseline.time && now.duration_since(booted) < deadline.time.duration_since(baseline.time)
-}
-
-fn boot_time() -> Option<Timestamp> {
-    let text = fs::read_to_string("/proc/stat").ok()?;
-    let second = text.lines().find_map(|line| line.strip_prefix("btime "))?;
-    Timestamp::from_second(second.parse().ok()?).ok()
 }
 
 /// Returns the reason to keep waiting for a pod whose deadline has passed, if there is one.

@@ -10,6 +10,7 @@ use super::flags;
 use super::source::{Place, Report};
 use super::text::{Origin, Text, slug};
 use super::variables::Environment;
+use crate::cluster::wait;
 
 pub(super) const GPU: &str = "nvidia.com/gpu";
 /// The minimum length of a variable's value that is treated as a secret when it appears in a command. Shorter values,
@@ -244,16 +245,9 @@ pub(super) fn bytes(text: &str) -> Option<u64> {
 }
 
 /// Parses a duration such as `1m30s` into seconds, rounded up.
-pub(super) fn seconds(mut text: &str) -> Option<u32> {
-    let mut sum = 0.0;
-    while text != "0" && !text.is_empty() {
-        let (number, rest) = number_and_rest(text)?;
-        let units = [("us", 1e-6), ("ms", 1e-3), ("s", 1.0), ("m", 60.0), ("h", 3600.0)];
-        let (unit, factor) = units.into_iter().find(|(unit, _)| rest.starts_with(unit))?;
-        sum += number * factor;
-        text = &rest[unit.len()..];
-    }
-    i32::try_from(whole(sum)?).ok()?.try_into().ok()
+pub(super) fn seconds(text: &str) -> Option<u32> {
+    let seconds = whole(wait::parse(text).ok()?.as_secs_f64())?;
+    i32::try_from(seconds).ok()?.try_into().ok()
 }
 
 fn number_and_rest(text: &str) -> Option<(f64, &str)> {

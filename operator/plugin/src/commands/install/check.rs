@@ -1,6 +1,7 @@
 //! Preflight check results, each printed as one line that includes the fix.
 
 use anyhow::{Result, ensure};
+use console::style;
 
 use crate::output;
 
@@ -36,9 +37,9 @@ impl Check {
 pub(super) fn report(checks: &[Check]) -> Result<()> {
     for Check { level, name, text } in checks {
         let word = match level {
-            Level::Ok => output::paint("ok     ", 32),
-            Level::Warning => output::paint("warning", 33),
-            Level::Failed => output::paint("FAILED ", 31),
+            Level::Ok => style("ok     ").green(),
+            Level::Warning => style("warning").yellow(),
+            Level::Failed => style("FAILED ").red(),
         };
         output::print(&format!("{word}  {name:<10}  {}\n", output::line(text)))?;
     }

@@ -9,6 +9,7 @@ use std::{cmp, env};
 use anyhow::{Context as _, Result};
 use crds::v1alpha1::GROUP;
 use flate2::read::GzDecoder;
+use include_dir::{Dir, include_dir};
 use semver::Version;
 use serde::Deserialize;
 use serde_json::Value;
@@ -28,8 +29,11 @@ const SUMS: [(&str, &str); 4] = [
     ("linux-arm64", "440cf7add0aee27ebc93fada965523c1dc2e0ab340d4348da2215737fc0d76ad"),
 ];
 
-/// The path and content of each chart file.
-const CHARTS: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/charts.rs"));
+/// The name and files of each chart.
+static CHARTS: [(&str, Dir<'_>); 2] = [
+    ("mycelium", include_dir!("$CARGO_MANIFEST_DIR/../../charts/mycelium")),
+    ("mycelium-crds", include_dir!("$CARGO_MANIFEST_DIR/../../charts/mycelium-crds")),
+];
 
 pub(super) struct Helm {
     program: PathBuf,
@@ -72,10 +76,10 @@ impl Revision {
 impl Helm {
     /// Unpacks the charts, and downloads Helm unless it is already installed.
     pub(super) fn get(scratch: &Path) -> Result<Self> {
-        for (name, content) in CHARTS {
-            let path = scratch.join(name);
-            path.parent().map(fs::create_dir_all).transpose()?;
-            fs::write(path, content)?;
+        for (name, chart) in &CHARTS {
+            let directory = scratch.join(name);
+            fs::create_dir_all(&directory)?;
+            chart.extract(directory)?;
         }
         let program = match host::find("helm").or(beside_plugin().filter(|path| path.is_file())) {
             Some(program) => program,

@@ -2,19 +2,22 @@
 //! [`Server::read`] collects.
 
 use std::fs;
-use std::net::Ipv4Addr;
+use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Command;
+use std::process::{self, Command};
 
 use anyhow::{Result, ensure};
+use procfs_core::net::{RouteEntries, RouteEntry};
+use procfs_core::{CGroupController, CGroupControllers, FromRead as _, KernelVersion, Meminfo};
 
 use super::check::Check;
 use super::k3s::{self, PodNetwork};
 use crate::cluster::disk::{self, Disk, GIB, size};
 use crate::host;
+use crate::host::processes::Sockets;
 
 /// The oldest Linux version that k3s supports, which is that of Red Hat 8.
-const KERNEL_MIN: (u32, u32) = (4, 18);
+const KERNEL_MIN: (u8, u8) = (4, 18);
 /// The ports that must be free for k3s: those of the API server, its load balancer, containerd, the kubelet,
 /// kube-proxy, the controllers and the scheduler.
 const PORTS: [u16; 10] = [6443, 6444, 10010, 10248, 10249, 10250, 10256, 10257, 10258, 10259];
@@ -23,7 +26,7 @@ const DISK_MIN: u64 = 3 * GIB;
 /// The free disk space below which the preflight check warns. A subnet that uses `torch` takes about half of it.
 const DISK_COMFORTABLE: u64 = 20 * GIB;
 
-/// Information about the host, mostly as raw file contents and command output.
+/// Information about the host.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Server {
     pub(super) host_name: String,
@@ -31,24 +34,16 @@ pub(super) struct Server {
     has_service_manager: bool,
     /// The cgroup v2 controllers, or `None` with cgroup v1.
     controllers: Option<String>,
-    /// `/proc/cgroups`
-    cgroups: String,
-    /// `/proc/meminfo`
-    memory: String,
-    /// `/proc/net/tcp` and `tcp6`
-    sockets: String,
-    /// `/proc/net/route`
-    routes: String,
+    /// The cgroup v1 controllers.
+    cgroups: Vec<CGroupController>,
+    available_memory: u64,
+    /// The TCP addresses on which a process listens.
+    listeners: Vec<SocketAddr>,
+    routes: Vec<RouteEntry>,
     /// `iptables --version`
     iptables: String,
     pub(super) has_ufw: bool,
     free_bytes: u64,
-}
-
-struct Route<'a> {
-    interface: &'a str,
-    address: Ipv4Addr,
-    prefix: u32,
 }
 
 impl Server {
@@ -65,10 +60,10 @@ impl Server {
             kernel: read("/proc/sys/kernel/osrelease").trim().into(),
             has_service_manager: host::find("systemctl").is_some() || Path::new("/sbin/openrc-run").exists(),
             controllers: cgroup_controllers(),
-            cgroups: read("/proc/cgroups"),
-            memory: read("/proc/meminfo"),
-            sockets: read("/proc/net/tcp") + &read("/proc/net/tcp6"),
-            routes: read("/proc/net/route"),
+            cgroups: CGroupControllers::from_file("/proc/cgroups").map(|table| table.0).unwrap_or_default(),
+            available_memory: Meminfo::from_file("/proc/meminfo").ok().and_then(|info| info.mem_available).unwrap_or(0),
+            listeners: Sockets::beside(process::id()).servers().collect(),
+            routes: RouteEntries::from_file("/proc/net/route").map(|table| table.0).unwrap_or_default(),
             iptables: host::run(Command::new(iptables).arg("--version")).unwrap_or_default(),
             has_ufw: read("/etc/ufw/ufw.conf").lines().any(|line| line == "ENABLED=yes"),
             free_bytes: disk::free_at(&k3s::data_directory())?,
@@ -80,8 +75,7 @@ impl Server {
     }
 
     fn kernel(&self) -> Check {
-        let mut numbers = self.kernel.split(['.', '-']).map(|part| part.parse().unwrap_or(0));
-        if (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0)) < KERNEL_MIN {
+        if self.kernel.parse().is_ok_and(|version: KernelVersion| (version.major, version.minor) < KERNEL_MIN) {
             return Check::failed("kernel", format!("Linux {} is too old: upgrade to 4.18 or newer", self.kernel));
         }
         if !self.has_service_manager {
@@ -96,7 +90,7 @@ impl Server {
     fn cgroups(&self) -> Check {
         let has_memory = match &self.controllers {
             Some(names) => names.split_whitespace().any(|name| name == "memory"),
-            None => self.cgroups.lines().any(|line| line.starts_with("memory") && line.ends_with('1')),
+            None => self.cgroups.iter().any(|controller| controller.name == "memory" && controller.enabled),
         };
         if !has_memory {
             let fix = "add `cgroup_enable=memory cgroup_memory=1` to the kernel's command line, and reboot";
@@ -110,11 +104,9 @@ impl Server {
     }
 
     fn memory(&self) -> Check {
-        let line = self.memory.lines().find_map(|line| line.strip_prefix("MemAvailable:"));
-        let free = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok()).unwrap_or(0) * 1024;
-        let text = format!("{} are available", size(free));
+        let text = format!("{} are available", size(self.available_memory));
         let low = format!("{text}, but k3s needs 2 GiB in addition to your workloads: stop one of them, or add memory");
-        match free / GIB {
+        match self.available_memory / GIB {
             0 => Check::failed("memory", low),
             1 => Check::warning("memory", low),
             _ => Check::ok("memory", text),
@@ -132,12 +124,7 @@ impl Server {
     }
 
     fn ports(&self) -> Check {
-        const LISTEN: &str = "0A";
-        let listens = |port: &&u16| {
-            let suffix = format!(":{port:04X}");
-            let mut rows = self.sockets.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
-            rows.any(|row| matches!(row[..], [_, local, _, LISTEN, ..] if local.ends_with(&suffix)))
-        };
+        let listens = |port: &&u16| self.listeners.iter().any(|address| address.port() == **port);
         let taken: Vec<String> = PORTS.iter().filter(listens).map(u16::to_string).collect();
         if taken.is_empty() {
             return Check::ok("ports", "the ports that k3s needs are free");
@@ -147,28 +134,15 @@ impl Server {
         Check::failed("ports", format!("k3s needs {}: {fix}", taken.join(", ")))
     }
 
-    fn routes(&self) -> impl Iterator<Item = Route<'_>> {
-        self.routes.lines().filter_map(|line| {
-            let row: Vec<&str> = line.split_whitespace().collect();
-            let number = |column: usize| u32::from_str_radix(row.get(column)?, 16).ok();
-            Some(Route {
-                interface: row.first()?,
-                address: number(1)?.to_ne_bytes().into(),
-                prefix: number(7)?.count_ones(),
-            })
-        })
-    }
-
     fn addresses(&self, network: PodNetwork) -> Check {
         // Ignore very wide routes, because a VPN replaces the default route with two /1 routes.
-        let collisions =
-            self.routes().filter(|route| route.prefix >= 8 && network.overlaps(route.address, route.prefix));
-        let Some(Route { interface, address, prefix }) = collisions.max_by_key(|route| route.prefix) else {
+        let collides = |route: &&RouteEntry| prefix(route) >= 8 && network.overlaps(route.destination, prefix(route));
+        let Some(route) = self.routes.iter().filter(collides).max_by_key(|route| prefix(route)) else {
             return Check::ok("addresses", format!("{network} is free for pods and Services"));
         };
-        let text = format!("{network} overlaps {address}/{prefix} of {interface}");
+        let text = format!("{network} overlaps {}/{} of {}", route.destination, prefix(route), route.iface);
         let fix = "choose another /15 with --pod-network";
-        if prefix < PodNetwork::PREFIX {
+        if prefix(route) < PodNetwork::PREFIX {
             Check::warning("addresses", format!("{text}: if you have machines in the smaller range, {fix}"))
         } else {
             Check::failed("addresses", format!("{text}: {fix}"))
@@ -177,7 +151,7 @@ impl Server {
 
     /// Returns the network interface of the default route, or `eth0` if there is no default route.
     pub(super) fn public_interface(&self) -> &str {
-        self.routes().find(|route| route.prefix == 0).map_or("eth0", |route| route.interface)
+        self.routes.iter().find(|route| prefix(route) == 0).map_or("eth0", |route| &route.iface)
     }
 
     pub(super) fn has_cgroup_v1(&self) -> bool {
@@ -203,6 +177,11 @@ pub(super) fn root_check() -> Check {
     } else {
         Check::failed("root", "k3s needs root: run the command as root, or install sudo")
     }
+}
+
+/// Returns the prefix length of a route's destination network.
+fn prefix(route: &RouteEntry) -> u32 {
+    route.mask.to_bits().count_ones()
 }
 
 #[cfg(test)]

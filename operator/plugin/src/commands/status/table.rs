@@ -1,5 +1,7 @@
 //! Formats the table of validators or miners.
 
+use console::style;
+
 use crate::output;
 use crate::view::problems::Health;
 use crate::view::summary::Summary;
@@ -86,8 +88,8 @@ pub(super) fn text(rows: &[&Summary], width: Width, with_namespace: bool) -> Str
     }
     let colours = std::iter::once(Health::Ok).chain(rows.iter().map(|row| row.health));
     let paint = |(line, health): (String, Health)| match health {
-        Health::Failing => output::paint(&line, 31) + "\n",
-        Health::Warning => output::paint(&line, 33) + "\n",
+        Health::Failing => format!("{}\n", style(line).red()),
+        Health::Warning => format!("{}\n", style(line).yellow()),
         Health::Suspended | Health::Ok => line + "\n",
     };
     output::table(&cells).into_iter().zip(colours).map(paint).collect()

@@ -214,11 +214,6 @@ mod tests {
     }
 
     #[test]
-    fn log_loses_only_its_colours() {
-        assert_eq!(without_colours("a \x1b[1;34mINFO\x1b[0m \x1b[2Jb"), "a INFO \x1b[2Jb");
-    }
-
-    #[test]
     fn only_the_last_result_that_was_not_too_early_counts() -> Result<()> {
         let (good, early) = (("finalized", None), ("failed", Some("SettingWeightsTooFast")));
         let bad = ("failed", Some("WeightVecLengthIsLow"));

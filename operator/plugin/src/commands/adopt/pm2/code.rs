@@ -1,7 +1,6 @@
 //! Detects a running app's git commit and packages, so that its first pod uses the same ones.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -126,14 +125,7 @@ fn interpreter(pid: u32, variables: &BTreeMap<String, String>) -> Option<PathBuf
         Some(word) if is_python(Path::new(word)) => PathBuf::from(word),
         _ => PathBuf::from("python3"),
     };
-
-    let has_directory = command.components().count() > 1;
-    if has_directory {
-        let path = directory.join(command);
-        return if path.is_file() { Some(path) } else { None };
-    }
-    let search_path = variables.get("PATH")?;
-    env::split_paths(search_path).map(|entry| directory.join(entry).join(&command)).find(|path| path.is_file())
+    which::which_in(command, variables.get("PATH"), directory).ok()
 }
 
 /// Pins the first pod to the app's packages and Python version. A package that the pod cannot install in the same

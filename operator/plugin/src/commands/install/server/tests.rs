@@ -8,11 +8,10 @@ enp5s0\t00000000\t016433C6\t0003\t0\t0\t0\t00000000\t0\t0\t0
 docker0\t000011AC\t00000000\t0001\t0\t0\t0\t0000FFFF\t0\t0\t0
 tun0\t00000000\t0100080A\t0003\t0\t0\t0\t00000080\t0\t0\t0
 ";
-/// A miner that listens on port 8091 and has an outgoing connection from port 10250.
-const SOCKETS: &str = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
-   0: 00000000:1F9B 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 31415 1
-   1: 026433C6:280A 016433C6:01BB 01 00000000:00000000 00:00000000 00000000  1000        0 31416 1
-";
+
+fn routes(table: &str) -> Vec<RouteEntry> {
+    RouteEntries::from_read(table.as_bytes()).unwrap().0
+}
 
 fn healthy() -> Server {
     Server {
@@ -20,9 +19,9 @@ fn healthy() -> Server {
         kernel: "6.8.0-45-generic".into(),
         has_service_manager: true,
         controllers: Some("cpuset cpu io memory hugetlb pids rdma misc\n".into()),
-        memory: "MemTotal:       65536000 kB\nMemFree:          400000 kB\nMemAvailable:   30000000 kB\n".into(),
-        sockets: SOCKETS.into(),
-        routes: ROUTES.into(),
+        available_memory: 30 * GIB,
+        listeners: vec!["0.0.0.0:8091".parse().unwrap()],
+        routes: routes(ROUTES),
         iptables: "iptables v1.8.10 (nf_tables)\n".into(),
         free_bytes: 100 * GIB,
         ..Server::default()
@@ -43,20 +42,19 @@ fn server_with_docker_a_vpn_and_a_miner_passes() {
 
 #[test]
 fn each_fault_of_a_server_has_one_line_with_its_fix() {
-    let v1 = |enabled: u8| Server {
+    let v1 = |enabled: bool| Server {
         controllers: None,
-        cgroups: format!("cpu\t2\t90\t1\nmemory\t7\t151\t{enabled}\n"),
+        cgroups: vec![CGroupController { name: "memory".into(), hierarchy: 7, num_cgroups: 151, enabled }],
         ..healthy()
     };
-    let memory = |kib: u32| Server { memory: format!("MemAvailable: {kib} kB\n"), ..healthy() };
-    let route = |row: &str| Server { routes: format!("{ROUTES}{row}\t0\t0\t0\n"), ..healthy() };
-    let any = "0".repeat(32);
-    let api_server = format!("{SOCKETS}   0: {any}:192B {any}:0000 0A 00000000:00000000\n");
+    let memory = |kib: u64| Server { available_memory: kib * 1024, ..healthy() };
+    let route = |row: &str| Server { routes: routes(&format!("{ROUTES}{row}\t0\t0\t0\n")), ..healthy() };
+    let api_server = vec!["[::]:6443".parse().unwrap()];
     for (server, level, words) in [
         (Server { kernel: "3.10.0-1160.el7.x86_64".into(), ..healthy() }, Level::Failed, "upgrade to 4.18"),
         (Server { has_service_manager: false, ..healthy() }, Level::Failed, "systemd"),
-        (v1(1), Level::Warning, "unified_cgroup_hierarchy"),
-        (v1(0), Level::Failed, "cgroup_enable=memory"),
+        (v1(true), Level::Warning, "unified_cgroup_hierarchy"),
+        (v1(false), Level::Failed, "cgroup_enable=memory"),
         (Server { controllers: Some("cpuset cpu io pids".into()), ..healthy() }, Level::Failed, "cgroup_enable=memory"),
         (memory(900_000), Level::Failed, "878 MiB are available"),
         (memory(1_600_000), Level::Warning, "add memory"),
@@ -66,7 +64,7 @@ fn each_fault_of_a_server_has_one_line_with_its_fix() {
             "5.0 GiB are free, and pods are evicted below 3.0",
         ),
         (Server { free_bytes: 15 * GIB, ..healthy() }, Level::Warning, "free some space"),
-        (Server { sockets: api_server, ..healthy() }, Level::Failed, "k3s needs 6443:"),
+        (Server { listeners: api_server, ..healthy() }, Level::Failed, "k3s needs 6443:"),
         (route("wg0\t00072B0A\t00000000\t0001\t0\t0\t0\t00FFFFFF"), Level::Failed, "10.43.7.0/24 of wg0"),
         (route("ens10\t0000000A\t0100000A\t0003\t0\t0\t0\t000000FF"), Level::Warning, "10.0.0.0/8 of ens10"),
     ] {
