@@ -408,10 +408,8 @@ pub(super) fn has_sent_weights(facts: &Facts<'_>, status: &WatchdogStatus) -> bo
 }
 
 /// Returns the block of the running pod's newest weights that the chain has applied. The metagraph cannot distinguish
-/// them from a weight commit or from another program's weights, so the sidecar must confirm them, as far as its version
-/// supports that.
+/// them from a weight commit or from another program's weights, so the sidecar must confirm them.
 pub(super) fn applied_weights(facts: &Facts<'_>, status: &WatchdogStatus) -> Option<u64> {
-    let sidecar = facts.sidecar.body()?;
     let pod = facts.pod?;
     if !is_from_this_pod(status, status.newest_weights_block) {
         return None;
@@ -419,10 +417,6 @@ pub(super) fn applied_weights(facts: &Facts<'_>, status: &WatchdogStatus) -> Opt
     // If the sidecar last sent weights before this pod started, the newer weights are somebody else's.
     if sidecar_signs(pod) && facts.weights_block().is_some() && !has_sent_weights(facts, status) {
         return None;
-    }
-    // Older sidecars do not report when weights were applied.
-    if sidecar.mechanisms.is_empty() {
-        return status.newest_weights_block;
     }
     let applied = latest(own_mechanisms(facts, status).map(|one| one.applied_block));
     if is_from_this_pod(status, applied) { applied } else { None }

@@ -14,8 +14,8 @@ use sidecar_metagraph::keys::public_hotkey;
 use sidecar_util::config::{GroupConfig, NetworkConfig};
 use sidecar_util::group::{DiskPlan, disk_plan};
 use sidecar_util::http::{
-    CheckpointStatus, GroupRole, GroupStatus, NodeKind, ServingState, ServingStatus, SignerState, SignerStatus,
-    StatusBody,
+    CheckpointStatus, GroupRole, GroupStatus, MechanismStatus, NodeKind, ServingState, ServingStatus, SignerState,
+    SignerStatus, StatusBody,
 };
 use sidecar_util::{Hotkey, NetUid};
 use tokio::time::Instant;
@@ -112,6 +112,8 @@ pub(super) struct Cluster {
     addresses: u16,
     /// Whether the chain has stalled, in which case no sidecar is ready.
     pub(super) chain_stalled: bool,
+    /// The block of the last weights that the chain has applied, by netuid.
+    pub(super) applied_blocks: BTreeMap<NetUid, u64>,
     /// Names of miner pods whose requests fail regardless of their image.
     pub(super) broken_gpus: BTreeSet<String>,
     /// The first invariant violation, if there has been one.
@@ -375,6 +377,10 @@ impl Cluster {
             group: self.group_status(sidecar),
             checkpoint: sidecar.checkpoint.clone(),
             serving: self.axon(pod),
+            mechanisms: vec![MechanismStatus {
+                applied_block: self.applied_blocks.get(&sidecar.netuid).copied(),
+                ..MechanismStatus::default()
+            }],
             ..status_body()
         })
     }
@@ -547,8 +553,7 @@ fn sidecar(server: &ApiServer, pod: &Value) -> Option<Sidecar> {
         netuid,
         volume: claim["metadata"]["uid"].as_str()?.to_owned(),
         lease: lease.to_owned(),
-        signs: !is_standby
-            && [Some(netuid), None].into_iter().any(|netuid| lease == lease::name(GENESIS, netuid, &hotkey)),
+        signs: !is_standby && lease == lease::name(GENESIS, Some(netuid), &hotkey),
         has_lease: true,
         is_standby,
         // Every state is 2 MiB in this model, so a limit of 1 MiB prevents checkpoints.

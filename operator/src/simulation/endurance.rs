@@ -202,6 +202,7 @@ async fn keep_weights(world: Arc<World>) {
         block += BLOCKS_PER_STEP;
         if world.cluster.lock().program("validator-v1").is_some_and(|program| program.contains(":good@")) {
             own.last_update = block;
+            world.cluster.lock().applied_blocks.insert(NetUid(1), block);
         }
         world.chain.set_neurons(Some(vec![own.clone()]));
         world.chain.set_block(block);

@@ -55,6 +55,7 @@ impl Fleet {
                 let works = program.is_some_and(|image| image.contains(WORKING) && !image.contains("idle"));
                 if works && block % TEMPO >= TEMPO / 2 && self.epochs.lock()[index].insert(block / TEMPO) {
                     last_updates[index] = block;
+                    self.world.cluster.lock().applied_blocks.insert([NetUid(1), NetUid(2)][index], block);
                 }
                 let mut own = neuron(0, hotkey(1), Tao::from_rao(1000 * RAO_PER_TAO));
                 own.last_update = last_updates[index];

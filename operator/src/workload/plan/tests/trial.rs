@@ -23,6 +23,8 @@ pub(super) struct Run {
     pub(super) observed: Observed,
     /// The data of each ConfigMap of the workload, keyed by name suffix.
     pub(super) records: Value,
+    /// Whether the sidecar has a metagraph. Unless a test says otherwise, it then confirms the weights on the chain.
+    sidecar_has_metagraph: bool,
 }
 
 /// What a reconcile does to the pod. If several apply, a failure takes precedence over a proof, and a proof over a
@@ -134,7 +136,7 @@ impl Run {
         let observed = Observed { pod: Some(ready_pod(&workload)), history, sidecar, ..observed() };
         workload.status.watchdog =
             Some(WatchdogStatus { interval_blocks: Some(40), warm_up_blocks: Some(0), ..WatchdogStatus::default() });
-        Self { workload, observed, records: json!({}) }
+        Self { workload, observed, records: json!({}), sidecar_has_metagraph: true }
     }
 
     /// Creates a run whose spec and pod have the image `example/validator:2`, so that the pod is on trial. The last
@@ -161,10 +163,30 @@ impl Run {
         self.observed.unreadable_history = stored.unreadable;
     }
 
+    fn with_confirmation(&self) -> Observed {
+        let mut observed = self.observed.clone();
+        if let (PollResult::Status(body), Some(metagraph)) = (&mut observed.sidecar, &observed.chain.metagraph)
+            && let Some(neuron) = metagraph.by_hotkey(&hotkey(1))
+            && body.mechanisms.is_empty()
+            && self.sidecar_has_metagraph
+        {
+            for values in metagraph.mechanisms_of(neuron) {
+                let (mechanism, applied_block) = (values.mechanism, Some(values.last_update));
+                Arc::make_mut(body).mechanisms.push(MechanismStatus {
+                    mechanism,
+                    applied_block,
+                    ..MechanismStatus::default()
+                });
+            }
+        }
+        observed
+    }
+
     /// Reconciles `seconds` later, repeating until the history stops changing.
     pub(super) fn settle(&mut self, seconds: u64) -> Plan {
         for _ in 0..8 {
-            let plan = plan(&self.workload, &self.observed, &image(IMAGE), now() + Duration::from_secs(seconds));
+            let plan =
+                plan(&self.workload, &self.with_confirmation(), &image(IMAGE), now() + Duration::from_secs(seconds));
             let Some(Step::Record(next)) = plan.steps.iter().find(|step| matches!(step, Step::Record(_))) else {
                 self.workload.status.watchdog.clone_from(&plan.lifecycle.watchdog);
                 return plan;
@@ -246,6 +268,20 @@ fn an_operator_that_has_yet_to_read_the_chain_does_not_take_readiness_for_proof(
     assert_eq!(run.settle(0).lifecycle.canary_state.required, Proof::Weights);
     run.observed.chain = chain;
     assert_eq!(run.reconcile_at_block(160), Effect::failed(NO_WEIGHTS));
+}
+
+#[test]
+fn a_commit_proves_nothing_while_the_sidecar_has_no_metagraph() {
+    let mut run = Run::with_edited_image();
+    run.sidecar_has_metagraph = false;
+    run.reconcile_at_block(100);
+    // A commit changes the metagraph just as applied weights do. Neither fails the trial.
+    for block in [142, 182, 222] {
+        assert_eq!(run.set_weights_at_block(block), Effect::None);
+    }
+    assert_eq!(run.phase(), Phase::OnTrial);
+    run.report_commits(222, None);
+    assert_eq!(run.reconcile_at_block(223), Effect::Proven(Proof::Weights));
 }
 
 #[test]
