@@ -56,13 +56,18 @@ def test_hash_waits_for_the_first_balance(world: World) -> None:
         starting.start()
         until("the socket", miner.socket.exists)
         assert miner.get("/v1/status")["chain"]["block"] is None
+        # For a few seconds after this, signatures do not wait for a sidecar that is down.
+        miner.sidecar.popen.send_signal(signal.SIGSTOP)
+        os.waitid(os.P_PID, miner.sidecar.popen.pid, os.WSTOPPED)
+        assert "SidecarDown" in program("signs('down')")["text"]
+        miner.sidecar.popen.send_signal(signal.SIGCONT)
         program.send("signs(bytes(range(32)))")
         # Longer than a signature waits for a sidecar that is down.
         time.sleep(8)
         is_open.set()
         starting.join()
         assert program.receive() is True
-        assert miner.wallet()["refusals"] == 0
+        assert "ChainNotChecked" not in str(miner.wallet()["last_refusal"])
 
 
 @long

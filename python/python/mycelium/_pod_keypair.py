@@ -1,6 +1,7 @@
 """The hotkey of a pod, for which the sidecar signs."""
 
 import re
+import time
 from base64 import b64encode
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -29,6 +30,11 @@ _MESSAGES = "bytes"
 
 # The sidecar signs the texts of HTTP requests as they are.
 _REQUESTS = "http/request"
+
+# How long the first hash waits for the hotkey's balance, as in the hook. A rate limit can pause all reads for minutes.
+_BALANCE_WAIT_S = 330.0
+_HASH_BYTES = 32
+_RETRY_S = 0.1
 
 # Calls that a sidecar without a wallet accepts in encoded form.
 _WITHOUT_WALLET = {"SubtensorModule.serve_prometheus", "Commitments.set_commitment"}
@@ -64,11 +70,15 @@ class PodKeypair(Keypair):
         return self._sign(text, _REQUESTS)
 
     def _sign(self, data: bytes | str, domain: str) -> bytes:
-        try:
-            signed = self.sidecar.sign(self._message(data), domain)
-        except SidecarError as error:
-            raise public_error(error) from error
-        return bytes.fromhex(signed.signature.removeprefix("0x"))
+        message = self._message(data)
+        deadline = time.monotonic() + (_BALANCE_WAIT_S if len(message) == _HASH_BYTES else 0.0)
+        while True:
+            try:
+                return bytes.fromhex(self.sidecar.sign(message, domain).signature.removeprefix("0x"))
+            except SidecarError as error:
+                if error.reason != "ChainNotChecked" or time.monotonic() >= deadline:
+                    raise public_error(error) from error
+            time.sleep(_RETRY_S)
 
     def sign_extrinsic(self, _payload: bytes) -> NoReturn:
         """Raise an error with the alternatives."""

@@ -81,7 +81,7 @@ pub(super) const ALLOW: &str = "set signer.policy.allowHashes (`allow_hashes` in
 /// Why a hash is not signed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum HashRefusal {
-    #[error("a hash is not signed before the hotkey's balance has been read: check the chain endpoint")]
+    #[error("a hash is not signed while the hotkey's current balance cannot be read: check the chain endpoint")]
     BalanceUnknown,
     #[error(transparent)]
     Funded(ValueError),
@@ -133,15 +133,17 @@ impl Funds {
     /// Checks that the account has nothing to lose. Only a current balance proves that, because the first signature
     /// allows all later ones.
     pub(super) async fn check_empty(&self, wait: Duration) -> Result<(), HashRefusal> {
-        let recent = self.last.borrow().filter(|(_, time)| time.elapsed() < CURRENT_FOR);
-        let mut funded = recent.and_then(|(funds, _)| Funded::of(funds));
+        let current = || self.last.borrow().filter(|(_, time)| time.elapsed() < CURRENT_FOR).map(|(funds, _)| funds);
+        let mut funded = current().and_then(Funded::of);
         if funded.is_none() {
-            self.read(wait).await;
-            let (funds, time) = (*self.last.borrow()).ok_or(HashRefusal::BalanceUnknown)?;
-            funded = Funded::of(funds);
+            let deadline = Instant::now() + wait;
+            funded = self.read(wait).await.and_then(Funded::of);
             // The read has failed or is slow, and the account may have been funded since the last one.
-            if funded.is_none() && time.elapsed() >= CURRENT_FOR {
-                return Err(HashRefusal::BalanceUnknown);
+            while funded.is_none() && current().is_none() {
+                if Instant::now() >= deadline {
+                    return Err(HashRefusal::BalanceUnknown);
+                }
+                funded = self.read(deadline - Instant::now()).await.and_then(Funded::of);
             }
         }
         let Some(funded) = funded else { return Ok(()) };
@@ -261,5 +263,19 @@ mod tests {
         assert!(funds.check_empty(SHORT_WAIT).await.is_ok());
         sleep(CURRENT_FOR).await;
         assert!(matches!(funds.check_empty(SHORT_WAIT).await, Err(HashRefusal::BalanceUnknown)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_hash_outlasts_the_reads_that_a_rate_limit_rejects() {
+        let funds = Funds::default();
+        funds.last.send_replace(Some((HotkeyFunds::default(), Instant::now())));
+        sleep(CURRENT_FOR).await;
+        let limited_until = Instant::now() + 5 * RETRY;
+        let read =
+            || async { if Instant::now() < limited_until { Err("429".into()) } else { Ok(HotkeyFunds::default()) } };
+        tokio::select! {
+            result = funds.check_empty(LONG_WAIT) => assert!(result.is_ok()),
+            () = funds.serve(read) => unreachable!(),
+        }
     }
 }

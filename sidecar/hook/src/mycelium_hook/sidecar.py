@@ -39,6 +39,8 @@ _STATUS = b"/v1/status?refresh=false"
 _idle: list[Connection] = []
 # Time before which signatures do not wait. Otherwise a query of 256 miners would wait 256 times.
 _no_wait_before = 0.0
+# The same for the balance, which is worth waiting for even just after the sidecar was down.
+_no_balance_wait_before = 0.0
 
 
 class RefusalError(Exception):
@@ -79,8 +81,8 @@ def sign(message: bytes) -> bytes:
 
 def _request_signature(body: bytes, wait_s: float) -> str:
     """Request a signature. A hash also waits until the sidecar has read the hotkey's balance for the first time."""
-    global _no_wait_before  # noqa: PLW0603
-    deadline = time.monotonic() + (CALL_WAIT_S if wait_s else 0.0)
+    global _no_balance_wait_before  # noqa: PLW0603
+    deadline = time.monotonic() + (CALL_WAIT_S if time.monotonic() >= _no_balance_wait_before else 0.0)
     while True:
         try:
             return str(_request(b"/v1/wallet/sign", body, wait_s, SIGN_WAIT_S)["signature"])
@@ -88,7 +90,7 @@ def _request_signature(body: bytes, wait_s: float) -> str:
             if error.reason != "ChainNotChecked":
                 raise
             if time.monotonic() >= deadline:
-                _no_wait_before = time.monotonic() + SIGN_WAIT_S
+                _no_balance_wait_before = time.monotonic() + SIGN_WAIT_S
                 raise refuse(error.reason, error.detail) from None
         time.sleep(_RETRY_S)
 
