@@ -180,7 +180,13 @@ fn operator_creates_a_pod_for_each_sample() -> Result<()> {
         &["census/compose.yaml", "--accept=no-docker", drop],
         &["census/compose.yaml", "--allow-host-access", "--profile=monitoring", "--env=GRAFANA_PASSWORD=x", drop],
         &["miner/compose.yaml", "--role=miner"],
-        &["pm2/ecosystem.config.js", "--image=registry.example/subnet", "--service=validator", "--service=updater"],
+        &[
+            "pm2/ecosystem.config.js",
+            "--image=registry.example/subnet",
+            "--service=validator",
+            "--service=updater",
+            "--drop=stop_signal",
+        ],
         &["script/start.sh", "--git=https://token@git.example/subnet", "--revision", &revision],
     ];
     let mut nodes = Vec::new();

@@ -44,6 +44,7 @@ fn compose_setting_that_would_be_lost_is_an_error() {
         ("deploy: { replicas: 2 }", "deploy.replicas"),
         ("security_opt: ['apparmor=strict']", "security_opt"),
         ("stop_signal: SIGWINCH", "stop_signal"),
+        ("stop_signal: SIGINT\nentrypoint: [/bin/bash, run.sh]", "stop_signal"),
         ("secrets: [token]", "secrets.token"),
         ("environment: [OF_SHELL]", "OF_SHELL"),
         ("dns: 192.0.2.1", "dns"),
@@ -201,7 +202,8 @@ fn validator_on_testnet_stays_there() {
     }
     let mixed = Project::validator("command: run --subtensor.network test\nenvironment: [BT_NETWORK=finney]");
     mixed.fails(COMPOSE, "compose.yaml:2", "both testnet and another endpoint");
-    mixed.import(&["compose.yaml", "--network=mine"]);
+    let notes = mixed.import(&["compose.yaml", "--network=mine"]).notes;
+    assert!(notes.contains("check that the Network `mine` also uses testnet"), "{notes}");
 }
 
 #[test]

@@ -22,8 +22,7 @@ pub(super) fn convert(service: &mut Service, is_program: bool, context: &Context
         convert_init(service, has_hook);
     } else if !has_launcher && has_hook {
         set_init(service, "SIGINT");
-        let command = service.entrypoint.first().map(Text::reveal).unwrap_or_default();
-        if matches!(command.rsplit('/').next(), Some("sh" | "bash")) {
+        if starts_with_shell(service) {
             let reason = "a stop only signals the shell, so the app is killed without saving, unless the script starts \
                           Python with `exec`. Start Python with --command, or run the app from git";
             service.report.unsupported(&service.place, "stop_signal", reason);
@@ -63,9 +62,19 @@ fn convert_init(service: &mut Service, has_hook: bool) {
         service.report.unsupported(&place, "stop_signal", NEEDS_HOOK);
     } else if SIGNALS.contains(&&*signal) {
         set_init(service, &signal);
+        if starts_with_shell(service) {
+            let reason = "the shell receives SIGTERM instead, unless it starts Python with `exec`";
+            service.report.unsupported(&place, "stop_signal", reason);
+        }
     } else {
         service.report.unsupported(&place, "stop_signal", &format!("use one of {}", SIGNALS.join(", ")));
     }
+}
+
+/// Returns whether a shell is process 1. The hook's init process only starts if Python is.
+fn starts_with_shell(service: &Service) -> bool {
+    let command = service.words().next().map(Text::reveal).unwrap_or_default();
+    matches!(command.rsplit('/').next(), Some("sh" | "bash"))
 }
 
 fn set_init(service: &mut Service, signal: &str) {

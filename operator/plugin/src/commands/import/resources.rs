@@ -127,6 +127,11 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
 fn network(program: &Service, netuid: Option<u16>, context: &mut Context) -> (String, Option<Value>) {
     warn_of_chain_name(program, context);
     if let Some(name) = &context.args.network {
+        // `adopt` reads the Network, and compares its chain.
+        if !context.is_running && chain::endpoints(program).iter().any(|endpoint| chain::is_testnet(endpoint)) {
+            let message = format!("the settings name testnet: check that the Network `{name}` also uses testnet");
+            context.report.warn(&program.place, message);
+        }
         return (name.clone(), None);
     }
     let Some(netuid) = netuid else {
