@@ -59,7 +59,7 @@ pub fn has_unknown_role(metagraph: &Metagraph, neuron: &Neuron) -> bool {
     // Without any weights, and under Null consensus, stake alone earns emissions.
     let is_paid_for_stake = metagraph.epoch_consensus == EpochConsensus::Null
         || metagraph.neurons.iter().all(|other| other.dividends == Score(0) && other.incentive == Score(0));
-    let is_paid_miner = neuron.emission > Alpha::ZERO && !is_paid_for_stake;
+    let is_paid_miner = (neuron.emission > Alpha::ZERO || neuron.incentive > Score(0)) && !is_paid_for_stake;
     neuron.validator_permit && metagraph.oldest_weights(neuron).is_none() && !is_paid_miner
 }
 
