@@ -1,6 +1,6 @@
-"""Upgrades a group and a running cluster from each earlier release that has them.
+"""Upgrades a group and a running cluster from the last release.
 
-`make test-long ONLY=upgrade` runs these tests. They compile each release from the history of the repository.
+`make test-long ONLY=upgrade` runs these tests. They compile that release from the history of the repository.
 """
 
 import json
@@ -15,26 +15,12 @@ from typing import Any
 
 import pytest
 
-# In this release, a hotkey could sign on one subnet only.
-FIRST = "f280815"
-LATER = ["328bdb4", "b397633", "2f496c57", "70e15b6f", "187c083b"]
+RELEASE = "187c083b"
 PROGRAMS = ["mycelium-operator", "mycelium-sidecar"]
 ROOT = Path(__file__).resolve().parents[2]
 BUILT = Path(os.environ["MYCELIUM_SIDECAR"]).parent
 DEADLINE_S = 600
-ENDPOINT = "ws://mycelium-devchain.mycelium-system.svc:9944"
-# Nodes of one hotkey, with their Networks. Only the first one signs before the upgrade.
-NODES = {"first": "default", "second": "second"}
 
-POST = """
-import http.client, os, socket, sys
-connection = http.client.HTTPConnection("sidecar")
-connection.sock = socket.socket(socket.AF_UNIX)
-connection.sock.connect(os.environ["MYCELIUM_SOCKET"])
-headers = {"Content-Type": "application/json", "Idempotency-Key": sys.argv[1]}
-connection.request("POST", "/v1/commitments", '{"text": "%s"}' % sys.argv[1], headers)
-print(connection.getresponse().read().decode())
-"""
 # Counts its starts in the directory of its scores, and sets weights.
 VALIDATOR = """
 import contextlib, http.client, os, socket, time
@@ -78,40 +64,25 @@ def until(what: str, probe: Callable[[], bool]) -> None:
     raise TimeoutError(f"{what}: {problem}\n{cluster('kubectl', 'describe', 'validators')}")
 
 
-def build_release(release: str) -> Path:
-    """Compile the operator and the sidecar of a release. The chain and the Python package are those of today."""
-    source = BUILT.parent / release
+@pytest.fixture(scope="module")
+def earlier() -> Path:
+    """The source of the release, with its operator and sidecar. The chain and the Python package are today's."""
+    source = BUILT.parent / RELEASE
     programs = source / "target/debug"
     if not all((programs / name).exists() for name in PROGRAMS):
-        compile_release(release, source, programs)
+        shutil.rmtree(source, ignore_errors=True)
+        source.mkdir()
+        run("git", "archive", f"--output={source}.tar", RELEASE)
+        run("tar", "--extract", f"--file={source}.tar", f"--directory={source}")
+        build = ["cargo", "build", "--workspace", *(f"--bin={name}" for name in PROGRAMS)]
+        run("env", f"--chdir={source}", *build, f"--target-dir={programs.parent}")
     for name in ("mycelium-devchain", "wheels"):
         (programs / name).unlink(missing_ok=True)
         (programs / name).symlink_to(BUILT / name)
     return source
 
 
-def compile_release(release: str, source: Path, programs: Path) -> None:
-    """All releases share one target directory, so that their common dependencies are compiled only once."""
-    shutil.rmtree(source, ignore_errors=True)
-    programs.mkdir(parents=True)
-    run("git", "archive", f"--output={source}.tar", release)
-    # With the times of the commit, Cargo would take the crates of the previous release for up to date.
-    run("tar", "--extract", "--touch", f"--file={source}.tar", f"--directory={source}")
-    if release == FIRST:
-        # It has no profile that compiles fast. Our `.cargo` replaces the one with its patch of a dependency.
-        shutil.copytree(ROOT / ".cargo", source / ".cargo", dirs_exist_ok=True)
-        manifest = run("git", "show", f"{release}:Cargo.toml")
-        sections = r"\[patch\.crates-io\].*?\n\n|\[profile\.dev\].*?(?=\[profile\.release\])"
-        ours = re.findall(sections, (ROOT / "Cargo.toml").read_text(), re.DOTALL)
-        (source / "Cargo.toml").write_text(manifest + "".join(ours))
-    shared = BUILT.parent / "releases"
-    build = ["cargo", "build", "--workspace", *(f"--bin={name}" for name in PROGRAMS)]
-    run("env", f"--chdir={source}", *build, f"--target-dir={shared}")
-    for name in PROGRAMS:
-        shutil.copy(shared / "debug" / name, programs)
-
-
-def install(source: Path, target: Path, *, has_gateway: bool = False) -> str:
+def install(source: Path, target: Path) -> str:
     """Install or upgrade the charts of a checkout, and return the tag of its sidecar."""
     tags = dict(re.findall(r"^localhost/mycelium/(\w+):(\S+)", cluster("images", "--target-dir", target), re.MULTILINE))
     helm = ["helm", "upgrade", "--install", "--create-namespace", "--namespace=mycelium-system"]
@@ -120,10 +91,7 @@ def install(source: Path, target: Path, *, has_gateway: bool = False) -> str:
     parts = ("operator", "sidecar", "devchain")
     values = [f"--set-string={part}.image.tag={tags[part]}" for part in parts]
     values += [f"--set={part}.image.repository=localhost/mycelium/{part}" for part in parts]
-    values += ["--set=devchain.enabled=true"]
-    if not has_gateway:
-        values += [f"--set=network.endpoints={{{ENDPOINT}}}"]
-    values += [f"--set-file=devchain.genesis={ROOT}/e2e/quickstart.genesis.json"]
+    values += ["--set=devchain.enabled=true", f"--set-file=devchain.genesis={ROOT}/e2e/quickstart.genesis.json"]
     cluster(*helm, "mycelium", source / "charts/mycelium", *values)
     return str(tags["sidecar"])
 
@@ -134,44 +102,15 @@ def apply(kind: str, name: str, spec: dict[str, object]) -> None:
     cluster("kubectl", "apply", "--filename=-", text=json.dumps(resource))
 
 
-def create(node: str) -> None:
-    """Create a Validator whose container does nothing."""
-    container = {
-        "name": "main",
-        "image": "localhost/mycelium/example:dev",
-        "args": ["-c", "import time; time.sleep(1e6)"],
-    }
-    template = {"spec": {"containers": [container], "terminationGracePeriodSeconds": 1}}
-    references = {"hotkeySecretRef": {"name": "hotkey"}, "networkRef": {"name": NODES[node]}}
-    apply("Validator", node, {**references, "storage": {"size": "256Mi"}, "template": template})
-
-
 def pod(node: str) -> Any:  # noqa: ANN401 - JSON
     """The pod of a node."""
     return json.loads(cluster("kubectl", "get", "pod", f"validator-{node}", "--output=json"))
 
 
-def signer(node: str) -> str:
-    """The state of a node's signer."""
-    path = f"/api/v1/namespaces/default/pods/validator-{node}:9100/proxy/v1/status"
-    return str(json.loads(cluster("kubectl", "get", "--raw", path))["signer"]["state"])
-
-
-def commit(node: str, key: str) -> tuple[object, object]:
-    """Set a commitment from the container of a node, and return its state and its extrinsic."""
-    answer = cluster("kubectl", "exec", f"validator-{node}", "--container=main", "--", "python3", "-c", POST, key)
-    return json.loads(answer).get("state"), json.loads(answer).get("extrinsic")
-
-
-@pytest.mark.parametrize("release", [FIRST, *LATER])
-def test_group_upgrades_under_load(release: str) -> None:
-    earlier = build_release(release) / "target/debug/mycelium-sidecar"
-    run("env", f"MYCELIUM_SIDECAR_BEFORE={earlier}", "e2e/judges/run.py", "--short", "--only", "update")
-
-
-def test_group_with_members_of_the_last_release_survives_faults() -> None:
-    earlier = build_release(LATER[-1]) / "target/debug/mycelium-sidecar"
-    run("env", f"MYCELIUM_SIDECAR_BEFORE={earlier}", "e2e/judges/run.py", "--short", "--only", "mixed")
+@pytest.mark.parametrize("judge", ["update", "mixed"])
+def test_group_upgrades_under_load_and_survives_faults_with_mixed_members(earlier: Path, judge: str) -> None:
+    sidecar = earlier / "target/debug/mycelium-sidecar"
+    run("env", f"MYCELIUM_SIDECAR_BEFORE={sidecar}", "e2e/judges/run.py", "--short", "--only", judge)
 
 
 @pytest.fixture
@@ -182,36 +121,6 @@ def _empty_cluster() -> Iterator[None]:
     cluster("kubectl", "create", "secret", "generic", "hotkey", f"--from-literal=hotkey={hotkey}")
     yield
     cluster("down")
-
-
-@pytest.mark.usefixtures("_empty_cluster")
-def test_upgrade_never_has_two_signers_and_keeps_the_journal() -> None:
-    earlier = build_release(FIRST)
-    earlier_tag = install(earlier, earlier / "target")
-    apply("Network", "second", {"netuid": 2, "chain": {"endpoints": [ENDPOINT]}, "allowPrivateAddresses": True})
-    create("first")
-    until("the first signer", lambda: signer("first") == "held")
-    create("second")
-    until("the second sidecar", lambda: signer("second") not in ("", "held"))
-    until("a commitment", lambda: commit("first", "before")[0] == "finalized")
-    before, uid = commit("first", "before"), pod("first")["metadata"]["uid"]
-
-    install(ROOT, BUILT.parent)
-
-    def second_signs() -> bool:
-        # The earlier sidecar takes itself for the only signer of the account.
-        if signer("second") != "held":
-            return False
-        assert earlier_tag not in pod("first")["status"]["initContainerStatuses"][0]["image"]
-        return True
-
-    until("the second signer", second_signs)
-    until("the upgraded first signer", lambda: signer("first") == "held")
-    assert pod("first")["metadata"]["uid"] == uid
-    assert commit("first", "before") == before
-    for node in NODES:
-        assert commit(node, "after")[0] == "finalized"
-    assert [signer(node) for node in NODES] == ["held", "held"]
 
 
 @pytest.fixture
@@ -272,12 +181,10 @@ def has_set_weights_with(digest: str) -> bool:
     )
 
 
-@pytest.mark.parametrize("release", LATER)
 def test_validator_keeps_its_pod_scores_and_history_and_takes_an_update(
-    release: str, publish: Callable[[str], str]
+    earlier: Path, publish: Callable[[str], str]
 ) -> None:
-    earlier = build_release(release)
-    earlier_tag = install(earlier, earlier / "target", has_gateway=True)
+    earlier_tag = install(earlier, earlier / "target")
     first, second, third = (
         cluster("subnet-image", name).strip() for name in ("bittensor-10", "python", "bittensor-11")
     )
@@ -300,17 +207,15 @@ def test_validator_keeps_its_pod_scores_and_history_and_takes_an_update(
     starts = "print(len(open('/scores/starts').read()))"
     uid, history, starts_before = pod("first")["metadata"]["uid"], status().get("history"), int(in_program(starts))
 
-    install(ROOT, BUILT.parent, has_gateway=True)
+    install(ROOT, BUILT.parent)
     until("the new sidecar", lambda: earlier_tag not in pod("first")["status"]["initContainerStatuses"][0]["image"])
     block = status()["neuron"]["lastWeightsBlock"]
     until("new weights", lambda: status()["neuron"]["lastWeightsBlock"] > block and has_set_weights_with(digest))
     assert (pod("first")["metadata"]["uid"], int(in_program(starts))) == (uid, starts_before)
     kept = status()["history"]
     assert any(digest in json.dumps(revision) and revision["result"] == "Proven" for revision in kept)
-    # 328bdb4 has recorded only the last working pod.
-    if release != "328bdb4":
-        assert history
-        assert revisions(history) <= revisions(kept)
+    assert history
+    assert revisions(history) <= revisions(kept)
 
     digest = publish(third)
     until("an update by the new operator", lambda: has_set_weights_with(digest))
@@ -339,9 +244,8 @@ def has_settled(sidecar_tag: str) -> bool:
 
 
 @pytest.mark.usefixtures("_empty_cluster")
-def test_fleet_of_the_last_release_gets_new_defaults_only_with_its_next_pods() -> None:
-    earlier = build_release(LATER[-1])
-    earlier_tag = install(earlier, earlier / "target", has_gateway=True)
+def test_fleet_of_the_last_release_gets_new_defaults_only_with_its_next_pods(earlier: Path) -> None:
+    earlier_tag = install(earlier, earlier / "target")
     miner_key = re.findall(r'{"accountId.*', (ROOT / "e2e/quickstart.yaml").read_text())[3]
     cluster("kubectl", "create", "secret", "generic", "miner", f"--from-literal=hotkey={miner_key}")
     for name, netuid in (("second", 2), ("third", 3)):
@@ -362,7 +266,7 @@ def test_fleet_of_the_last_release_gets_new_defaults_only_with_its_next_pods() -
     before = containers()
     assert len(before) == 5
 
-    tag = install(ROOT, BUILT.parent, has_gateway=True)
+    tag = install(ROOT, BUILT.parent)
     until("the new sidecars", lambda: has_settled(tag))
     block = status()["neuron"]["lastWeightsBlock"]
     until("new weights", lambda: status()["neuron"]["lastWeightsBlock"] > block and has_settled(tag))

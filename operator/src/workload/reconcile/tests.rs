@@ -34,6 +34,7 @@ use crate::telemetry::metrics::Metrics;
 mod imported;
 mod ports;
 mod registration;
+mod released;
 mod subnets;
 mod tags;
 

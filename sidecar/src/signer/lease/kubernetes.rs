@@ -207,3 +207,33 @@ impl LeaseStore for KubernetesStore {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn released_leases_open_with_their_holder_and_attempts() {
+        for sample in [
+            include_str!("../../../../e2e/compatibility/b397633/cluster.json"),
+            include_str!("../../../../e2e/compatibility/2f496c57/cluster.json"),
+            include_str!("../../../../e2e/compatibility/70e15b6f/cluster.json"),
+        ] {
+            let objects: Value = serde_json::from_str(sample).unwrap();
+            let lease = objects["items"].as_array().unwrap().iter().find(|object| object["kind"] == "Lease").unwrap();
+            let hotkey = lease["metadata"]["labels"]["mycelium.network/hotkey"].as_str().unwrap().parse().unwrap();
+            let unused = tower::service_fn(|_| {
+                std::future::pending::<Result<http::Response<kube::client::Body>, kube::Error>>()
+            });
+            let store = KubernetesStore::new(Client::new(unused, "default"), "default", "signer", hotkey);
+
+            let record = store.record(serde_json::from_value(lease.clone()).unwrap()).unwrap();
+            let attempts: Value =
+                serde_json::from_str(lease["metadata"]["annotations"][ATTEMPTS].as_str().unwrap()).unwrap();
+            assert_eq!(serde_json::to_value(record.attempts).unwrap(), attempts);
+            assert_eq!(record.holder.as_deref(), lease["spec"]["holderIdentity"].as_str());
+        }
+    }
+}
