@@ -1,11 +1,13 @@
 //! Tests the cases in which `install` must leave a cluster unchanged, with a script in place of kubectl.
 //! `e2e/tests/suites/empty_cluster/install.rs` uses a real cluster.
 
+use std::fmt::Write as _;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
+use serde_json::{Value, json};
 
 const KUBECTL: &str = r#"
     'config view'*) echo '{"contexts":[{"name":"prod"}],"clusters":[{"cluster":{"server":"https://a.example"}}]}';;
@@ -45,6 +47,59 @@ fn mistakes_end_the_command_before_its_plan() -> Result<()> {
     ] {
         let text = refusal(answers, args)?;
         ensure!(text.contains(words), "{words} in\n{text}");
+    }
+    Ok(())
+}
+
+/// Runs `install` on a cluster with the objects that an earlier release has left. `change` can edit each of them.
+fn refusal_over(release: &str, change: impl Fn(&mut Value)) -> Result<String> {
+    let sample = format!("{}/../../e2e/compatibility/{release}/cluster.json", env!("CARGO_MANIFEST_DIR"));
+    let mut objects: Vec<Value> =
+        serde_json::from_value(serde_json::from_slice::<Value>(&fs::read(sample)?)?["items"].take())?;
+    objects.iter_mut().for_each(change);
+    let lists = tempfile::tempdir()?;
+    let mut answers = "*customresourcedefinition/*) echo {};;".to_owned();
+    for (kind, plural) in [("Pod", "pods"), ("ConfigMap", "configmaps"), ("Validator", "validators")] {
+        let items: Vec<_> = objects.iter().filter(|object| object["kind"] == kind).collect();
+        let file = lists.path().join(plural);
+        fs::write(&file, json!({ "items": items }).to_string())?;
+        write!(answers, " *get*' {plural}'*) /bin/cat {};;", file.display())?;
+    }
+    refusal(&answers, &[])
+}
+
+#[test]
+fn old_sidecars_pods_and_records_are_listed_with_their_fix() -> Result<()> {
+    let pinned = |object: &mut Value| {
+        if object["kind"] == "Validator" {
+            object["spec"]["sidecar"]["image"] = json!("old");
+        }
+    };
+    let upgraded_in_place = |object: &mut Value| {
+        if object["kind"] == "Validator" {
+            object["status"]["sidecar"]["version"] = json!("0.3.0");
+        }
+    };
+    let suspended = |object: &mut Value| {
+        if object["kind"] == "Validator" {
+            object["spec"]["suspend"] = json!(true);
+            object["status"]["sidecar"].take();
+        } else if object["kind"] == "Pod" {
+            object["kind"].take();
+        }
+    };
+    for (change, fix) in [
+        (pinned as fn(&mut Value), "kubectl patch validator/first -n default --type=merge"),
+        (|_| {}, "kubectl patch networks.mycelium.network/default"),
+        (upgraded_in_place, "kubectl mycelium restart validator/first -n default"),
+        (suspended, "kubectl mycelium start validator/first -n default"),
+    ] {
+        for release in ["b397633", "2f496c57"] {
+            let text = refusal_over(release, change)?;
+            ensure!(text.contains(fix) && text.contains("a preflight check failed: old pods"), "{text}");
+        }
+        let text = refusal_over("70e15b6f", change)?;
+        ensure!(text.contains("needs a registry") && !text.contains("old pods"), "{text}");
     }
     Ok(())
 }

@@ -8,6 +8,7 @@ mod cluster;
 mod helm;
 mod images;
 pub(crate) mod k3s;
+mod old_pods;
 mod release;
 mod server;
 mod values;
@@ -17,7 +18,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, ensure};
 
-use self::check::Check;
+use self::check::{Check, Level};
 use self::cluster::Cluster;
 use self::helm::{Helm, Release};
 use self::images::Images;
@@ -153,6 +154,12 @@ impl Plan {
         let server = if cluster.is_none() { Some(Server::read()?) } else { None };
         let mut checks = server.as_ref().map(|server| server.checks(args.pod_network)).unwrap_or_default();
         checks.extend(cluster.iter().flat_map(Cluster::checks));
+        if let Some(cluster) = &cluster
+            && checks.iter().all(|check| check.level != Level::Failed)
+        {
+            checks
+                .extend(old_pods::checks(&cluster.kubectl).context("cannot check the existing validators and miners")?);
+        }
         let mut k3s_config = None;
         if cluster.as_ref().is_some_and(Cluster::includes_local_k3s) {
             let flags = k3s::ServiceFlags::read();

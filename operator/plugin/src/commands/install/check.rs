@@ -43,7 +43,9 @@ pub(super) fn report(checks: &[Check]) -> Result<()> {
         };
         output::print(&format!("{word}  {name:<10}  {}\n", output::line(text)))?;
     }
-    let failed: Vec<_> = checks.iter().filter(|check| check.level == Level::Failed).map(|check| check.name).collect();
+    let mut failed: Vec<_> =
+        checks.iter().filter(|check| check.level == Level::Failed).map(|check| check.name).collect();
+    failed.dedup();
     ensure!(failed.is_empty(), "nothing was changed, because a preflight check failed: {}", failed.join(", "));
     Ok(())
 }
