@@ -80,9 +80,9 @@ spec:
                 description: SS58 address of the hotkey.
                 type: string
               netuid:
-                description: |-
-                  ID of the subnet on which the holder may use the hotkey. Absent in reservations created by earlier Mycelium
-                  releases, which give the holder exclusive use of the hotkey.
+                description: >-
+                  ID of the subnet on which the holder may use the hotkey. A reservation without
+                  it has no effect, and is deleted when the holder's pod is replaced.
                 format: uint16
                 maximum: 65535.0
                 minimum: 0.0

@@ -5174,12 +5174,6 @@ spec:
                         format: uint64
                         minimum: 0.0
                         type: integer
-                      servedAtBlock:
-                        description: "Deprecated: use `publishedAtBlock`."
-                        format: uint64
-                        minimum: 0.0
-                        nullable: true
-                        type: integer
                     required:
                     - endpoint
                     type: object
@@ -5691,6 +5685,13 @@ spec:
                 - synced
                 - version
                 type: object
+              unsupportedSidecars:
+                description: >-
+                  Sidecar images that have reported an unsupported version. A new pod gets the
+                  operator's default image instead.
+                items:
+                  type: string
+                type: array
               updates:
                 description: Auto-update status. Present only if `spec.updates` is set.
                 nullable: true

@@ -1002,14 +1002,6 @@ spec:
                   clusterId:
                     description: Group ID.
                     type: string
-                  founded:
-                    description: "Deprecated: use `bootstrapped`."
-                    nullable: true
-                    type: boolean
-                  founder:
-                    description: "Deprecated: use `bootstrapMember`."
-                    nullable: true
-                    type: string
                   hasKeys:
                     default: false
                     description: |-
