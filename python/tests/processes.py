@@ -202,8 +202,6 @@ class SidecarProcess(Server):
         (folder / "network.json").write_text(json.dumps(network))
         (folder / "policy.json").write_text(json.dumps(_POLICY))
         write_hotkey(folder / "hotkey", hotkey)
-        # With a new file, the signer would wait until an earlier one has expired.
-        (folder / "signer.lease").touch()
 
     def start(self) -> None:
         """Start the sidecar and wait until its socket answers."""

@@ -191,8 +191,6 @@ class Node:
         self.flags = flags
         if "--hotkey" not in flags:
             self.flags += ["--hotkey-file", key.write(self.directory / "hotkey")]
-        # With a new file, the sidecar would wait until the extrinsics of an earlier one have expired.
-        (self.directory / "lease").touch()
         self.start()
 
     def start(self) -> None:

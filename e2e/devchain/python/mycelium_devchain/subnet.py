@@ -67,8 +67,6 @@ class Member:
         """The replicated store, with this member's permissions."""
         write_hotkey_file(self.keypair, self.directory / "hotkey")
         (self.directory / "state").mkdir()
-        # Without the file, the sidecar would wait until the extrinsics of an earlier sidecar have expired.
-        (self.directory / "lease").touch()
 
     def __repr__(self) -> str:
         return f"<Member {self.name}, UID {self.uid}>"
