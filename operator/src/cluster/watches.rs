@@ -5,14 +5,15 @@ use std::fmt::{Debug, Write as _};
 use std::sync::Arc;
 use std::time::Duration;
 
+use backon::ExponentialBuilder;
 use futures::StreamExt as _;
 use futures::stream::{BoxStream, SelectAll};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Resource;
 use kube::api::Api;
 use kube_runtime::WatchStreamExt as _;
-use kube_runtime::utils::{Backoff, ResetTimerBackoff};
-use kube_runtime::watcher::{self, Event, watcher};
+use kube_runtime::utils::ResetTimerBackoff;
+use kube_runtime::watcher::{self, Event, ExponentialBackoff, watcher};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
@@ -20,11 +21,11 @@ use crate::error::chain;
 
 /// The API server closes a watch after this time. A watch that stays silent for longer has lost its connection.
 pub(crate) const WATCH_TIMEOUT: Duration = Duration::from_mins(1);
-/// Initial backoff before a failed watch is retried. It doubles with each failure.
-const RETRY_FIRST: Duration = Duration::from_millis(250);
+/// Initial backoff before a failed watch is retried. It doubles with each failure, and jitter adds up to 100%.
+const RETRY_FIRST: Duration = Duration::from_millis(125);
 /// Maximum backoff before a failed watch is retried. It is short, because changes made during an outage only arrive
 /// with the next attempt.
-const RETRY_LAST: Duration = Duration::from_secs(4);
+const RETRY_LAST: Duration = Duration::from_secs(2);
 /// How long a watch error is reported if it does not recur. A timer is needed because a resumed watch yields no event
 /// until an object changes.
 const ERROR_TTL: Duration = Duration::from_secs(15);
@@ -156,27 +157,13 @@ fn watch_one<K>(place: Api<K>, config: watcher::Config) -> Events<K>
 where
     K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + 'static,
 {
+    let backoff = ExponentialBuilder::new()
+        .with_min_delay(RETRY_FIRST)
+        .with_max_delay(RETRY_LAST)
+        .with_jitter()
+        .without_max_times();
     // Every attempt begins with an event, even if it then fails, so the backoff is reset by a timer instead.
-    watcher(place, config).backoff(ResetTimerBackoff::new(WatchBackoff(RETRY_FIRST), WATCH_TIMEOUT)).boxed()
-}
-
-/// Exponential backoff with jitter.
-struct WatchBackoff(Duration);
-
-impl Iterator for WatchBackoff {
-    type Item = Duration;
-
-    fn next(&mut self) -> Option<Duration> {
-        let pause = self.0.mul_f64(rand::random_range(0.5..=1.0));
-        self.0 = (self.0 * 2).min(RETRY_LAST);
-        Some(pause)
-    }
-}
-
-impl Backoff for WatchBackoff {
-    fn reset(&mut self) {
-        self.0 = RETRY_FIRST;
-    }
+    watcher(place, config).backoff(ResetTimerBackoff::new(ExponentialBackoff::from(backoff), WATCH_TIMEOUT)).boxed()
 }
 
 impl<K> Merged<K>
