@@ -94,7 +94,8 @@ impl Notifier {
         let secret = Api::<Secret>::namespaced(client.clone(), &self.namespace).get_opt(&self.secret).await?;
         let data = secret.and_then(|secret| secret.data).unwrap_or_default();
         // A value read from a file may end with a line break.
-        let text = |key: &str| Some(sidecar_util::decode_text(&data.get(key)?.0).trim().to_owned());
+        let text =
+            |key: &str| Some(String::from_utf8_lossy(&sidecar_util::to_utf8(&data.get(key)?.0)).trim().to_owned());
         let [messages, heartbeat] = [URL, HEARTBEAT_URL].map(|key| text(key).filter(|url| !url.is_empty()));
         Ok(Urls { messages, heartbeat })
     }

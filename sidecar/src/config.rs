@@ -309,7 +309,7 @@ pub(crate) fn parse_settings<T: Default + DeserializeOwned>(
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(T::default()),
         read => read
             .map_err(anyhow::Error::from)
-            .and_then(|bytes| Ok(serde_json::from_str(&sidecar_util::decode_text(&bytes))?))
+            .and_then(|bytes| Ok(serde_json::from_slice(&sidecar_util::to_utf8(&bytes))?))
             .with_context(|| format!("--settings: `{}` cannot be used", path.display())),
     }
 }

@@ -77,7 +77,7 @@ pub(crate) enum NetworkConfigError {
 /// The content is invalid. The error names the file, the field and the fix.
 pub(crate) fn parse_network(path: &Path, read: std::io::Result<Vec<u8>>) -> Result<NetworkConfig, NetworkConfigError> {
     let bytes = read.map_err(|error| NetworkConfigError::Read { path: path.to_owned(), cause: error.to_string() })?;
-    let network: NetworkConfig = serde_json::from_str(&sidecar_util::decode_text(&bytes))
+    let network: NetworkConfig = serde_json::from_slice(&sidecar_util::to_utf8(&bytes))
         .map_err(|error| NetworkConfigError::Parse { path: path.to_owned(), cause: error.to_string() })?;
     check(&network).map_err(|cause| NetworkConfigError::Field { path: path.to_owned(), cause })?;
     Ok(network)
@@ -179,6 +179,9 @@ mod tests {
         let path = Path::new("/etc/mycelium/network.json");
         let parse = |text: &str| parse_network(path, Ok(text.as_bytes().to_vec()));
         parse(&good).unwrap();
+        let latin_1 =
+            good.replacen("default", "d?fault", 1).bytes().map(|byte| if byte == b'?' { 0xe9 } else { byte }).collect();
+        assert!(parse_network(path, Ok(latin_1)).unwrap_err().to_string().contains("line 1"));
         let refused = |from: &str, to: &str, part: &str| {
             let bad = good.replacen(from, to, 1);
             assert_ne!(bad, good);

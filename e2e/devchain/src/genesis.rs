@@ -308,12 +308,11 @@ impl Genesis {
     /// # Errors
     /// Returns [`GenesisError`] with the line and the field of each problem.
     pub fn read(path: &Path) -> Result<Self, GenesisError> {
-        let content = std::fs::read(path).map_err(|source| GenesisError::Read { path: path.to_owned(), source })?;
-        Self::parse(path, &content)
+        let text = std::fs::read(path).and_then(|content| std::io::read_to_string(&*sidecar_util::to_utf8(&content)));
+        Self::parse(path, &text.map_err(|source| GenesisError::Read { path: path.to_owned(), source })?)
     }
 
-    fn parse(path: &Path, content: &[u8]) -> Result<Self, GenesisError> {
-        let text = &*sidecar_util::decode_text(content);
+    fn parse(path: &Path, text: &str) -> Result<Self, GenesisError> {
         let invalid = |problems| GenesisError::Content { path: path.to_owned(), problems };
         let mut source = Source::read(text, &rules::GENESIS);
         check_consistency(&mut source);
@@ -706,7 +705,7 @@ mod tests {
     use super::*;
 
     fn problems(text: &str) -> Vec<String> {
-        match Genesis::parse(Path::new("genesis.json"), text.as_bytes()) {
+        match Genesis::parse(Path::new("genesis.json"), text) {
             Err(GenesisError::Content { problems, .. }) => problems.iter().map(ToString::to_string).collect(),
             other => panic!("{other:?}"),
         }
@@ -714,7 +713,10 @@ mod tests {
 
     #[test]
     fn byte_order_mark_is_skipped() {
-        let problems = problems("\u{feff}{\r\n\"sudoer\": true}");
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "\u{feff}{\r\n\"sudoer\": true}").unwrap();
+        let Err(GenesisError::Content { problems, .. }) = Genesis::read(file.path()) else { panic!("not parsed") };
+        let problems: Vec<_> = problems.iter().map(ToString::to_string).collect();
         assert!(
             problems.len() == 1 && problems[0].contains("line 2") && problems[0].contains("sudoer"),
             "{problems:?}"

@@ -87,7 +87,7 @@ pub fn signer(text: &str) -> Result<sr25519::Pair, KeyError> {
     }
     let wrong = |why: String| KeyError::Wallet { path: text.to_owned(), why };
     let content = std::fs::read(text).map_err(|error| wrong(error.to_string()))?;
-    let file: WalletFile = serde_json::from_str(&sidecar_util::decode_text(&content))
+    let file: WalletFile = serde_json::from_slice(&sidecar_util::to_utf8(&content))
         .map_err(|error| wrong(format!("{error}: decrypt an encrypted file first")))?;
     let secret = file.secret_seed.or(file.secret_phrase).ok_or_else(|| wrong("`secretSeed` is missing".into()))?;
     pair_from_uri(&secret).map_err(|_| wrong("`secretSeed` is not a valid key".into()))

@@ -76,7 +76,7 @@ impl Config {
 /// Parses a file with one endpoint per line. Empty lines and lines that start with `#` are ignored.
 pub fn parse_endpoints(path: &Path, content: std::io::Result<Vec<u8>>) -> Result<Vec<Endpoint>, StartError> {
     let content = content.map_err(|source| StartError::Read { path: path.into(), source })?;
-    let text = sidecar_util::decode_text(&content);
+    let text = String::from_utf8_lossy(&sidecar_util::to_utf8(&content)).into_owned();
     let lines = (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
     let parse = |(line, url): (usize, &str)| {
         let endpoint = Endpoint::from(url);

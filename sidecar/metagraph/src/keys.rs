@@ -18,7 +18,7 @@ use async_trait::async_trait;
 use ed25519_dalek::{SigningKey, VerifyingKey};
 use schnorrkel::{ExpansionMode, Keypair, MiniSecretKey, SecretKey};
 use serde::Deserialize;
-use sidecar_util::{CryptoType, Hotkey, Sign, SignError, ValueError, decode_text};
+use sidecar_util::{CryptoType, Hotkey, Sign, SignError, ValueError, to_utf8};
 use subxt_signer::bip39::Mnemonic;
 use subxt_signer::sr25519::{self, PublicKey, Signature};
 use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
@@ -322,7 +322,7 @@ fn parse(bytes: &[u8]) -> Result<(Hotkey, Option<HotkeyPair>), KeyError> {
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(KeyError::TooLarge);
     }
-    let content = decode_key_file(bytes);
+    let content = Zeroizing::new(to_utf8(bytes).into_owned());
     let bytes = content.trim_ascii();
     if bytes.is_empty() {
         return Err(KeyError::Empty);
@@ -423,12 +423,6 @@ fn expanded(text: &str, file: &WalletFile) -> Result<HotkeyPair, KeyError> {
 }
 
 /// Whether the content has one of the encrypted formats.
-/// Returns the content of a wallet file, with text in UTF-8. Only the format `$NACL` is binary.
-pub fn decode_key_file(file: &[u8]) -> Zeroizing<Vec<u8>> {
-    let is_binary = file.trim_ascii_start().starts_with(NACL);
-    Zeroizing::new(if is_binary { file.to_vec() } else { decode_text(file).into_owned().into_bytes() })
-}
-
 fn is_encrypted(bytes: &[u8]) -> bool {
     [NACL, ANSIBLE, FERNET].iter().any(|start| bytes.starts_with(start))
 }

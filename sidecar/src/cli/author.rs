@@ -37,7 +37,7 @@ pub(crate) struct AuthorArgs {
 
 pub(super) async fn run(args: &AuthorArgs) -> anyhow::Result<ExitCode> {
     let value = if let Some(path) = &args.file {
-        serde_json::from_str(&sidecar_util::decode_text(&read_file(path)?)).context("--file: invalid JSON")?
+        serde_json::from_slice(&sidecar_util::to_utf8(&read_file(path)?)).context("--file: invalid JSON")?
     } else {
         let query = args.key.iter().map(|key| ("key", &**key)).collect();
         get(&connect(&args.client)?, "/v1/store/author", &query).await?

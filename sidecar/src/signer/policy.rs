@@ -339,7 +339,7 @@ impl Policy {
     pub(crate) fn parse(path: &Path, read: std::io::Result<Vec<u8>>) -> anyhow::Result<Self> {
         let at = || path.to_owned();
         let bytes = read.map_err(|source| PolicyError::Read { path: at(), source })?;
-        let policy: Self = serde_json::from_str(&sidecar_util::decode_text(&bytes))
+        let policy: Self = serde_json::from_slice(&sidecar_util::to_utf8(&bytes))
             .map_err(|source| PolicyError::Parse { path: at(), source })?;
         policy.check().map_err(|source| PolicyError::Field { path: at(), source })?;
         Ok(policy)

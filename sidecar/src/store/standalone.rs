@@ -47,7 +47,7 @@ pub(crate) async fn run(listen: &StoreAddress, access_file: Option<&Path>, quota
 fn read_users(path: &Path) -> anyhow::Result<Users> {
     let context = || format!("--access-file: cannot use {}", path.display());
     let text = std::fs::read(path).with_context(context)?;
-    let rules: AccessRules = serde_json::from_str(&sidecar_util::decode_text(&text)).with_context(context)?;
+    let rules: AccessRules = serde_json::from_slice(&sidecar_util::to_utf8(&text)).with_context(context)?;
     Users::new(rules).with_context(context)
 }
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use serde_json::json;
 use sidecar_metagraph::QuerierHandle;
-use sidecar_metagraph::keys::{decode_key_file, public_hotkey};
+use sidecar_metagraph::keys::public_hotkey;
 use sidecar_util::wallet::{WalletMode, WalletStatus};
 use sidecar_util::{AccountId, Coldkey, CryptoType, Hotkey, ValueError};
 use tempfile::NamedTempFile;
@@ -87,7 +87,7 @@ pub(crate) fn write_hotkey(
     secret: Option<&[u8]>,
 ) -> anyhow::Result<()> {
     let public = key_file(hotkey.0, crypto, None);
-    let secret = secret.map(decode_key_file);
+    let secret = secret.map(sidecar_util::to_utf8);
     let (content, mode) = match secret.as_ref().map(|secret| (secret, bare_seed(secret))) {
         None => (public.clone(), PUBLIC_MODE),
         Some((_, Some(seed))) => (key_file(hotkey.0, crypto, Some(seed)), SECRET_MODE),

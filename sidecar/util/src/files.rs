@@ -9,10 +9,16 @@ use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-/// Decodes a text file as editors save it: in UTF-8, or in UTF-16 with a byte order mark. Removes that mark, and replaces
-/// invalid bytes with U+FFFD.
-pub fn decode_text(content: &[u8]) -> Cow<'_, str> {
-    encoding_rs::UTF_8.decode(content).0
+use encoding_rs::{Encoding, UTF_8};
+
+/// Converts a file that an editor has saved with a byte order mark, in UTF-8 or UTF-16, to plain UTF-8. Invalid bytes
+/// are left to the caller's parser, and so is binary content, such as an encrypted key.
+pub fn to_utf8(content: &[u8]) -> Cow<'_, [u8]> {
+    let (encoding, mark) = Encoding::for_bom(content).unwrap_or((UTF_8, 0));
+    match encoding.decode_without_bom_handling_and_without_replacement(&content[mark..]) {
+        Some(Cow::Owned(converted)) => Cow::Owned(converted.into_bytes()),
+        _ => Cow::Borrowed(&content[mark..]),
+    }
 }
 
 /// The error for a file that a newer release wrote in an unsupported format version. The file must be left untouched.
@@ -76,6 +82,20 @@ pub fn rename_durably(from: &Path, to: &Path) -> std::io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_text_with_a_byte_order_mark_is_converted() {
+        let cases: [(&[u8], &[u8]); 5] = [
+            (b"\xef\xbb\xbfa", b"a"),
+            (b"\xff\xfea\0\xe9\0", "aé".as_bytes()),
+            (b"\xfe\xff\0a", b"a"),
+            (b"caf\xe9", b"caf\xe9"),
+            (b"\xef\xbb\xbf$NACL\xff\0", b"$NACL\xff\0"),
+        ];
+        for (saved, expected) in cases {
+            assert_eq!(to_utf8(saved), expected);
+        }
+    }
 
     #[test]
     fn only_a_newer_version_is_refused() {

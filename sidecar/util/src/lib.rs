@@ -38,7 +38,7 @@ pub use duration::short_duration;
 pub use earnings::{Earnings, Market};
 pub use endpoint::Endpoint;
 pub use error::ValueError;
-pub use files::{NewerVersion, check_version, decode_text, rename_durably, write_durably};
+pub use files::{NewerVersion, check_version, rename_durably, to_utf8, write_durably};
 pub use ids::{BlockHash, NetUid, Uid};
 pub use mechanism::{MechanismColumns, NeuronMechanism};
 pub use member::MemberId;

@@ -82,6 +82,7 @@ fn hotkeys_are_not_read() {
 fn size_and_depth_have_limits() {
     Project::validator(&"#".repeat(1 << 20)).fails(ARGS, "cannot read `compose.yaml`", "larger than 1 MiB");
     Project::validator("").write(".env", b"A=\xff").fails(ARGS, "cannot read `.env`", "save it as UTF-8");
+    Project::validator("# Valid UTF-8 may contain \u{fffd}.").import(ARGS);
     let nested = |open: &str, close: &str| open.repeat(40) + &close.repeat(40);
     Project::validator(&format!("x-a: {}", nested("[", "]"))).fails(ARGS, "compose.yaml:4: ", "more than 32 levels");
     Project::validator(&format!("command: {}", nested("${A:-", "}"))).fails(

@@ -73,8 +73,8 @@ pub(super) async fn of_git(client: &Client, secrets: &PullSecrets) -> Result<Reg
     let found = Api::<Secret>::namespaced(client.clone(), &secrets.namespace).get_opt(name).await;
     let secret = found.map_err(|error| denied(&format!("cannot be read: {error}")))?;
     let data = secret.ok_or_else(|| denied("does not exist"))?.data.unwrap_or_default();
-    let text = |key: &str| Some(sidecar_util::decode_text(&data.get(key)?.0).trim().to_owned());
-    let password = text("password").ok_or_else(|| denied("has no password"))?;
+    let text = |key: &str| Some(str::from_utf8(&sidecar_util::to_utf8(&data.get(key)?.0)).ok()?.trim().to_owned());
+    let password = text("password").ok_or_else(|| denied("has no password in UTF-8"))?;
     // A token needs a username too, so supply a default.
     Ok(RegistryAuth::Basic(text("username").filter(|name| !name.is_empty()).unwrap_or("git".into()), password))
 }
@@ -82,7 +82,7 @@ pub(super) async fn of_git(client: &Client, secrets: &PullSecrets) -> Result<Reg
 /// Returns the entries of a pull secret, by address.
 fn entries(secret: &Secret) -> Option<Map<String, Value>> {
     let file =
-        |key: &str| serde_json::from_str::<Value>(&sidecar_util::decode_text(&secret.data.as_ref()?.get(key)?.0)).ok();
+        |key: &str| serde_json::from_slice::<Value>(&sidecar_util::to_utf8(&secret.data.as_ref()?.get(key)?.0)).ok();
     let entries =
         file(".dockerconfigjson").and_then(|file| file.get("auths").cloned()).or_else(|| file(".dockercfg"))?;
     entries.as_object().cloned()

@@ -22,10 +22,10 @@ use fernet::Fernet;
 use hmac::{Hmac, Mac};
 use pbkdf2::pbkdf2_hmac;
 use sha2::Sha256;
-use sidecar_util::decode_text;
+use sidecar_util::to_utf8;
 use zeroize::Zeroizing;
 
-use super::{ANSIBLE, FILE_BYTES_MAX, HotkeyPair, KeyError, NACL, decode_key_file, is_encrypted, parse_hotkey};
+use super::{ANSIBLE, FILE_BYTES_MAX, HotkeyPair, KeyError, NACL, is_encrypted, parse_hotkey};
 
 /// Salt of all `$NACL` files.
 const NACL_SALT: [u8; 16] =
@@ -83,7 +83,7 @@ impl Password {
             Ok(bytes)
         };
         let content = read().map_err(|source| KeyError::PasswordFile { path: path.to_owned(), source })?;
-        let mut bytes = Zeroizing::new(decode_text(&content).into_owned().into_bytes());
+        let mut bytes = Zeroizing::new(to_utf8(&content).into_owned());
         if bytes.last() == Some(&b'\n') {
             bytes.pop();
             if bytes.last() == Some(&b'\r') {
@@ -133,7 +133,7 @@ pub fn read_hotkey(path: &Path) -> Result<HotkeyPair, KeyError> {
 /// The error contains the file, the field and the fix, but never the content or the password.
 pub fn read_hotkey_with(path: &Path, password: Option<&Password>) -> Result<HotkeyPair, KeyError> {
     let bytes = read(path).map_err(|source| KeyError::Read { path: path.to_owned(), source })?;
-    let content = decode_key_file(&bytes);
+    let content = Zeroizing::new(to_utf8(&bytes).into_owned());
     let opened = match password {
         Some(password) if is_encrypted(content.trim_ascii()) && bytes.len() as u64 <= FILE_BYTES_MAX => {
             // The end is not trimmed, because an encrypted key may end in any byte.
@@ -313,6 +313,8 @@ mod tests {
         }
         std::fs::write(&path, "\u{feff}secret\r\n").unwrap();
         assert_eq!(Password::from_file(&path).unwrap().0.as_slice(), b"secret");
+        std::fs::write(&path, b"caf\xe9\n").unwrap();
+        assert_eq!(Password::from_file(&path).unwrap().0.as_slice(), b"caf\xe9");
         std::fs::write(&path, "\n").unwrap();
         assert!(Password::from_file(&path).unwrap_err().to_string().contains("empty"));
         let error = Password::from_file(&directory.path().join("none")).unwrap_err().to_string();

@@ -15,7 +15,7 @@ use crds::v1alpha1::{SecretKeyRef, SignerSpec};
 use k8s_openapi::api::core::v1::Secret;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use sidecar_util::decode_text;
+use sidecar_util::to_utf8;
 
 use super::index::OmittedKey;
 use super::objects::{self, Object};
@@ -38,7 +38,7 @@ struct WalletFile {
 
 impl WalletFile {
     fn parse(content: &[u8]) -> Self {
-        serde_json::from_str(&decode_text(content)).unwrap_or_default()
+        serde_json::from_slice(&to_utf8(content)).unwrap_or_default()
     }
 
     fn secrets(&self) -> impl Iterator<Item = &String> {

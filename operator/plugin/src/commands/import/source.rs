@@ -189,14 +189,17 @@ pub(super) fn read(path: &Path) -> Result<String> {
 pub(super) fn decode(input: impl Read) -> Result<String> {
     let mut bytes = Vec::new();
     input.take(LIST_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
-    let text = sidecar_util::decode_text(&bytes);
-    if text.contains("\"pm2_env\"") {
+    let content = sidecar_util::to_utf8(&bytes);
+    if String::from_utf8_lossy(&content).contains("\"pm2_env\"") {
         let fix = "keep only the apps of one subnet, such as with `jq`";
         ensure!(bytes.len() <= LIST_BYTES_MAX, "the pm2 process list is larger than 16 MiB: {fix}");
     } else {
         ensure!(bytes.len() <= MAX_BYTES, "it is larger than 1 MiB: remove what the validator or miner does not need");
     }
-    ensure!(!text.contains(['\0', char::REPLACEMENT_CHARACTER]), "it is not text: save it as UTF-8");
+    let text = str::from_utf8(&content)
+        .ok()
+        .filter(|text| !text.contains('\0'))
+        .context("it is not text: save it as UTF-8")?;
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     ensure!(!(text.trim_start().starts_with('{') && is_key_file(&text)), "it is a wallet key: name another file");
     Ok(text)
