@@ -77,6 +77,7 @@ fn income_is_kept_through_slow_releases_and_rollbacks() -> Result<()> {
     together([
         &|| circumstances::longer_warm_up(registry),
         &|| circumstances::converted_scores(registry),
+        &|| circumstances::undone_trial(registry),
         &|| circumstances::equal_image_and_side_container(registry),
         &|| circumstances::hang(registry),
     ])

@@ -130,6 +130,24 @@ file.write_text(('' if text.startswith('v2') else text) + 'a')";
     restored_image(&follower)
 }
 
+/// A release overwrites the scores and hangs, and the user does not wait for the end of its trial.
+pub(super) fn undone_trial(registry: &Registry) -> Result<()> {
+    let old = "file = Path('/state/scores'); file.exists() or file.write_text('good')";
+    let follower = start(registry, "undone", old, |spec| spec["watchdog"] = json!({ "trialEpochs": 100 }))?;
+    let until_scores = |expected: &str| {
+        wait_until(PATIENCE, expected, || {
+            let read = ["python3", "-c", "print(open('/state/scores').read())"];
+            let found = follower.subnet.exec("validator-validator", "main", &read)?;
+            ensure!(found.trim() == expected, "{found}");
+            Ok(())
+        })
+    };
+    follower.repository.release("1.0.0", &program("Path('/state/scores').write_text('bad'); time.sleep(1e6)"))?;
+    until_scores("bad")?;
+    follower.plugin(&["undo", "validator"])?;
+    until_scores("good")
+}
+
 /// The tag of a validator that is restored leads to a release that the user has undone.
 fn restored_image(follower: &Follower) -> Result<()> {
     let directory = tempfile::tempdir()?;

@@ -44,13 +44,25 @@ impl Cached for Pod {
             let read = |name: &str| [STATE_VOLUME, DATA_VOLUME, WALLET_VOLUME, HOOK_VOLUME].contains(&name);
             spec.volumes.iter_mut().for_each(|volumes| volumes.retain(|volume| read(&volume.name)));
             for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
-                let Container { name, image, resources, ports, restart_policy, startup_probe, .. } =
-                    std::mem::take(container);
+                let Container {
+                    name, image, resources, ports, restart_policy, startup_probe, mut volume_mounts, ..
+                } = std::mem::take(container);
                 let has_host_port = ports.iter().flatten().any(|port| port.host_port.is_some());
                 let ports = if has_host_port || name == labels::SIDECAR { ports } else { None };
                 let startup_probe = if name == labels::SIDECAR { startup_probe } else { None };
-                *container =
-                    Container { name, image, resources, ports, restart_policy, startup_probe, ..Container::default() };
+                if let Some(mounts) = &mut volume_mounts {
+                    mounts.retain(|mount| mount.name == DATA_VOLUME);
+                }
+                *container = Container {
+                    name,
+                    image,
+                    resources,
+                    ports,
+                    restart_policy,
+                    startup_probe,
+                    volume_mounts,
+                    ..Container::default()
+                };
             }
         }
         if let Some(status) = &mut pod.status {

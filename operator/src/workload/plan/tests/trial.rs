@@ -163,8 +163,10 @@ impl Run {
         self.observed.unreadable_history = stored.unreadable;
     }
 
-    fn with_confirmation(&self) -> Observed {
+    /// Returns what a reconcile observes: only the cached parts of the pod, and a sidecar that confirms weights.
+    fn as_observed(&self) -> Observed {
         let mut observed = self.observed.clone();
+        observed.pod = observed.pod.map(|pod| pod.facts().read());
         if let (PollResult::Status(body), Some(metagraph)) = (&mut observed.sidecar, &observed.chain.metagraph)
             && let Some(neuron) = metagraph.by_hotkey(&hotkey(1))
             && body.mechanisms.is_empty()
@@ -185,8 +187,7 @@ impl Run {
     /// Reconciles `seconds` later, repeating until the history stops changing.
     pub(super) fn settle(&mut self, seconds: u64) -> Plan {
         for _ in 0..8 {
-            let plan =
-                plan(&self.workload, &self.with_confirmation(), &image(IMAGE), now() + Duration::from_secs(seconds));
+            let plan = plan(&self.workload, &self.as_observed(), &image(IMAGE), now() + Duration::from_secs(seconds));
             let Some(Step::Record(next)) = plan.steps.iter().find(|step| matches!(step, Step::Record(_))) else {
                 self.workload.status.watchdog.clone_from(&plan.lifecycle.watchdog);
                 return plan;
