@@ -217,7 +217,7 @@ impl<'a> Ranking<'a> {
         {
             return Some(format!(
                 "the tag `{name}` is newer, but the pod was created by a Mycelium release that ignored such tags: \
-                 install it with `kubectl mycelium update`"
+                 install it with `kubectl mycelium update NAME`"
             ));
         }
         if let Some(Lookalike { name, version, is_revision }) = &self.lookalike
