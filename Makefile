@@ -319,7 +319,7 @@ check: $(DENY) $(GO) $(HELM) $(SHELLCHECK) $(VENV)/.test ## Run the quick checks
 	@cd e2e/judges && $(VENV)/bin/mypy --strict *.py
 	@cd e2e/conformance && $(VENV)/bin/mypy --strict --ignore-missing-imports run.py clients/operations.py
 	@cd operator/installer && $(VENV)/bin/mypy --strict src
-	@cd operator/plugin/src && $(VENV)/bin/mypy --strict commands/prepare/load_check.py commands/adopt/pm2/packages.py
+	@cd operator/plugin/src && $(VENV)/bin/mypy --strict migrate/prepare/load_check.py migrate/adopt/pm2/packages.py
 	@cd sidecar/hook && $(VENV)/bin/mypy --strict src probe.py
 	@cd e2e/subnet && $(VENV)/bin/mypy *.py && $(VENV)/bin/mypy v11
 	@MYPYPATH=e2e/subnet/tests:e2e/devchain/python:python/python $(VENV)/bin/mypy --strict --follow-imports=silent e2e/subnet/tests/world.py e2e/beacon.py e2e/demo.py e2e/demo_jobs.py

@@ -350,7 +350,7 @@ def test_check_loads_the_libraries_and_never_the_program(node, command):
         (node.owner / name).parent.mkdir(exist_ok=True)
         (node.owner / name).write_text(text)
     node.start(node.commit("true"))
-    script = (ROOT / "operator/plugin/src/commands/prepare/load_check.py").read_text()
+    script = (ROOT / "operator/plugin/src/migrate/prepare/load_check.py").read_text()
 
     def check(copied):
         return node.step("run", "python", "-c", script, copied, *command.split())

@@ -2,17 +2,18 @@
 
 pub(crate) mod disk;
 pub(crate) mod first_start;
+pub(crate) mod kube_node;
 pub(crate) mod kubectl;
 pub(crate) mod last_lines;
 pub(crate) mod launch;
+pub(crate) mod logs;
 pub(crate) mod operator;
+pub(crate) mod pod_spec;
 pub(crate) mod sidecar;
 pub(crate) mod space;
 pub(crate) mod state_gate;
 pub(crate) mod storage;
 pub(crate) mod suspension;
 pub(crate) mod target;
-pub(crate) mod transfer;
-pub(crate) mod volume_pod;
 pub(crate) mod wait;
 pub(crate) mod workload;

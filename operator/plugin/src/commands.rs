@@ -1,5 +1,4 @@
-//! The subcommands, each in a module with the name that the user types. `fleet` implements `backup all` and
-//! `restore all`.
+//! The subcommands, each in a module with the name that the user types. No command imports another.
 //!
 //! A command sends a request about one pod to the operator as an annotation of that pod. The request therefore ends
 //! with the pod, and Argo CD and Flux see no drift.
@@ -11,7 +10,6 @@ mod backup;
 mod copy;
 mod dashboard;
 mod doctor;
-mod fleet;
 mod history;
 mod import;
 mod install;

@@ -1,16 +1,21 @@
 //! `kubectl mycelium`: installs Mycelium, and imports, inspects and repairs validators and miners.
 //!
-//! The code has four layers: `commands` uses `view`, which uses `cluster`, which uses `host`. All of them print through
-//! `output` and `progress`.
+//! `commands` contains each subcommand's arguments and output. The work is done in the layers below it, from top to
+//! bottom: `backup` and `migrate`, `install`, `view`, `volume`, `cluster` and `host`. All of them print through `output`
+//! and `progress`.
 
+mod backup;
 mod cluster;
 mod commands;
 mod complete;
 mod help;
 mod host;
+mod install;
+mod migrate;
 mod output;
 mod progress;
 mod view;
+mod volume;
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;

@@ -16,8 +16,8 @@ use serde_json::json;
 use sidecar_data::Settings;
 
 use super::target::{Target, kube_node};
-use super::volume_pod;
 use crate::cluster::kubectl::{Kubectl, List};
+use crate::cluster::pod_spec;
 use crate::cluster::workload::Workload;
 use crate::output;
 
@@ -81,7 +81,7 @@ pub(crate) fn data_claims(target: &Target) -> Result<BTreeMap<String, String>> {
 /// with the pod's next replacement.
 fn lacks_implied_state(target: &Target) -> bool {
     let spec = target.pod.as_ref().and_then(|pod| pod.spec.as_ref());
-    target.workload.is_state_implied() && spec.is_some_and(|spec| volume_pod::state_volume(spec).is_none())
+    target.workload.is_state_implied() && spec.is_some_and(|spec| pod_spec::state_volume(spec).is_none())
 }
 
 /// Fails if the scores are in the container's own file system, where no backup can reach them.
@@ -148,7 +148,7 @@ pub(crate) fn network_resource(name: &str) -> String {
 /// pod if it is scheduled, and is otherwise built from the template.
 pub(crate) fn model_pod(target: &Target) -> Result<PodSpec> {
     if let Some(pod) = target.pod.as_ref().filter(|pod| !kube_node(pod).is_empty()) {
-        return volume_pod::spec(pod).cloned();
+        return pod_spec::spec(pod).cloned();
     }
     let (workload, mut pod) = (&target.workload, template(&target.workload));
     let security = pod.security_context.get_or_insert_default();

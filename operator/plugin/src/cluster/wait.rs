@@ -12,6 +12,9 @@ use crate::{output, progress};
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(8);
 
+/// The default timeout for updates. It is long because an update may first have to download several gigabytes.
+pub(crate) const UPDATE_TIMEOUT: &str = "2h";
+
 /// The result of one check.
 pub(crate) enum Progress<T> {
     Done(T),

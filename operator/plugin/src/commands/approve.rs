@@ -7,11 +7,8 @@ use serde_json::json;
 
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::target::{Target, annotation};
-use crate::cluster::wait::{Progress, Wait};
+use crate::cluster::wait::{Progress, UPDATE_TIMEOUT, Wait};
 use crate::output;
-
-/// The default timeout for updates. It is long because an update may first have to download several gigabytes.
-pub(super) const TIMEOUT: &str = "2h";
 
 /// Approve a pending auto-update.
 ///
@@ -19,7 +16,7 @@ pub(super) const TIMEOUT: &str = "2h";
 /// release by setting spec.updates.approvedDigest. The update is installed once its delay has passed, its download has
 /// finished and the update window is open.
 #[derive(clap::Args)]
-#[command(mut_arg("timeout", |arg| arg.default_value(TIMEOUT)), after_help = "Examples:
+#[command(mut_arg("timeout", |arg| arg.default_value(UPDATE_TIMEOUT)), after_help = "Examples:
   kubectl mycelium approve val-1 --dry-run
   kubectl mycelium approve val-1 --digest sha256:3f1c… --wait=false")]
 pub(crate) struct Args {

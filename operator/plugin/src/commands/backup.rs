@@ -7,18 +7,16 @@ use crds::v1alpha1::files::DATA_VOLUME;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use sidecar_data::{ExportReport, Reason, describe};
 
-use super::fleet;
+use crate::backup::flags::Transfer;
+use crate::backup::{self, store};
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::sidecar::exec;
 use crate::cluster::space::Space;
 use crate::cluster::storage;
 use crate::cluster::target::Target;
-use crate::cluster::transfer::{Data, Download};
-use crate::cluster::volume_pod::VolumePod;
-use crate::cluster::wait::Timeout;
-use crate::help::heading;
 use crate::host::local_file::LocalFile;
 use crate::output;
+use crate::volume::pod::VolumePod;
+use crate::volume::transfer::{Data, Download};
 
 /// Back up the whole fleet, one validator's or miner's data, or a store.
 ///
@@ -54,40 +52,16 @@ pub(crate) struct Args {
     #[command(flatten)]
     space: Space,
     #[command(flatten)]
-    fleet: fleet::BackupFlags,
-}
-
-/// What `backup` and `restore` have in common.
-#[derive(clap::Args)]
-pub(super) struct Transfer {
-    /// What to back up or restore.
-    pub(super) data: Data,
-    /// With `state` or `store`, the validator or miner, as NAME, validator/NAME or miner/NAME. With `all`, the backup
-    /// directory.
-    #[arg(value_name = "NAME|DIRECTORY")]
-    pub(super) name: String,
-    /// Fail if the data exceeds this size in MiB, up to 4096. The git checkout does not count. Default: no limit.
-    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u32).range(1..=4096))]
-    #[arg(help_heading = heading::FOR_STATE)]
-    pub(super) max_mib: Option<u32>,
-    #[command(flatten)]
-    pub(super) timeout: Timeout,
-}
-
-impl Transfer {
-    /// Returns the sidecar's flag for the size limit.
-    pub(super) fn limit(&self) -> String {
-        self.max_mib.map_or("--all".into(), |mib| format!("--max-mib={mib}"))
-    }
+    fleet: backup::BackupFlags,
 }
 
 pub(super) fn run(kubectl: &Kubectl, Args { transfer, file, force, space, fleet }: &Args) -> Result<()> {
     if transfer.data == Data::All {
         ensure!(file.is_none(), "`backup all` takes only a directory: to select a namespace, pass -n");
-        return fleet::back_up(kubectl, Path::new(&transfer.name), fleet, *force, *space, &transfer.timeout);
+        return backup::back_up(kubectl, Path::new(&transfer.name), fleet, *force, *space, &transfer.timeout);
     }
     ensure!(
-        *fleet == fleet::BackupFlags::default(),
+        *fleet == backup::BackupFlags::default(),
         "--stop, --prune and --skip-host-paths only work with `backup all`: remove them"
     );
     let file =
@@ -105,7 +79,7 @@ pub(super) fn run(kubectl: &Kubectl, Args { transfer, file, force, space, fleet 
     let download = Download { file: backup.file(), reserve, activity };
     let omissions = match volume {
         Some(volume) => save_state(&target, &volume, transfer, download, file)?,
-        None => save_store(&target, download).map(|()| Vec::new())?,
+        None => store::save(&target, download).map(|()| Vec::new())?,
     };
     let bytes = backup.finish()?;
     for omission in &omissions {
@@ -159,16 +133,5 @@ fn check_state(target: &Target, report: &ExportReport, file: &Path) -> Result<()
     }
     let Some(claim) = claim else { return Ok(()) };
     let claim: PersistentVolumeClaim = target.kubectl.get(&[&format!("persistentvolumeclaim/{claim}")])?;
-    fleet::check_replacement(file, &claim.metadata, report, &storage::settings(&target.workload).exclude)
-}
-
-pub(super) fn save_store(target: &Target, snapshot: Download<'_>) -> Result<()> {
-    let pod = store_pod(target)?;
-    snapshot.receive(|output| exec(&target.kubectl, &pod, &["snapshot", "save"], None, output))?;
-    Data::Store.check_download(snapshot.file)
-}
-
-pub(super) fn store_pod(target: &Target) -> Result<String> {
-    ensure!(target.workload.is_validator(), "a miner has no copy of the store: name a validator of its Network");
-    target.pod().map(|_| target.object_name())
+    backup::check_replacement(file, &claim.metadata, report, &storage::settings(&target.workload).exclude)
 }

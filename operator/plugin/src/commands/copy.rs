@@ -1,43 +1,16 @@
-//! `copy`: streams a directory from the old installation to the volumes of a pod that is waiting for its data.
-//!
-//! A temporary pod mounts the container's volumes at their usual paths below a common directory, so one copy can span
-//! several volumes.
+//! `copy`: copies data to an imported validator or miner before its first start.
 
-mod archive;
-mod destination;
-mod report;
-mod rules;
-pub(super) mod written;
-
-use std::collections::BTreeSet;
-use std::io::{self, BufRead, Read};
+use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
-use std::thread;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
-use crds::v1alpha1::source::{HOME, WORK_TREE};
-use k8s_openapi::api::core::v1::{Container, PersistentVolumeClaim};
-use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
+use anyhow::{Result, anyhow};
 
-use self::archive::Packer;
-pub(super) use self::destination::destination;
-pub(crate) use self::destination::split_container;
-use self::destination::{path_in_pod, volume_roots};
-pub(crate) use self::report::{Cause, Omission, Report};
-use self::rules::Rules;
-pub(crate) use self::rules::{Pass, is_package_metadata};
-use super::prepare;
-use crate::cluster::first_start::{self, COPIED, COPYING};
+use crate::cluster::first_start;
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::space::{DiskFull, Space};
-use crate::cluster::storage;
-use crate::cluster::target::Target;
-use crate::cluster::volume_pod::{self, state_volume};
+use crate::cluster::space::Space;
 use crate::cluster::wait::Timeout;
+use crate::migrate::copy::{Cause, CopyError, Omission, Pass, Request, copy};
 use crate::output::{self, shell};
-use crate::progress;
 
 /// Copy data to an imported validator or miner before its first start.
 ///
@@ -83,44 +56,6 @@ pub(crate) struct Args {
     timeout: Timeout,
 }
 
-/// The parameters of one copy. Both `copy` and `adopt` use them.
-#[derive(Default)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent options")]
-pub(crate) struct Request {
-    /// The local path to copy, or `None` to read a tar archive from the input.
-    pub(crate) from: Option<PathBuf>,
-    pub(crate) to: String,
-    pub(crate) excluded: Vec<PathBuf>,
-    pub(crate) not_a_key: Vec<PathBuf>,
-    pub(crate) pass: Pass,
-    pub(crate) is_optional: bool,
-    pub(crate) is_in_use: bool,
-    /// Whether `prepare` is known to have installed the git commit already.
-    pub(crate) is_prepared: bool,
-    /// Whether the files are known to belong to a pm2 app, even if the new pod runs from an image.
-    pub(crate) is_of_pm2: bool,
-    pub(crate) may_merge: bool,
-    pub(crate) space: Space,
-}
-
-/// The reason why a copy failed. The messages do not mention flags, because `copy` and `adopt` have different flags.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum CopyError {
-    #[error(transparent)]
-    DiskFull(DiskFull),
-    #[error("the PVC `{0}` belongs to an earlier validator or miner, and may contain newer data")]
-    UsedVolume(String),
-    /// The files or the cluster could not be read or written.
-    #[error(transparent)]
-    Transfer(anyhow::Error),
-}
-
-impl From<anyhow::Error> for CopyError {
-    fn from(error: anyhow::Error) -> Self {
-        error.downcast().map_or_else(Self::Transfer, Self::DiskFull)
-    }
-}
-
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     let request = Request {
         from: (args.from != Path::new("-")).then(|| args.from.clone()),
@@ -153,145 +88,6 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
             _ => String::new(),
         };
         output::note(&output::line(&format!("{level}: `{}` is left out: {cause}{fix}", path.display())));
-    }
-    Ok(())
-}
-
-/// Reports what [`copy`] would do, without accessing the cluster.
-pub(crate) fn scan(request: &Request, runs_from_git: bool, input: impl Read) -> Result<Report> {
-    let to = &path_in_pod(&request.to, Path::new(HOME));
-    let mut rules = request.rules(runs_from_git);
-    if let Some(clone) = request.from.as_ref().filter(|from| is_clone(from, to)) {
-        rules.leave_commit(clone)?;
-    }
-    let packer = Packer::new(None::<io::Sink>, to, rules);
-    match &request.from {
-        Some(from) => packer.pack_local(from),
-        None => packer.pack_stream(input),
-    }
-}
-
-/// Copies files to the volumes of `target`, which must come from [`first_start::find_held`].
-pub(crate) fn copy(
-    target: &Target,
-    request: &Request,
-    mut input: impl BufRead,
-    timeout: &Timeout,
-) -> Result<Report, CopyError> {
-    let key = format!("{COPYING}{:.16x}", Sha256::digest(&request.to));
-    let annotate = |annotations: Value| target.patch_workload(&json!({ "metadata": { "annotations": annotations } }));
-    // Mark the copy as unfinished, so that `start` refuses to run even if a script ignores a failed copy.
-    annotate(json!({ &key: request.to }))?;
-    let scheduled = first_start::until_scheduled(target, timeout)?;
-    let is_file = request.from.as_deref().is_some_and(Path::is_file);
-    let place = match destination(volume_pod::spec(scheduled.pod()?)?, &request.to, &request.excluded, is_file) {
-        Ok(found) => found,
-        // Remove the annotation here, because a retry with this invalid path could never succeed and remove it.
-        Err(error) => {
-            annotate(json!({ &key: null }))?;
-            return Err(error.into());
-        }
-    };
-    let mut report = Report::default();
-    match source(request.from.as_deref(), &mut input) {
-        Err(_) if request.is_optional && request.from.is_none() => {
-            output::note(&output::line(&format!("note: nothing is copied to {}: the input is empty", request.to)));
-        }
-        Err(error) if request.is_optional => output::note(&format!("note: nothing is copied: {error:#}")),
-        from => report = send(&scheduled, from?.as_deref(), input, &place, request, timeout)?,
-    }
-    annotate(json!({ &key: null, COPIED: "true" }))?;
-    Ok(report)
-}
-
-impl Request {
-    fn rules(&self, runs_from_git: bool) -> Rules {
-        let mut rules = Rules::new(&self.excluded, &self.not_a_key, runs_from_git);
-        rules.is_in_use = self.is_in_use;
-        rules.has_local_links |= self.is_of_pm2;
-        rules.pass = self.pass.clone();
-        rules
-    }
-}
-
-fn send(
-    target: &Target,
-    from: Option<&Path>,
-    input: impl Read,
-    (to, container): &(PathBuf, Container),
-    request: &Request,
-    timeout: &Timeout,
-) -> Result<Report, CopyError> {
-    let pod = volume_pod::spec(target.pod()?)?;
-    let claim = state_volume(pod).and_then(|volume| Some(&*volume.persistent_volume_claim.as_ref()?.claim_name));
-    if let Some(claim) = claim.filter(|_| !request.may_merge) {
-        refuse_used_volume(target, claim)?;
-    }
-    let mut rules = request.rules(target.workload.has_source());
-    rules.volume_roots = volume_roots(pod, container);
-    if let Some(clone) = from.filter(|from| is_clone(from, to)) {
-        for path in rules.leave_commit(clone)? {
-            output::note(&output::line(&format!(
-                "note: your version of `{}` replaces the one in the git commit",
-                path.display()
-            )));
-        }
-    }
-    rules.free_space = claim.and_then(|claim| request.space.of_claim(target, claim));
-    let total_bytes = from.map(|from| rules.size_of(from, to));
-    if let Some((free_space, bytes)) = rules.free_space.as_ref().zip(total_bytes) {
-        free_space.check(bytes)?;
-    }
-
-    let steps = if request.is_prepared { Vec::new() } else { prepare::installation(pod) };
-    let volumes =
-        prepare::run_pod(target, &prepare::manifest(pod, &BTreeSet::new(), container.clone(), steps), timeout)?;
-    rules.progress = progress::copy(&format!("{}: copying {}", target.workload.reference(), request.to), total_bytes);
-    let (reader, writer) = io::pipe().context("cannot create a pipe")?;
-    let (packed, unpacked) = thread::scope(|scope| {
-        let unpacking = scope.spawn(|| volumes.state(&["unpack"], Some(reader.into()), Stdio::null()));
-        let archive = Packer::new(Some(writer), to, rules);
-        let packed = match from {
-            Some(path) => archive.pack_local(path),
-            None => archive.pack_stream(input),
-        };
-        (packed, unpacking.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-    });
-    // When one side fails, so does the other. A broken pipe means that the unpacking side has the real error.
-    let is_result = |error: &anyhow::Error| {
-        error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
-    };
-    if packed.as_ref().err().is_none_or(is_result) {
-        unpacked?;
-    }
-    let report = packed?;
-    let claims = storage::claims(pod.clone());
-    for claim in volume_pod::mounts(container).filter_map(|mount| claims.get(&mount.name)).collect::<BTreeSet<_>>() {
-        storage::mark_filled(target, claim);
-    }
-    target.say(&format!("received the data in {} (files: {}, bytes: {})", request.to, report.files, report.bytes))?;
-    Ok(report)
-}
-
-fn is_clone(from: &Path, to: &Path) -> bool {
-    to == Path::new(WORK_TREE) && from.join(".git").exists()
-}
-
-/// Checks that the source exists, and returns its canonical path, or `None` if the source is the input stream.
-fn source(from: Option<&Path>, input: &mut impl BufRead) -> Result<Option<PathBuf>> {
-    let Some(from) = from else {
-        ensure!(!input.fill_buf()?.is_empty(), "standard input is empty: check the command before the `|`");
-        return Ok(None);
-    };
-    from.canonicalize().map(Some).with_context(|| format!("cannot read `{}`", from.display()))
-}
-
-/// Fails if the PVC is older than the workload. A workload that was deleted and applied again waits for its data again,
-/// although its volumes contain newer data than the old host.
-fn refuse_used_volume(target: &Target, name: &str) -> Result<(), CopyError> {
-    let claim: PersistentVolumeClaim = target.kubectl.get(&["persistentvolumeclaim", name])?;
-    if claim.metadata.creation_timestamp < target.workload.metadata.creation_timestamp {
-        return Err(CopyError::UsedVolume(name.into()));
     }
     Ok(())
 }

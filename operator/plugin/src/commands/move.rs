@@ -7,6 +7,7 @@ use crds::v1alpha1::conditions::{STANDBYS_READY, STATE_COPIED, UP_TO_DATE};
 use k8s_openapi::api::core::v1::{Node, NodeSelector, PersistentVolume, PersistentVolumeClaim, Pod};
 use serde_json::json;
 
+use crate::cluster::kube_node::matches;
 use crate::cluster::kubectl::{Kubectl, List};
 use crate::cluster::target::{Target, kube_node};
 use crate::cluster::wait::Wait;
@@ -152,10 +153,6 @@ fn reach(kubectl: &Kubectl, claim: &str) -> Result<Option<NodeSelector>> {
     let Some(volume) = claim.spec.and_then(|spec| spec.volume_name) else { return Ok(None) };
     let volume: PersistentVolume = kubectl.get(&["persistentvolume", &volume])?;
     Ok(volume.spec.and_then(|spec| spec.node_affinity?.required))
-}
-
-pub(super) fn matches(kube_node: &Node, selector: &NodeSelector) -> bool {
-    crds::affinity::matches(name(kube_node), &kube_node.metadata.labels.clone().unwrap_or_default(), selector)
 }
 
 #[cfg(test)]

@@ -11,17 +11,17 @@ use flate2::read::MultiGzDecoder;
 use serde_json::json;
 use sidecar_data::{INTERNAL, SOURCE, for_each_tar_entry};
 
-use super::backup::{Transfer, store_pod};
-use super::fleet;
+use crate::backup::flags::Transfer;
+use crate::backup::{self, store};
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::sidecar::exec;
+use crate::cluster::pod_spec::{spec, state_volume};
 use crate::cluster::suspension::{PAUSED, STOPPED};
 use crate::cluster::target::Target;
-use crate::cluster::transfer::{Data, upload};
-use crate::cluster::volume_pod::{VolumePod, spec, state_volume};
 use crate::cluster::{first_start, state_gate, storage};
 use crate::help::heading;
 use crate::output;
+use crate::volume::pod::VolumePod;
+use crate::volume::transfer::{Data, upload};
 
 /// Restore the whole fleet, one validator's or miner's data, or a store.
 ///
@@ -73,7 +73,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "PATH", value_delimiter = ',', help_heading = heading::FOR_STATE)]
     not_a_key: Vec<String>,
     #[command(flatten)]
-    fleet: fleet::RestoreFlags,
+    fleet: backup::RestoreFlags,
 }
 
 /// The source of the files for `restore state`.
@@ -88,8 +88,8 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     ensure!(args.from.is_none() || transfer.data == Data::State, "--from only works with `restore state`: remove it");
     if transfer.data == Data::All {
         let names: Vec<_> = args.operands.iter().map(|name| name.to_string_lossy().into_owned()).collect();
-        let request = fleet::Request { names, replace: args.replace, flags: &args.fleet, timeout: &transfer.timeout };
-        return fleet::restore(kubectl, Path::new(&transfer.name), &request);
+        let request = backup::Request { names, replace: args.replace, flags: &args.fleet, timeout: &transfer.timeout };
+        return backup::restore(kubectl, Path::new(&transfer.name), &request);
     }
     if let Some(flag) = args.fleet.first_given() {
         bail!("{flag} only works with `restore all`: remove it");
@@ -120,15 +120,9 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
         );
         state(&target, Origin::Archive(file), args)?;
     } else {
-        store(&target, open(file)?, args.replace)?;
+        store::restore(&target, open(file)?, args.replace)?;
     }
     target.say(&format!("restored from {name}"))
-}
-
-pub(super) fn store(target: &Target, snapshot: File, replace: bool) -> Result<()> {
-    let command = with_replace(&["snapshot", "restore", "-"], replace);
-    let (pod, activity) = (store_pod(target)?, format!("restoring the store of {}", target.workload.network()));
-    upload(snapshot, &activity, |input| exec(&target.kubectl, &pod, &command, Some(input), Stdio::null()))
 }
 
 fn state(target: &Target, origin: Origin<'_>, args: &Args) -> Result<()> {

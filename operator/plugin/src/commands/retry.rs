@@ -4,17 +4,16 @@ use anyhow::{Result, ensure};
 use crds::v1alpha1::annotations::RETRY;
 use crds::v1alpha1::conditions::{IMAGE_CURRENT, UP_TO_DATE, reason};
 
-use super::approve;
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::target::{Target, fingerprint, images};
-use crate::cluster::wait::Wait;
+use crate::cluster::wait::{UPDATE_TIMEOUT, Wait};
 
 /// Retry an update or edit that was rolled back.
 ///
 /// The change can be a spec edit, an image tag that points to a new image, or an auto-update. The new pod goes on trial
 /// again, and is rolled back if it fails. An auto-update still waits for its delay, its download and the update window.
 #[derive(clap::Args)]
-#[command(mut_arg("timeout", |arg| arg.default_value(approve::TIMEOUT)), after_help = "Examples:
+#[command(mut_arg("timeout", |arg| arg.default_value(UPDATE_TIMEOUT)), after_help = "Examples:
   kubectl mycelium retry val-1")]
 pub(crate) struct Args {
     /// Validator or miner, as NAME, validator/NAME or miner/NAME.

@@ -4,10 +4,9 @@ use anyhow::{Result, bail, ensure};
 use crds::v1alpha1::annotations::UPDATE_NOW;
 use crds::v1alpha1::conditions::{IMAGE_CURRENT, reason};
 
-use super::approve;
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::target::{Target, annotation, fingerprint, images};
-use crate::cluster::wait::{Progress, Wait};
+use crate::cluster::wait::{Progress, UPDATE_TIMEOUT, Wait};
 
 /// Install the latest release immediately.
 ///
@@ -16,7 +15,7 @@ use crate::cluster::wait::{Progress, Wait};
 ///
 /// spec.updates.requireApproval still applies. The new pod goes on trial, and is rolled back if it fails.
 #[derive(clap::Args)]
-#[command(mut_arg("timeout", |arg| arg.default_value(approve::TIMEOUT)), after_help = "Examples:
+#[command(mut_arg("timeout", |arg| arg.default_value(UPDATE_TIMEOUT)), after_help = "Examples:
   kubectl mycelium update val-1")]
 pub(crate) struct Args {
     /// Validator or miner, as NAME, validator/NAME or miner/NAME.

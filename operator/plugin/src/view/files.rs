@@ -8,8 +8,8 @@ use k8s_openapi::api::core::v1::Pod;
 use sidecar_data::SetSummary;
 
 use crate::cluster::target::Target;
-use crate::cluster::volume_pod::VolumePod;
 use crate::cluster::wait::Timeout;
+use crate::volume::pod::VolumePod;
 
 /// The timeout for starting the pod that lists the saved file sets. It is short, so that `history` still answers when
 /// the volume's Kubernetes node is down.

@@ -11,9 +11,9 @@ use tokio::sync::Mutex;
 
 use super::cache::{Cache, Reading};
 use crate::cluster::kubectl::{Kubectl, List};
+use crate::cluster::logs;
 use crate::cluster::operator;
 use crate::cluster::workload::Workload;
-use crate::commands::logs;
 use crate::output::shell;
 use crate::view::plot::Plot;
 use crate::view::requests::Requests;

@@ -11,7 +11,7 @@ use super::evidence::{Evidence, STATUS_OUTDATED};
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::state_gate;
 use crate::cluster::workload::Workload;
-use crate::commands::install::k3s;
+use crate::install::k3s;
 use crate::output::shell;
 use crate::view::problems::{self, Problem};
 

@@ -1,0 +1,25 @@
+//! Looks up containers, mounts and volumes in a pod's spec.
+
+use anyhow::{Context as _, Result};
+use crds::v1alpha1::files::DATA_VOLUME;
+use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, Volume, VolumeMount};
+
+pub(crate) fn spec(pod: &Pod) -> Result<&PodSpec> {
+    pod.spec.as_ref().context("the pod has no spec")
+}
+
+pub(crate) fn containers(pod: &PodSpec) -> impl Iterator<Item = &Container> {
+    pod.containers.iter().chain(pod.init_containers.iter().flatten())
+}
+
+pub(crate) fn mounts(container: &Container) -> impl Iterator<Item = &VolumeMount> {
+    container.volume_mounts.iter().flatten()
+}
+
+pub(crate) fn mount(volume: &str, path: &str) -> VolumeMount {
+    VolumeMount { name: volume.into(), mount_path: path.into(), ..VolumeMount::default() }
+}
+
+pub(crate) fn state_volume(pod: &PodSpec) -> Option<&Volume> {
+    pod.volumes.iter().flatten().find(|volume| volume.name == DATA_VOLUME)
+}
