@@ -8,6 +8,7 @@ pub mod conditions;
 mod failover;
 pub mod files;
 pub mod first_start;
+pub mod hold;
 pub mod home;
 mod miner;
 mod network;

@@ -7,6 +7,14 @@ pub const PREFERRED_MACHINE: &str = "mycelium.network/preferred-machine";
 /// Workload annotation that excludes the [first-start fields](super::first_start) from the workload's revision.
 /// Removing those fields together with this annotation does not restart the pod.
 pub const FIRST_START: &str = "mycelium.network/first-start";
+/// Workload annotation that `kubectl mycelium stop` sets together with `spec.suspend`. The operator removes it once the
+/// workload is no longer suspended, so that it cannot vouch for a later suspension.
+pub const STOPPED: &str = "mycelium.network/stopped";
+/// Workload annotation that is set together with `spec.suspend` when a migration is reverted.
+pub const REVERTED: &str = "mycelium.network/migration-reverted";
+/// Workload annotation that is set together with `spec.suspend` until the user confirms that a restored workload's old
+/// server is off.
+pub const AWAITS_START: &str = "mycelium.network/awaits-start";
 /// Workload annotation with the size of the PVC for imported volumes, which the operator creates.
 pub const VOLUMES_SIZE: &str = "mycelium.network/volumes-size";
 

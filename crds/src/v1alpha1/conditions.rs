@@ -71,6 +71,9 @@ pub const MEMBERS_JOINED: &str = "MembersJoined";
 pub const DENY_RULES_EFFECTIVE: &str = "DenyRulesEffective";
 /// `spec.suspend` is true.
 pub const SUSPENDED: &str = "Suspended";
+/// A backup, restore or migration keeps the validator or miner from running. The message names each hold, and the
+/// command that ends it.
+pub const HELD: &str = "Held";
 
 /// Reasons, grouped by the condition that uses them first.
 pub mod reason {

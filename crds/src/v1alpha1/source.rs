@@ -76,6 +76,11 @@ pub struct SourceSecretRef {
 }
 
 impl SourceSpec {
+    /// The name under which the history records this source's commits, as `git+URL:REF`.
+    pub fn template(&self) -> String {
+        format!("git+{}:{}", self.repository, self.git_ref.as_deref().unwrap_or("HEAD"))
+    }
+
     /// The commit, if `ref` is a full hash.
     pub fn commit(&self) -> Option<String> {
         self.git_ref.as_deref().filter(|text| is_commit(text)).map(str::to_lowercase)

@@ -5,6 +5,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::hold::HoldStatus;
 use super::problems::Problem;
 use super::week::WeekStatus;
 use super::{
@@ -39,6 +40,9 @@ pub struct WorkloadStatus {
     /// Current problems, with root causes listed before their symptoms. Fix the first one first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<Problem>,
+    /// What keeps the validator or miner from running, apart from `spec.suspend`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub holds: Vec<HoldStatus>,
     /// Revision that the pod is running, as numbered in `history`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<u32>,
