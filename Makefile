@@ -211,7 +211,7 @@ SIMULATIONS := $(addprefix simulate-,signer fleet failover watchtower raft relea
 .PHONY: simulate $(SIMULATIONS)
 simulate: $(SIMULATIONS)
 simulate-signer:
-	@SEEDS=$(or $(SEEDS),10000) $(SIMULATE) signer::simulation::schedules_of_submissions_include_each_request_once_or_report_that_it_failed
+	@SEEDS=$(or $(SEEDS),10000) $(SIMULATE) simulation::schedules_of_submissions_include_each_request_once_or_report_that_it_failed
 simulate-fleet:
 	@SEEDS=$(or $(SEEDS),1000) $(SIMULATE) simulation::fleets_converge_to_the_same_state_whatever_happens
 simulate-failover:

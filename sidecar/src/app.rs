@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use sidecar_metagraph::{ChainProblem, QuerierHandle};
 use sidecar_peer::Registry;
+use sidecar_signer::Signer;
 use sidecar_util::Hotkey;
 use sidecar_util::http::NodeKind;
 use tokio::sync::watch;
@@ -21,7 +22,6 @@ use crate::group::GroupMember;
 use crate::net::body::MEMORY_BYTES_MAX;
 use crate::net::budget::Budget;
 use crate::network_file::NetworkFile;
-use crate::signer::Signer;
 use crate::subnet::{Subnet, verifier};
 use crate::telemetry::metrics::Metrics;
 use crate::wallet::Wallet;

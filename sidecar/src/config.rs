@@ -10,6 +10,8 @@ use serde::de::DeserializeOwned;
 use sidecar_metagraph::extrinsics::Authority;
 use sidecar_peer::handshake::Scheme;
 use sidecar_peer::handshake::receiver::ReceiverRules;
+use sidecar_signer::keys::{DelegateKey, HotkeyLocation};
+use sidecar_signer::{LeaseLocation, RemoteConfig};
 use sidecar_util::access::StoreAccess;
 use sidecar_util::config::NetworkConfig;
 use sidecar_util::http::NodeKind;
@@ -20,8 +22,6 @@ use crate::args::{self, DelegateGrant, FiberScheme, HotkeyScheme, KeyArgs, Netwo
 use crate::axon::serving::ProgramAddress;
 use crate::axon::{AxonConfig, check_upstream};
 use crate::network_file::{NetworkSource, check};
-use crate::signer::keys::{DelegateKey, HotkeyLocation};
-use crate::signer::{LeaseLocation, RemoteConfig};
 use crate::wallet::WalletConfig;
 use crate::wallet::files::check_name;
 

@@ -18,6 +18,7 @@ use std::net::Ipv4Addr;
 use sidecar_gateway::{Config, Gateway};
 use sidecar_metagraph::CALL_DEADLINE;
 use sidecar_metagraph::extrinsics::{DryRun, Signatory, TestWeights};
+use sidecar_signer::Policy;
 use sidecar_util::config::NetworkConfig;
 use sidecar_util::http::NodeKind;
 use sidecar_util::{BlockHash, Endpoint, Neuron};
@@ -26,8 +27,6 @@ use tokio_util::task::AbortOnDropHandle;
 pub(crate) use library::Python;
 use report::{Check, NotPassed};
 pub(crate) use report::{Outcome, Report};
-
-use crate::signer::Policy;
 
 /// Number of calls that may exceed the rate limit at once: just enough to open a connection. The validator that is
 /// already running needs the rest of the endpoint's burst allowance.

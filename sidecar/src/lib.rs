@@ -12,7 +12,7 @@
 //! - `axon` serves peers. `store` contains the stores outside the group, and `chain` distributes chain data.
 //! - `group` connects to the other validators.
 //! - `subnet` holds the registry that these components share, and `telemetry` their logs, metrics and traces.
-//! - `wallet` supports unmodified subnet code, and `signer` uses the hotkey.
+//! - `wallet` supports unmodified subnet code, and `remote_signer` accepts the connections of `signer serve`.
 //! - `net`, `network_file`, `subnet_file`, `watched_file` and `signals` handle listeners, files and signals.
 
 mod app;
@@ -26,9 +26,9 @@ mod http;
 mod net;
 mod network_file;
 mod program;
+mod remote_signer;
 mod run;
 mod signals;
-mod signer;
 mod standby;
 mod store;
 mod subnet;
@@ -41,3 +41,4 @@ pub mod config;
 pub mod telemetry;
 
 pub use program::main;
+use sidecar_signer as signer;

@@ -8,6 +8,8 @@ use anyhow::{Context, anyhow};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use sidecar_metagraph::{ChainConfig, Querier, SubxtConnect};
+use sidecar_signer::keys::Keys;
+use sidecar_signer::{LeaseLocation, Policy, Signer, SignerParts};
 use sidecar_util::config::{AxonCorrection, NetworkConfig, NodeSettings};
 use sidecar_util::http::NodeKind;
 use sidecar_util::{Hotkey, NetUid, Sign};
@@ -30,8 +32,6 @@ use crate::http;
 use crate::net::socket::{bind_socket, listen};
 use crate::network_file::{NetworkFile, NetworkSource, parse_network};
 use crate::signals::stop_token;
-use crate::signer::keys::Keys;
-use crate::signer::{LeaseLocation, Policy, Signer, SignerParts};
 use crate::standby;
 use crate::store::{remote, snapshots};
 use crate::subnet::Subnet;
@@ -252,7 +252,8 @@ fn signer_parts(
 ) -> SignerParts {
     SignerParts {
         keys: keys.clone(),
-        policy,
+        policy: policy.content,
+        policy_error: policy.error,
         settings: settings.clone(),
         folder: config.data_dir.join("signer"),
         chain: app.subnet.chain.clone(),
@@ -426,7 +427,7 @@ mod tests {
 
     use super::*;
     use crate::args::RunArgs;
-    use crate::signer::Cipher;
+    use sidecar_signer::Cipher;
 
     #[tokio::test(flavor = "multi_thread")]
     async fn panicked_listener_leaves_the_lease_free() {

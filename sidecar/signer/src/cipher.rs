@@ -10,13 +10,15 @@ use sidecar_util::random;
 
 /// Authenticated encryption with ChaCha20-Poly1305. Clones are cheap.
 #[derive(Clone)]
-pub(crate) struct Cipher {
+pub struct Cipher {
     key: Arc<LessSafeKey>,
     names: Arc<hmac::Key>,
 }
 
 impl Cipher {
-    pub(crate) fn new(secret: &[u8]) -> Self {
+    /// Derives the keys from a secret that all replicas share.
+    #[expect(clippy::missing_panics_doc, reason = "both keys are far shorter than the limit of HKDF")]
+    pub fn new(secret: &[u8]) -> Self {
         let root = hkdf::Salt::new(hkdf::HKDF_SHA256, b"mycelium-replicas-v1").extract(secret);
         let short = "HKDF makes keys of up to 8160 bytes";
         let key = UnboundKey::from(root.expand(&[b"content"], &CHACHA20_POLY1305).expect(short));
@@ -25,7 +27,10 @@ impl Cipher {
     }
 
     /// Encrypts `bytes`. Decryption requires the same `context`, so the ciphertext cannot be reused in another place.
-    pub(crate) fn encrypt(&self, context: &str, mut bytes: Vec<u8>) -> Vec<u8> {
+    ///
+    /// # Panics
+    /// `bytes` is longer than 256 GiB.
+    pub fn encrypt(&self, context: &str, mut bytes: Vec<u8>) -> Vec<u8> {
         let nonce: [u8; NONCE_LEN] = random::value();
         bytes.reserve_exact(CHACHA20_POLY1305.tag_len() + NONCE_LEN);
         let sealed =
@@ -36,7 +41,7 @@ impl Cipher {
     }
 
     /// Decrypts `bytes`. Returns `None` if they were modified, or were encrypted with a different key or context.
-    pub(crate) fn decrypt(&self, context: &str, mut bytes: Vec<u8>) -> Option<Vec<u8>> {
+    pub fn decrypt(&self, context: &str, mut bytes: Vec<u8>) -> Option<Vec<u8>> {
         let (sealed, nonce) = bytes.split_last_chunk_mut()?;
         let length =
             self.key.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(context), sealed).ok()?.len();
@@ -46,7 +51,7 @@ impl Cipher {
 
     /// Returns an opaque name for `text`. The name is a keyed hash, so it cannot be used to confirm a guess of the
     /// text.
-    pub(crate) fn name(&self, text: &str) -> String {
+    pub fn name(&self, text: &str) -> String {
         hex::encode(&hmac::sign(&self.names, text.as_bytes()).as_ref()[..16])
     }
 }

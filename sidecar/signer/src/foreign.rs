@@ -26,7 +26,7 @@ const VERSION: u32 = 1;
     "another process signs with this hotkey on this subnet, last seen in block {block}: stop that process, then run \
      `mycelium-sidecar signer acknowledge`"
 )]
-pub(crate) struct ForeignSignature {
+pub struct ForeignSignature {
     pub(crate) block: u64,
 }
 

@@ -23,7 +23,7 @@ use super::{NotHeld, Refusal, Signer};
 
 /// Maximum value of an account that counts as empty. The account needs little: setting its own weights is free, and a
 /// proxy needs a deposit of a tenth of this amount.
-pub(crate) const BALANCE_MAX: Tao = Tao::from_rao(RAO_PER_TAO);
+pub const BALANCE_MAX: Tao = Tao::from_rao(RAO_PER_TAO);
 
 /// How long a signature waits for the balance if its client gives up after five seconds, as the hook and the client of
 /// a remote signer do. One request can wait in both the sidecar and the remote signer.
@@ -41,13 +41,16 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// Why a hotkey's account has something to lose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Funded {
+pub enum Funded {
+    /// The hotkey is its own coldkey, so it controls the neuron's stake.
     OwnColdkey,
+    /// The free balance and the stake of the account together exceed [`BALANCE_MAX`].
     Balance,
 }
 
 impl Funded {
-    pub(crate) fn of(funds: HotkeyFunds) -> Option<Self> {
+    /// Returns why the account has something to lose, or `None` if it counts as empty.
+    pub fn of(funds: HotkeyFunds) -> Option<Self> {
         if funds.is_own_coldkey {
             return Some(Self::OwnColdkey);
         }
@@ -55,7 +58,7 @@ impl Funded {
     }
 
     /// Describes the account. The text omits the balance, so that it does not change whenever a fee is paid.
-    pub(crate) fn state(self) -> String {
+    pub fn state(self) -> String {
         match self {
             Self::OwnColdkey => "the hotkey is its own coldkey".to_owned(),
             Self::Balance => format!("the hotkey's account has more than {BALANCE_MAX} TAO, including its own stake"),
@@ -70,7 +73,7 @@ impl Funded {
     }
 
     /// Names both ways to have hashes signed.
-    pub(crate) fn remedies(self) -> String {
+    pub fn remedies(self) -> String {
         format!("{}, or {ALLOW}", self.fix())
     }
 }
@@ -221,12 +224,12 @@ impl Signer {
     }
 
     /// Reads the funds in the hotkey's account. Returns the last known ones if the chain does not respond.
-    pub(crate) async fn read_funds(&self) -> Option<HotkeyFunds> {
+    pub async fn read_funds(&self) -> Option<HotkeyFunds> {
         self.funds.read(LONG_WAIT).await
     }
 
     /// Returns a warning with its fix if the account has funds that the subnet's code could take.
-    pub(crate) fn funds_warning(&self) -> Option<String> {
+    pub fn funds_warning(&self) -> Option<String> {
         let funded = Funded::of(self.funds.last()?)?;
         let (state, fix, policy) = (funded.state(), funded.fix(), self.policy());
         if self.is_mounted() {

@@ -141,7 +141,7 @@ pub(crate) struct Permit {
 
 /// Why the lease does not allow this process to sign.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum NotHeld {
+pub enum NotHeld {
     /// The lease was not read yet.
     #[error("the lease has not been read yet: retry in a few seconds")]
     Starting,
@@ -177,7 +177,7 @@ pub(crate) enum NotHeld {
 
 impl NotHeld {
     /// Returns the `CamelCase` reason for the status, from a fixed set.
-    pub(crate) fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> &'static str {
         match self {
             Self::Starting => "Starting",
             Self::Foreign { .. } => "HeldByAnother",

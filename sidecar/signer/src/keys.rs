@@ -53,13 +53,13 @@ pub struct DelegateKey {
 
 /// The keys of a sidecar.
 #[derive(Clone)]
-pub(crate) struct Keys {
+pub struct Keys {
     /// Signs messages, requests and certificates.
-    pub(crate) hotkey: Arc<dyn Sign>,
+    pub hotkey: Arc<dyn Sign>,
     /// Signs extrinsics.
-    pub(crate) signatory: Signatory,
+    pub signatory: Signatory,
     /// Encrypts data for the other replicas of this validator.
-    pub(crate) cipher: Cipher,
+    pub cipher: Cipher,
 }
 
 impl Keys {
@@ -67,7 +67,7 @@ impl Keys {
     ///
     /// # Errors
     /// A file cannot be used. The error never contains the content of a file.
-    pub(crate) fn open(place: &HotkeyLocation, delegate: Option<&DelegateKey>) -> anyhow::Result<Self> {
+    pub fn open(place: &HotkeyLocation, delegate: Option<&DelegateKey>) -> anyhow::Result<Self> {
         let cipher_of = |pair: &HotkeyPair| Cipher::new(&*pair.derive_secret(CIPHER));
         let (hotkey, mut cipher): (Arc<dyn Sign>, _) = match place {
             HotkeyLocation::File { file, password_file } => {
@@ -95,7 +95,7 @@ impl Keys {
     }
 
     /// Returns the public key of the neuron's hotkey.
-    pub(crate) fn hotkey(&self) -> Hotkey {
+    pub fn hotkey(&self) -> Hotkey {
         self.signatory.hotkey
     }
 }
@@ -105,7 +105,7 @@ impl Keys {
 ///
 /// # Errors
 /// The file cannot be used. The error never contains the content of the file.
-pub(crate) fn read(file: &Path, password_file: Option<&Path>) -> Result<HotkeyPair, KeyError> {
+pub fn read(file: &Path, password_file: Option<&Path>) -> Result<HotkeyPair, KeyError> {
     if let Some(uri) = file.to_str().filter(|uri| DEVELOPMENT_KEYS.contains(uri) && !file.exists()) {
         return HotkeyPair::from_uri(CryptoType::Sr25519, uri);
     }

@@ -5,11 +5,12 @@
 //! ([`guard`]), no second signer competes for it ([`pause`], [`foreign`]), and the caller is within its rate limit
 //! ([`limits`]). While the lease cannot be written, only messages and weights are signed. Messages from subnet code
 //! with a wallet only need to pass the policy and the rate limit ([`wallet`]). Certificates, peer records and probes
-//! are signed outside this module, without a lease. A hash is only signed if it cannot spend the hotkey's [`funds`].
+//! are signed outside this crate, without a lease. A hash is only signed if it cannot spend the hotkey's [`funds`].
 //!
 //! The key is read once, is held in memory that is wiped afterwards, and never leaves the process. Each signature is
 //! logged with the lease epoch, but without the signed content. Wallet messages are logged at `debug` level.
 
+mod caller;
 mod chain_watch;
 mod cipher;
 mod clock;
@@ -28,7 +29,7 @@ mod remote;
 mod submission;
 mod wallet;
 
-pub(crate) mod keys;
+pub mod keys;
 
 #[cfg(test)]
 mod simulation;
@@ -51,35 +52,34 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-pub(crate) use cipher::Cipher;
+pub use caller::Caller;
+pub use cipher::Cipher;
 use clock::{MachineClock, Moment};
 use foreign::{ForeignSignature, ForeignState};
-pub(crate) use funds::{BALANCE_MAX, Funded};
+pub use funds::{BALANCE_MAX, Funded};
 use funds::{Funds, LONG_WAIT, SignedHashes};
-pub(crate) use guard::NotHeld;
+pub use guard::NotHeld;
 use guard::Rules;
 use keys::Keys;
 use lease::{FileStore, KubernetesStore, Lease, LeaseStore};
 use limits::Limits;
-pub(crate) use metrics::{Kind, SignerMetrics};
+pub use metrics::{Kind, SignerMetrics};
 use other_weights::OtherWeights;
 use pause::{Pause, Pauses};
 use policy::{Operation, Rates};
-pub(crate) use policy::{Policy, innermost};
-pub(crate) use remote::{RemoteConfig, RemoteSigner, WALLET_BODY_BYTES_MAX, create_identity, parse_identity};
-pub(crate) use remote::{ServerConfig, serve_signer};
+pub use policy::{Policy, innermost};
+use remote::RemoteSigner;
+pub use remote::{RemoteConfig, WALLET_BODY_BYTES_MAX, create_identity, parse_identity};
+pub use remote::{Server, ServerConfig};
 use submission::{LeaseGate, Running};
-pub(crate) use submission::{SubmissionRequest, WeightTargets};
-
-use crate::net::client::Caller;
-use crate::watched_file::FileContent;
+pub use submission::{SubmissionRequest, WeightTargets};
 
 /// Delay before retrying a journal directory that could not be used, for example until somebody frees disk space.
 const FOLDER_RETRY: Duration = Duration::from_secs(5);
 
 /// Where the signing lease is stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum LeaseLocation {
+pub enum LeaseLocation {
     /// A Lease in the API server of the cluster.
     Kubernetes {
         /// The namespace of the Lease.
@@ -96,52 +96,57 @@ pub(crate) enum LeaseLocation {
 impl LeaseLocation {
     /// Returns the lease file that all sidecars with this hotkey share on this machine. `/var/tmp` exists on every
     /// machine, is writable by every user, and survives a reboot.
-    pub(crate) fn of_machine(hotkey: &Hotkey) -> Self {
+    pub fn of_machine(hotkey: &Hotkey) -> Self {
         Self::File(PathBuf::from(format!("/var/tmp/mycelium-{hotkey}.lease")))
     }
 }
 
 /// The keys, configuration and handles from which a signer is created.
-pub(crate) struct SignerParts {
+pub struct SignerParts {
     /// The keys.
-    pub(crate) keys: Keys,
+    pub keys: Keys,
     /// What the user's container is allowed to sign.
-    pub(crate) policy: FileContent<Policy>,
+    pub policy: watch::Receiver<Arc<Policy>>,
+    /// Why the current version of the policy file is invalid. The last valid policy stays active meanwhile.
+    pub policy_error: watch::Receiver<Option<String>>,
     /// The administrator's settings for this validator or miner.
-    pub(crate) settings: watch::Receiver<Arc<NodeSettings>>,
+    pub settings: watch::Receiver<Arc<NodeSettings>>,
     /// The directory that stores the signer's state and its journal of signed extrinsics. Only this sidecar may use it.
-    pub(crate) folder: PathBuf,
+    pub folder: PathBuf,
     /// The handle through which the signer reads the chain.
-    pub(crate) chain: QuerierHandle,
+    pub chain: QuerierHandle,
     /// The current configuration of the Network.
-    pub(crate) network: watch::Receiver<Arc<NetworkConfig>>,
+    pub network: watch::Receiver<Arc<NetworkConfig>>,
     /// Counters.
-    pub(crate) metrics: SignerMetrics,
+    pub metrics: SignerMetrics,
     /// The mode of the wallet that is provided to the subnet's code, if any.
-    pub(crate) wallet: Option<WalletMode>,
+    pub wallet: Option<WalletMode>,
     /// Whether the signer belongs to a validator.
-    pub(crate) is_validator: bool,
+    pub is_validator: bool,
     /// Whether a second signer stops the signer until it is acknowledged, and weights stop without the lease.
-    pub(crate) is_strict: bool,
+    pub is_strict: bool,
     /// Whether hashes are refused while the hotkey's account has funds.
-    pub(crate) protects_funds: bool,
+    pub protects_funds: bool,
 }
 
 /// A message that was signed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Signed {
-    pub(crate) hotkey: Hotkey,
-    pub(crate) crypto: CryptoType,
-    pub(crate) signature: [u8; 64],
+pub struct Signed {
+    /// The hotkey that signed.
+    pub hotkey: Hotkey,
+    /// The signature algorithm of the hotkey.
+    pub crypto: CryptoType,
+    /// The signature.
+    pub signature: [u8; 64],
     /// The exact bytes that were signed, including any prefix or wrapper.
-    pub(crate) bytes: Vec<u8>,
+    pub bytes: Vec<u8>,
     /// The lease epoch (a counter of lease holders) at the time of signing.
-    pub(crate) epoch: u64,
+    pub epoch: u64,
 }
 
 /// Why something was not signed.
 #[derive(Debug, Clone, thiserror::Error)]
-pub(crate) enum Refusal {
+pub enum Refusal {
     /// The request is invalid, or the policy forbids it.
     #[error("{0}")]
     Policy(ValueError),
@@ -199,7 +204,7 @@ pub(crate) enum Refusal {
 
 impl Refusal {
     /// Returns the value of the `result` label under which the metrics count this refusal.
-    pub(crate) fn result(&self) -> &'static str {
+    pub fn result(&self) -> &'static str {
         match self {
             Self::Policy(_) => "policy_denied",
             Self::Rate { .. } => "rate_limited",
@@ -215,7 +220,7 @@ impl Refusal {
     }
 
     /// Returns the `CamelCase` reason for this refusal, from a fixed set, for use in a status condition.
-    pub(crate) fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> &'static str {
         match self {
             Self::Policy(_) => "PolicyDenied",
             Self::Rate { .. } => "RateLimited",
@@ -233,10 +238,11 @@ impl Refusal {
 }
 
 /// The signer of this process.
-pub(crate) struct Signer {
+pub struct Signer {
     keys: Keys,
     lease: Lease,
-    policy: FileContent<Policy>,
+    policy: watch::Receiver<Arc<Policy>>,
+    policy_error: watch::Receiver<Option<String>>,
     limits: Mutex<Arc<Limits>>,
     settings: watch::Receiver<Arc<NodeSettings>>,
     foreign: Mutex<ForeignState>,
@@ -269,10 +275,11 @@ impl Signer {
     ///
     /// # Errors
     /// `signer.json` exists, but cannot be read or parsed.
-    pub(crate) fn new(parts: SignerParts, place: &LeaseLocation) -> anyhow::Result<Arc<Self>> {
+    pub fn new(parts: SignerParts, place: &LeaseLocation) -> anyhow::Result<Arc<Self>> {
         let SignerParts {
             keys,
             policy,
+            policy_error,
             settings,
             folder,
             chain,
@@ -291,7 +298,7 @@ impl Signer {
             LeaseLocation::Kubernetes { machine, .. } => (Rules { is_strict, ..Rules::KUBERNETES }, machine.as_deref()),
             LeaseLocation::File(_) => (Rules::FILE, None),
         };
-        let rates = policy.content.borrow().rates;
+        let rates = policy.borrow().rates;
         let signer = Arc::new_cyclic(|own| Self {
             lease: Lease::new(rules, lease::identity(machine), Arc::new(MachineClock)),
             limits: Mutex::new(Arc::new(Limits::new(rates, wallet == Some(WalletMode::Sidecar)))),
@@ -302,6 +309,7 @@ impl Signer {
             signed_hashes: SignedHashes::open(folder.join(format!("signed-hashes-{}", keys.hotkey()))),
             keys,
             policy,
+            policy_error,
             settings,
             folder,
             submitter: Mutex::new(Err("the sidecar is starting".to_owned())),
@@ -323,7 +331,7 @@ impl Signer {
     }
 
     /// Fails if this signer needs the lease file that the user specified, but could never create it.
-    pub(crate) fn check_lease_file(&self, named: Option<&LeaseLocation>) -> anyhow::Result<()> {
+    pub fn check_lease_file(&self, named: Option<&LeaseLocation>) -> anyhow::Result<()> {
         match named {
             Some(LeaseLocation::File(path)) if !self.is_mounted() => {
                 FileStore::check_directory(path, self.network.borrow().netuid)
@@ -334,14 +342,14 @@ impl Signer {
 
     /// Puts the signer into standby, in which it neither requests the lease nor opens the journal of extrinsics. A
     /// standby replica calls this instead of [`Self::run`].
-    pub(crate) fn stand_by(&self) {
+    pub fn stand_by(&self) {
         self.lease.stand_by();
         *self.submitter.lock() = Err("this sidecar is a standby".to_owned());
     }
 
     /// Acquires and renews the lease, runs the submitter and watches the chain. Releases the lease when `stop` is
     /// cancelled.
-    pub(crate) async fn run(&self, place: LeaseLocation, stop: CancellationToken) {
+    pub async fn run(&self, place: LeaseLocation, stop: CancellationToken) {
         let network = self.network.clone();
         let subnet = move || {
             let network = network.borrow();
@@ -453,12 +461,12 @@ impl Signer {
     }
 
     /// Returns the public key of the hotkey.
-    pub(crate) fn hotkey(&self) -> Hotkey {
+    pub fn hotkey(&self) -> Hotkey {
         self.keys.hotkey()
     }
 
     /// Returns the cipher that encrypts data for the other replicas of this validator.
-    pub(crate) fn cipher(&self) -> &Cipher {
+    pub fn cipher(&self) -> &Cipher {
         &self.keys.cipher
     }
 
@@ -467,7 +475,7 @@ impl Signer {
     ///
     /// # Errors
     /// This process does not hold the lease.
-    pub(crate) fn check_active(&self) -> Result<(), NotHeld> {
+    pub fn check_active(&self) -> Result<(), NotHeld> {
         match self.lease.held() {
             Err(NotHeld::Unreachable { .. }) if self.is_mounted() => Ok(()),
             held => held.map(drop),
@@ -475,13 +483,13 @@ impl Signer {
     }
 
     /// Returns the account that pays the fees of extrinsics. `coldkey` is the owner of the hotkey, if it has one.
-    pub(crate) fn payer(&self, coldkey: Option<Coldkey>) -> Coldkey {
+    pub fn payer(&self, coldkey: Option<Coldkey>) -> Coldkey {
         self.keys.signatory.payer(coldkey)
     }
 
     /// Returns the current signing policy.
-    pub(crate) fn policy(&self) -> Arc<Policy> {
-        self.policy.content.borrow().clone()
+    pub fn policy(&self) -> Arc<Policy> {
+        self.policy.borrow().clone()
     }
 
     /// Returns the rate limiters for the current policy. They are reset whenever the policy's rates change.
@@ -498,7 +506,7 @@ impl Signer {
     ///
     /// # Errors
     /// The policy, the lease or another check refuses the signature, or the key is unavailable.
-    pub(crate) async fn sign_message(&self, caller: Caller, domain: &str, message: &[u8]) -> Result<Signed, Refusal> {
+    pub async fn sign_message(&self, caller: Caller, domain: &str, message: &[u8]) -> Result<Signed, Refusal> {
         let genesis = self.genesis();
         let checked = if domain == policy::REQUESTS {
             policy::check_request(message, &self.keys.hotkey.hotkey(), UnixTime::now(), genesis.as_ref())
@@ -519,7 +527,7 @@ impl Signer {
     ///
     /// # Errors
     /// The lease or another check refuses the signature, or the key is unavailable.
-    pub(crate) async fn request<T>(
+    pub async fn request<T>(
         &self,
         caller: Caller,
         scheme: &'static str,
@@ -614,7 +622,7 @@ impl Signer {
     ///
     /// # Errors
     /// A later foreign signature was detected, or `signer.json` cannot be written.
-    pub(crate) fn acknowledge(&self, before: Option<u64>) -> Result<(), Refusal> {
+    pub fn acknowledge(&self, before: Option<u64>) -> Result<(), Refusal> {
         self.lease.acknowledge_predecessor();
         self.forget_foreign(before)?;
         let time = self.subnet_time();
@@ -644,7 +652,7 @@ impl Signer {
     }
 
     /// Returns the signer's status, from which conditions are derived.
-    pub(crate) fn status(&self) -> SignerStatus {
+    pub fn status(&self) -> SignerStatus {
         let tenure = self.lease.tenure();
         let refusal = self.lease.held().map_err(Refusal::NotHeld).and_then(|_| self.clear());
         let refusal = refusal.and_then(|()| self.can_submit()).and_then(|()| self.can_work()).err();
@@ -690,7 +698,7 @@ impl Signer {
         if let Some(problem) = &*self.journal_problem.lock() {
             return ("JournalInMemory", Some(format!("extrinsics are sent, but {problem}")));
         }
-        let policy_error = self.policy.error.borrow().clone();
+        let policy_error = self.policy_error.borrow().clone();
         match (self.second_signer_warning(), policy_error) {
             (Some(warning), Some(error)) => ("ForeignSignerSeen", Some(format!("{warning}. Also, {error}"))),
             (Some(warning), None) => ("ForeignSignerSeen", Some(warning)),

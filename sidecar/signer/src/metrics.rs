@@ -11,7 +11,7 @@ use prometheus_client::registry::{Registry, Unit};
 
 /// The kind of data for which a signature was requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// A message, such as one in a domain of the signer policy.
     Message,
     /// An HTTP request to another neuron, signed with one of the built-in request schemes.
@@ -38,7 +38,7 @@ struct Labels {
 
 /// The current values of the signer's gauges.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Gauges {
+pub struct Gauges {
     pub(crate) held: bool,
     pub(crate) lease_left_s: f64,
     pub(crate) epoch: u64,
@@ -52,14 +52,14 @@ type Source = Arc<dyn Fn() -> Gauges + Send + Sync>;
 
 /// The signer's counters and the source of its gauges. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct SignerMetrics {
+pub struct SignerMetrics {
     signatures: Family<Labels, Counter>,
     source: Arc<OnceLock<Source>>,
 }
 
 impl SignerMetrics {
     /// Creates the counters at zero, and registers them.
-    pub(crate) fn register(registry: &mut Registry) -> Self {
+    pub fn register(registry: &mut Registry) -> Self {
         let metrics = Self::default();
         registry.register("signatures", "Signature requests, by kind and result", metrics.signatures.clone());
         registry.register_collector(Box::new(metrics.clone()));
@@ -67,13 +67,13 @@ impl SignerMetrics {
     }
 
     /// Sets the callback from which the gauges are read. Only the first call has an effect.
-    pub(crate) fn read_from(&self, source: impl Fn() -> Gauges + Send + Sync + 'static) {
+    pub fn read_from(&self, source: impl Fn() -> Gauges + Send + Sync + 'static) {
         // A process has one signer; a second one would be a mistake that shows in the gauges.
         let _ = self.source.set(Arc::new(source));
     }
 
     /// Counts a signature request. `result` is `signed`, `permitted` or the reason for a refusal, from a fixed set.
-    pub(crate) fn signature(&self, kind: Kind, result: &'static str) {
+    pub fn signature(&self, kind: Kind, result: &'static str) {
         self.signatures.get_or_create(&Labels { kind: kind.name(), result }).inc();
     }
 }

@@ -61,7 +61,7 @@ impl SubnetTime {
      `mycelium-sidecar signer acknowledge`",
     PartName(*part)
 )]
-pub(crate) struct Pause {
+pub struct Pause {
     pub(super) part: NeuronPart,
     pub(super) block: u64,
     until: u64,

@@ -25,7 +25,7 @@ use sidecar_util::{BlockHash, Hotkey, Metagraph, NetUid, ValueError};
 
 pub(crate) use orders::can_be_order_hash;
 use orders::no_order;
-pub(crate) use wallet::innermost;
+pub use wallet::innermost;
 use wallet::{OtherCall, Pattern};
 
 /// Default maximum length of a message that is signed in one of the policy's domains.
@@ -151,7 +151,7 @@ impl CallKind {
 
 /// A category of signing requests that has its own rate limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Operation {
+pub enum Operation {
     /// Signing a message.
     Message,
     /// Setting or committing weights.
@@ -259,7 +259,7 @@ impl Default for WeightLimits {
 /// The rules for what the sidecar may sign. Fields that a policy file omits keep their defaults.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Policy {
+pub struct Policy {
     /// The kinds of chain calls that may be signed.
     pub(crate) calls: BTreeSet<CallKind>,
     /// The named categories of messages that may be signed.
@@ -328,7 +328,7 @@ impl Policy {
     ///
     /// # Errors
     /// The file is unreadable or invalid. The error names the file, the field and the fix.
-    pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
+    pub fn read(path: &Path) -> anyhow::Result<Self> {
         Self::parse(path, std::fs::read(path))
     }
 
@@ -336,13 +336,23 @@ impl Policy {
     ///
     /// # Errors
     /// The file is unreadable or invalid. The error names the file, the field and the fix.
-    pub(crate) fn parse(path: &Path, read: std::io::Result<Vec<u8>>) -> anyhow::Result<Self> {
+    pub fn parse(path: &Path, read: std::io::Result<Vec<u8>>) -> anyhow::Result<Self> {
         let at = || path.to_owned();
         let bytes = read.map_err(|source| PolicyError::Read { path: at(), source })?;
         let policy: Self = serde_json::from_slice(&sidecar_util::to_utf8(&bytes))
             .map_err(|source| PolicyError::Parse { path: at(), source })?;
         policy.check().map_err(|source| PolicyError::Field { path: at(), source })?;
         Ok(policy)
+    }
+
+    /// Returns the names of the domains in which messages may be signed.
+    pub fn domain_names(&self) -> Vec<String> {
+        self.domains.iter().map(|domain| domain.name.clone()).collect()
+    }
+
+    /// Returns the names of the kinds of chain calls that may be signed.
+    pub fn call_names(&self) -> Vec<String> {
+        self.calls.iter().map(|call| call.name().to_owned()).collect()
     }
 
     fn check(&self) -> Result<(), ValueError> {
@@ -426,7 +436,7 @@ impl Policy {
     ///
     /// # Errors
     /// The call or its subnet is not allowed.
-    pub(crate) fn call(&self, name: &str, netuid: NetUid, own: NetUid) -> Result<(), ValueError> {
+    pub fn call(&self, name: &str, netuid: NetUid, own: NetUid) -> Result<(), ValueError> {
         let Some(kind) = CallKind::of(name) else {
             let expected = "cannot be signed by a sidecar: sidecars sign calls for weights, axons and commitments only";
             return Err(ValueError::new("call", name, expected));

@@ -15,8 +15,8 @@ use sidecar_transport::identity::KeyId;
 use sidecar_util::{BlockHash, CryptoType, Hotkey};
 
 pub(crate) use client::RemoteSigner;
-pub(crate) use identity::{create_identity, parse_identity};
-pub(crate) use server::{ServerConfig, serve_signer};
+pub use identity::{create_identity, parse_identity};
+pub use server::{Server, ServerConfig};
 
 /// The path of the remote signer's only HTTP endpoint.
 const SIGN_PATH: &str = "/v1/sign";
@@ -26,7 +26,7 @@ const SIGN_PATH: &str = "/v1/sign";
 const BODY_BYTES_MAX: usize = 256 * 1024;
 
 /// Maximum size of a request to sign a wallet's message. It fits a 16 MiB message in base64, plus the surrounding JSON.
-pub(crate) const WALLET_BODY_BYTES_MAX: usize = 22 * 1024 * 1024;
+pub const WALLET_BODY_BYTES_MAX: usize = 22 * 1024 * 1024;
 
 /// The settings for connecting to a remote signer.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -22,31 +22,46 @@ use super::{Caller, Kind, NotHeld, Operation, Policy, Refusal, Signer};
 
 /// A container's request to submit an extrinsic.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum SubmissionRequest {
+pub enum SubmissionRequest {
+    /// Sets or commits weights.
     Weights {
+        /// The neurons that receive the weights.
         targets: WeightTargets,
+        /// One weight for each target.
         values: Vec<f64>,
+        /// The subnet's mechanism, if the caller chooses one.
         mechanism: Option<u8>,
+        /// The version key of the weights, if the caller chooses one.
         version_key: Option<u64>,
     },
+    /// Publishes the neuron's axon.
     Axon {
+        /// The public IP address.
         ip: IpAddr,
+        /// The public port.
         port: u16,
+        /// The protocol that the axon serves.
         protocol: AxonProtocol,
+        /// The version that is published with the address.
         version: u32,
     },
     /// An axon whose address was chosen by subnet code with a wallet. The address may be a placeholder.
     AxonOfProgram(AxonInfo),
+    /// Sets a commitment.
     Commitment {
+        /// The content of the commitment.
         data: Vec<u8>,
+        /// The round of the drand beacon that reveals a timelocked commitment.
         reveal_round: Option<u64>,
     },
 }
 
 /// The neurons that receive weights.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum WeightTargets {
+pub enum WeightTargets {
+    /// Neurons by UID.
     Uids(Vec<u16>),
+    /// Neurons by hotkey.
     Hotkeys(Vec<Hotkey>),
 }
 
@@ -212,7 +227,7 @@ impl Signer {
     ///
     /// # Errors
     /// The signer or the chain rejects the request.
-    pub(crate) async fn submit(
+    pub async fn submit(
         &self,
         caller: Caller,
         key: &str,
@@ -317,7 +332,7 @@ impl Signer {
     ///
     /// # Errors
     /// There is no submitter.
-    pub(crate) async fn submissions(&self) -> Result<Vec<Submission>, Refusal> {
+    pub async fn submissions(&self) -> Result<Vec<Submission>, Refusal> {
         let handle = self.with_submitter(Running::handle)?;
         let all = handle.submissions().await.map_err(|error| Refusal::Submission(Box::new(error)))?;
         Ok(all.into_iter().map(without_caller).collect())
@@ -327,7 +342,7 @@ impl Signer {
     ///
     /// # Errors
     /// There is no submitter.
-    pub(crate) async fn submission(&self, caller: Caller, key: &str) -> Result<Option<Submission>, Refusal> {
+    pub async fn submission(&self, caller: Caller, key: &str) -> Result<Option<Submission>, Refusal> {
         let handle = self.with_submitter(Running::handle)?;
         let own = handle.submission(&intent_key(caller, key)).await;
         if let Some(own) = own.map_err(|error| Refusal::Submission(Box::new(error)))? {

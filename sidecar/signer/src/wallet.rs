@@ -27,7 +27,7 @@ impl Signer {
     /// # Errors
     /// The policy refuses the message, it could spend the hotkey's funds, the rate limit is exceeded, or the key is
     /// unavailable.
-    pub(crate) async fn sign_for_wallet(&self, caller: Caller, message: Vec<u8>) -> Result<([u8; 64], bool), Refusal> {
+    pub async fn sign_for_wallet(&self, caller: Caller, message: Vec<u8>) -> Result<([u8; 64], bool), Refusal> {
         let length = message.len();
         let signed = async {
             let bytes = self.policy().wallet_message(message, self.genesis().as_ref()).map_err(Refusal::Policy)?;
@@ -53,7 +53,7 @@ impl Signer {
     ///
     /// # Errors
     /// The bytes do not encode a call that the policy allows, or the chain cannot be read in time.
-    pub(crate) async fn decode_for_wallet(
+    pub async fn decode_for_wallet(
         &self,
         caller: Caller,
         bytes: &[u8],
@@ -88,7 +88,7 @@ impl Signer {
     ///
     /// # Errors
     /// The signer or the chain rejects the call.
-    pub(crate) async fn submit_for_wallet(
+    pub async fn submit_for_wallet(
         &self,
         caller: Caller,
         key: &str,

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sidecar_metagraph::extrinsics::{AxonInfo, Wait};
+use sidecar_signer::{Caller, Signer, SubmissionRequest};
 use sidecar_util::config::NodeSettings;
 use sidecar_util::wallet::WalletMode;
 use sidecar_util::{AxonProtocol, NetUid, random};
@@ -18,8 +19,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::net::client::Caller;
-use crate::signer::{Signer, SubmissionRequest};
 use crate::subnet::Subnet;
 use crate::wallet::Wallet;
 use crate::wallet::axon::{AxonSoftware, LastCall, ProgramAxon};

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sidecar_metagraph::extrinsics::Submission;
+use sidecar_signer::Signer;
 use sidecar_util::chain::is_weights_call;
 use sidecar_util::http::{
     CheckpointStatus, LimitsStatus, MechanismStatus, SnapshotsStatus, SubmissionState, SubmissionsStatus,
@@ -20,7 +21,6 @@ use tracing::warn;
 
 use super::commits::{self, Commits};
 use super::reads::ChainReads;
-use crate::signer::Signer;
 use crate::subnet::Subnet;
 
 /// Number of blocks (five minutes on the public chain) before a rarely changing value is read again, or a failed read

@@ -6,6 +6,8 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
+use sidecar_signer::Policy;
+use sidecar_signer::keys::Keys;
 use sidecar_transport::measure::{self, CALLS_MAX};
 use sidecar_util::Endpoint;
 
@@ -16,8 +18,6 @@ use crate::config::{delegate_key, hotkey_location, network_source};
 use crate::doctor::{Doctor, Outcome, Python, Report};
 use crate::network_file::{NetworkSource, parse_network};
 use crate::signals::stop_token;
-use crate::signer::Policy;
-use crate::signer::keys::Keys;
 use crate::wallet::printable;
 
 /// Exit code if a check has failed or could not run.

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use sidecar_gateway::{Config, Gateway, LOG_DIRECTIVES, parse_endpoints};
+use sidecar_signer::parse_identity;
 use sidecar_util::{BlockHash, Endpoint};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
@@ -13,7 +14,6 @@ use tracing::{info, warn};
 use super::runtime;
 use crate::args::DEFAULTS;
 use crate::signals::stop_token;
-use crate::signer::parse_identity;
 use crate::telemetry::{self, LogFormat};
 use crate::watched_file::{WatchedFile, open_optional};
 

@@ -1,9 +1,10 @@
 //! `run`: starts the sidecar. [`crate::args`] has its flags.
 
+use sidecar_signer::keys::Keys;
+
 use super::runtime;
 use crate::args::RunArgs;
 use crate::config::Config;
-use crate::signer::keys::Keys;
 use crate::telemetry::{self, Traces};
 
 pub(super) fn run(args: &RunArgs) -> anyhow::Result<()> {

@@ -7,9 +7,9 @@ mod serve;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use sidecar_signer::create_identity;
 
 use super::client::show;
-use crate::signer::create_identity;
 
 /// Commands of `signer`.
 #[derive(Debug, Clone, Subcommand)]

@@ -12,7 +12,6 @@ use sidecar_metagraph::keys::{HotkeyPair, KeyError};
 use super::client::show;
 use super::runtime;
 use crate::args::DEFAULTS;
-use crate::signer;
 use crate::store::{StoreAddress, standalone};
 use crate::telemetry::{self, LogFormat};
 
@@ -99,5 +98,5 @@ pub(super) fn run(args: &StoreArgs) -> anyhow::Result<()> {
 }
 
 fn read_key(args: &StoreCallerArgs) -> Result<HotkeyPair, KeyError> {
-    signer::keys::read(&args.hotkey_file, args.hotkey_password_file.as_deref())
+    sidecar_signer::keys::read(&args.hotkey_file, args.hotkey_password_file.as_deref())
 }

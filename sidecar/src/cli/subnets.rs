@@ -8,13 +8,13 @@ use std::process::ExitCode;
 
 use clap::Args;
 use serde_json::json;
+use sidecar_signer::keys::Keys;
 use sidecar_util::{Endpoint, Hotkey, ValueError};
 
 use super::client::{Output, show, show_json};
 use super::output::{share, table, yes_no};
 use crate::args::KeyArgs;
 use crate::config::hotkey_location;
-use crate::signer::keys::Keys;
 
 /// Exit code of `--check` if there is a problem.
 const UNHEALTHY: u8 = 2;

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use futures::StreamExt as _;
 use sidecar_metagraph::extrinsics::{DryRun, Signatory, TestWeights};
 use sidecar_metagraph::{At, CALL_DEADLINE, ChainConnection, ChainProblem, ChainSource as _, Head, Heads, Reads};
+use sidecar_signer::{BALANCE_MAX, Funded};
 use sidecar_util::config::NetworkConfig;
 use sidecar_util::{Endpoint, Metagraph, NetUid, Neuron};
 use tokio::time::timeout;
 
 use super::report::{Check, Checked, Found, NotPassed, Report};
 use super::{Doctor, Subject};
-use crate::signer::{BALANCE_MAX, Funded};
 
 /// Maximum number of blocks by which the finalised block may lag behind the best block: five minutes. Two or three
 /// blocks are usual.

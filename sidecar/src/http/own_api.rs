@@ -2,11 +2,11 @@
 //! sidecars on other subnets would accept such a request.
 
 use sidecar_peer::handshake::btauth;
+use sidecar_signer::innermost;
 use sidecar_util::{Hotkey, ValueError};
 
 use super::principal::Role;
 use super::routes::ROUTER;
-use crate::signer::innermost;
 
 /// Rejects a message that is the `btauth/1` text of an owner-only request, addressed to this hotkey or to any receiver.
 pub(super) fn check_message(message: &[u8], own: &Hotkey) -> Result<(), ValueError> {

@@ -12,11 +12,12 @@ use sidecar_peer::handshake::auth_error::AuthError;
 use sidecar_peer::handshake::receiver::Claim;
 use sidecar_peer::handshake::{Request, UnixTime, btauth};
 use sidecar_peer::limits::network;
+use sidecar_signer::Caller;
 use sidecar_util::Hotkey;
 
 use crate::app::App;
 use crate::axon::requests::Requests;
-use crate::net::client::{Caller, Origin};
+use crate::net::client::Origin;
 
 /// What a principal may do. Each role includes the permissions of the roles before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,6 +6,7 @@ use sidecar_metagraph::ChainProblem;
 use sidecar_metagraph::extrinsics::{FailureClass, Limit, SubmitError};
 use sidecar_peer::FactsError;
 use sidecar_peer::handshake::auth_error::AuthError;
+use sidecar_signer::{NotHeld, Refusal};
 use sidecar_util::ValueError;
 use sidecar_util::http::ProblemBody;
 use warp::reject::Reject;
@@ -14,7 +15,6 @@ use warp::reply::Response;
 use super::typed;
 use crate::checkpoint::store::CheckpointError;
 use crate::net::body::BodyProblem;
-use crate::signer::{NotHeld, Refusal};
 
 /// Content type of every problem.
 pub(crate) const PROBLEM_JSON: &str = "application/problem+json";

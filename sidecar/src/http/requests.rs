@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use sidecar_peer::handshake::auth_error::AuthError;
 use sidecar_peer::handshake::receiver::Claim;
 use sidecar_peer::handshake::{Request, Scheme, UnixTime, body_hash};
+use sidecar_signer::Refusal;
 use sidecar_util::{CryptoType, Hotkey, Uid, ValueError};
 use utoipa::ToSchema;
 
@@ -17,7 +18,6 @@ use super::reject::SignerProblem;
 use super::{Call, Problem, own_api};
 use crate::app::App;
 use crate::axon::requests::{Requests, Senders};
-use crate::signer::Refusal;
 
 /// Maximum length of the target (path and query) of a request to sign or verify.
 const TARGET_BYTES_MAX: usize = 8 * 1024;

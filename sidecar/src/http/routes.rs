@@ -8,6 +8,7 @@ use std::sync::{Arc, LazyLock};
 
 use http::Method;
 use serde::Serialize;
+use sidecar_signer::WALLET_BODY_BYTES_MAX;
 use sidecar_util::http::SubmissionBody;
 use sidecar_util::{Coldkey, Hotkey};
 use warp::filters::BoxedFilter;
@@ -20,7 +21,6 @@ use super::{
     Call, Exchange, Problem, admin, chain, checkpoint, commitments, consensus, nodes, read, requests, serving, sign,
     store, submissions, wallet, watch,
 };
-use crate::signer::WALLET_BODY_BYTES_MAX;
 
 /// Maximum size of most bodies. The weights of a large subnet have some 60 kB.
 const BODY_BYTES_MAX: usize = 256 * 1024;

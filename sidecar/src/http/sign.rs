@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::HeaderMap;
 use serde::Deserialize;
+use sidecar_signer::{Refusal, Signer};
 use sidecar_util::ValueError;
 use sidecar_util::http::{AcknowledgeRequest, SignBody, SignRequest, SignerBody, SignerStatus};
 use utoipa::IntoParams;
@@ -14,7 +15,6 @@ use utoipa::IntoParams;
 use super::reject::SignerProblem;
 use super::{Call, Problem, own_api};
 use crate::app::App;
-use crate::signer::{Refusal, Signer};
 
 /// Maximum length of an idempotency key. A UUID has 36 characters.
 const KEY_BYTES_MAX: usize = 128;
@@ -51,8 +51,8 @@ pub(crate) fn signer(call: Call) -> Outcome<SignerBody> {
     Ok(SignerBody {
         hotkey: signer.hotkey(),
         status: signer.status(),
-        domains: policy.domains.iter().map(|domain| domain.name.clone()).collect(),
-        calls: policy.calls.iter().map(|call| call.name().to_owned()).collect(),
+        domains: policy.domain_names(),
+        calls: policy.call_names(),
     })
 }
 

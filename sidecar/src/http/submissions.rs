@@ -3,6 +3,7 @@
 use http::{HeaderMap, StatusCode};
 use jiff::Timestamp;
 use sidecar_metagraph::extrinsics::{Submission, Wait};
+use sidecar_signer::{SubmissionRequest, WeightTargets};
 use sidecar_util::http::{
     AxonRequest, CommitmentRequest, SubmissionBody, SubmissionState, SubmissionsBody, WaitFor, WeightsRequest,
 };
@@ -14,7 +15,6 @@ use super::parameters::Segment;
 use super::reject::SignerProblem;
 use super::sign::{IdempotencyKey, KeyHeader, Outcome, bytes_of, check_key, held, key};
 use super::{Call, Problem, json};
-use crate::signer::{SubmissionRequest, WeightTargets};
 
 /// Responses of all submissions, in addition to the result.
 #[derive(IntoResponses)]

@@ -13,6 +13,7 @@ use sidecar_metagraph::keys::HotkeyPair;
 use sidecar_metagraph::{ChainConfig, Querier};
 use sidecar_peer::handshake::receiver::ReceiverRules;
 use sidecar_peer::handshake::{Scheme, UnixTime};
+use sidecar_signer::Caller;
 use sidecar_util::access::StoreAccess;
 use sidecar_util::config::NetworkConfig;
 use sidecar_util::http::{NodeBody, NodeKind, NodesBody, StatusBody, SubmissionState, ValidatorsBody, VerifyBody};
@@ -28,7 +29,6 @@ use crate::chain::reads::{
     ReadFailure,
 };
 use crate::group::GroupMember;
-use crate::net::client::Caller;
 use crate::net::connections::Refusal;
 use crate::network_file::NetworkFile;
 
@@ -812,7 +812,7 @@ async fn the_list_of_metrics_is_current() {
     metrics.axon_request("btauth", "ok");
     metrics.submission("set_weights", SubmissionState::Finalized);
     metrics.probe("alive");
-    metrics.signer().signature(crate::signer::Kind::Message, "signed");
+    metrics.signer().signature(sidecar_signer::Kind::Message, "signed");
     metrics.signer().read_from(Default::default);
     metrics.wallet().refusal(crate::wallet::Refused::Message, "PolicyDenied", 1);
     metrics.wallet().hook_loaded(true);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use sidecar_metagraph::extrinsics::{DecodedCall, SubmitError};
+use sidecar_signer::Refusal;
 use sidecar_util::ValueError;
 use sidecar_util::http::{SubmissionBody, SubmissionState};
 use sidecar_util::wallet::{
@@ -16,7 +17,6 @@ use super::sign::{KeyHeader, Outcome, bytes_of, held};
 use super::submissions::{SubmissionResponses, body_of, key_or_new, wait_of};
 use super::{Call, Problem, own_api};
 use crate::app::App;
-use crate::signer::Refusal;
 use crate::wallet::{Refused, Wallet};
 
 const WITHOUT_WALLET: [&str; 2] = ["SubtensorModule.serve_prometheus", "Commitments.set_commitment"];

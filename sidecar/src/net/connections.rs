@@ -28,6 +28,7 @@ use hyper_util::server::conn::auto::Builder;
 use hyper_util::server::graceful::GracefulConnection;
 use parking_lot::Mutex;
 use sidecar_peer::limits::network;
+use sidecar_signer::Caller;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::Notify;
@@ -36,7 +37,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
-use super::client::{Caller, Client, Origin};
+use super::client::{Client, Origin};
 
 /// Minimum rate at which a client must read a response. At this rate, the largest response for a typical subnet takes
 /// 20 seconds.

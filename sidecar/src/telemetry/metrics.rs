@@ -11,12 +11,12 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry as MetricRegistry, Unit};
+use sidecar_signer::SignerMetrics;
 use sidecar_util::http::{EntryEvent, NodeKind, SubmissionState};
 
 use super::process::ProcessCollector;
 use super::tasks::TaskCollector;
 use crate::net::connections::Refusal;
-use crate::signer::SignerMetrics;
 use crate::wallet::WalletMetrics;
 
 /// Histogram buckets for the duration of a request, in seconds: from responses out of memory to the deadline of a chain

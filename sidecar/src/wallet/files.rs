@@ -18,13 +18,13 @@ use anyhow::{Context as _, bail};
 use serde_json::json;
 use sidecar_metagraph::QuerierHandle;
 use sidecar_metagraph::keys::public_hotkey;
+use sidecar_signer::keys::{HotkeyLocation, Keys};
 use sidecar_util::wallet::{WalletMode, WalletStatus};
 use sidecar_util::{AccountId, Coldkey, CryptoType, Hotkey, ValueError};
 use tempfile::NamedTempFile;
 use tracing::warn;
 
 use super::WalletConfig;
-use crate::signer::keys::{HotkeyLocation, Keys};
 
 /// Paths and contents of the hook's files.
 pub(crate) const HOOK: &[(&str, &str)] = include!("../../hook/files.rs");

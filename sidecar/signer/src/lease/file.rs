@@ -22,7 +22,7 @@ use sidecar_metagraph::extrinsics::AttemptRecord;
 use sidecar_util::{BlockHash, NetUid, check_version, write_durably};
 
 use super::{LeaseRecord, LeaseStore, StoreError};
-use crate::signer::guard::RELEASED;
+use crate::guard::RELEASED;
 
 /// Permissions of the file. Its content is not secret, but anyone who can open the file can lock it.
 const MODE: u32 = 0o600;
@@ -261,8 +261,8 @@ fn record(content: Content, ended: bool, own_chain: Option<BlockHash>) -> LeaseR
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::signer::guard::ATTEMPTS_MAX;
-    use crate::signer::lease::tests::attempt;
+    use crate::guard::ATTEMPTS_MAX;
+    use crate::lease::tests::attempt;
 
     fn store(path: &Path, netuid: u16) -> FileStore {
         FileStore::new(path.to_owned(), move || (NetUid(netuid), None))

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use sidecar_util::Hotkey;
 
 use super::{LeaseRecord, LeaseStore, StoreError};
-use crate::signer::guard::{RELEASED, Rules};
+use crate::guard::{RELEASED, Rules};
 
 /// The Lease annotation that stores the most recently signed extrinsics, as a JSON array.
 const ATTEMPTS: &str = "mycelium.network/attempts";

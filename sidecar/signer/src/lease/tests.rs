@@ -10,7 +10,7 @@ use sidecar_metagraph::extrinsics::{ForeignExtrinsic, NeuronPart};
 use sidecar_util::{Hotkey, NetUid};
 
 use super::*;
-use crate::signer::guard::ATTEMPTS_MAX;
+use crate::guard::ATTEMPTS_MAX;
 
 /// A clock that follows tokio's, which tests pause.
 struct TokioClock(tokio::time::Instant);

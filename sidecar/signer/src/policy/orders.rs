@@ -3,7 +3,7 @@
 //! Anybody can submit an order that an account has signed. The order trades on behalf of that account, and can pay any
 //! share to any recipient as a fee. The chain accepts a signature of the encoded order, of its text form, or of its
 //! hash wrapped in `<Bytes>` and `</Bytes>`. The hash looks like the hashes that subnets sign, so it is only refused
-//! if the account has something to lose (see [`crate::signer::funds`]).
+//! if the account has something to lose (see [`crate::funds`]).
 //!
 //! Only an exact match counts as an order, because a subnet's own binary messages must still be signed.
 

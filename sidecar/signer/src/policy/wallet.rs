@@ -147,7 +147,7 @@ impl Policy {
     ///
     /// # Errors
     /// The call, its subnet or its contract is not allowed.
-    pub(crate) fn wallet_call(&self, call: &DecodedCall, netuids: &[NetUid]) -> Result<Operation, ValueError> {
+    pub fn wallet_call(&self, call: &DecodedCall, netuids: &[NetUid]) -> Result<Operation, ValueError> {
         let operation = self.named_call(call.name)?;
         let named = call.netuids();
         if named.is_empty() && !matches!(call.name.pallet, "System" | "Contracts") {
@@ -211,7 +211,7 @@ impl Policy {
     ///
     /// # Errors
     /// The weights break a limit, or cannot be read.
-    pub(crate) fn wallet_weights(&self, call: &DecodedCall) -> Result<(), ValueError> {
+    pub fn wallet_weights(&self, call: &DecodedCall) -> Result<(), ValueError> {
         let is_weights = matches!(call.name.purpose, CallPurpose::SetWeights | CallPurpose::CommitWeights);
         if !is_weights || self.weights == WeightLimits::default() {
             return Ok(());
@@ -241,7 +241,7 @@ pub(super) fn unwrapped(bytes: &[u8]) -> Option<&[u8]> {
 }
 
 /// Returns the message with all enclosing `<Bytes>` wrappers removed.
-pub(crate) fn innermost(mut message: &[u8]) -> &[u8] {
+pub fn innermost(mut message: &[u8]) -> &[u8] {
     while let Some(inner) = unwrapped(message) {
         message = inner;
     }

@@ -7,8 +7,6 @@ use std::path::Path;
 use anyhow::Context;
 use sidecar_transport::identity::{Identity, KeyId};
 
-use crate::watched_file::FileRead;
-
 pub(super) fn read_identity(path: &Path) -> anyhow::Result<Identity> {
     parse_identity(path, std::fs::read(path))
 }
@@ -17,7 +15,7 @@ pub(super) fn read_identity(path: &Path) -> anyhow::Result<Identity> {
 ///
 /// # Errors
 /// The file cannot be used.
-pub(crate) fn parse_identity(path: &Path, read: FileRead) -> anyhow::Result<Identity> {
+pub fn parse_identity(path: &Path, read: std::io::Result<Vec<u8>>) -> anyhow::Result<Identity> {
     let context = || {
         let path = path.display();
         format!("identity file `{path}` cannot be used: create it with `mycelium-sidecar signer identity {path}`")
@@ -30,7 +28,7 @@ pub(crate) fn parse_identity(path: &Path, read: FileRead) -> anyhow::Result<Iden
 ///
 /// # Errors
 /// The file cannot be written, or contains no key.
-pub(crate) fn create_identity(path: &Path) -> anyhow::Result<KeyId> {
+pub fn create_identity(path: &Path) -> anyhow::Result<KeyId> {
     let created = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     match created {
         Ok(mut file) => {

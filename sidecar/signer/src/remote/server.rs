@@ -1,10 +1,12 @@
-//! The remote signer, which runs as `mycelium-sidecar signer serve`.
+//! The remote signer, which runs as `mycelium-sidecar signer serve`. That command accepts the connections, and passes
+//! them and their requests to a [`Server`].
 //!
 //! The server does not trust its clients. It derives an extrinsic's payload again, using the metadata from its own
 //! endpoint, and only signs the extrinsic if the payloads match.
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,32 +17,27 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::body::Body;
 use sidecar_metagraph::extrinsics::{DecodedCall, Inspected};
 use sidecar_metagraph::keys::HotkeyPair;
 use sidecar_transport::identity::KeyId;
 use sidecar_transport::tls;
 use sidecar_util::http::ProblemBody;
 use sidecar_util::{Endpoint, NetUid, UnsignedExtrinsic, ValueError};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
-use tokio_stream::wrappers::TcpListenerStream;
+use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::chain::Chain;
 use super::identity::{create_identity, read_identity};
 use super::{BODY_BYTES_MAX, ExtrinsicBody, SIGN_PATH, SignBody, SignatureBody, WALLET_BODY_BYTES_MAX};
-use crate::net::connections::{HTTP1, Limits, RequestBody, accept, serve_http};
-use crate::signals::stop_token;
-use crate::signer;
-use crate::signer::clock::{Clock as _, MachineClock};
-use crate::signer::funds::{ALLOW, Funds, HashRefusal, SHORT_WAIT, SignedHashes};
-use crate::signer::keys;
-use crate::signer::policy::{Operation, Policy, can_be_order_hash};
-
-/// Connection limits of the remote signer. Clients keep their connections open between requests, and idle connections
-/// are closed when room is needed.
-const LIMITS: Limits = Limits { connections_max: 256, of_address_max: 64, patience: Duration::from_mins(5) };
+use crate::clock::{Clock as _, MachineClock};
+use crate::funds::{ALLOW, Funds, HashRefusal, SHORT_WAIT, SignedHashes};
+use crate::keys;
+use crate::limits::Limits;
+use crate::policy::{Operation, Policy, can_be_order_hash};
 
 /// Timeout for a TLS handshake.
 const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(5);
@@ -51,78 +48,24 @@ const BODY_DEADLINE: Duration = Duration::from_secs(5);
 /// The hint appended to refusals that could be caused by subnet code with a wallet.
 const WALLET_HINT: &str = "; for a program with a wallet, start the signer with `--wallet-mode sidecar`";
 
-/// The flags of `signer serve`. See that command for their documentation.
-pub(crate) struct ServerConfig {
-    pub(crate) hotkey_file: PathBuf,
-    pub(crate) hotkey_password_file: Option<PathBuf>,
-    pub(crate) identity_file: PathBuf,
-    pub(crate) listen: String,
-    pub(crate) clients: Vec<String>,
-    pub(crate) endpoint: Option<Endpoint>,
-    pub(crate) netuids: Vec<u16>,
-    pub(crate) signer_policy: Option<PathBuf>,
-    pub(crate) has_wallet: bool,
-}
-
-/// Runs the remote signer, which holds a hotkey and signs for its clients, until it receives a shutdown signal.
-///
-/// # Errors
-/// A flag or a file cannot be used.
-pub(crate) async fn serve_signer(config: &ServerConfig) -> anyhow::Result<()> {
-    create_identity(&config.identity_file)?;
-    let identity = read_identity(&config.identity_file)?;
-    let pair = keys::read(&config.hotkey_file, config.hotkey_password_file.as_deref())?;
-    let policy = config.signer_policy.as_deref().map_or_else(|| Ok(Policy::default()), Policy::read)?;
-    if let Some(endpoint) = &config.endpoint {
-        endpoint.check().context("--endpoint")?;
-    }
-    let has_wallet = config.has_wallet;
-    let clients = clients(&config.clients)?;
-    let listener = TcpListener::bind(&config.listen).await;
-    let listener = listener.with_context(|| format!("--listen: cannot listen on {}", config.listen))?;
-    info!(
-        hotkey = %pair.hotkey(),
-        scheme = pair.crypto().name(),
-        id = %identity.id,
-        listen = %listener.local_addr()?,
-        clients = clients.len(),
-        signs_extrinsics = config.endpoint.is_some(),
-        "remote signer started"
-    );
-    let known = clients.clone();
-    let check: tls::CheckCertificate = Box::new(move |certificate, _| match KeyId::of_certificate(certificate) {
-        Some(id) if known.contains_key(&id) => Ok(()),
-        Some(id) => Err(rustls::Error::General(format!("unknown client: allow it with --client NAME={id}"))),
-        None => Err(rustls::Error::General("the client's certificate is malformed".to_owned())),
-    });
-    let acceptor = TlsAcceptor::from(Arc::new(tls::server(check, identity.key, tls::HTTP)?));
-    let signed_hashes = |id| {
-        let path = config.identity_file.with_added_extension(format!("signed-hashes-{}-{id}", pair.hotkey()));
-        (id, SignedHashes::open(path))
-    };
-    let server = Arc::new(Server {
-        signed_hashes: clients.keys().copied().map(signed_hashes).collect(),
-        funds: Funds::default(),
-        limits: signer::Limits::new(policy.rates, has_wallet),
-        has_wallet,
-        pair,
-        policy,
-        netuids: config.netuids.iter().copied().map(NetUid).collect(),
-        chain: config.endpoint.clone().map(Chain::new),
-        clients,
-    });
-    let stop = stop_token()?;
-    let connecting = async {
-        if let Some(chain) = &server.chain {
-            let funds = server.funds.serve(|| chain.funds(server.pair.hotkey()));
-            // Read the funds at the start, so that the first hash does not depend on a slow endpoint.
-            let all = async { tokio::join!(chain.stay_connected(), funds, server.funds.read(Duration::ZERO)) };
-            stop.run_until_cancelled(Box::pin(all)).await;
-        }
-    };
-    tokio::join!(serve(listener, acceptor, server.clone(), &stop), connecting);
-    info!("remote signer stopped");
-    Ok(())
+/// The keys, clients and rules of a remote signer, from the flags of `signer serve`.
+pub struct ServerConfig {
+    /// Hotkey file of a wallet.
+    pub hotkey_file: PathBuf,
+    /// File with the password of an encrypted hotkey.
+    pub hotkey_password_file: Option<PathBuf>,
+    /// TLS key of the server. The file is created if it does not exist.
+    pub identity_file: PathBuf,
+    /// The clients that may connect, each as `NAME=ID`.
+    pub clients: Vec<String>,
+    /// The chain endpoint for decoding extrinsics and reading the hotkey's funds.
+    pub endpoint: Option<Endpoint>,
+    /// The subnets for which calls may be signed. An empty list allows all subnets.
+    pub netuids: Vec<u16>,
+    /// The policy file. Without one, the default policy applies.
+    pub signer_policy: Option<PathBuf>,
+    /// Whether to apply the broader signing rules for subnet code with a wallet.
+    pub has_wallet: bool,
 }
 
 /// Parses the clients' names and ids.
@@ -137,33 +80,17 @@ fn clients(texts: &[String]) -> Result<BTreeMap<KeyId, String>, ValueError> {
     texts.iter().map(parse).collect()
 }
 
-/// Serves clients until `stop`.
-async fn serve(listener: TcpListener, acceptor: TlsAcceptor, server: Arc<Server>, stop: &CancellationToken) {
-    let serve = |stream, address, place| {
-        let (acceptor, server, stop) = (acceptor.clone(), server.clone(), stop.clone());
-        async move {
-            let (stream, client) = match server.secure(&acceptor, stream).await {
-                Ok(secured) => secured,
-                Err(error) => return info!(client = ?address, %error, "connection rejected"),
-            };
-            let client = Arc::new(client);
-            let answer = |request| {
-                let (server, client) = (server.clone(), client.clone());
-                async move { server.answer(&client, request).await }
-            };
-            serve_http(&HTTP1, (stream, place), stop, answer).await;
-        }
-    };
-    accept(TcpListenerStream::new(listener), LIMITS, stop, |_| {}, serve).await;
-}
-
 /// A refused signing request: the HTTP status, the problem type and the message.
 struct Denied(StatusCode, &'static str, String);
 
-struct Server {
+/// A remote signer, which holds a hotkey and signs for its clients.
+pub struct Server {
+    /// The ID of the public TLS key.
+    id: KeyId,
+    acceptor: TlsAcceptor,
     pair: HotkeyPair,
     policy: Policy,
-    limits: signer::Limits,
+    limits: Limits,
     /// Whether to apply the broader signing rules for subnet code with a wallet.
     has_wallet: bool,
     /// The subnets for which calls may be signed. An empty list allows all subnets.
@@ -176,7 +103,7 @@ struct Server {
 }
 
 /// A client that has proven its identity.
-struct Client {
+pub struct Client {
     id: KeyId,
     name: String,
     /// The client's index, which selects its rate limiters.
@@ -184,13 +111,74 @@ struct Client {
 }
 
 impl Server {
-    async fn secure(
-        &self,
-        acceptor: &TlsAcceptor,
-        stream: TcpStream,
-    ) -> io::Result<(tokio_rustls::server::TlsStream<TcpStream>, Client)> {
+    /// Reads the keys and the policy. The chain is not contacted until [`Self::follow_chain`] is called.
+    ///
+    /// # Errors
+    /// A flag or a file cannot be used.
+    pub fn open(config: &ServerConfig) -> anyhow::Result<Self> {
+        create_identity(&config.identity_file)?;
+        let identity = read_identity(&config.identity_file)?;
+        let pair = keys::read(&config.hotkey_file, config.hotkey_password_file.as_deref())?;
+        let policy = config.signer_policy.as_deref().map_or_else(|| Ok(Policy::default()), Policy::read)?;
+        if let Some(endpoint) = &config.endpoint {
+            endpoint.check().context("--endpoint")?;
+        }
+        let clients = clients(&config.clients)?;
+        let known = clients.clone();
+        let check: tls::CheckCertificate = Box::new(move |certificate, _| match KeyId::of_certificate(certificate) {
+            Some(id) if known.contains_key(&id) => Ok(()),
+            Some(id) => Err(rustls::Error::General(format!("unknown client: allow it with --client NAME={id}"))),
+            None => Err(rustls::Error::General("the client's certificate is malformed".to_owned())),
+        });
+        let signed_hashes = |id| {
+            let path = config.identity_file.with_added_extension(format!("signed-hashes-{}-{id}", pair.hotkey()));
+            (id, SignedHashes::open(path))
+        };
+        Ok(Self {
+            id: identity.id,
+            acceptor: TlsAcceptor::from(Arc::new(tls::server(check, identity.key, tls::HTTP)?)),
+            signed_hashes: clients.keys().copied().map(signed_hashes).collect(),
+            funds: Funds::default(),
+            limits: Limits::new(policy.rates, config.has_wallet),
+            has_wallet: config.has_wallet,
+            pair,
+            policy,
+            netuids: config.netuids.iter().copied().map(NetUid).collect(),
+            chain: config.endpoint.clone().map(Chain::new),
+            clients,
+        })
+    }
+
+    /// Logs that the server listens on `address`, with the hotkey and the ID that its clients need.
+    pub fn log_start(&self, address: SocketAddr) {
+        info!(
+            hotkey = %self.pair.hotkey(),
+            scheme = self.pair.crypto().name(),
+            id = %self.id,
+            listen = %address,
+            clients = self.clients.len(),
+            signs_extrinsics = self.chain.is_some(),
+            "remote signer started"
+        );
+    }
+
+    /// Stays connected to the chain endpoint and reads the hotkey's funds, until `stop`. Returns at once if the server
+    /// has no endpoint.
+    pub async fn follow_chain(&self, stop: &CancellationToken) {
+        let Some(chain) = &self.chain else { return };
+        let funds = self.funds.serve(|| chain.funds(self.pair.hotkey()));
+        // Read the funds at the start, so that the first hash does not depend on a slow endpoint.
+        let all = async { tokio::join!(chain.stay_connected(), funds, self.funds.read(Duration::ZERO)) };
+        stop.run_until_cancelled(Box::pin(all)).await;
+    }
+
+    /// Performs the TLS handshake on a new connection, and identifies the client.
+    ///
+    /// # Errors
+    /// The handshake fails or times out, or the client is unknown.
+    pub async fn secure(&self, stream: TcpStream) -> io::Result<(TlsStream<TcpStream>, Client)> {
         stream.set_nodelay(true)?;
-        let stream = tokio::time::timeout(HANDSHAKE_DEADLINE, acceptor.accept(stream)).await??;
+        let stream = tokio::time::timeout(HANDSHAKE_DEADLINE, self.acceptor.accept(stream)).await??;
         let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
         let id = certificate.and_then(KeyId::of_certificate);
         let found = (0..).zip(&self.clients).find(|(_, (known, _))| Some(**known) == id);
@@ -198,7 +186,12 @@ impl Server {
         Ok((stream, Client { id: *id, name: name.clone(), number }))
     }
 
-    async fn answer(&self, client: &Client, request: Request<RequestBody>) -> Response<Full<Bytes>> {
+    /// Returns the signature that a client requests, or a problem that explains the refusal.
+    #[expect(clippy::missing_panics_doc, reason = "the bodies consist of strings and numbers")]
+    pub async fn answer<B>(&self, client: &Client, request: Request<B>) -> Response<Full<Bytes>>
+    where
+        B: Body<Error: std::error::Error + Send + Sync + 'static>,
+    {
         let (status, content_type, body) = match self.sign(client, request).await {
             Ok(signature) => {
                 let body = SignatureBody { signature: format!("0x{}", hex::encode(signature)) };
@@ -219,7 +212,10 @@ impl Server {
         response
     }
 
-    async fn sign(&self, client: &Client, request: Request<RequestBody>) -> Result<[u8; 64], Denied> {
+    async fn sign<B>(&self, client: &Client, request: Request<B>) -> Result<[u8; 64], Denied>
+    where
+        B: Body<Error: std::error::Error + Send + Sync + 'static>,
+    {
         let invalid = |detail: String| Denied(StatusCode::BAD_REQUEST, "invalid-body", detail);
         if (request.method(), request.uri().path()) != (&Method::POST, SIGN_PATH) {
             return Err(Denied(StatusCode::NOT_FOUND, "not-found", format!("the only request is `POST {SIGN_PATH}`")));

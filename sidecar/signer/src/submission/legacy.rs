@@ -4,7 +4,7 @@
 
 use sidecar_metagraph::extrinsics::Request;
 
-use crate::signer::Caller;
+use crate::Caller;
 
 /// Returns the key that such a file would have for this request.
 pub(super) fn key(caller: Caller, key: &str, request: &Request) -> Option<String> {

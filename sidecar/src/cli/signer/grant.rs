@@ -7,9 +7,8 @@ use anyhow::Context;
 use clap::Args;
 use sidecar_metagraph::ChainConnection;
 use sidecar_metagraph::extrinsics::{ExtrinsicClient, Grant, GrantScope};
+use sidecar_signer::keys;
 use sidecar_util::{Endpoint, NetUid, ValueError};
-
-use crate::signer::keys;
 
 /// Arguments of `signer grant`.
 #[derive(Debug, Clone, Args)]

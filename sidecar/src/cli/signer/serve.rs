@@ -3,10 +3,11 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use sidecar_signer::{Server, ServerConfig};
 use sidecar_util::{Endpoint, ValueError};
 
 use crate::args::{DEFAULTS, WalletMode};
-use crate::signer::{ServerConfig, serve_signer};
+use crate::remote_signer;
 use crate::telemetry::{self, LogFormat};
 
 /// Arguments of `signer serve`.
@@ -59,12 +60,11 @@ pub(super) async fn run(args: ServeArgs) -> anyhow::Result<()> {
         hotkey_file: args.hotkey_file,
         hotkey_password_file: args.hotkey_password_file,
         identity_file: args.identity_file,
-        listen: args.listen,
         clients: args.clients,
         endpoint: args.endpoint,
         netuids: args.netuids,
         signer_policy: args.signer_policy,
         has_wallet: args.wallet_mode.is_some(),
     };
-    serve_signer(&config).await
+    remote_signer::run(Server::open(&config)?, &args.listen).await
 }

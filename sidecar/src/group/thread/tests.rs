@@ -15,6 +15,7 @@ use sidecar_metagraph::extrinsics::Signatory;
 use sidecar_metagraph::fake::FakeChain;
 use sidecar_metagraph::keys::{HotkeyPair, verify};
 use sidecar_metagraph::{ChainConfig, Querier};
+use sidecar_signer::keys::Keys;
 use sidecar_store::access::Observation;
 use sidecar_util::config::NetworkConfig;
 use sidecar_util::http::{NodeKind, SignBody};
@@ -30,7 +31,6 @@ use crate::args::RunArgs;
 use crate::config::Config;
 use crate::group::{GroupMember, GroupParts, run};
 use crate::network_file::NetworkFile;
-use crate::signer::keys::Keys;
 
 /// A hotkey that panics instead of its next signature, if there is a text for the panic.
 struct FaultyKey {
@@ -185,7 +185,7 @@ async fn sidecar_signs_with_the_same_lease_after_a_panic_of_the_store() {
     let keys = Keys {
         signatory: Signatory::own(key.clone()),
         hotkey: key.clone(),
-        cipher: crate::signer::Cipher::new(b"secret"),
+        cipher: sidecar_signer::Cipher::new(b"secret"),
     };
     let sidecar = crate::run::run(Config::try_from(&args.run).unwrap(), keys);
 
