@@ -1,13 +1,11 @@
 //! Checkpoints: copies of a validator's data directory, which reach its other replicas through the store.
 //!
-//! `state save` and `state restore` run in containers that mount the directory. [`scan`] reads the directory, using
-//! [`sqlite`] for databases, and [`directory`] replaces its content. [`archive`] splits the files into parts. Both
-//! commands call the sidecar's HTTP API, where [`store`] encrypts the parts and publishes a [`Checkpoint`] in one
-//! transaction. The encryption key therefore never leaves the sidecar.
+//! `state save` and `state restore` run in containers that mount the directory. [`scan`] copies the directory into
+//! memory, [`archive`] splits the files into parts, and [`apply`] writes them to another volume. Both commands call the
+//! sidecar's HTTP API, where [`store`] encrypts the parts and publishes a [`Checkpoint`] in one transaction. The
+//! encryption key therefore never leaves the sidecar.
 //!
-//! Other copies of a volume share this code: [`sets`] for rollbacks, and [`export`] and [`tarball`] for backups. All of
-//! them ask `sidecar_data` which files are data, write through [`staging`], and replace the validator's files through
-//! [`exchange`].
+//! The code that reads and replaces a volume is in [`sidecar_data::volume`], because rollbacks and backups share it.
 //!
 //! # Order
 //! Each start of the validator is a *run*. The run number is the start time, or higher if an earlier run already has a
@@ -17,25 +15,14 @@
 
 pub(crate) mod apply;
 pub(crate) mod archive;
-pub(crate) mod directory;
-pub(crate) mod export;
 pub(crate) mod saver;
 pub(crate) mod scan;
-pub(crate) mod sets;
-pub(crate) mod staging;
 pub(crate) mod store;
-pub(crate) mod takeovers;
-pub(crate) mod tarball;
 
-mod busy;
-mod description;
-mod exchange;
-mod files;
-mod packages;
 mod plan;
-mod sqlite;
 
 use serde::{Deserialize, Serialize};
+pub(crate) use sidecar_data::volume::now_ms;
 use utoipa::ToSchema;
 
 /// Format version of [`Checkpoint`] and of its parts.
@@ -96,9 +83,4 @@ pub(crate) struct PartRequest {
     /// Content in base64.
     #[schema(pattern = "^[A-Za-z0-9+/]*={0,2}$")]
     pub(crate) data: String,
-}
-
-/// Returns the current time in milliseconds since 1970.
-pub(crate) fn now_ms() -> u64 {
-    u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or_default()
 }

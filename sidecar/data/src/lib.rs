@@ -11,7 +11,9 @@
 //! | [`Selection`] | Which files belong to a scope, and which of them fit a size limit? |
 //! | [`Inventory`] | Which files has a migration copied? |
 //!
-//! This crate only reads. The sidecar and the plugin make the copies.
+//! These types only read. The [`volume`] module makes the copies, for the sidecar's `state` commands.
+
+pub mod volume;
 
 mod area;
 mod budget;

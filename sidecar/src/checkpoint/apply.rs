@@ -3,15 +3,16 @@
 use std::io;
 use std::path::Path;
 
-use sidecar_data::{Area, Class, Entry, Layout, NEEDS_CODE, Scope, Settings, Tree, Walker};
+use sidecar_data::volume::description::Description;
+use sidecar_data::volume::directory::Directory;
+use sidecar_data::volume::sets::{COPY, Sets};
+use sidecar_data::volume::staging::{Attributes, Item, Staging};
+use sidecar_data::volume::takeovers;
+use sidecar_data::{Area, Class, Entry, Layout, NEEDS_CODE, Scope, Settings, Takeover, Tree, Walker};
 use tracing::warn;
 
-use super::archive::{Files, Snapshot};
-use super::description::Description;
-use super::directory::Directory;
-use super::sets::{COPY, Sets};
-use super::staging::{Attributes, Item, Staging};
-use super::takeovers;
+use super::archive::{Content, Files, Snapshot};
+use super::now_ms;
 
 /// Replaces the validator's files with `snapshot`, which was saved at `saved_ms`.
 pub(crate) fn apply(
@@ -26,7 +27,9 @@ pub(crate) fn apply(
         stage(&snapshot.files, &scope, &volume, Layout::Volume, staging)?;
         Ok(scope)
     })?;
-    if let Err(error) = takeovers::record(&directory.root, snapshot, saved_ms) {
+    if let Err(error) =
+        takeovers::record(&directory.root, [&snapshot.takeovers[..], &[takeover(snapshot, saved_ms)]].concat())
+    {
         warn!(%error, "cannot record the takeover: the next backup will take it for a loss of data");
     }
 
@@ -45,6 +48,17 @@ pub(crate) fn apply(
         }
     }
     Ok(())
+}
+
+/// Describes a takeover from `snapshot`, which was saved at `saved_ms`.
+fn takeover(snapshot: &Snapshot, saved_ms: u64) -> Takeover {
+    let time_ms = now_ms();
+    // A checkpoint bears the time at which its scan began, and includes what was written during the scan.
+    let files = snapshot.files.entries.iter().filter(|entry| entry.content != Content::Directory);
+    let times = files.map(|entry| takeovers::milliseconds(entry.modified)).filter(|modified| *modified <= time_ms);
+    let files_time_ms = times.fold(saved_ms, u64::max);
+    let missing = [&snapshot.files.scope.skipped[..], &snapshot.outdated].concat();
+    Takeover { time_ms, files_time_ms, missing }
 }
 
 /// Returns the scope that restoring a checkpoint replaces. It includes the code on the volume, which may have been

@@ -20,10 +20,10 @@ use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+use sidecar_data::volume::files::leads_down;
+use sidecar_data::volume::staging::{Attributes, Item, Staging};
 use sidecar_data::{Area, Class, Exclusions, Layout, Scope, Skipped, Takeover, database_file};
 use sidecar_util::check_version;
-
-use super::staging::{Attributes, Item, Staging};
 
 const EXTENSION_VERSION: u32 = 1;
 
@@ -175,11 +175,6 @@ impl Snapshot {
 
 pub(super) fn as_path(bytes: &[u8]) -> &Path {
     Path::new(OsStr::from_bytes(bytes))
-}
-
-/// Returns whether a path is relative and contains no `..`, so that it stays below its starting directory.
-pub(super) fn leads_down(path: &Path) -> bool {
-    path.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir))
 }
 
 /// An encoded checkpoint, split into parts that are identified by their hashes.

@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use sidecar_data::volume::description::Description;
+use sidecar_data::volume::sets::{COPY, Sets};
+use sidecar_data::volume::takeovers;
 use sidecar_data::{Area, Class, Need, Reason, Scope, Selection, Settings, Size, Skipped, Tree, describe};
 
 use super::archive::{Entry, Files, Snapshot};
-use super::description::Description;
 use super::scan::{self, NAMES_MAX, ScanError};
-use super::sets::{COPY, Sets};
-use super::takeovers;
 
 /// The classes of files that checkpoints leave out. Special files such as sockets are not in this list, so that the
 /// scan finds and reports those in `state.path`.

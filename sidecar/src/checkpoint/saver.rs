@@ -9,6 +9,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use sidecar_client::{Client, ClientError};
+use sidecar_data::volume::directory::Directory;
 use sidecar_data::{NEEDS_CODE, Settings, Tree};
 use sidecar_util::http::CheckpointStatus;
 use tokio::time::{sleep, timeout};
@@ -16,7 +17,6 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::checkpoint::archive::Archive;
-use crate::checkpoint::directory::Directory;
 use crate::checkpoint::plan::{Plan, Planner};
 use crate::checkpoint::scan::ScanError;
 use crate::checkpoint::{Checkpoint, PartRequest, PublishBody, PublishRequest, VERSION, now_ms};

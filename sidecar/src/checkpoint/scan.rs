@@ -12,20 +12,13 @@ use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use sidecar_data::volume::files::{leads_down, read};
+use sidecar_data::volume::{PATIENCE, QUIET, sqlite};
 use sidecar_data::{
     Area, Class, PatternError, ReadError, Reason, SQLITE_SUFFIXES, Selection, Skipped, database_file, format_size, open,
 };
 
-use super::archive::{Content, Entry, Files, leads_down};
-use super::files::read;
-use super::sqlite;
-
-/// How long the files must remain unchanged for a copy to count as consistent. This delays a pod's final checkpoint,
-/// and therefore every planned move to another replica.
-pub(super) const QUIET: Duration = Duration::from_millis(200);
-
-/// Maximum time to wait for the validator to pause its writes, so that a consistent copy can be taken.
-pub(super) const PATIENCE: Duration = Duration::from_secs(5);
+use super::archive::{Content, Entry, Files};
 
 /// The shorter wait that applies once `state.path` has stopped changing. Other data that still changes is then skipped.
 const SHORT_PATIENCE: Duration = Duration::from_secs(2);

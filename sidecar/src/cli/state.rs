@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use sidecar_client::{Address, Client};
+use sidecar_data::volume::directory::Directory;
 use sidecar_data::{Exclusions, Settings};
 use sidecar_util::escape;
 
 use crate::args::DEFAULTS;
-use crate::checkpoint::directory::Directory;
 use crate::telemetry::{self, LogFormat};
 
 /// Timeout for each request to the sidecar. It is longer than the sidecar's own timeout for the Raft group.

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use sidecar_client::{Client, ClientError, encode};
+use sidecar_data::volume::directory::Directory;
+use sidecar_data::volume::takeovers;
 use sidecar_data::{Area, Settings};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -11,8 +13,7 @@ use tracing::{info, warn};
 use super::StateArgs;
 use crate::checkpoint::apply::apply;
 use crate::checkpoint::archive::{append_part, decode};
-use crate::checkpoint::directory::Directory;
-use crate::checkpoint::{Checkpoint, NewestCheckpointBody, now_ms, takeovers};
+use crate::checkpoint::{Checkpoint, NewestCheckpointBody, now_ms};
 use crate::signals::stop_token;
 
 /// Maximum time to wait for the sidecar, which starts just before this command.

@@ -2,10 +2,10 @@
 
 use anyhow::Context as _;
 use clap::Args;
+use sidecar_data::volume::sets::Sets;
 use sidecar_util::escape;
 
 use super::VolumeArgs;
-use crate::checkpoint::sets::Sets;
 use crate::cli::client::show;
 
 /// Flags of `state restore-set`.

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
+use sidecar_data::volume::sets::{ASIDE, COPY, Sets};
 use sidecar_data::{Settings, describe, format_size};
 
 use super::VolumeArgs;
-use crate::checkpoint::sets::{ASIDE, COPY, Sets};
 use crate::cli::client::show;
 
 /// The path at which the operator mounts the saved file sets in the user's containers.

@@ -7,14 +7,14 @@ use std::os::fd::AsFd as _;
 
 use anyhow::{Context as _, bail, ensure};
 use clap::{Args, value_parser};
+use sidecar_data::volume::export::{self, Extent};
+use sidecar_data::volume::staging::Staging;
+use sidecar_data::volume::{takeovers, tarball};
 use sidecar_data::{Area, Reason};
 use sidecar_util::escape;
 
 use super::VolumeArgs;
-use crate::checkpoint::export::{self, Extent};
 use crate::checkpoint::scan::ScanError;
-use crate::checkpoint::staging::Staging;
-use crate::checkpoint::{takeovers, tarball};
 
 /// Flags of both commands.
 #[derive(Debug, Args)]

@@ -13,19 +13,19 @@ use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 use flate2::CrcReader;
-use sidecar_data::{
-    Area, Class, Database, Entry, ExportReport, Need, PACKAGES, Reason, Scope, Selection, Size, Skipped, Tree,
-    database_file, format_size,
-};
 use tempfile::SpooledTempFile;
 
 use super::busy::{BusyFile, Stamp, text_checksum};
 use super::description::NEVER_COPIED;
 use super::directory::Directory;
-use super::scan::{PATIENCE, QUIET};
 use super::staging::{Attributes, Item};
 use super::tarball::Writer;
+use super::{PATIENCE, QUIET};
 use super::{packages, sqlite, takeovers};
+use crate::{
+    Area, Class, Database, Entry, ExportReport, Need, PACKAGES, Reason, Scope, Selection, Size, Skipped, Tree,
+    database_file, format_size,
+};
 
 /// Minimum number of repeated passes while files keep changing. One pass over many files can outlast [`PATIENCE`].
 const PASSES_MIN: u32 = 4;
@@ -42,11 +42,14 @@ const OPEN_FILES_MAX: usize = 256;
 
 /// Selects how much of the validator's data an archive contains.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Extent {
+pub enum Extent {
     /// All of `state.path` except logs, and as much other data as fits into this many bytes.
     Limited(u64),
     /// All data except wallets. The files of a database server are only included if `is_stopped` is true.
-    All { is_stopped: bool },
+    All {
+        /// Whether no process is using the directory.
+        is_stopped: bool,
+    },
 }
 
 impl Extent {
@@ -63,7 +66,8 @@ impl Extent {
     }
 }
 
-pub(crate) fn export(
+/// Writes an archive of the directory to `output`.
+pub fn export(
     directory: &Directory,
     exclude: &[String],
     extent: Extent,

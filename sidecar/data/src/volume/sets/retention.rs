@@ -8,16 +8,16 @@ use std::fs;
 use std::io;
 
 use jiff::Timestamp;
-use sidecar_data::{
-    Area, Class, Entry, Need, ReadError, Reason, Scope, Selection, SetSummary, Size, Skipped, Tree, database_file,
-};
 use sidecar_util::rename_durably;
 
 use super::skipped::is_in_cache;
 use super::{ASIDE, BEFORE_RESTORE, COPY, SETS, Sets};
-use crate::checkpoint::description::{CORE_AREAS, Description, NEVER_COPIED};
-use crate::checkpoint::directory::{Directory, PREVIOUS};
-use crate::checkpoint::files::{discard, exists, is_directory, is_foreign};
+use crate::volume::description::{CORE_AREAS, Description, NEVER_COPIED};
+use crate::volume::directory::{Directory, PREVIOUS};
+use crate::volume::files::{discard, exists, is_directory, is_foreign};
+use crate::{
+    Area, Class, Entry, Need, ReadError, Reason, Scope, Selection, SetSummary, Size, Skipped, Tree, database_file,
+};
 
 /// Maximum size of a new file set, because the validator is down while it is copied. The byte limit also applies to the
 /// total of all earlier sets, which have a time in their name.
@@ -54,7 +54,7 @@ impl Sets {
     }
 
     /// All sets, the oldest first.
-    pub(crate) fn list(&self) -> Vec<SetSummary> {
+    pub fn list(&self) -> Vec<SetSummary> {
         summarize(self.all().into_iter())
     }
 
@@ -82,7 +82,7 @@ impl Sets {
     }
 
     /// Deletes earlier sets, which have a time in their name, until their number and total size are within the limits.
-    pub(crate) fn trim(&self) {
+    pub fn trim(&self) {
         let (mut count, mut bytes) = (0, 0);
         for set in self.earlier().into_iter().rev() {
             if count < EARLIER_SETS_MAX && bytes + set.bytes <= LIMIT.bytes {

@@ -17,7 +17,6 @@ use anyhow::Context as _;
 use rustix::fs::{Mode, OFlags, mkdirat, openat, renameat};
 use rustix::io::Errno;
 use serde_json::{Value, json};
-use sidecar_data::{Area, INTERNAL as OWN, Scope, Selection, Tree, open};
 use sidecar_util::{check_version, rename_durably};
 
 use super::description::{Description, NEVER_COPIED};
@@ -26,6 +25,7 @@ use super::files::{discard, is_directory, read, remove};
 use super::now_ms;
 use super::sets::Sets;
 use super::staging::Staging;
+use crate::{Area, INTERNAL as OWN, Scope, Selection, Tree, open};
 
 /// Name of the directory that keeps the old files after the data directory's content has been replaced.
 pub(super) const PREVIOUS: &str = "previous";
@@ -38,8 +38,9 @@ const RUN_BYTES_MAX: u64 = 4096;
 
 /// The data directory of the validator or miner.
 #[derive(Debug, Clone)]
-pub(crate) struct Directory {
-    pub(crate) root: PathBuf,
+pub struct Directory {
+    /// The mount point of the volume.
+    pub root: PathBuf,
 }
 
 impl Directory {
@@ -52,7 +53,7 @@ impl Directory {
     ///
     /// # Errors
     /// The directory cannot be read, or a newer release has written the file.
-    pub(crate) fn run(&self) -> anyhow::Result<Option<u64>> {
+    pub fn run(&self) -> anyhow::Result<Option<u64>> {
         let path = self.own(RUN_FILE);
         let content = || {
             let Some(own) = open(&File::open(&self.root)?, OWN)? else { return Ok(None) };
@@ -65,7 +66,7 @@ impl Directory {
     }
 
     /// Records which run (start of the validator) writes the directory. Does not follow symlinks.
-    pub(crate) fn set_run(&self, run: u64) -> io::Result<()> {
+    pub fn set_run(&self, run: u64) -> io::Result<()> {
         let root = File::open(&self.root)?;
         match mkdirat(&root, OWN, Mode::from_raw_mode(0o777)) {
             Err(Errno::EXIST) => {}
@@ -83,15 +84,17 @@ impl Directory {
 
     /// Returns the run number for restored files. With a lower number, `state restore` would prefer the last checkpoint
     /// to those files.
-    pub(crate) fn next_run(&self) -> anyhow::Result<u64> {
+    pub fn next_run(&self) -> anyhow::Result<u64> {
         Ok(now_ms().max(self.run()?.unwrap_or_default().saturating_add(1)))
     }
 
-    pub(crate) fn unwritable(&self) -> String {
+    /// Returns the error message for a failed write.
+    pub fn unwritable(&self) -> String {
         format!("cannot write to `{}`: check its owner and its free space", self.root.display())
     }
 
-    pub(crate) fn has_data(&self, areas: &[Area]) -> bool {
+    /// Returns whether one of `areas` contains data.
+    pub fn has_data(&self, areas: &[Area]) -> bool {
         let scope = Scope { has_whole_state: true, ..Scope::new(areas.into(), &NEVER_COPIED, &[]) };
         Selection::new(&Tree::volume(&self.root), scope).is_ok_and(|selection| selection.has_data())
     }
@@ -102,7 +105,7 @@ impl Directory {
 
     /// Replaces the validator's files with those that `fill` writes, within the scope that `fill` returns. The
     /// validator must not be running. `revision` is the revision that wrote the current files.
-    pub(crate) fn replace(
+    pub fn replace(
         &self,
         revision: Option<&str>,
         fill: impl FnOnce(&mut Staging) -> anyhow::Result<Scope>,
@@ -136,7 +139,7 @@ impl Directory {
 
     /// Completes or discards an interrupted replacement of the directory's content, or an interrupted swap with a saved
     /// file set.
-    pub(crate) fn finish(&self) -> anyhow::Result<()> {
+    pub fn finish(&self) -> anyhow::Result<()> {
         if !is_directory(&self.root.join(OWN)) {
             return Ok(remove(&self.root.join(OWN))?);
         }
@@ -167,7 +170,7 @@ impl Directory {
 
     /// Removes `.mycelium-state`, unless it contains files of the user. A database server may refuse to start if its
     /// directory contains unknown entries.
-    pub(crate) fn remove_records(&self) {
+    pub fn remove_records(&self) {
         let _ = remove(&self.own(RUN_FILE)).and_then(|()| fs::remove_dir(self.root.join(OWN)));
     }
 }

@@ -17,9 +17,9 @@ use std::time::{Duration, Instant};
 
 use file_guard::{Lock, try_lock};
 use rustix::process::{Flock, FlockType, fcntl_getlk};
-use sidecar_data::{SQLITE_SUFFIXES, open};
 
 use super::files::read;
+use crate::{SQLITE_SUFFIXES, open};
 
 /// The bytes that every `SQLite` database file starts with.
 const MAGIC: &[u8] = b"SQLite format 3\0";
@@ -55,17 +55,19 @@ const LOCK_TIME_MAX: Duration = Duration::from_secs(2);
 /// The name, metadata and content of each copied file of a database.
 type Files<T> = Vec<(OsString, Metadata, T)>;
 
-pub(super) fn is_database(file: &File) -> io::Result<bool> {
+/// Returns whether a file is an SQLite database.
+pub fn is_database(file: &File) -> io::Result<bool> {
     Ok(read(file, MAGIC.len() as u64)?.1 == MAGIC)
 }
 
-pub(super) fn with_ending(name: &OsStr, ending: &str) -> OsString {
+/// Appends a suffix to the name of a database.
+pub fn with_ending(name: &OsStr, ending: &str) -> OsString {
     [name, ending.as_ref()].into_iter().collect()
 }
 
 /// Copies a database with its journal or write-ahead log. Returns `None` if a writer prevents a consistent copy for too
 /// long. `load` copies a single file, and is given a deadline if the copy blocks writers.
-pub(super) fn copy<T>(
+pub fn copy<T>(
     directory: &File,
     name: &OsStr,
     load: impl Fn(&File, Option<Instant>) -> io::Result<T>,

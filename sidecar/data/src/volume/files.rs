@@ -3,17 +3,18 @@
 use std::fs::{self, File, Metadata, Permissions};
 use std::io::{self, ErrorKind, Read as _, Seek as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
-use std::path::Path;
+use std::path::{Component, Path};
 
 use rustix::fs::{Access, access};
-use sidecar_data::{Entry, Tree};
 use sidecar_util::rename_durably;
+
+use crate::{Entry, Tree};
 
 /// Maximum size of Mycelium's own metadata files, such as the description of a copy.
 pub(super) const RECORD_BYTES_MAX: u64 = 8 << 20;
 
 /// Returns a file's metadata and up to `bytes_max` bytes from its start. The metadata is read first.
-pub(super) fn read(mut file: &File, bytes_max: u64) -> io::Result<(Metadata, Vec<u8>)> {
+pub fn read(mut file: &File, bytes_max: u64) -> io::Result<(Metadata, Vec<u8>)> {
     let metadata = file.metadata()?;
     let mut bytes = Vec::with_capacity(usize::try_from(metadata.len().min(bytes_max)).unwrap_or_default());
     file.rewind()?;
@@ -35,6 +36,11 @@ pub(super) fn write_record(path: &Path, content: &[u8]) -> io::Result<()> {
     file.write_all(content)?;
     file.sync_all()?;
     rename_durably(&draft, path)
+}
+
+/// Returns whether a path is relative and contains no `..`, so that it stays below its starting directory.
+pub fn leads_down(path: &Path) -> bool {
+    path.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir))
 }
 
 pub(super) fn exists(path: &Path) -> bool {

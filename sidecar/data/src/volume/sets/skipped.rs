@@ -13,11 +13,11 @@ use std::path::Path;
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use sidecar_data::{Entry, Reason, SQLITE_SUFFIXES, Scope, Selection, Skipped, Tree, database_file};
 use sidecar_util::check_version;
 
-use crate::checkpoint::description::Description;
-use crate::checkpoint::files::{read_record, remove, write_record};
+use crate::volume::description::Description;
+use crate::volume::files::{read_record, remove, write_record};
+use crate::{Entry, Reason, SQLITE_SUFFIXES, Scope, Selection, Skipped, Tree, database_file};
 
 const VERSION: u32 = 1;
 const FILE: &str = "skipped.json";

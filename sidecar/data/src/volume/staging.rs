@@ -11,21 +11,26 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown, lchown, s
 use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{Timespec, Timestamps, futimens};
-use sidecar_data::{Entry, Layout};
 
 use super::files::{remove, sync};
+use crate::{Entry, Layout};
 
+/// The metadata that a copy preserves.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Attributes {
-    pub(super) mode: u32,
-    pub(super) uid: u32,
-    pub(super) gid: u32,
+pub struct Attributes {
+    /// The permission bits.
+    pub mode: u32,
+    /// The owner.
+    pub uid: u32,
+    /// The group.
+    pub gid: u32,
     /// Modification time, as seconds since 1970 and nanoseconds.
-    pub(super) modified: (i64, i64),
+    pub modified: (i64, i64),
 }
 
 impl Attributes {
-    pub(super) fn of(metadata: &Metadata) -> Self {
+    /// Returns the attributes of an existing file.
+    pub fn of(metadata: &Metadata) -> Self {
         let modified = (metadata.mtime(), metadata.mtime_nsec());
         Self { mode: metadata.mode() & 0o7777, uid: metadata.uid(), gid: metadata.gid(), modified }
     }
@@ -41,8 +46,10 @@ impl Attributes {
 }
 
 /// What to create at a path.
-pub(super) enum Item<R> {
+pub enum Item<R> {
+    /// A directory.
     Directory,
+    /// A regular file, with its content.
     File(R),
     /// A symlink, with its target path.
     Link(PathBuf),
@@ -50,7 +57,7 @@ pub(super) enum Item<R> {
 
 /// Writes entries into a new directory. The `Default` value is a dry run, which validates the paths and writes nothing.
 #[derive(Default)]
-pub(crate) struct Staging {
+pub struct Staging {
     root: Option<PathBuf>,
     /// The directories added so far. Their attributes are applied last, because creating a file changes its directory's
     /// modification time.
@@ -65,7 +72,7 @@ impl Staging {
     }
 
     /// Adds an entry at a relative path. As with tar, it replaces an earlier entry with that path.
-    pub(super) fn add(&mut self, path: &Path, attributes: Attributes, item: Item<impl Read>) -> io::Result<()> {
+    pub fn add(&mut self, path: &Path, attributes: Attributes, item: Item<impl Read>) -> io::Result<()> {
         let Some(parent) = path.parent() else { return self.check(path) };
         if matches!(item, Item::Directory) && self.directories.contains_key(path) {
             self.directories.insert(path.into(), Some(attributes));
@@ -102,7 +109,7 @@ impl Staging {
     }
 
     /// Copies an entry from another directory.
-    pub(super) fn copy(&mut self, entry: &Entry, layout: Layout) -> io::Result<()> {
+    pub fn copy(&mut self, entry: &Entry, layout: Layout) -> io::Result<()> {
         let item = match entry.metadata.file_type() {
             kind if kind.is_dir() => Item::Directory,
             kind if kind.is_symlink() => Item::Link(entry.link()?),
@@ -113,7 +120,7 @@ impl Staging {
     }
 
     /// Removes an entry that was added before, if there is one.
-    pub(super) fn remove(&mut self, path: &Path) -> io::Result<()> {
+    pub fn remove(&mut self, path: &Path) -> io::Result<()> {
         self.check(path)?;
         self.links.remove(path);
         if self.directories.contains_key(path) {

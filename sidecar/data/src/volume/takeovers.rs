@@ -7,11 +7,10 @@ use std::io;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use sidecar_data::{Entry, INTERNAL, Takeover, Tree};
 
-use super::archive::{Content, Snapshot};
 use super::files::{read_record, remove, write_record};
 use super::now_ms;
+use crate::{Entry, INTERNAL, Takeover, Tree};
 
 const FILE: &str = "from-checkpoint";
 const VERSION: u32 = 1;
@@ -25,7 +24,7 @@ struct Record {
 }
 
 /// Returns the takeovers of the volume at `root`, the oldest first.
-pub(super) fn read(root: &Path) -> Vec<Takeover> {
+pub fn read(root: &Path) -> Vec<Takeover> {
     let path = Path::new(INTERNAL).join(FILE);
     let Ok(Some(file)) = Entry::in_tree(&Tree::volume(root), &path) else { return Vec::new() };
     let json = read_record(root, &path).ok().flatten().unwrap_or_default();
@@ -36,33 +35,25 @@ pub(super) fn read(root: &Path) -> Vec<Takeover> {
     }
 }
 
-/// Records that the volume has received `snapshot`, which was saved at `saved_ms`. The validator must not be running.
-pub(super) fn record(root: &Path, snapshot: &Snapshot, saved_ms: u64) -> io::Result<()> {
-    let time_ms = now_ms();
-    // A checkpoint bears the time at which its scan began, and includes what was written during the scan.
-    let files = snapshot.files.entries.iter().filter(|entry| entry.content != Content::Directory);
-    let times = files.map(|entry| milliseconds(entry.modified)).filter(|modified| *modified <= time_ms);
-    let files_time_ms = times.fold(saved_ms, u64::max);
-    let missing = [&snapshot.files.scope.skipped[..], &snapshot.outdated].concat();
-
-    let mut takeovers = snapshot.takeovers.clone();
-    takeovers.push(Takeover { time_ms, files_time_ms, missing });
+/// Records the takeovers that the volume's files have passed through. The validator must not be running.
+pub fn record(root: &Path, mut takeovers: Vec<Takeover>) -> io::Result<()> {
     takeovers.drain(..takeovers.len().saturating_sub(TAKEOVERS_MAX));
     write_record(&root.join(INTERNAL).join(FILE), &serde_json::to_vec(&Record { version: VERSION, takeovers })?)
 }
 
 /// Records that the validator starts without files, so that backups keep an earlier archive.
-pub(crate) fn record_empty(root: &Path) -> io::Result<()> {
+pub fn record_empty(root: &Path) -> io::Result<()> {
     let takeovers = vec![Takeover { time_ms: now_ms(), files_time_ms: 0, missing: Vec::new() }];
     write_record(&root.join(INTERNAL).join(FILE), &serde_json::to_vec(&Record { version: VERSION, takeovers })?)
 }
 
 /// Forgets the takeovers, after the files have been replaced from an archive.
-pub(crate) fn forget(root: &Path) -> io::Result<()> {
+pub fn forget(root: &Path) -> io::Result<()> {
     remove(&root.join(INTERNAL).join(FILE))
 }
 
-fn milliseconds((seconds, nanoseconds): (i64, i64)) -> u64 {
+/// Converts a modification time to milliseconds since 1970.
+pub fn milliseconds((seconds, nanoseconds): (i64, i64)) -> u64 {
     u64::try_from(seconds.saturating_mul(1000).saturating_add(nanoseconds / 1_000_000)).unwrap_or_default()
 }
 

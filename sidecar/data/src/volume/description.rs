@@ -6,10 +6,10 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
-use sidecar_data::{Area, Class, INTERNAL, Layout, Scope, Tree};
 use sidecar_util::check_version;
 
 use super::files::{read_record, write_record};
+use crate::{Area, Class, INTERNAL, Layout, Scope, Tree};
 
 const VERSION: u32 = 2;
 const FILE: &str = "set.json";
@@ -20,15 +20,19 @@ pub(super) const NEVER_COPIED: [Class; 4] = [Class::Environment, Class::Cache, C
 /// areas.
 pub(super) const CORE_AREAS: [Area; 4] = [Area::State, Area::Checkout, Area::Replaced, Area::Bittensor];
 
+/// The content of `set.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Description {
+pub struct Description {
     version: u32,
-    pub(super) revision: Option<String>,
-    pub(crate) scope: Scope,
+    /// The commit or image that wrote the files.
+    pub revision: Option<String>,
+    /// The files that the set covers.
+    pub scope: Scope,
 }
 
 impl Description {
-    pub(super) fn new(revision: Option<&str>, scope: Scope) -> Self {
+    /// Describes a set in the current format.
+    pub fn new(revision: Option<&str>, scope: Scope) -> Self {
         Self { version: VERSION, revision: revision.map(String::from), scope }
     }
 
@@ -40,7 +44,8 @@ impl Description {
         }
     }
 
-    pub(super) fn read(set: &Tree) -> anyhow::Result<Self> {
+    /// Reads the description of a set, or returns the one that version 1 implies.
+    pub fn read(set: &Tree) -> anyhow::Result<Self> {
         let Some(json) = read_record(&set.root, Self::path(set.layout))? else {
             let scope = match set.layout {
                 Layout::Set => Scope::new(CORE_AREAS.into(), &NEVER_COPIED, &[".cache/".into()]),

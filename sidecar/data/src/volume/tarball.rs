@@ -16,13 +16,12 @@ use flate2::Compression;
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
 use serde::{Deserialize, Serialize};
-use sidecar_data::{Class, Exclusions, Layout, SOURCE, Scope, for_each_tar_entry, format_size};
 use sidecar_util::check_version;
 use tar::{EntryType, Header};
 
-use super::archive::leads_down;
-use super::files::RECORD_BYTES_MAX;
+use super::files::{RECORD_BYTES_MAX, leads_down};
 use super::staging::{Attributes, Item, Staging};
+use crate::{Class, Exclusions, Layout, SOURCE, Scope, for_each_tar_entry, format_size};
 
 const VERSION: u32 = 2;
 const MANIFEST: &str = ".mycelium-state/archive.json";
@@ -152,7 +151,7 @@ impl<W: Write> Writer<W> {
 ///
 /// # Errors
 /// The archive is damaged, too large or from a newer release, or an entry would be outside the directory.
-pub(crate) fn read(input: impl Read, bytes_max: Option<u64>, staging: &mut Staging) -> anyhow::Result<Scope> {
+pub fn read(input: impl Read, bytes_max: Option<u64>, staging: &mut Staging) -> anyhow::Result<Scope> {
     let (mut manifest, mut outward_link, mut has_files) = (None::<Manifest>, None, false);
     let (mut sizes, mut bytes) = (BTreeMap::new(), 0_u64);
     let mut rest = for_each_tar_entry(MultiGzDecoder::new(input), |found| {

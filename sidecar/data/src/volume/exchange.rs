@@ -7,10 +7,9 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use sidecar_data::{Area, Class, Entry, INTERNAL, Scope, Selection, Tree};
-
 use super::files::{exists, is_directory, is_foreign, rename, sync};
 use super::staging::Attributes;
+use crate::{Area, Class, Entry, INTERNAL, Scope, Selection, Tree};
 
 pub(super) struct Exchange {
     pub(super) volume: Tree,

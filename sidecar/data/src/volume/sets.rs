@@ -5,10 +5,10 @@
 //! | `copy` | The files from before the last update |
 //! | `aside` | The newer files that the last rollback replaced or copied |
 //! | `before-restore` | The files that were replaced when a set was last restored |
-//! | `NAME-TIME` | An earlier set with one of these names. [`retention`] decides how many are kept |
+//! | `NAME-TIME` | An earlier set with one of these names. `retention` decides how many are kept |
 //!
 //! A set contains a directory for each area, a [`Description`], and an `id` file, which prevents a rollback from
-//! restoring the copy of an earlier update. [`skipped`] watches the data that was too large for it. The names show how to resume an exchange after a crash:
+//! restoring the copy of an earlier update. `skipped` watches the data that was too large for it. The names show how to resume an exchange after a crash:
 //!
 //! | name | meaning | next step |
 //! |---|---|---|
@@ -25,17 +25,19 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use anyhow::{Context as _, ensure};
-use sidecar_data::{Area, Exclusions, Layout, Reason, SOURCE, Selection, Skipped, Tree, format_size};
 use sidecar_util::rename_durably;
 
 use super::description::Description;
 use super::exchange::{Exchange, provide};
 use super::files::{discard, exists, is_directory, read_record, remove, sync, write_record};
 use super::staging::Staging;
+use crate::{Area, Exclusions, Layout, Reason, SOURCE, Selection, Skipped, Tree, format_size};
 
-pub(crate) const COPY: &str = "copy";
-pub(crate) const ASIDE: &str = "aside";
-pub(crate) const BEFORE_RESTORE: &str = "before-restore";
+/// Name of the set with the files from before the last update.
+pub const COPY: &str = "copy";
+/// Name of the set with the newer files that the last rollback replaced or copied.
+pub const ASIDE: &str = "aside";
+const BEFORE_RESTORE: &str = "before-restore";
 const PARTIAL: &str = "partial";
 const ID: &str = "id";
 /// Name of an empty file set that is prepared inside `copy`. A rollback moves the newer files into it, and so needs no
@@ -50,8 +52,10 @@ const SETS: &str = ".mycelium-state/files-v1";
 const CLEANED: &str = ".mycelium-state/cleaned";
 
 /// The saved file sets on a validator's or miner's volume.
-pub(crate) struct Sets {
-    pub(crate) root: PathBuf,
+#[derive(Debug)]
+pub struct Sets {
+    /// The mount point of the volume.
+    pub root: PathBuf,
 }
 
 impl Sets {
@@ -59,7 +63,8 @@ impl Sets {
         self.root.join(SETS).join(name)
     }
 
-    pub(super) fn tree(&self, set: &str) -> Tree {
+    /// Returns the directory of a set.
+    pub fn tree(&self, set: &str) -> Tree {
         Tree::set(self.own(set))
     }
 
@@ -68,7 +73,7 @@ impl Sets {
     }
 
     /// Creates the directory that contains the saved file sets.
-    pub(crate) fn create(&self) -> io::Result<()> {
+    pub fn create(&self) -> io::Result<()> {
         let directory = self.root.join(SETS);
         if !is_directory(&directory) {
             remove(&directory)?;
@@ -76,27 +81,29 @@ impl Sets {
         fs::create_dir_all(directory)
     }
 
-    pub(crate) fn has(&self, set: &str, id: &str) -> bool {
+    /// Returns whether `set` exists and belongs to the update `id`.
+    pub fn has(&self, set: &str, id: &str) -> bool {
         self.contains(Path::new(SETS).join(set).join(ID), id)
     }
 
     /// Keeps a set for manual recovery, but removes its id so that it is never restored automatically.
-    pub(crate) fn retire(&self, set: &str) -> io::Result<()> {
+    pub fn retire(&self, set: &str) -> io::Result<()> {
         if is_directory(&self.own(set)) { remove(&self.own(set).join(ID)) } else { Ok(()) }
     }
 
     /// Returns whether the code of the update `id` has already run without a copy of the earlier files being saved.
-    pub(crate) fn has_missed_copy(&self, id: &str) -> bool {
+    pub fn has_missed_copy(&self, id: &str) -> bool {
         self.contains(Path::new(SETS).join(NO_COPY), id)
     }
 
-    pub(crate) fn record_missed_copy(&self, id: &str) -> io::Result<()> {
+    /// Records that the code of the update `id` runs without a copy of the earlier files.
+    pub fn record_missed_copy(&self, id: &str) -> io::Result<()> {
         write_record(&self.own(NO_COPY), id.as_bytes())
     }
 
     /// Saves a copy of the validator's files as the set named `set`. Returns the copy's size, and the data that was
     /// skipped.
-    pub(crate) fn copy(
+    pub fn copy(
         &self,
         set: &str,
         id: &str,
@@ -115,12 +122,12 @@ impl Sets {
 
     /// Returns the data that was too large for `set`, and has changed since. Restoring the set would mix it with older
     /// files.
-    pub(crate) fn changed_beside(&self, set: &str) -> anyhow::Result<Vec<Skipped>> {
+    pub fn changed_beside(&self, set: &str) -> anyhow::Result<Vec<Skipped>> {
         skipped::changed(&Tree::volume(&self.root), &self.tree(set))
     }
 
     /// Saves the files that `fill` provides as a set.
-    pub(super) fn save(
+    pub fn save(
         &self,
         set: &str,
         id: &str,
@@ -151,7 +158,7 @@ impl Sets {
 
     /// Prepares to restore the set `from` by creating the empty set that will receive the current files. `revision` is
     /// the revision that writes the current files.
-    pub(crate) fn prepare_exchange(&self, from: &str, id: &str, revision: Option<&str>) -> anyhow::Result<()> {
+    pub fn prepare_exchange(&self, from: &str, id: &str, revision: Option<&str>) -> anyhow::Result<()> {
         let (scope, spare) = (Description::read(&self.tree(from))?.scope, Tree::set(self.own(from).join(SPARE)));
         Exclusions::new(&scope.exclude)?;
         if !is_directory(&spare.root) {
@@ -168,7 +175,7 @@ impl Sets {
 
     /// Commits to a swap in which the validator receives the set `from`, and its current files become the set `to`.
     /// [`Self::finish`] moves the files.
-    pub(crate) fn begin_exchange(&self, from: &str, to: &str, id: &str, revision: Option<&str>) -> anyhow::Result<()> {
+    pub fn begin_exchange(&self, from: &str, to: &str, id: &str, revision: Option<&str>) -> anyhow::Result<()> {
         Exclusions::new(&Description::read(&self.tree(from))?.scope.exclude)?;
         let (spare, leaving) = (format!("{from}/{SPARE}"), self.own(&format!("{to}.new")));
         if !self.has(&spare, id) {
@@ -177,7 +184,7 @@ impl Sets {
         self.shelve(to)?;
         rename_durably(&self.own(&spare), &leaving)?;
         // A set's timestamp is the modification time of its `set.json`.
-        if let Ok(Some(file)) = sidecar_data::open(&File::open(&leaving)?, Description::path(Layout::Set)) {
+        if let Ok(Some(file)) = crate::open(&File::open(&leaving)?, Description::path(Layout::Set)) {
             let _ = file.set_modified(SystemTime::now());
         }
         Ok(rename_durably(&self.own(from), &self.own("whole"))?)
@@ -191,7 +198,7 @@ impl Sets {
 
     /// Completes a pending swap with a saved set, and removes incomplete sets. If the validator's files cannot be moved
     /// out, leaves them in place and returns the cause.
-    pub(crate) fn finish(&self) -> anyhow::Result<Option<anyhow::Error>> {
+    pub fn finish(&self) -> anyhow::Result<Option<anyhow::Error>> {
         if !is_directory(&self.root.join(SETS)) {
             return Ok(None);
         }
@@ -224,7 +231,7 @@ impl Sets {
 
     /// Returns the files of the saved set `name`. Fails if the set does not exist, or if the volume has no room to
     /// restore it.
-    pub(crate) fn select(&self, name: &str) -> anyhow::Result<Selection> {
+    pub fn select(&self, name: &str) -> anyhow::Result<Selection> {
         let mut saved = self.all();
         let set = saved.remove(name).with_context(|| {
             let names = saved.into_keys().collect::<Vec<_>>().join(", ");
@@ -241,8 +248,8 @@ impl Sets {
     }
 
     /// Restores a saved set by copying it, because the rollback of an ongoing update may still need the original. The
-    /// validator's current files become the set [`BEFORE_RESTORE`].
-    pub(crate) fn restore(&self, set: &Selection, revision: Option<&str>) -> anyhow::Result<()> {
+    /// validator's current files become the set `before-restore`.
+    pub fn restore(&self, set: &Selection, revision: Option<&str>) -> anyhow::Result<()> {
         self.create()?;
         self.stage("", &Description::new(None, set.scope().clone()), |staging| copy_all(set, staging))?;
         self.begin_exchange(PARTIAL, BEFORE_RESTORE, "", revision)?;
@@ -253,7 +260,7 @@ impl Sets {
 
     /// Moves all files of `spec.source` to the directory `name`, beside the saved sets. Repeating the call with the
     /// same name does nothing.
-    pub(crate) fn put_source_aside(&self, name: &str) -> io::Result<()> {
+    pub fn put_source_aside(&self, name: &str) -> io::Result<()> {
         if self.contains(CLEANED, name) {
             return Ok(());
         }

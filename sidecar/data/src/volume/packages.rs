@@ -3,10 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use sidecar_data::{Area, PACKAGES, Tree};
-
 use super::files::read_record;
 use super::staging::Attributes;
+use crate::{Area, PACKAGES, Tree};
 
 const ENVIRONMENT: &str = "/code/subnet/.venv";
 /// Name of the file that marks a virtual environment as complete. The installer writes `COMMIT-HASH` to it.
