@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 RELEASE = "187c083b"
-PROGRAMS = ["mycelium-operator", "mycelium-sidecar"]
+PROGRAMS = ["kubectl-mycelium", "mycelium-operator", "mycelium-sidecar"]
 ROOT = Path(__file__).resolve().parents[2]
 BUILT = Path(os.environ["MYCELIUM_SIDECAR"]).parent
 DEADLINE_S = 600
@@ -66,7 +66,7 @@ def until(what: str, probe: Callable[[], bool]) -> None:
 
 @pytest.fixture(scope="module")
 def earlier() -> Path:
-    """The source of the release, with its operator and sidecar. The chain and the Python package are today's."""
+    """The source of the release, with its programs. The chain and the Python package are today's."""
     source = BUILT.parent / RELEASE
     programs = source / "target/debug"
     if not all((programs / name).exists() for name in PROGRAMS):
@@ -165,9 +165,9 @@ def revisions(history: list[dict[str, Any]]) -> set[tuple[int, str, str]]:
     return {(one["revision"], str(one["images"]), one["result"]) for one in history}
 
 
-def in_program(code: str) -> str:
-    """The output of Python code in the validator's container."""
-    return cluster("kubectl", "exec", "validator-first", "--container=main", "--", "python3", "-c", code).strip()
+def in_program(code: str, name: str = "first") -> str:
+    """The output of Python code in a validator's container."""
+    return cluster("kubectl", "exec", f"validator-{name}", "--container=main", "--", "python3", "-c", code).strip()
 
 
 def has_set_weights_with(digest: str) -> bool:
@@ -223,9 +223,9 @@ def test_validator_keeps_its_pod_scores_and_history_and_takes_an_update(
     assert revisions(status()["history"]) > revisions(kept)
 
 
-def containers() -> dict[str, object]:
+def containers() -> dict[str, tuple[str, str | None, int]]:
     """Pod, process and restart count of each container of the subnets' code, by its name and its pod's name."""
-    found: dict[str, object] = {}
+    found = {}
     for one in json.loads(cluster("kubectl", "get", "pods", "--output=json"))["items"]:
         for container in one["status"].get("containerStatuses", []):
             life = (one["metadata"]["uid"], container.get("containerID"), container["restartCount"])
@@ -282,3 +282,123 @@ def test_fleet_of_the_last_release_gets_new_defaults_only_with_its_next_pods(ear
     in_program(f"import pathlib; [file.write_text('7') for file in {files}]")
     replace_pod()
     assert in_program(f"import pathlib; print(*[file.read_text() for file in {files}])") == "7 7"
+
+
+def plugin_environment() -> dict[str, str]:
+    """The environment in which a plugin finds the cluster and its kubectl."""
+    path = f"{os.environ['MYCELIUM_HOME']}/bin:{os.environ['PATH']}"
+    return {"KUBECONFIG": cluster("kubeconfig").strip(), "PATH": path}
+
+
+def mycelium(programs: Path, *arguments: object) -> str:
+    """Run the plugin from a directory of programs."""
+    variables = [f"{name}={value}" for name, value in plugin_environment().items()]
+    return run("env", *variables, programs / "kubectl-mycelium", *arguments)
+
+
+def import_with_data(programs: Path, home: Path, name: str, network: str, secret: str) -> str:
+    """Import a Compose validator whose scores are in `home/data`, apply its manifest, and return the manifest."""
+    service = {
+        "image": "localhost/mycelium/example:dev",
+        "command": ["-c", VALIDATOR],
+        "volumes": ["./data:/scores"],
+        "stop_grace_period": "1s",
+    }
+    (home / "compose.json").write_text(json.dumps({"services": {"main": service}}))
+    (home / "data").mkdir(exist_ok=True)
+    (home / "data/scores").write_text("7")
+    flags = [f"--name={name}", f"--network={network}", f"--hotkey-secret={secret}", "--volume-size=256Mi"]
+    manifest = mycelium(programs, "import", home / "compose.json", "--role=validator", "--with-data", *flags)
+    cluster("kubectl", "apply", "--filename=-", text=manifest)
+    until("the waiting pod", lambda: "nodeName" in pod(name)["spec"])
+    return manifest
+
+
+def revert_migration(name: str) -> None:
+    """Send the patch with which the release's `adopt --back` suspends a validator."""
+    annotations = {"mycelium.network/migration-reverted": "true"}
+    patch = json.dumps({"metadata": {"annotations": annotations}, "spec": {"suspend": True}})
+    cluster("kubectl", "patch", "validator", name, "--type=merge", "--field-manager=mycelium-plugin", "--patch", patch)
+    cluster("kubectl", "wait", "--for=delete", f"pod/validator-{name}", f"--timeout={DEADLINE_S}s")
+
+
+def delete_with_volumes(name: str) -> None:
+    """Delete an imported validator and its data."""
+    claims = cluster("kubectl", "get", "persistentvolumeclaims", "--output=name").split()
+    cluster("kubectl", "delete", f"validator/{name}", *(claim for claim in claims if f"validator-{name}" in claim))
+
+
+def until_started(name: str, times: int) -> None:
+    """Wait until a validator runs on the copied scores, and has started exactly this often."""
+    code = "print(open('/scores/scores').read(), len(open('/scores/starts').read()))"
+    until(f"start {times} of {name}", lambda: in_program(code, name) == f"7 {times}")
+
+
+def holds(name: str) -> list[str]:
+    """The reasons of a validator's holds."""
+    return cluster("kubectl", "get", "validator", name, "--output=jsonpath={.status.holds[*].reason}").split()
+
+
+def hold_with_earlier_plugin(programs: Path, home: Path) -> str:
+    """Create one validator in each held state, and `first`, which runs. Return the manifest of `first`."""
+    manifests = {}
+    for name, netuid in (("first", 1), ("restored", 2), ("reverted", 3)):
+        network = "default" if netuid == 1 else name
+        if netuid != 1:
+            apply("Network", network, {"netuid": netuid, "allowPrivateAddresses": True})
+        manifests[name] = import_with_data(programs, home, name, network, "hotkey")
+        mycelium(programs, "copy", name, home / "data", "/scores")
+        mycelium(programs, "start", name)
+        until_started(name, 1)
+    mycelium(programs, "backup", "all", home / "backup")
+    delete_with_volumes("restored")
+    cluster("kubectl", "delete", "network", "restored")
+    mycelium(programs, "restore", "all", home / "backup", "restored", "--yes")
+    revert_migration("reverted")
+
+    keys = re.findall(r'{"accountId.*', (ROOT / "e2e/quickstart.yaml").read_text())
+    for name, key in (("waiting", keys[1]), ("copied", keys[2])):
+        cluster("kubectl", "create", "secret", "generic", name, f"--from-literal=hotkey={key}")
+        import_with_data(programs, home, name, "default", name)
+    mycelium(programs, "copy", "copied", home / "data", "/scores")
+    return manifests["first"]
+
+
+@pytest.mark.usefixtures("_empty_cluster")
+def test_validators_that_the_last_release_held_wait_for_their_commands(earlier: Path, tmp_path: Path) -> None:
+    earlier_tag = install(earlier, earlier / "target")
+    manifest = hold_with_earlier_plugin(earlier / "target/debug", tmp_path)
+    uid = pod("first")["metadata"]["uid"]
+    with pytest.raises(RuntimeError, match="kubectl mycelium install"):
+        mycelium(BUILT, "start", "copied")
+
+    install(ROOT, BUILT.parent)
+    expected = {
+        "first": [],
+        "waiting": ["WaitingForData"],
+        "copied": ["WaitingForData"],
+        "restored": ["RestoreUnconfirmed"],
+        "reverted": ["MigrationReverted"],
+    }
+    until("the holds", lambda: {name: holds(name) for name in expected} == expected)
+    until("the new sidecar", lambda: earlier_tag not in pod("first")["status"]["initContainerStatuses"][0]["image"])
+    for name, refusal in (("waiting", "no data was copied"), ("restored", "old server"), ("reverted", "old process")):
+        with pytest.raises(RuntimeError, match=refusal):
+            mycelium(BUILT, "start", name)
+    cluster("kubectl", "apply", "--filename=-", text=manifest)
+    assert {name: holds(name) for name in expected} == expected
+    assert [name for name, (_, process, _) in containers().items() if process] == ["validator-first/main"]
+
+    mycelium(BUILT, "copy", "waiting", tmp_path / "data", "/scores")
+    mycelium(BUILT, "start", "waiting")
+    mycelium(BUILT, "start", "copied")
+    mycelium(BUILT, "restore", "all", tmp_path / "backup", "restored", "--yes", "--old-server-is-off")
+    mycelium(BUILT, "start", "reverted", "--force")
+    for name, times in {"first": 1, "waiting": 1, "copied": 1, "restored": 2, "reverted": 2}.items():
+        until_started(name, times)
+        assert holds(name) == []
+    assert pod("first")["metadata"]["uid"] == uid
+
+    cluster("kubectl", "delete", "validator", "first")
+    cluster("kubectl", "apply", "--filename=-", text=manifest)
+    until_started("first", 2)
