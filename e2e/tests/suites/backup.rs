@@ -15,6 +15,8 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::{Value, json};
 
 use crate::failover::fleet::{CHECKOUT, CLUSTER};
+use crate::plugin::actions::holds::until_holds;
+use crate::plugin::actions::paused::Paused;
 use crate::plugin::actions::{self, succeeds, text};
 use crate::wallet::repository::{self, create_login, push};
 use crate::wallet::subnet::{Chain, PATIENCE, Subnet, image};
@@ -100,12 +102,12 @@ fn fails(subnet: &Subnet, args: &[&str], expected: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Sends a signal, as Ctrl-C does, when the command prints these words.
-fn interrupt(subnet: &Subnet, args: &[&str], words: &str, signal: Signal) -> Result<()> {
+/// Presses Ctrl-C when the command prints these words.
+fn interrupt(subnet: &Subnet, args: &[&str], words: &str) -> Result<()> {
     let mut child = mycelium(&subnet.world, subnet.name(), args)?.process_group(0).stderr(Stdio::piped()).spawn()?;
     let mut lines = BufReader::new(child.stderr.take().context("no output")?).lines().map_while(Result::ok);
     ensure!(lines.any(|line| line.contains(words)), "{args:?} has not printed `{words}`");
-    kill_process_group(Pid::from_child(&child), signal)?;
+    kill_process_group(Pid::from_child(&child), Signal::INT)?;
     ensure!(!child.wait()?.success());
     Ok(())
 }
@@ -179,31 +181,14 @@ fn back_up_with_host_path(subnet: &Subnet, directory: &str) -> Result<()> {
     set_template(&original).map(drop)
 }
 
-/// Stops the validator while a backup has suspended it. The backup must not start it again.
+/// Stops the validator while a backup holds it. The backup must not start it again.
 fn stop_during_backup(subnet: &Subnet, backup: &[&str]) -> Result<()> {
-    let mut child = mycelium(&subnet.world, subnet.name(), backup)?.stderr(Stdio::piped()).spawn()?;
-    let mut lines = BufReader::new(child.stderr.take().context("no output")?).lines().map_while(Result::ok);
-    ensure!(lines.any(|line| line.contains("the pod is stopping")), "the backup has not suspended the validator");
-    succeeds(subnet, &["stop", NODES[1], "--wait=false"])?;
-    let rest: Vec<String> = lines.collect();
-    ensure!(child.wait()?.success() && rest.iter().any(|line| line.contains("stays suspended")), "{rest:?}");
+    let paused = Paused::start(subnet, "validator-second", backup)?;
+    succeeds(subnet, &["stop", NODES[1]])?;
+    paused.finish()?;
+    until_holds(subnet, NODES[1], &[])?;
     ensure!(subnet.get(NODES[1])?["spec"]["suspend"] == true, "the backup has started a stopped validator");
     succeeds(subnet, &["start", NODES[1]])?;
-    sql(subnet, "SELECT 1").map(drop)
-}
-
-/// Leaves the annotation of a backup that lost power on a running validator and on a miner that the user has suspended.
-/// The next backup must resume only the validator.
-fn back_up_after_power_failure(subnet: &Subnet, backup: &[&str]) -> Result<()> {
-    let annotations = json!({ "mycelium.network/stopped-for-backup": "2027-01-01T00:00:00Z" });
-    let patch =
-        format!("--patch={}", json!({ "metadata": { "annotations": annotations }, "spec": { "suspend": true } }));
-    for node in [NODES[1], NODES[3]] {
-        subnet.run(&["patch", node, "--type=merge", "--field-manager=mycelium-plugin", &patch])?;
-    }
-    interrupt(subnet, backup, "miner/miner: sav", Signal::INT)?;
-    ensure!(subnet.get(NODES[1])?["spec"]["suspend"] != true, "the validator was not resumed");
-    ensure!(subnet.get(NODES[3])?["spec"]["suspend"] == true, "the backup has started a miner that it had not stopped");
     sql(subnet, "SELECT 1").map(drop)
 }
 
@@ -211,17 +196,7 @@ fn back_up(subnet: &Subnet, directory: &str) -> Result<()> {
     let uid = || anyhow::Ok(subnet.get("pod/validator-validator")?["metadata"]["uid"].take());
     let (before, stopping) = (uid()?, ["backup", "all", directory, "--stop"]);
     fails(subnet, &stopping[..3], &["`pgdata`", "a running database", "--stop", "validator/validator: saved"])?;
-    interrupt(subnet, &stopping, "the pod is stopping", Signal::INT)?;
-    ensure!(subnet.get(NODES[1])?["spec"]["suspend"] != true, "Ctrl-C has left the validator suspended");
-    sql(subnet, "SELECT 1")?;
-    interrupt(subnet, &stopping, "the pod is stopping", Signal::KILL)?;
-    wait_until(PATIENCE, "the validator to resume after SIGKILL", || {
-        ensure!(subnet.get(NODES[1])?["spec"]["suspend"] != true);
-        Ok(())
-    })?;
-    sql(subnet, "SELECT 1")?;
     stop_during_backup(subnet, &stopping)?;
-    back_up_after_power_failure(subnet, &stopping)?;
     back_up_with_host_path(subnet, directory)?;
     let summary = succeeds(subnet, &stopping)?;
     ensure!(summary.contains(&subnet.hotkey("second")?) && summary.contains("no registry") && uid()? == before);
@@ -279,13 +254,14 @@ fn restore(subnet: &Subnet, directory: &str, wallets: &Path) -> Result<()> {
     let flags = ["restore", "all", directory, "--wallets", text(wallets)?, "--yes", "--old-server-is-off"];
     let practice = &flags[..6];
     fails(subnet, &flags[..5], &["MISSING", "nothing was changed"])?;
-    interrupt(subnet, practice, "waiting:", Signal::INT)?;
+    interrupt(subnet, practice, "waiting:")?;
     fails(subnet, practice, &["cannot start without the hotkey", "postgres", "is not available", "data is restored"])?;
 
     image("postgres")?;
     write_wallets(subnet, wallets, &["validator", "second", "miner", "miner-off"])?;
     succeeds(subnet, practice)?;
     for node in NODES {
+        until_holds(subnet, node, &["RestoreUnconfirmed"])?;
         ensure!(subnet.get(node)?["spec"]["suspend"] == true, "a practice restore has started {node}");
     }
     fails(subnet, &["start", NODES[1]], &["--old-server-is-off"])?;

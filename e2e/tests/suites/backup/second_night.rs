@@ -14,6 +14,7 @@ use e2e::image::EXAMPLE;
 use serde_json::{Value, json};
 
 use super::{CLUSTER, claim, fails, python, replace_cluster, use_chain_by_name, write_wallets};
+use crate::plugin::actions::holds::until_holds;
 use crate::plugin::actions::{self, succeeds, text};
 use crate::wallet::subnet::Subnet;
 use crate::world::mycelium;
@@ -171,7 +172,8 @@ fn restore(home: &Home) -> Result<()> {
     let expected = ["validator/validator: running", &format!("docker save {LOCAL_IMAGE}"), "its PVC was replaced"];
     ensure!(!has_succeeded && expected.iter().all(|words| output.contains(words)));
     for node in ["validator/second", "miner/miner"] {
-        ensure!(home.subnet.get(node)?["spec"]["suspend"] == true, "{node} was started");
+        until_holds(home.subnet, node, &["Restoring"])?;
+        ensure!(home.subnet.get(&format!("pod/{}", node.replace('/', "-"))).is_err(), "{node} was started");
     }
     home.run(
         output.lines().find(|line| line.trim().starts_with("kubectl patch")).context("no fix for the placement")?,

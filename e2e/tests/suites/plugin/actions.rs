@@ -1,6 +1,8 @@
 //! Tests the commands that change a validator or miner, or copy its data. Each test has its own subnet.
 
+pub(crate) mod holds;
 mod long;
+pub(crate) mod paused;
 mod report;
 
 use std::os::unix::fs::PermissionsExt as _;
@@ -109,9 +111,13 @@ fn start_resumes_only_what_stop_has_suspended() -> Result<()> {
     ensure!(succeeds(&subnet, &["start", "validator"])? == "validator/validator started\n");
     ensure!(python(&subnet, "print(open('/data/scores').read())")? == "kept");
 
-    // The annotation of `stop` is still there, but the last suspension is somebody else's.
+    // `stop` has suspended it before, but the last suspension is somebody else's.
     succeeds(&subnet, &["stop", "validator", "--wait=false"])?;
     set_suspend(false)?;
+    wait_until(PATIENCE, "the operator to remove the annotation of `stop`", || {
+        ensure!(subnet.get(VALIDATOR)?["metadata"]["annotations"]["mycelium.network/stopped"].is_null());
+        Ok(())
+    })?;
     set_suspend(true)?;
     ensure!(succeeds(&subnet, &["stop", "validator"])?.contains("already suspended"));
     fails(&subnet, &["start", "validator"], "another copy may be running")?;

@@ -153,7 +153,7 @@ fn restored_image(follower: &Follower) -> Result<()> {
     let directory = tempfile::tempdir()?;
     let path = crate::plugin::actions::text(directory.path())?;
     follower.plugin(&["backup", "all", path])?;
-    follower.plugin(&["restore", "all", path, "--replace", "--yes", "--old-server-is-off"])?;
+    follower.plugin(&["restore", "all", path, "--replace", "--yes"])?;
     follower.until_weights_of(&follower.digest)?;
     ensure!(follower.until_reason("UpdateFailed")?.contains("undone before the backup"));
     follower.until_weights_of(&follower.repository.release("1.0.0", &program("pass"))?).map(drop)

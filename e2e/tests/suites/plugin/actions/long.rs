@@ -85,6 +85,35 @@ fn update_is_approved_undone_and_tried_again() -> Result<()> {
 
 #[test]
 #[ignore = "needs a cluster"]
+fn validator_that_is_deleted_and_applied_again_keeps_its_revision_and_rollback() -> Result<()> {
+    let (registry, subnet) = (Registry::start(false)?, Subnet::start("reapply")?);
+    let repository = registry.repository(subnet.name(), &format!("localhost/{}:{}", EXAMPLE.0, EXAMPLE.1))?;
+    let first = repository.release("1.0.0", IDLES)?;
+    registry.create_login(&subnet.world.kubectl, subnet.name())?;
+    let container = json!({ "name": "main", "image": format!("{}:1.0.0", repository.name) });
+    let mut spec = spec();
+    spec["updates"] = json!({ "versions": "^1", "intervalSeconds": 10, "plainHttp": true });
+    spec["template"]["spec"] = json!({ "containers": [container], "imagePullSecrets": [{ "name": "login" }] });
+    deploy(&subnet, spec.clone())?;
+    until_proven(&subnet, &first)?;
+    let good = repository.release("1.1.0", &format!("{IDLES} # good"))?;
+    until_proven(&subnet, &good)?;
+    until_proven(&subnet, &repository.release("1.2.0", &format!("{IDLES} # bad"))?)?;
+    succeeds(&subnet, &["undo", "validator"])?;
+    until_reason(&subnet, "ImageCurrent", "UpdateFailed")?;
+
+    subnet.run(&["delete", VALIDATOR])?;
+    deploy(&subnet, spec)?;
+    until_reason(&subnet, "ImageCurrent", "UpdateFailed")?;
+    holds_for(std::time::Duration::from_secs(15), "the good image after the next check", || {
+        let image = pod(&subnet)?["status"]["containerStatuses"][0]["imageID"].to_string();
+        ensure!(image.contains(&good), "the pod runs {image}");
+        Ok(())
+    })
+}
+
+#[test]
+#[ignore = "needs a cluster"]
 fn sidecar_signs_again_after_the_acknowledgement() -> Result<()> {
     let subnet = Subnet::start("acknowledge")?;
     deploy(&subnet, spec())?;

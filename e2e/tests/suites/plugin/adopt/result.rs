@@ -157,3 +157,18 @@ fn halted_chain_pending_commit_and_lost_permit_delay_the_revert() -> Result<()> 
     ensure!(has_pod(&subnet)?, "the migration was reverted");
     Ok(())
 }
+
+#[test]
+#[ignore = "needs a cluster"]
+fn stop_during_a_migration_starts_neither_validator() -> Result<()> {
+    let (subnet, server) = start("adopt-stop", "touch silent")?;
+    let flags = "sn7 --yes --skip-check=doctor --copy .subnet";
+    let stop = format!("kubectl mycelium stop --namespace=$NAMESPACE {NODE}");
+    let output = server.interrupt_with(flags, "The pod is running", &stop)?;
+    ensure!(output.contains("was stopped during its migration"), "{output}");
+    ensure!(!has_pod(&subnet)? && server.run("pm2 jlist")? == "[]", "a validator runs");
+
+    succeeds(&subnet, &["start", NODE])?;
+    subnet.exec(POD, "sn7", &["rm", "silent"])?;
+    server.adopt("sn7", true, &["was migrated"])
+}

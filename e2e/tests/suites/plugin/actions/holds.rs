@@ -1,0 +1,118 @@
+//! Tests what happens when a backup or restore meets `stop`, is killed, or finds its Validator deleted.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, ensure};
+use e2e::wait::wait_until;
+
+use super::paused::Paused;
+use super::{POD, VALIDATOR, deploy, fails, pod, python, spec, succeeds, text};
+use crate::wallet::subnet::{PATIENCE, Subnet};
+
+/// Waits until the status lists exactly the holds with these reasons.
+pub(crate) fn until_holds(subnet: &Subnet, node: &str, reasons: &[&str]) -> Result<()> {
+    subnet.until_condition(node, "Held", if reasons.is_empty() { "False" } else { "True" })?;
+    wait_until(PATIENCE, &format!("{node} to have the holds {reasons:?}"), || {
+        let found = subnet.run(&["get", node, "--output=jsonpath={.status.holds[*].reason}"])?;
+        ensure!(found.split_whitespace().eq(reasons.iter().copied()), "it has [{found}]");
+        Ok(())
+    })
+}
+
+fn write_scores(subnet: &Subnet, scores: &str) -> Result<()> {
+    python(subnet, &format!("open('/data/scores', 'w').write('{scores}')")).map(drop)
+}
+
+fn scores(subnet: &Subnet) -> Result<String> {
+    wait_until(PATIENCE, "the scores", || python(subnet, "print(open('/data/scores').read())"))
+}
+
+/// Starts a validator with the scores `newer`, and returns an archive with its earlier scores `saved`.
+fn deploy_with_archive(subnet: &Subnet, directory: &Path) -> Result<PathBuf> {
+    let archive = directory.join("state.tar.gz");
+    deploy(subnet, spec())?;
+    write_scores(subnet, "saved")?;
+    succeeds(subnet, &["backup", "state", "validator", text(&archive)?])?;
+    write_scores(subnet, "newer")?;
+    Ok(archive)
+}
+
+#[test]
+#[ignore = "needs a cluster"]
+fn validator_that_is_stopped_during_a_restore_stays_stopped() -> Result<()> {
+    let (subnet, directory) = (&Subnet::start("restore-stop")?, tempfile::tempdir()?);
+    let archive = deploy_with_archive(subnet, directory.path())?;
+    let restore = Paused::start(subnet, POD, &["restore", "state", "validator", text(&archive)?, "--replace"])?;
+    succeeds(subnet, &["stop", "validator"])?;
+    restore.finish()?;
+
+    until_holds(subnet, VALIDATOR, &[])?;
+    ensure!(subnet.get(VALIDATOR)?["spec"]["suspend"] == true && pod(subnet).is_err(), "the restore has started it");
+    succeeds(subnet, &["start", "validator"])?;
+    ensure!(scores(subnet)? == "saved");
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs a cluster"]
+fn killed_restore_holds_the_validator_until_it_is_repeated() -> Result<()> {
+    let (subnet, directory) = (&Subnet::start("restore-killed")?, tempfile::tempdir()?);
+    let archive = deploy_with_archive(subnet, directory.path())?;
+    let restore = ["restore", "state", "validator", text(&archive)?, "--replace"];
+    Paused::start(subnet, POD, &restore)?.kill();
+    until_holds(subnet, VALIDATOR, &["Restoring"])?;
+    fails(subnet, &["start", "validator"], "--force")?;
+
+    subnet.run(&["delete", VALIDATOR, "--cascade=foreground"])?;
+    subnet.deploy("validator", spec())?;
+    until_holds(subnet, VALIDATOR, &["Restoring"])?;
+    ensure!(pod(subnet).is_err(), "the new Validator runs on half-restored data");
+
+    succeeds(subnet, &restore)?;
+    ensure!(scores(subnet)? == "saved");
+    until_holds(subnet, VALIDATOR, &[])
+}
+
+#[test]
+#[ignore = "needs a cluster"]
+fn killed_backup_ends_by_itself_and_no_copy_changes_the_spec() -> Result<()> {
+    let (subnet, directory) = (&Subnet::start("backup-killed")?, tempfile::tempdir()?);
+    let archive = deploy_with_archive(subnet, directory.path())?;
+    let generation = || anyhow::Ok(subnet.get(VALIDATOR)?["metadata"]["generation"].take());
+    let temporary_pods = || subnet.run(&["get", "pods", "--selector=mycelium.network/files-of", "--output=name"]);
+    let before = generation()?;
+    // A backup only stops a validator that seems to run a database server.
+    python(subnet, "import os; os.mkdir('/data/postgres'); open('/data/postgres/PG_VERSION', 'w').write('15')")?;
+    let destination = directory.path().join("backup");
+    let backup = ["backup", "all", text(&destination)?, "--stop"];
+
+    let paused = Paused::start(subnet, POD, &backup)?;
+    until_holds(subnet, VALIDATOR, &["BackingUp"])?;
+    ensure!(!temporary_pods()?.is_empty(), "the backup has no temporary pod");
+    paused.kill();
+    wait_until(PATIENCE, "the hold to expire", || pod(subnet))?;
+    ensure!(temporary_pods()?.is_empty(), "the validator has started beside the backup's pod");
+    subnet.until_condition(&format!("pod/{POD}"), "Ready", "True")?;
+
+    succeeds(subnet, &backup)?;
+    succeeds(subnet, &["restore", "state", "validator", text(&archive)?, "--replace"])?;
+    ensure!(scores(subnet)? == "saved");
+    ensure!(generation()? == before, "the spec was changed");
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs a cluster"]
+fn deleted_validator_returns_from_a_backup_with_its_newer_scores() -> Result<()> {
+    let (subnet, directory) = (&Subnet::start("recreate")?, tempfile::tempdir()?);
+    let backup = text(directory.path())?;
+    deploy(subnet, spec())?;
+    write_scores(subnet, "saved")?;
+    succeeds(subnet, &["backup", "all", backup])?;
+    write_scores(subnet, "newer")?;
+    subnet.run(&["delete", VALIDATOR])?;
+
+    ensure!(succeeds(subnet, &["restore", "all", backup, "--yes"])?.contains("recreate it, keep its volumes"));
+    ensure!(scores(subnet)? == "newer");
+    Ok(())
+}
