@@ -89,6 +89,27 @@ def test_bad_archives_change_nothing(volume: Path, tmp_path: Path) -> None:
     assert (shell(tmp_path, "find . | sort"), scores(volume)) == (files, ["own"] * 4)
 
 
+@pytest.mark.parametrize("line", ["import --replace", "restore-set --set=missing"])
+def test_exit_code_3_promises_complete_and_unchanged_files(volume: Path, line: str) -> None:
+    def exit_code() -> int:
+        return subprocess.run(command(volume, *line.split()), input=b"no archive", check=False).returncode
+
+    assert (exit_code(), scores(volume)) == (3, ["own"] * 4)
+    # An earlier import was killed during its exchange.
+    shell(volume, "mkdir .mycelium-state/whole; echo earlier >.mycelium-state/whole/scores")
+    assert (exit_code(), scores(volume)[0]) == (1, "earlier")
+
+
+def test_template_volume_records_its_origin_without_a_new_entry(tmp_path: Path) -> None:
+    volume = tmp_path / "database"
+    state(volume, "export", "--all")
+    assert list(volume.iterdir()) == []
+    state(volume, "import", "--all", "--template-volume", stdin=archive(("table", "rows")))
+    report = json.loads(state(volume, "export", "--all", "--report").stderr)
+    assert report["origin"]["source"] == "archive"
+    assert list(volume.iterdir()) == [volume / "table"]
+
+
 def test_file_names_cannot_control_the_terminal(volume: Path) -> None:
     name, escaped = "a\x1b[2J\x9b\nerror: b", r"a\u{1b}[2J\u{9b}\nerror: b"
     with pytest.raises(RuntimeError, match=re.escape(r"../\u{1b}[2J\nerror: b")):

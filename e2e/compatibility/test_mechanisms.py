@@ -51,7 +51,7 @@ OTHERS = {
 # A cluster with one pod that waits for its data. `exec` runs the real sidecar.
 KUBECTL = """#!/bin/sh
 case "$*" in
-  *exec*) exec "$MYCELIUM_SIDECAR" state unpack --dir=mounts ;;
+  *exec*) exec "$MYCELIUM_SIDECAR" state import --merge --dir=mounts ;;
   *"get configmap"*) ;;
   *get*"pod mycelium-files"*) echo '{"apiVersion": "v1", "kind": "Pod", "status": {"containerStatuses": []}}' ;;
   *get*) cat objects.json ;;
@@ -191,7 +191,7 @@ def migration(lab: Lab) -> str:
 def reverted_migration(lab: Lab) -> str:
     """The plugin applies further rules to this archive, which depend on the files that it finds on the host."""
     shell(lab.directory, f"mkdir mounts; mv old/{SOURCE} mounts/code; mv old mounts/state")
-    packed = state(lab.directory / "mounts", "pack", "--path=.", "--newer-than=0")
+    packed = state(lab.directory / "mounts", "export", "--path=.", "--newer-than=0")
     (lab.directory / "archive").write_bytes(packed.stdout)
     unpack(lab.directory / "archive", lab.directory / "host")
     shell(lab.directory, f"mv host/state new; mkdir new/.mycelium-state; mv host/code new/{SOURCE}")

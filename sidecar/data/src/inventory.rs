@@ -35,7 +35,7 @@ impl Item {
     }
 }
 
-/// The standard input of `state pack --compare`.
+/// The standard input of `state export --compare`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PackRequest {

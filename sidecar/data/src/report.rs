@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use sidecar_util::escape;
 
 use crate::area::Area;
+use crate::volume::origin::Origin;
 
 /// Maximum number of skipped paths that a summary names, so that it fits into the message of a status condition.
 const DESCRIBED_MAX: usize = 5;
@@ -104,9 +105,16 @@ pub struct ExportReport {
     pub data_bytes: u64,
     /// The data that is missing, or that may be inconsistent.
     pub skipped: Vec<Skipped>,
-    /// The checkpoints that the files have passed through, the oldest first.
+    /// Where the data came from. `None` if the sidecar is too old to report it, or cannot read the record.
     #[serde(default)]
-    pub takeovers: Vec<Takeover>,
+    pub origin: Option<Origin>,
+}
+
+impl ExportReport {
+    /// Returns whether the volume contains any data, even if the archive lacks it.
+    pub fn has_data(&self) -> bool {
+        !self.data_files.is_empty() || self.skipped.iter().any(|one| one.reason != Reason::Key)
+    }
 }
 
 /// A start of the validator from a checkpoint, usually on a standby.

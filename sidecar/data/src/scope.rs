@@ -1,6 +1,8 @@
 //! The scope of a copy: which files it covers. The scope is stored with the copy, so that a restore leaves all other
 //! files alone.
 
+use std::path::PathBuf;
+
 use serde::{Deserialize, Serialize};
 
 use crate::area::Area;
@@ -65,6 +67,10 @@ pub struct Settings {
     pub old_revision: Option<String>,
     /// The commit or image that the update installs. Outside an update, the commit or image that is running.
     pub new_revision: Option<String>,
+    /// For `state import --merge`: the paths at which the pod mounts each receiving volume as a whole. These volumes
+    /// record the migration as their origin.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub merged_volumes: Vec<PathBuf>,
 }
 
 impl Settings {

@@ -43,6 +43,10 @@ impl Selection {
         }
     }
 
+    pub(crate) fn tree(&self) -> &Tree {
+        &self.tree
+    }
+
     /// The scope, with everything that was skipped so far.
     pub fn scope(&self) -> &Scope {
         &self.scope

@@ -5,9 +5,10 @@ use std::path::Path;
 
 use sidecar_data::volume::description::Description;
 use sidecar_data::volume::directory::Directory;
+use sidecar_data::volume::milliseconds;
+use sidecar_data::volume::origin::{Origin, Source};
 use sidecar_data::volume::sets::{COPY, Sets};
 use sidecar_data::volume::staging::{Attributes, Item, Staging};
-use sidecar_data::volume::takeovers;
 use sidecar_data::{Area, Class, Entry, Layout, NEEDS_CODE, Scope, Settings, Takeover, Tree, Walker};
 use tracing::warn;
 
@@ -27,9 +28,9 @@ pub(crate) fn apply(
         stage(&snapshot.files, &scope, &volume, Layout::Volume, staging)?;
         Ok(scope)
     })?;
-    if let Err(error) =
-        takeovers::record(&directory.root, [&snapshot.takeovers[..], &[takeover(snapshot, saved_ms)]].concat())
-    {
+    let mut origin = snapshot.origin.clone().unwrap_or_else(|| Origin::new(Source::Checkpoint));
+    origin.add_takeover(takeover(snapshot, saved_ms));
+    if let Err(error) = origin.write(&directory.root) {
         warn!(%error, "cannot record the takeover: the next backup will take it for a loss of data");
     }
 
@@ -55,7 +56,7 @@ fn takeover(snapshot: &Snapshot, saved_ms: u64) -> Takeover {
     let time_ms = now_ms();
     // A checkpoint bears the time at which its scan began, and includes what was written during the scan.
     let files = snapshot.files.entries.iter().filter(|entry| entry.content != Content::Directory);
-    let times = files.map(|entry| takeovers::milliseconds(entry.modified)).filter(|modified| *modified <= time_ms);
+    let times = files.map(|entry| milliseconds(entry.modified)).filter(|modified| *modified <= time_ms);
     let files_time_ms = times.fold(saved_ms, u64::max);
     let missing = [&snapshot.files.scope.skipped[..], &snapshot.outdated].concat();
     Takeover { time_ms, files_time_ms, missing }

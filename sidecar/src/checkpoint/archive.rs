@@ -8,7 +8,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
-use std::fs::Metadata;
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Component, Path};
@@ -21,8 +20,9 @@ use flate2::write::DeflateEncoder;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use sidecar_data::volume::files::leads_down;
+use sidecar_data::volume::origin::Origin;
 use sidecar_data::volume::staging::{Attributes, Item, Staging};
-use sidecar_data::{Area, Class, Exclusions, Layout, Scope, Skipped, Takeover, database_file};
+use sidecar_data::{Area, Class, Exclusions, Layout, Scope, Skipped, database_file};
 use sidecar_util::check_version;
 
 const EXTENSION_VERSION: u32 = 1;
@@ -54,8 +54,8 @@ pub(super) enum Content {
 }
 
 impl Entry {
-    pub(super) fn new(path: &Path, metadata: &Metadata, content: Content) -> Self {
-        let Attributes { mode, uid, gid, modified } = Attributes::of(metadata);
+    pub(super) fn new(path: &Path, attributes: Attributes, content: Content) -> Self {
+        let Attributes { mode, uid, gid, modified } = attributes;
         Self { path: path.as_os_str().as_bytes().to_vec(), mode, uid, gid, modified, content }
     }
 
@@ -124,13 +124,13 @@ pub(crate) struct Snapshot {
     pub(super) copy: Option<(Option<String>, Files)>,
     /// The data that no longer fits, of which `files` contains an earlier version.
     pub(super) outdated: Vec<Skipped>,
-    /// The earlier checkpoints that `files` have passed through.
-    pub(super) takeovers: Vec<Takeover>,
+    /// Where `files` came from. Earlier releases did not record it.
+    pub(super) origin: Option<Origin>,
 }
 
 impl From<Files> for Snapshot {
     fn from(files: Files) -> Self {
-        Self { files, update: None, copy: None, outdated: Vec::new(), takeovers: Vec::new() }
+        Self { files, update: None, copy: None, outdated: Vec::new(), origin: None }
     }
 }
 
@@ -147,7 +147,7 @@ struct Extension {
     #[serde(default)]
     outdated: Vec<Skipped>,
     #[serde(default)]
-    takeovers: Vec<Takeover>,
+    origin: Option<Origin>,
 }
 
 impl Snapshot {
@@ -155,8 +155,7 @@ impl Snapshot {
         const PLAIN: &str = "bytes and numbers always serialize";
         let (state, others): (Vec<_>, Vec<_>) = self.files.entries.iter().partition(|entry| entry.path().is_relative());
         let bytes = postcard::to_stdvec(&state).expect(PLAIN);
-        if self.files.scope.is_plain() && self.update.is_none() && self.outdated.is_empty() && self.takeovers.is_empty()
-        {
+        if self.files.scope.is_plain() && self.update.is_none() && self.outdated.is_empty() && self.origin.is_none() {
             return bytes;
         }
         let copy = self.copy.as_ref().map(|(revision, files)| (revision.clone(), files.scope.clone()));
@@ -166,7 +165,7 @@ impl Snapshot {
             update: self.update.clone(),
             copy,
             outdated: self.outdated.clone(),
-            takeovers: self.takeovers.clone(),
+            origin: self.origin.clone(),
         };
         let of_copy = self.copy.as_ref().map_or(&[][..], |(_, files)| &files.entries);
         postcard::to_extend(&(serde_json::json!(header).to_string(), others, of_copy), bytes).expect(PLAIN)
@@ -230,7 +229,7 @@ pub(crate) fn decode(bytes: &[u8]) -> anyhow::Result<Snapshot> {
     }
     let (header, rest) = postcard::take_from_bytes::<&str>(rest).context(DAMAGED)?;
     check_version(Path::new("checkpoint"), header.as_bytes(), "version", EXTENSION_VERSION)?;
-    let Extension { scope, update, copy, outdated, takeovers, .. } = serde_json::from_str(header).context(DAMAGED)?;
+    let Extension { scope, update, copy, outdated, origin, .. } = serde_json::from_str(header).context(DAMAGED)?;
     let (others, of_copy): (Vec<Entry>, _) = postcard::from_bytes(rest).context(DAMAGED)?;
     ensure!(others.iter().all(|entry| Area::of(entry.path()) != Area::State), "a path is outside of /code");
     entries.extend(others);
@@ -239,7 +238,7 @@ pub(crate) fn decode(bytes: &[u8]) -> anyhow::Result<Snapshot> {
     Exclusions::new(&files.scope.exclude)?;
     files.stage(Layout::Volume, &mut Staging::default())?;
     let copy = copy.map(|(revision, scope)| (revision, Files { scope, entries: of_copy }));
-    Ok(Snapshot { files, update, copy, outdated, takeovers })
+    Ok(Snapshot { files, update, copy, outdated, origin })
 }
 
 /// Checks that all entries stay inside the data directory, and that each entry is listed after its parent.
@@ -290,9 +289,10 @@ mod tests {
         assert_eq!(postcard::from_bytes::<Vec<Entry>>(&snapshot.encode()).unwrap(), list("a"));
         let later = r#"{"version":1,"update":null,"scope":SCOPE,"copy":null,
             "outdated":[{"path":"/code/home/b","bytes":9,"reason":"tooLarge"}],
-            "takeovers":[{"timeMs":9,"filesTimeMs":7,"missing":[]}]}"#;
+            "origin":{"version":1,"id":"a","source":"archive","timeMs":5,"missing":[],
+                "takeovers":[{"timeMs":9,"filesTimeMs":7,"missing":[]}]}}"#;
         let snapshot = decode(&stored(later, "/code/home/b")).unwrap();
-        assert_eq!((snapshot.outdated[0].bytes, snapshot.takeovers[0].files_time_ms), (9, 7));
+        assert_eq!((snapshot.outdated[0].bytes, snapshot.origin.as_ref().unwrap().takeovers[0].files_time_ms), (9, 7));
         assert_eq!(decode(&snapshot.encode()).unwrap(), snapshot);
         for path in ["/etc/passwd", "/code/../../run.json", ".mycelium-state/set.json"] {
             assert!(decode(&stored(HEADER, path)).is_err(), "{path}");

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use sidecar_data::volume::description::Description;
+use sidecar_data::volume::origin;
 use sidecar_data::volume::sets::{COPY, Sets};
-use sidecar_data::volume::takeovers;
 use sidecar_data::{Area, Class, Need, Reason, Scope, Selection, Settings, Size, Skipped, Tree, describe};
 
 use super::archive::{Entry, Files, Snapshot};
@@ -115,8 +115,8 @@ impl Planner {
             unsupported.map(|message| ("UnsupportedFiles", message))
         };
         let outdated = written.into_iter().filter(|one| !files.scope.skipped.contains(one)).collect();
-        let takeovers = takeovers::read(&self.volume.root);
-        let snapshot = Snapshot { files, update: self.settings.update.clone(), copy, outdated, takeovers };
+        let origin = origin::identify(&self.volume.root).filter(|origin| origin.id.is_some());
+        let snapshot = Snapshot { files, update: self.settings.update.clone(), copy, outdated, origin };
         Ok(Plan { snapshot, problem })
     }
 
@@ -172,7 +172,7 @@ impl Planner {
         scope.areas = self.settings.in_checkpoint(scope.areas);
         let mut selection = Selection::new(&sets.tree(COPY), scope).ok()?;
         present.scope.skipped.iter().for_each(|one| selection.skip(one.clone()));
-        Some((revision, scan::read_unused(&selection, self.limit.bytes.saturating_sub(present.bytes())).ok()?))
+        Some((revision, scan::read_unused(&mut selection, self.limit.bytes.saturating_sub(present.bytes())).ok()?))
     }
 }
 

@@ -1,22 +1,18 @@
-//! Takes a point-in-time copy of the data directory while the validator is running.
+//! Copies the data directory into memory for a checkpoint, using [`LiveCopy`].
 //!
-//! Two scans, separated by a pause, must find the same files. Databases are read at the end of the first scan, so the
-//! other files are known to be the same before and after that read. There is no way to tell whether the validator has
-//! finished writing a file. If it stops in the middle of a file for longer than the pause, the copy contains what a
-//! crash would have left.
+//! A checkpoint needs all of `state.path` from one moment, and fails otherwise. It skips other data that keeps changing.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::Metadata;
-use std::io::{self, ErrorKind};
+use std::fs::File;
+use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use sidecar_data::volume::files::{leads_down, read};
-use sidecar_data::volume::{PATIENCE, QUIET, sqlite};
-use sidecar_data::{
-    Area, Class, PatternError, ReadError, Reason, SQLITE_SUFFIXES, Selection, Skipped, database_file, format_size, open,
-};
+use sidecar_data::volume::live::{Change, Destination, LiveCopy, PATIENCE, QUIET};
+use sidecar_data::volume::staging::{Attributes, Item};
+use sidecar_data::{Area, Class, PatternError, ReadError, Reason, Selection, Skipped, database_file, format_size};
 
 use super::archive::{Content, Entry, Files};
 
@@ -72,185 +68,229 @@ fn has_lines(path: &Path) -> bool {
 /// # Errors
 /// No complete and consistent copy of `state.path` could be taken.
 pub(super) fn capture(selection: &mut Selection, bytes_max: u64) -> Result<(Files, Option<String>), ScanError> {
-    let begun = Instant::now();
-    let mut first = Scan::of(selection, bytes_max)?;
-    // The last scan in which only data outside `state.path` has changed.
-    let mut usable = None;
-    loop {
-        std::thread::sleep(QUIET);
-        selection.read_git_index();
-        let second = Scan::of(selection, bytes_max)?;
-        let changed = first.confirm(&second);
-        match changed.iter().find(|path| Area::of(path) == Area::State) {
-            None => usable = Some((first, changed)),
-            Some(path) if usable.is_none() && begun.elapsed() >= PATIENCE => {
-                return Err(ScanError::KeepsChanging(path.clone()));
-            }
-            Some(_) => {}
-        }
-        if let Some((mut scan, changed)) =
-            usable.take_if(|(_, changed)| changed.is_empty() || begun.elapsed() >= SHORT_PATIENCE)
-        {
-            for path in changed {
-                scan.skip_busy(&path, selection);
-            }
-            let unsupported = scan.describe_unsupported();
-            return Ok((scan.into_files(selection), unsupported));
-        }
-        first = second;
-    }
+    let mut memory = Memory::new(bytes_max);
+    LiveCopy::new(selection, &mut memory).settle()?;
+    let (mut scan, changes) = memory.usable.unwrap_or((memory.scan, Vec::new()));
+    scan.skip_busy(&changes, selection);
+    let unsupported = scan.describe_unsupported();
+    Ok((scan.into_files(selection), unsupported))
 }
 
 /// Reads the selected files in a single pass. No process may be writing to them.
-pub(super) fn read_unused(selection: &Selection, bytes_max: u64) -> Result<Files, ScanError> {
-    Ok(Scan::of(selection, bytes_max)?.into_files(selection))
+pub(super) fn read_unused(selection: &mut Selection, bytes_max: u64) -> Result<Files, ScanError> {
+    let mut memory = Memory::new(bytes_max);
+    LiveCopy::new(selection, &mut memory).once()?;
+    memory.check_size()?;
+    Ok(memory.scan.into_files(selection))
 }
 
-/// One pass through the directory.
-#[derive(Default)]
-struct Scan {
+/// The destination of a checkpoint's files.
+struct Memory {
+    scan: Scan,
+    begun: Instant,
+    /// The files after the last pass in which only data outside `state.path` changed, and those changes.
+    usable: Option<(Scan, Vec<Change>)>,
+    /// The later content of the JSON Lines files that have grown, which the next pass starts from.
+    grown: Vec<Entry>,
+    /// The size of each file, even if there was no room for its content.
+    sizes: BTreeMap<PathBuf, u64>,
+    bytes: u64,
     bytes_max: u64,
-    /// The entries found so far. Sorting by path puts each directory before its content.
+    /// Whether the content of a file was left out for lack of room.
+    has_overflowed: bool,
+    names: u64,
+}
+
+impl Memory {
+    fn new(bytes_max: u64) -> Self {
+        Self {
+            scan: Scan::default(),
+            begun: Instant::now(),
+            usable: None,
+            grown: Vec::new(),
+            sizes: BTreeMap::new(),
+            bytes: 0,
+            bytes_max,
+            has_overflowed: false,
+            names: 0,
+        }
+    }
+
+    fn set_size(&mut self, path: &Path, bytes: u64) {
+        let before = self.sizes.insert(path.into(), bytes).unwrap_or_default();
+        self.bytes = self.bytes.saturating_sub(before).saturating_add(bytes);
+    }
+
+    fn check_size(&self) -> Result<(), ScanError> {
+        if self.bytes <= self.bytes_max && !self.has_overflowed {
+            return Ok(());
+        }
+        let largest = self.sizes.iter().rev().max_by_key(|(_, bytes)| **bytes).map(|(path, _)| path.clone());
+        Err(ScanError::TooLarge { bytes: self.bytes, bytes_max: self.bytes_max, largest: largest.unwrap_or_default() })
+    }
+
+    /// Returns whether a file equals its copy. The content is compared, because a write through a memory map need not
+    /// change the metadata. A JSON Lines file that has only grown also counts as equal, and its copy is truncated to
+    /// the last complete line.
+    fn has_file(&mut self, found: &sidecar_data::Entry) -> io::Result<bool> {
+        let Some(copy) = self.scan.entries.get_mut(&found.path) else { return Ok(false) };
+        let has_same_attributes = copy.attributes() == Attributes::of(&found.metadata);
+        let Content::File(bytes) = &mut copy.content else { return Ok(false) };
+        if !(has_same_attributes || has_lines(&found.path)) || self.bytes > self.bytes_max {
+            return Ok(false);
+        }
+        let (metadata, present) = read(&found.open()?, self.bytes_max + 1)?;
+        if !(has_lines(&found.path) && present.len() > bytes.len() && present.starts_with(bytes)) {
+            return Ok(has_same_attributes && present == *bytes);
+        }
+        bytes.truncate(bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1));
+        self.set_size(&found.path, present.len() as u64);
+        self.grown.push(Entry::new(&found.path, Attributes::of(&metadata), Content::File(present)));
+        Ok(true)
+    }
+}
+
+impl Destination for Memory {
+    type Error = ScanError;
+
+    fn failure(path: &Path, cause: io::Error) -> ScanError {
+        ReadError { path: path.into(), cause }.into()
+    }
+
+    fn memory_bytes_max(&self) -> Option<u64> {
+        Some(self.bytes_max)
+    }
+
+    fn begin_pass(&mut self) {
+        self.names = 0;
+        self.scan.code_directories.clear();
+        self.scan.unsupported.clear();
+        self.scan.entries.extend(self.grown.drain(..).map(|entry| (entry.path().to_owned(), entry)));
+    }
+
+    fn admits(&mut self, found: &sidecar_data::Entry) -> Result<bool, ScanError> {
+        self.names += u64::from(found.class != Class::Code && !Area::is_root(&found.path));
+        if self.names > NAMES_MAX {
+            return Err(ScanError::TooManyFiles(found.path.clone()));
+        }
+        match self.scan.admits(found) {
+            Err(cause) if cause.kind() == ErrorKind::NotFound => Ok(false),
+            admitted => Ok(admitted.map_err(|cause| found.error(cause))?),
+        }
+    }
+
+    fn is_current(&mut self, found: &sidecar_data::Entry, has_same_metadata: bool) -> io::Result<bool> {
+        if found.metadata.is_file() {
+            return self.has_file(found);
+        }
+        if found.metadata.is_symlink() {
+            let link = Entry::link(&found.path, found.link()?.into_os_string().into_encoded_bytes());
+            return Ok(self.scan.entries.get(&found.path) == Some(&link));
+        }
+        // A directory's new attributes do not count as a change, because logs and journals change its time.
+        if has_same_metadata {
+            self.add(&found.path, Attributes::of(&found.metadata), 0, Item::<File>::Directory)?;
+        }
+        Ok(has_same_metadata)
+    }
+
+    fn add(&mut self, path: &Path, attributes: Attributes, bytes: u64, item: Item<impl Read>) -> io::Result<()> {
+        self.set_size(path, bytes);
+        let entry = match item {
+            Item::Directory => Entry::new(path, attributes, Content::Directory),
+            Item::Link(target) => Entry::link(path, target.into_os_string().into_encoded_bytes()),
+            Item::File(content) => {
+                let mut copy = Vec::new();
+                // Until the end of a pass, a renamed file is in memory under both names.
+                if bytes <= self.bytes_max && self.bytes <= 2 * self.bytes_max {
+                    copy.reserve_exact(usize::try_from(bytes).unwrap_or_default());
+                    content.take(bytes).read_to_end(&mut copy)?;
+                } else {
+                    self.has_overflowed = true;
+                }
+                Entry::new(path, attributes, Content::File(copy))
+            }
+        };
+        self.scan.entries.insert(path.into(), entry);
+        Ok(())
+    }
+
+    fn remove(&mut self, path: &Path) {
+        self.bytes = self.bytes.saturating_sub(self.sizes.remove(path).unwrap_or_default());
+        self.scan.entries.remove(path);
+    }
+
+    fn is_done(&mut self, changes: &[Change]) -> Result<bool, ScanError> {
+        self.check_size()?;
+        if changes.is_empty() {
+            self.usable = None;
+            return Ok(true);
+        }
+        match changes.iter().find(|change| Area::of(&change.path) == Area::State) {
+            None => self.usable = Some((self.scan.clone(), changes.into())),
+            Some(change) if self.usable.is_none() && self.begun.elapsed() >= PATIENCE => {
+                return Err(ScanError::KeepsChanging(change.path.clone()));
+            }
+            Some(_) => {}
+        }
+        Ok(self.usable.is_some() && self.begun.elapsed() >= SHORT_PATIENCE)
+    }
+}
+
+/// The files as the last pass has left them.
+#[derive(Clone, Default)]
+struct Scan {
+    /// Sorting by path puts each directory before its content.
     entries: BTreeMap<PathBuf, Entry>,
-    /// The SQLite databases that were read under a lock, and so are consistent even if they keep changing.
-    locked: BTreeSet<PathBuf>,
-    /// The SQLite databases that are not read yet.
-    databases: BTreeMap<PathBuf, sidecar_data::Entry>,
     /// The directories of databases other than SQLite, outside `state.path`.
-    database_directories: Vec<PathBuf>,
+    database_directories: BTreeSet<PathBuf>,
     /// Directories that belong to the git commit. They are only kept in the copy if they contain data.
     code_directories: Vec<PathBuf>,
     unsupported: Vec<(PathBuf, &'static str)>,
-    names: u64,
-    bytes: u64,
-    largest: (u64, PathBuf),
 }
 
 impl Scan {
-    fn of(selection: &Selection, bytes_max: u64) -> Result<Self, ScanError> {
-        let mut scan = Self { bytes_max, ..Self::default() };
-        selection.walk(|found| {
-            scan.names += u64::from(found.class != Class::Code && !Area::is_root(&found.path));
-            if scan.names > NAMES_MAX {
-                return Err(ScanError::TooManyFiles(found.path.clone()));
-            }
-            match scan.add(found) {
-                Err(cause) if cause.kind() != ErrorKind::NotFound => Err(found.error(cause).into()),
-                _ => Ok(()),
-            }
-        })?;
-        for database in std::mem::take(&mut scan.databases).into_values() {
-            scan.add_database(&database).map_err(|cause| database.error(cause))?;
-        }
-        if scan.bytes > bytes_max {
-            return Err(ScanError::TooLarge { bytes: scan.bytes, bytes_max, largest: scan.largest.1 });
-        }
-        Ok(scan)
-    }
-
-    /// Returns how many bytes may still be read, plus one, so that a truncated file always exceeds the limit. Beyond
-    /// the limit, only the file sizes are useful.
-    fn room(&self) -> u64 {
-        (self.bytes_max + 1).saturating_sub(self.bytes)
-    }
-
-    fn add(&mut self, found: &sidecar_data::Entry) -> io::Result<()> {
-        let (path, kind) = (found.path.clone(), found.metadata.file_type());
-        let is_state = Area::of(&path) == Area::State;
+    /// Returns whether a checkpoint can contain an entry, and notes the entries that need special treatment.
+    fn admits(&mut self, found: &sidecar_data::Entry) -> io::Result<bool> {
+        let (path, kind) = (&found.path, found.metadata.file_type());
+        let is_state = Area::of(path) == Area::State;
         if kind.is_dir() {
             if found.database.is_some() && !is_state {
-                self.database_directories.push(path.clone());
+                self.database_directories.insert(path.clone());
             }
             if found.class == Class::Code {
                 self.code_directories.push(path.clone());
             }
-            if path != Area::State.path() {
-                self.entries.insert(path, Entry::new(&found.path, &found.metadata, Content::Directory));
-            }
-        } else if kind.is_symlink() {
-            let target = found.link()?;
-            // A restore refuses a checkpoint if a link in `state.path` is absolute or contains `..`.
-            if is_state && !leads_down(&target) {
-                self.unsupported.push((path, "a link whose target starts with `/` or contains `..`"));
-            } else {
-                self.entries.insert(path, Entry::link(&found.path, target.into_os_string().into_encoded_bytes()));
-            }
-        } else if !kind.is_file() {
-            if is_state {
-                self.unsupported.push((path, if kind.is_socket() { "a socket" } else { "a pipe or a device" }));
-            }
-        } else if !self.databases.contains_key(database_file(&path)) {
-            let file = found.open()?;
-            if sqlite::is_database(&file)? {
-                self.databases.insert(path, found.clone());
-            } else {
-                self.add_file(&path, read(&file, self.room())?);
-            }
+            return Ok(path != Area::State.path());
         }
-        Ok(())
+        // A restore refuses a checkpoint if a link in `state.path` is absolute or contains `..`.
+        if kind.is_file() || (kind.is_symlink() && (!is_state || leads_down(&found.link()?))) {
+            return Ok(true);
+        }
+        if kind.is_symlink() {
+            self.unsupported.push((path.clone(), "a link whose target starts with `/` or contains `..`"));
+        } else if is_state {
+            self.unsupported.push((path.clone(), if kind.is_socket() { "a socket" } else { "a pipe or a device" }));
+        }
+        Ok(false)
     }
 
-    fn add_file(&mut self, path: &Path, (metadata, bytes): (Metadata, Vec<u8>)) {
-        let size = bytes.len() as u64;
-        let size = if size >= self.room() { size.max(metadata.len()) } else { size };
-        self.bytes = self.bytes.saturating_add(size);
-        if size > self.largest.0 {
-            self.largest = (size, path.to_owned());
+    /// Removes each changing file from the copy, together with the rest of its database, and records it as skipped. A
+    /// new file is not recorded, because it can wait for the next checkpoint.
+    fn skip_busy(&mut self, changes: &[Change], selection: &mut Selection) {
+        for change in changes.iter().filter(|change| change.is_new) {
+            self.entries.remove(&change.path);
         }
-        self.entries.insert(path.to_owned(), Entry::new(path, &metadata, Content::File(bytes)));
-    }
-
-    fn add_database(&mut self, database: &sidecar_data::Entry) -> io::Result<()> {
-        let (path, directory) = (&database.path, database.parent.as_ref().ok_or(ErrorKind::NotFound)?);
-        if let Some(files) = sqlite::copy(directory, database.name(), |file, _| Ok(read(file, self.room())?.1))? {
-            self.locked.insert(path.clone());
-            for (name, metadata, bytes) in files {
-                self.add_file(&path.with_file_name(name), (metadata, bytes));
+        let mut skipped: Vec<&Path> = Vec::new();
+        for Change { path, is_new } in changes {
+            let database = self.database_directories.iter().find(|directory| path.starts_with(directory));
+            let unit = database.map_or(database_file(path), |directory| directory);
+            let dropped: Vec<_> = self.entries.extract_if(.., |_, entry| entry.belongs_to(unit)).collect();
+            let is_covered = skipped.iter().any(|other| unit.starts_with(other) && Area::of(other) == Area::of(unit));
+            if !is_covered && (!is_new || !dropped.is_empty()) {
+                selection.skip(Skipped::new(unit, dropped.iter().map(|(_, entry)| entry.bytes()).sum(), Reason::Busy));
+                skipped.push(unit);
             }
-            return Ok(());
-        }
-        // A writer in exclusive locking mode never releases its lock, so read the database like ordinary files.
-        for name in [""].into_iter().chain(SQLITE_SUFFIXES).map(|ending| sqlite::with_ending(database.name(), ending)) {
-            if let Some(file) = open(directory, &name)? {
-                self.add_file(&path.with_file_name(name), read(&file, self.room())?);
-            }
-        }
-        Ok(())
-    }
-
-    /// Compares this scan with a later scan, and returns the paths that changed. A JSON Lines file that has only grown
-    /// counts as unchanged, and its copy is truncated to the last complete line.
-    fn confirm(&mut self, later: &Self) -> Vec<PathBuf> {
-        let mut changed: Vec<_> =
-            later.entries.keys().filter(|path| !self.entries.contains_key(*path)).cloned().collect();
-        for (path, entry) in &mut self.entries {
-            let later = later.entries.get(path);
-            if Some(&*entry) == later {
-                continue;
-            }
-            match (&mut entry.content, later.map(|later| &later.content)) {
-                // Ignore a directory's metadata, because logs and journals change its modification time.
-                (Content::Directory, Some(Content::Directory)) => {}
-                (Content::File(bytes), Some(Content::File(grown)))
-                    if has_lines(path) && grown.len() > bytes.len() && grown.starts_with(bytes) =>
-                {
-                    bytes.truncate(bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1));
-                }
-                _ => changed.push(path.clone()),
-            }
-        }
-        changed.retain(|path| !self.locked.contains(database_file(path)));
-        changed
-    }
-
-    /// Removes a changing file from the copy, together with the rest of its database, and records it as skipped. A file
-    /// that was created after this scan is not recorded, because it can wait for the next checkpoint.
-    fn skip_busy(&mut self, path: &Path, selection: &mut Selection) {
-        let database = self.database_directories.iter().find(|directory| path.starts_with(directory));
-        let unit = database.map_or(database_file(path), |directory| directory);
-        let dropped: Vec<_> = self.entries.extract_if(.., |_, entry| entry.belongs_to(unit)).collect();
-        if !dropped.is_empty() {
-            selection.skip(Skipped::new(unit, dropped.iter().map(|(_, entry)| entry.bytes()).sum(), Reason::Busy));
         }
     }
 
@@ -277,5 +317,100 @@ impl Scan {
             }
         }
         Files { scope, entries: self.entries.into_values().collect() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use sidecar_data::{Scope, Tree};
+
+    use super::*;
+
+    /// Runs the passes of a checkpoint, and calls `change` with the number of each pass before it begins.
+    struct Scripted<F> {
+        memory: Memory,
+        passes: u32,
+        change: F,
+    }
+
+    impl<F: FnMut(u32)> Destination for Scripted<F> {
+        type Error = ScanError;
+
+        fn failure(path: &Path, cause: io::Error) -> ScanError {
+            Memory::failure(path, cause)
+        }
+
+        fn memory_bytes_max(&self) -> Option<u64> {
+            self.memory.memory_bytes_max()
+        }
+
+        fn begin_pass(&mut self) {
+            self.passes += 1;
+            (self.change)(self.passes);
+            self.memory.begin_pass();
+        }
+
+        fn admits(&mut self, found: &sidecar_data::Entry) -> Result<bool, ScanError> {
+            self.memory.admits(found)
+        }
+
+        fn is_current(&mut self, found: &sidecar_data::Entry, has_same_metadata: bool) -> io::Result<bool> {
+            self.memory.is_current(found, has_same_metadata)
+        }
+
+        fn add(&mut self, path: &Path, attributes: Attributes, bytes: u64, item: Item<impl Read>) -> io::Result<()> {
+            self.memory.add(path, attributes, bytes, item)
+        }
+
+        fn remove(&mut self, path: &Path) {
+            self.memory.remove(path);
+        }
+
+        fn is_done(&mut self, changes: &[Change]) -> Result<bool, ScanError> {
+            self.memory.is_done(changes)
+        }
+    }
+
+    /// Returns `PATH=CONTENT` for each file in the checkpoint of a directory that `scripts` change, one before each pass.
+    fn copy(bytes_max: u64, scripts: &[&str]) -> Vec<String> {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir(root.path().join("d")).unwrap();
+        let change = |pass: u32| {
+            let script = scripts.get(pass as usize - 1).unwrap_or(&"");
+            let status = std::process::Command::new("sh").args(["-ec", script]).current_dir(&root).status();
+            assert!(status.unwrap().success());
+        };
+        let mut scripted = Scripted { memory: Memory::new(bytes_max), passes: 0, change };
+        let mut selection = Selection::new(&Tree::volume(root.path()), Scope::plain()).unwrap();
+        LiveCopy::new(&mut selection, &mut scripted).settle().unwrap();
+        let files = scripted.memory.scan.entries.into_iter().filter_map(|(path, entry)| match entry.content {
+            Content::File(bytes) => Some(format!("{}={}", path.display(), String::from_utf8(bytes).unwrap())),
+            _ => None,
+        });
+        files.collect()
+    }
+
+    #[test]
+    fn file_that_is_renamed_during_the_copy_counts_once() {
+        assert_eq!(copy(4, &["printf 1234 >d/old", "mv d new"]), ["new/old=1234"]);
+    }
+
+    #[test]
+    fn new_content_with_the_same_size_and_time_is_a_change() {
+        assert_eq!(copy(4, &["printf 1 >a; touch -t 200101010000 a", "printf 2 >a; touch -t 200101010000 a"]), ["a=2"]);
+    }
+
+    #[test]
+    fn growing_lines_are_from_the_same_moment_as_the_other_files() {
+        let scripts = ["echo 1 >a.jsonl; printf 1 >b", r"printf '2\n3' >>a.jsonl; printf 2 >b", "echo >>a.jsonl"];
+        assert_eq!(copy(100, &scripts), ["a.jsonl=1\n2\n", "b=2"]);
+    }
+
+    #[test]
+    fn database_that_appears_or_disappears_during_the_copy_follows_the_directory() {
+        let create = |name: &str| format!(r"printf 'SQLite format 3\0' >{name}");
+        assert_eq!(copy(100, &[&create("old"), &format!("rm old; {}", create("new"))]), ["new=SQLite format 3\0"]);
     }
 }

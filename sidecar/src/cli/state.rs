@@ -1,16 +1,15 @@
 //! `state`: copies the validator's data directory to and from the store. [`crate::checkpoint`] describes the design.
 
-mod pack;
 mod restore;
 mod save;
 mod sets;
 mod switch;
 mod transfer;
-mod unpack;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use sidecar_client::{Address, Client};
 use sidecar_data::volume::directory::Directory;
@@ -22,6 +21,10 @@ use crate::telemetry::{self, LogFormat};
 
 /// Timeout for each request to the sidecar. It is longer than the sidecar's own timeout for the Raft group.
 const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Exit code of an `import` or `restore-set` that has failed without changing the validator's files, so that the
+/// validator may run again.
+const UNCHANGED: i32 = 3;
 
 /// Commands for the data directory. Only the operator and the plugin call the hidden ones.
 #[derive(Debug, Subcommand)]
@@ -36,24 +39,14 @@ pub(crate) enum StateCommand {
     Save(save::SaveArgs),
     /// Write the data and the git checkout to standard output as a .tar.gz archive
     ///
-    /// The validator or miner can keep running.
+    /// The validator or miner can keep running, unless you pass --path.
     #[command(hide = true)]
     Export(transfer::ExportArgs),
-    /// Replace directories with those in a .tar.gz archive read from standard input
+    /// Replace or merge directories with those in a .tar.gz archive read from standard input
     ///
     /// Stop the validator or miner first.
     #[command(hide = true)]
     Import(transfer::ImportArgs),
-    /// Extract a .tar.gz archive from standard input, adding its files to the directory
-    ///
-    /// There is no size limit. Stop the validator or miner first.
-    #[command(hide = true)]
-    Unpack(unpack::UnpackArgs),
-    /// Write files modified after a given time to standard output as a .tar.gz archive
-    ///
-    /// There is no size limit. Stop the validator or miner first.
-    #[command(hide = true)]
-    Pack(pack::PackArgs),
     /// Save the files before an update, or restore them for a rollback
     ///
     /// Stop the validator or miner first.
@@ -93,6 +86,19 @@ impl VolumeArgs {
     }
 }
 
+/// A failure that has left the validator's files complete and unchanged.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+struct Unchanged(anyhow::Error);
+
+/// Runs the steps of a command that come before it changes the validator's files, and marks their failure as
+/// [`Unchanged`]. An interrupted exchange is completed first, unless this is a dry run.
+fn prepare<T>(directory: &Directory, is_dry_run: bool, steps: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let was_complete = !directory.is_unfinished();
+    let finished = if is_dry_run { Ok(()) } else { directory.finish().with_context(|| directory.unwritable()) };
+    finished.and_then(|()| steps()).map_err(|error| if was_complete { Unchanged(error).into() } else { error })
+}
+
 /// Flags of `restore` and `save`.
 #[derive(Debug, Args)]
 pub(crate) struct StateArgs {
@@ -120,12 +126,16 @@ pub(super) async fn run(command: StateCommand) -> anyhow::Result<()> {
         StateCommand::Save(args) => save::run(&args).await,
         StateCommand::Export(args) => transfer::export(&args),
         StateCommand::Import(args) => transfer::import(&args),
-        StateCommand::Unpack(args) => unpack::run(&args),
-        StateCommand::Pack(args) => pack::run(&args),
         StateCommand::Switch(args) => switch::run(&args),
         StateCommand::Sets(args) => sets::list(&args),
         StateCommand::RestoreSet(args) => sets::restore(&args),
     };
+    let Err(error) = result else { return Ok(()) };
     // Escape the error, because it can quote file names that the validator or an archive's author has chosen.
-    result.map_err(|error| anyhow::anyhow!(escape::line(&format!("{error:#}"))))
+    let message = escape::line(&format!("{error:#}"));
+    if error.is::<Unchanged>() {
+        eprintln!("error: {message}");
+        std::process::exit(UNCHANGED);
+    }
+    anyhow::bail!(message)
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use flate2::Crc;
 
-use super::QUIET;
+use super::live::QUIET;
 
 const BLOCK_BYTES: u64 = 64 << 10;
 

@@ -10,21 +10,21 @@
 //! | `moving` | The old content is gone | Move the new files into place |
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write as _};
+use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
 use anyhow::Context as _;
-use rustix::fs::{Mode, OFlags, mkdirat, openat, renameat};
+use rustix::fs::{Mode, mkdirat};
 use rustix::io::Errno;
 use serde_json::{Value, json};
 use sidecar_util::{check_version, rename_durably};
 
 use super::description::{Description, NEVER_COPIED};
 use super::exchange::Exchange;
-use super::files::{discard, is_directory, read, remove};
-use super::now_ms;
+use super::files::{discard, is_directory, read, remove, write_record_in};
 use super::sets::Sets;
 use super::staging::Staging;
+use super::{now_ms, origin};
 use crate::{Area, INTERNAL as OWN, Scope, Selection, Tree, open};
 
 /// Name of the directory that keeps the old files after the data directory's content has been replaced.
@@ -73,12 +73,7 @@ impl Directory {
             created => created?,
         }
         let own = open(&root, OWN)?.ok_or(ErrorKind::NotFound)?;
-        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC | OFlags::NOFOLLOW | OFlags::NONBLOCK;
-        let mut file = File::from(openat(&own, "run.new", flags, Mode::from_raw_mode(0o644))?);
-        file.write_all(json!({"version": RUN_VERSION, "run": run}).to_string().as_bytes())?;
-        file.sync_all()?;
-        renameat(&own, "run.new", &own, RUN_FILE)?;
-        own.sync_all()?;
+        write_record_in(&own, RUN_FILE, json!({"version": RUN_VERSION, "run": run}).to_string().as_bytes())?;
         root.sync_all()
     }
 
@@ -110,29 +105,44 @@ impl Directory {
         revision: Option<&str>,
         fill: impl FnOnce(&mut Staging) -> anyhow::Result<Scope>,
     ) -> anyhow::Result<()> {
+        self.commit(&self.stage(revision, fill)?)
+    }
+
+    /// Writes the new files beside the validator's files, which stay unchanged. This is the first half of
+    /// [`Self::replace`].
+    pub fn stage(
+        &self,
+        revision: Option<&str>,
+        fill: impl FnOnce(&mut Staging) -> anyhow::Result<Scope>,
+    ) -> anyhow::Result<Description> {
         let partial = Tree::volume(self.own("partial"));
         let stage = || {
             let created = fs::create_dir_all(self.root.join(OWN)).and_then(|()| Staging::create(&partial.root));
             let mut staging = created.with_context(|| self.unwritable())?;
             let description = Description::new(revision, fill(&mut staging)?);
-            let commit = || {
-                description.write(&partial)?;
-                staging.finish()?;
-                // Reset the run, so that after a crash any checkpoint may replace these files.
-                self.set_run(0)?;
-                discard(&self.own(PREVIOUS))?;
-                description.write(&self.previous())?;
-                rename_durably(&partial.root, &self.own("whole"))
-            };
-            commit().with_context(|| self.unwritable())
+            description.write(&partial).and_then(|()| staging.finish()).with_context(|| self.unwritable())?;
+            Ok(description)
         };
-        stage().inspect_err(|_| drop(remove(&partial.root)))?;
+        stage().inspect_err(|_| drop(remove(&partial.root)))
+    }
+
+    /// Exchanges the validator's files for those that [`Self::stage`] has written.
+    pub fn commit(&self, staged: &Description) -> anyhow::Result<()> {
+        let partial = self.own("partial");
+        let commit = || {
+            // Reset the run, so that after a crash any checkpoint may replace these files.
+            self.set_run(0)?;
+            discard(&self.own(PREVIOUS))?;
+            staged.write(&self.previous())?;
+            rename_durably(&partial, &self.own("whole"))
+        };
+        commit().inspect_err(|_| drop(remove(&partial))).with_context(|| self.unwritable())?;
         self.finish().with_context(|| self.unwritable())
     }
 
     /// Returns whether an interrupted restore or rollback has left the validator's files incomplete. [`Self::finish`]
     /// completes them.
-    pub(super) fn is_unfinished(&self) -> bool {
+    pub fn is_unfinished(&self) -> bool {
         let sets = Sets { root: self.root.clone() };
         sets.is_unfinished() || ["whole", "moving"].iter().any(|name| is_directory(&self.own(name)))
     }
@@ -171,7 +181,17 @@ impl Directory {
     /// Removes `.mycelium-state`, unless it contains files of the user. A database server may refuse to start if its
     /// directory contains unknown entries.
     pub fn remove_records(&self) {
-        let _ = remove(&self.own(RUN_FILE)).and_then(|()| fs::remove_dir(self.root.join(OWN)));
+        let _ = remove(&self.own(RUN_FILE));
+        let mut entries = fs::read_dir(self.root.join(OWN)).into_iter().flatten().flatten();
+        let record = self.root.join(origin::PATH);
+        if is_directory(&self.root.join(OWN)) && entries.all(|entry| entry.path() == record) {
+            let origin = origin::read(&self.root);
+            let _ = remove(&self.root.join(OWN));
+            // Without the directory, the record becomes an extended attribute.
+            if let Ok(Some(origin)) = origin {
+                let _ = origin.write(&self.root);
+            }
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind, Read as _, Seek as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Component, Path};
 
-use rustix::fs::{Access, access};
+use rustix::fs::{Access, AtFlags, Mode, OFlags, access, openat, renameat, unlinkat};
 use sidecar_util::rename_durably;
 
 use crate::{Entry, Tree};
@@ -36,6 +36,23 @@ pub(super) fn write_record(path: &Path, content: &[u8]) -> io::Result<()> {
     file.write_all(content)?;
     file.sync_all()?;
     rename_durably(&draft, path)
+}
+
+/// Replaces a small file in an open directory atomically. The validator may be running.
+pub(super) fn write_record_in(directory: &File, name: &str, content: &[u8]) -> io::Result<()> {
+    // Another container can be writing the same record.
+    let draft = format!("{name}.{:x}", sidecar_util::random::value::<u64>());
+    let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+    let mut file = File::from(openat(directory, &draft, flags, Mode::from_raw_mode(0o644))?);
+    let mut write = || {
+        file.write_all(content)?;
+        file.sync_all()?;
+        io::Result::Ok(renameat(directory, &draft, directory, name)?)
+    };
+    write().inspect_err(|_| {
+        let _ = unlinkat(directory, &draft, AtFlags::empty());
+    })?;
+    directory.sync_all()
 }
 
 /// Returns whether a path is relative and contains no `..`, so that it stays below its starting directory.

@@ -247,11 +247,16 @@ impl Sets {
         Ok(Selection::new(&set, Description::read(&set)?.scope)?)
     }
 
-    /// Restores a saved set by copying it, because the rollback of an ongoing update may still need the original. The
-    /// validator's current files become the set `before-restore`.
-    pub fn restore(&self, set: &Selection, revision: Option<&str>) -> anyhow::Result<()> {
+    /// Prepares to restore a saved set by copying it, because the rollback of an ongoing update may still need the
+    /// original. The validator's files stay unchanged.
+    pub fn stage_restore(&self, set: &Selection) -> anyhow::Result<()> {
         self.create()?;
-        self.stage("", &Description::new(None, set.scope().clone()), |staging| copy_all(set, staging))?;
+        self.stage("", &Description::new(None, set.scope().clone()), |staging| copy_all(set, staging))
+    }
+
+    /// Restores the copy that [`Self::stage_restore`] has made. The validator's current files become the set
+    /// `before-restore`.
+    pub fn commit_restore(&self, revision: Option<&str>) -> anyhow::Result<()> {
         self.begin_exchange(PARTIAL, BEFORE_RESTORE, "", revision)?;
         self.finish()?.map_or(Ok(()), Err)?;
         self.trim();

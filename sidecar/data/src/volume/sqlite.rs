@@ -56,18 +56,18 @@ const LOCK_TIME_MAX: Duration = Duration::from_secs(2);
 type Files<T> = Vec<(OsString, Metadata, T)>;
 
 /// Returns whether a file is an SQLite database.
-pub fn is_database(file: &File) -> io::Result<bool> {
+pub(super) fn is_database(file: &File) -> io::Result<bool> {
     Ok(read(file, MAGIC.len() as u64)?.1 == MAGIC)
 }
 
 /// Appends a suffix to the name of a database.
-pub fn with_ending(name: &OsStr, ending: &str) -> OsString {
+pub(super) fn with_ending(name: &OsStr, ending: &str) -> OsString {
     [name, ending.as_ref()].into_iter().collect()
 }
 
 /// Copies a database with its journal or write-ahead log. Returns `None` if a writer prevents a consistent copy for too
 /// long. `load` copies a single file, and is given a deadline if the copy blocks writers.
-pub fn copy<T>(
+pub(super) fn copy<T>(
     directory: &File,
     name: &OsStr,
     load: impl Fn(&File, Option<Instant>) -> io::Result<T>,

@@ -4,7 +4,9 @@
 //! `/code` below `.mycelium-state/source`, and ends with a [`Manifest`]. That directory is ignored unless the archive
 //! also starts with a manifest, because it looks empty to a user who runs `tar` in the pod.
 //!
-//! The content of each large file is a separate gzip member. An unchanged model therefore has the same bytes in every
+//! A backup also contains the volume's [`Origin`], which no restore extracts.
+//!
+//! In a backup, the content of each large file is a separate gzip member. An unchanged model therefore has the same bytes in every
 //! archive, and a tool such as restic stores it only once.
 
 use std::collections::BTreeMap;
@@ -20,6 +22,7 @@ use sidecar_util::check_version;
 use tar::{EntryType, Header};
 
 use super::files::{RECORD_BYTES_MAX, leads_down};
+use super::origin::{self, Origin};
 use super::staging::{Attributes, Item, Staging};
 use crate::{Class, Exclusions, Layout, SOURCE, Scope, for_each_tar_entry, format_size};
 
@@ -70,19 +73,36 @@ impl<W: Write> Write for Members<W> {
 
 pub(super) struct Writer<W: Write> {
     tar: tar::Builder<Members<W>>,
-    scope: Scope,
-    /// Whether the archive needs a manifest, because format version 1 cannot describe its content.
+    /// The scope of a backup. Other archives have none, and are a single gzip member without a manifest.
+    scope: Option<Scope>,
+    /// Whether a backup needs a manifest, because format version 1 cannot describe its content.
     needs_manifest: bool,
 }
 
 impl<W: Write> Writer<W> {
-    pub(super) fn new(output: W, scope: &Scope) -> io::Result<Self> {
-        let tar = tar::Builder::new(Members::new(output));
-        let mut writer = Self { tar, scope: scope.clone(), needs_manifest: !scope.is_plain() };
+    /// Starts an archive that only contains the entries that are added.
+    pub(super) fn plain(output: W) -> Self {
+        Self { tar: tar::Builder::new(Members::new(output)), scope: None, needs_manifest: false }
+    }
+
+    /// Starts an archive that can replace the files of a volume.
+    pub(super) fn backup(output: W, scope: &Scope, origin: Option<&Origin>) -> io::Result<Self> {
+        let mut writer = Self { scope: Some(scope.clone()), needs_manifest: !scope.is_plain(), ..Self::plain(output) };
         if writer.needs_manifest {
             writer.add_manifest(None)?;
         }
+        if let Some(origin) = origin.filter(|origin| origin.id.is_some()) {
+            writer.add_record(origin::PATH, &serde_json::to_vec(origin)?)?;
+        }
         Ok(writer)
+    }
+
+    /// Appends an empty FIFO entry, which stands for a file that the receiver already has.
+    pub(super) fn add_unchanged(&mut self, path: &Path) -> io::Result<()> {
+        let mut header = Header::new_gnu();
+        header.set_entry_type(EntryType::Fifo);
+        header.set_size(0);
+        self.tar.append_data(&mut header, path, io::empty())
     }
 
     /// Appends an entry to the archive. A file that has shrunk below `bytes` is padded with zeros, because its size is
@@ -109,7 +129,7 @@ impl<W: Write> Writer<W> {
             Item::File(content) => {
                 header.set_entry_type(EntryType::Regular);
                 let mut content = content.chain(io::repeat(0)).take(bytes);
-                if bytes < LARGE_FILE_BYTES {
+                if bytes < LARGE_FILE_BYTES || self.scope.is_none() {
                     return self.tar.append_data(&mut header, name, content);
                 }
                 // The header stays in the previous member, because its time can change while the content does not.
@@ -129,12 +149,17 @@ impl<W: Write> Writer<W> {
     }
 
     fn add_manifest(&mut self, removed: Option<Vec<PathBuf>>) -> io::Result<()> {
-        let json = serde_json::to_vec(&Manifest { version: VERSION, scope: self.scope.clone(), removed })?;
+        let Some(scope) = self.scope.clone() else { return Ok(()) };
+        let json = serde_json::to_vec(&Manifest { version: VERSION, scope, removed })?;
         if json.len() as u64 > RECORD_BYTES_MAX {
             return Err(io::Error::other("too many files were deleted during the copy: try again"));
         }
+        self.add_record(MANIFEST, &json)
+    }
+
+    fn add_record(&mut self, path: &str, json: &[u8]) -> io::Result<()> {
         let attributes = Attributes { mode: 0o644, uid: 0, gid: 0, modified: (0, 0) };
-        self.add(Path::new(MANIFEST), attributes, json.len() as u64, Item::File(&*json))
+        self.add(Path::new(path), attributes, json.len() as u64, Item::File(json))
     }
 
     pub(super) fn finish(mut self, removed: &[PathBuf]) -> io::Result<()> {
@@ -155,7 +180,7 @@ pub fn read(input: impl Read, bytes_max: Option<u64>, staging: &mut Staging) -> 
     let (mut manifest, mut outward_link, mut has_files) = (None::<Manifest>, None, false);
     let (mut sizes, mut bytes) = (BTreeMap::new(), 0_u64);
     let mut rest = for_each_tar_entry(MultiGzDecoder::new(input), |found| {
-        let path: PathBuf = found.path()?.components().filter(|part| *part != Component::CurDir).collect();
+        let path = without_dots(&found.path()?);
         if path == Path::new(MANIFEST) {
             let mut json = Vec::new();
             found.take(RECORD_BYTES_MAX).read_to_end(&mut json)?;
@@ -173,7 +198,7 @@ pub fn read(input: impl Read, bytes_max: Option<u64>, staging: &mut Staging) -> 
             bytes = bytes.saturating_add(found.size()) - sizes.insert(path.clone(), found.size()).unwrap_or_default();
             ensure!(bytes <= limit, "the files have more than {}: raise --max-mib", format_size(limit));
         }
-        if found.link_name()?.is_some_and(|target| !leads_down(&target)) {
+        if !staging.is_merge() && found.link_name()?.is_some_and(|target| !leads_down(&target)) {
             outward_link = Some(path.clone());
         }
         has_files |= !found.header().entry_type().is_dir();
@@ -197,6 +222,10 @@ pub fn read(input: impl Read, bytes_max: Option<u64>, staging: &mut Staging) -> 
     }
 }
 
+fn without_dots(path: &Path) -> PathBuf {
+    path.components().filter(|part| *part != Component::CurDir).collect()
+}
+
 fn unpack(path: &Path, found: &mut tar::Entry<'_, impl Read>, staging: &mut Staging) -> anyhow::Result<()> {
     let header = found.header();
     let attributes = Attributes {
@@ -209,7 +238,61 @@ fn unpack(path: &Path, found: &mut tar::Entry<'_, impl Read>, staging: &mut Stag
         EntryType::Directory => Item::Directory,
         EntryType::Symlink => Item::Link(found.link_name()?.unwrap_or_default().into()),
         EntryType::Regular => Item::File(found),
+        EntryType::Link if staging.is_merge() => {
+            return Ok(staging.add_hard_link(path, &without_dots(&found.link_name()?.unwrap_or_default()))?);
+        }
         _ => bail!("it is no file, directory or symbolic link: leave it out, or pack with `tar --hard-dereference`"),
     };
     Ok(staging.add(path, attributes, item)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::MetadataExt as _;
+    use std::process::Command;
+
+    use tempfile::TempDir;
+
+    use super::*;
+
+    /// Runs a script in a new directory, and returns the directory and the script's output.
+    fn run(script: &str) -> (TempDir, Vec<u8>) {
+        let directory = tempfile::tempdir().unwrap();
+        let output = Command::new("sh").args(["-ec", script]).current_dir(&directory).output().unwrap();
+        assert!(output.status.success());
+        (directory, output.stdout)
+    }
+
+    fn merge(archive: &[u8], root: &Path) -> anyhow::Result<Scope> {
+        read(archive, None, &mut Staging::merge(root)?)
+    }
+
+    #[test]
+    fn only_a_whole_archive_is_merged_and_it_can_be_repeated() {
+        let (_, bytes) =
+            run("mkdir -m 2770 a; echo 7 >a/scores; ln a/scores a/same; ln -s /models a/link; tar -cf - a | gzip");
+        let (new, _) = run("mkdir a; echo own >a/other");
+        let root = new.path();
+        assert!((0..bytes.len()).all(|size| merge(&bytes[..size], root).is_err()));
+        merge(&bytes, root).unwrap();
+        assert_eq!(fs::read(root.join("a/same")).unwrap(), b"7\n");
+        assert_eq!(root.join("a/scores").metadata().unwrap().nlink(), 2);
+        assert_eq!(root.join("a").metadata().unwrap().mode() & 0o7777, 0o2770);
+        assert_eq!(root.join("a/link").read_link().unwrap(), Path::new("/models"));
+        assert_eq!(fs::read(root.join("a/other")).unwrap(), b"own\n");
+    }
+
+    #[test]
+    fn merge_keeps_existing_directories_and_follows_only_links_that_stay_inside() {
+        let (_, bytes) = run("mkdir -p a/b; echo 7 >a/b/scores; tar -czf - a");
+        let (new, _) = run("mkdir -p inside/real outside/real taken/a/b/scores/kept
+            ln -s real inside/a; ln -s ../../inside outside/real/a");
+        merge(&bytes, &new.path().join("inside")).unwrap();
+        assert_eq!(fs::read(new.path().join("inside/real/b/scores")).unwrap(), b"7\n");
+        assert!(merge(&bytes, &new.path().join("outside/real")).is_err());
+        assert!(!new.path().join("inside/b").exists());
+        assert!(merge(&bytes, &new.path().join("taken")).is_err());
+        assert!(new.path().join("taken/a/b/scores/kept").exists());
+    }
 }

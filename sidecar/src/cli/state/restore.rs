@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use sidecar_client::{Client, ClientError, encode};
 use sidecar_data::volume::directory::Directory;
-use sidecar_data::volume::takeovers;
+use sidecar_data::volume::origin::{Origin, Source};
 use sidecar_data::{Area, Settings};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -61,7 +61,8 @@ async fn restore(directory: &Directory, client: &Client, settings: &Settings) ->
     let last_run = own_run.max(checkpoint.map(|checkpoint| checkpoint.run)).unwrap_or_default();
     directory.set_run(now_ms().max(last_run.saturating_add(1))).with_context(unwritable)?;
     if !directory.has_data(&settings.in_checkpoint(Area::ALL.into())) {
-        takeovers::record_empty(&directory.root).with_context(unwritable)?;
+        // Backups then keep an earlier archive.
+        Origin::new(Source::FreshStart).write(&directory.root).with_context(unwritable)?;
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use clap::Args;
 use sidecar_data::volume::sets::Sets;
 use sidecar_util::escape;
 
-use super::VolumeArgs;
+use super::{VolumeArgs, prepare};
 use crate::cli::client::show;
 
 /// Flags of `state restore-set`.
@@ -30,10 +30,13 @@ pub(super) fn restore(args: &RestoreSetArgs) -> anyhow::Result<()> {
     let directory = args.volume.open()?;
     let sets = Sets { root: directory.root.clone() };
     if args.dry_run {
-        return sets.select(&args.set).map(drop);
+        return prepare(&directory, true, || sets.select(&args.set).map(drop));
     }
-    directory.finish().with_context(|| directory.unwritable())?;
-    let (set, run) = (sets.select(&args.set)?, directory.next_run()?);
-    sets.restore(&set, args.volume.settings.new_revision.as_deref()).with_context(|| directory.unwritable())?;
+    let run = prepare(&directory, false, || {
+        let (set, run) = (sets.select(&args.set)?, directory.next_run()?);
+        sets.stage_restore(&set).with_context(|| directory.unwritable())?;
+        Ok(run)
+    })?;
+    sets.commit_restore(args.volume.settings.new_revision.as_deref()).with_context(|| directory.unwritable())?;
     directory.set_run(run).with_context(|| directory.unwritable())
 }

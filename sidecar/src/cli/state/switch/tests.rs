@@ -350,7 +350,8 @@ fn later_rollbacks_keep_earlier_sets_and_each_can_be_restored() {
 
     let first = sets.list().into_iter().find(|set| set.revision.as_deref() == Some("1")).unwrap();
     for (name, scores) in [(&*first.name, "1"), ("aside", "2d"), ("before-restore", "1")] {
-        sets.restore(&sets.select(name).unwrap(), None).unwrap();
+        sets.stage_restore(&sets.select(name).unwrap()).unwrap();
+        sets.commit_restore(None).unwrap();
         assert_eq!(volume.read("scores"), scores);
     }
     assert_eq!(contents(), "1 1 2 2d 2d old");

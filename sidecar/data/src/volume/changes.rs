@@ -1,50 +1,21 @@
-//! `state pack`: streams the files that have changed since a given time. It does not follow symlinks, and reports the
-//! links that it skips.
-//!
-//! With `--compare`, the archive lists the whole directory, so that the receiver also sees what was renamed or deleted.
+//! Streams the files that have changed since a migration, so that it can be reverted. No process may be writing to them.
 
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::Context as _;
-use clap::Args;
-use flate2::Compression;
-use flate2::write::GzEncoder;
-use sidecar_data::{Class, Entry, PackRequest, Reason, Skipped, Tracked, Walker, describe};
 
-/// Flags of `state pack`.
-#[derive(Debug, Args)]
-pub(crate) struct PackArgs {
-    /// Directory that paths in the archive are relative to
-    #[arg(long)]
-    dir: PathBuf,
-    /// File or directory to pack, relative to --dir. A missing path is not an error
-    #[arg(long)]
-    path: PathBuf,
-    /// Skip files last modified at or before this Unix time
-    #[arg(long, value_name = "SECONDS")]
-    newer_than: i64,
-    /// Compare against a JSON list of previously copied files on standard input. Unchanged files are written as empty
-    /// FIFO entries. All other entries, including symlinks, are packed
-    #[arg(long)]
-    compare: bool,
-}
+use super::staging::{Attributes, Item};
+use super::tarball::Writer;
+use crate::{Class, Entry, PackRequest, Reason, Skipped, Tracked, Walker};
 
-type Archive<W> = tar::Builder<GzEncoder<W>>;
-
-pub(super) fn run(args: &PackArgs) -> anyhow::Result<()> {
-    if !args.compare {
-        return pack(&args.dir, &args.path, args.newer_than, io::stdout().lock());
-    }
-    let request = serde_json::from_reader(io::stdin().lock()).context("--compare: cannot read the standard input")?;
-    compare(args, &request, io::stdout().lock())
-}
-
-fn compare<W: Write>(args: &PackArgs, request: &PackRequest, output: W) -> anyhow::Result<()> {
-    let walker = Walker { tracked: Tracked::of_mounts(&args.dir), ..Walker::default() };
-    let top = Path::new("/").join(&args.path);
-    write_archive(&walker, &args.dir, &args.path, output, |archive, entry| {
+/// Writes an archive that lists all of `start`, so that the receiver also sees what was renamed or deleted. The files
+/// that the receiver already has are listed without their content.
+pub fn compare(root: &Path, start: &Path, time: i64, request: &PackRequest, output: impl Write) -> anyhow::Result<()> {
+    let walker = Walker { tracked: Tracked::of_mounts(root), ..Walker::default() };
+    let top = Path::new("/").join(start);
+    write_archive(&walker, root, start, output, |archive, entry| {
         let (path, metadata) = (entry.path.strip_prefix(&top)?, &entry.metadata);
         let copied = request.copied.get(path);
         let is_wanted = match entry.class {
@@ -59,11 +30,8 @@ fn compare<W: Write>(args: &PackArgs, request: &PackRequest, output: W) -> anyho
             return Ok(false);
         }
         let has_stamp = copied.is_some_and(|item| item.has_stamp(metadata.len(), metadata.mtime().unsigned_abs()));
-        if metadata.is_file() && has_stamp && !may_be_renamed(entry, args.newer_than) {
-            let mut header = tar::Header::new_gnu();
-            header.set_entry_type(tar::EntryType::Fifo);
-            header.set_size(0);
-            archive.append_data(&mut header, entry.path.strip_prefix("/")?, io::empty())?;
+        if metadata.is_file() && has_stamp && !may_be_renamed(entry, time) {
+            archive.add_unchanged(entry.path.strip_prefix("/")?)?;
         } else {
             append(archive, entry)?;
         }
@@ -78,9 +46,10 @@ fn may_be_renamed(entry: &Entry, since: i64) -> bool {
     entry.class == Class::Data && entry.metadata.is_file() && entry.metadata.ctime() > since
 }
 
-fn append<W: Write>(archive: &mut Archive<W>, entry: &Entry) -> anyhow::Result<()> {
-    let name = Path::new(".").join(entry.path.strip_prefix("/")?);
-    Ok(archive.append_path_with_name(&entry.local, name).map_err(|cause| entry.error(cause))?)
+fn append<W: Write>(archive: &mut Writer<W>, entry: &Entry) -> anyhow::Result<()> {
+    let Some(item) = Item::of(entry).map_err(|cause| entry.error(cause))? else { return Ok(()) };
+    let added = archive.add(entry.path.strip_prefix("/")?, Attributes::of(&entry.metadata), entry.bytes(), item);
+    Ok(added.map_err(|cause| entry.error(cause))?)
 }
 
 fn write_archive<W: Write>(
@@ -88,11 +57,9 @@ fn write_archive<W: Write>(
     root: &Path,
     start: &Path,
     output: W,
-    mut add: impl FnMut(&mut Archive<W>, &Entry) -> anyhow::Result<bool>,
+    mut add: impl FnMut(&mut Writer<W>, &Entry) -> anyhow::Result<bool>,
 ) -> anyhow::Result<()> {
-    let mut archive = tar::Builder::new(GzEncoder::new(output, Compression::fast()));
-    archive.sparse(false);
-    archive.follow_symlinks(false);
+    let mut archive = Writer::plain(output);
     match Entry::root(&root.join(start), &Path::new("/").join(start)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         top => {
@@ -100,10 +67,11 @@ fn write_archive<W: Write>(
             walker.walk(&top, &mut |entry| add(&mut archive, entry))?;
         }
     }
-    Ok(archive.into_inner()?.finish()?.flush()?)
+    Ok(archive.finish(&[])?)
 }
 
-fn pack(root: &Path, start: &Path, time: i64, output: impl Write) -> anyhow::Result<()> {
+/// Writes an archive of the files in `start` that changed after `time`. Returns the symlinks that it has skipped.
+pub fn newer_than(root: &Path, start: &Path, time: i64, output: impl Write) -> anyhow::Result<Vec<Skipped>> {
     let mut skipped = Vec::new();
     write_archive(&Walker::default(), root, start, output, |archive, entry| {
         // The old machine has its own repository and environment.
@@ -120,14 +88,12 @@ fn pack(root: &Path, start: &Path, time: i64, output: impl Write) -> anyhow::Res
         }
         Ok(true)
     })?;
-    if !skipped.is_empty() {
-        writeln!(io::stderr(), "warning: not copied back: {}", describe(&skipped))?;
-    }
-    Ok(())
+    Ok(skipped)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::path::PathBuf;
     use std::process::Command;
 
     use super::*;
@@ -138,12 +104,11 @@ mod tests {
         let script = "mkdir -p code/subnet; cd code/subnet; touch tracked; git init -q; git add .
             mkdir renamed nested; touch -d @100 same renamed/old nested/other; ln -s same link";
         assert!(Command::new("sh").args(["-ec", script]).current_dir(&root).status().unwrap().success());
-        let item = || sidecar_data::Item::File { bytes: 0, modified: 100, sha256: String::new() };
+        let item = || crate::Item::File { bytes: 0, modified: 100, sha256: String::new() };
         let copied = ["same", "before/old"].map(|name| (name.into(), item())).into();
-        let args =
-            PackArgs { dir: root.path().into(), path: "code/subnet".into(), newer_than: i64::MAX, compare: true };
+        let request = PackRequest { copied, skipped: vec!["nested".into()], only_data: false };
         let mut bytes = Vec::new();
-        compare(&args, &PackRequest { copied, skipped: vec!["nested".into()], only_data: false }, &mut bytes).unwrap();
+        compare(root.path(), Path::new("code/subnet"), i64::MAX, &request, &mut bytes).unwrap();
         let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(&bytes[..]));
         let entries = archive.entries().unwrap().skip(1).map(|entry| {
             let entry = entry.unwrap();
@@ -161,7 +126,7 @@ mod tests {
         assert!(Command::new("sh").args(["-ec", script]).current_dir(&root).status().unwrap().success());
         let names = |start: &str| -> Vec<PathBuf> {
             let mut bytes = Vec::new();
-            pack(root.path(), Path::new(start), 100, &mut bytes).unwrap();
+            newer_than(root.path(), Path::new(start), 100, &mut bytes).unwrap();
             let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(&bytes[..]));
             archive.entries().unwrap().map(|entry| entry.unwrap().path().unwrap().into()).collect()
         };
