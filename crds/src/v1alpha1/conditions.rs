@@ -228,6 +228,20 @@ pub mod reason {
     pub const VOLUME_PENDING: &str = "VolumePending";
     /// `spec.suspend` is true.
     pub const SUSPENDED: &str = "Suspended";
+    /// A restore is writing to the volumes, or was interrupted. This counts as a failure after 15 minutes.
+    pub const RESTORING: &str = "Restoring";
+    /// The migration was reverted, so the old process may be running with the same hotkey.
+    pub const MIGRATION_REVERTED: &str = "MigrationReverted";
+    /// The data comes from the backup of another server, which may still be running with the same hotkey.
+    pub const RESTORE_UNCONFIRMED: &str = "RestoreUnconfirmed";
+    /// A backup is copying the volumes. If the backup is killed, its hold ends within a minute.
+    pub const BACKING_UP: &str = "BackingUp";
+    /// The data of an imported validator or miner has not arrived yet.
+    pub const WAITING_FOR_DATA: &str = "WaitingForData";
+    /// A restore is loading the store, for which only the sidecar runs. This counts as a failure after 15 minutes.
+    pub const RESTORING_STORE: &str = "RestoringStore";
+    /// The ConfigMap with the holds is damaged or has a newer format. A running pod continues, but no pod is created.
+    pub const HOLDS_UNREADABLE: &str = "HoldsUnreadable";
     /// `spec.paused` is true, so the operator does not apply changes.
     pub const PAUSED: &str = "Paused";
     /// The Network's `spec.rollout.paused` is true, so the pod is not replaced.

@@ -1,8 +1,8 @@
 //! Holds: the reasons why a workload's code may not run, other than `spec.suspend`.
 //!
 //! The plugin takes and releases holds, and the operator enforces them. They are stored in the ConfigMap `POD-holds`,
-//! so that GitOps tools see no drift, and so that they outlive the Validator or Miner together with its volumes. Every
-//! write of that record names the version that it replaces.
+//! so that Flux and Argo CD see no drift, and so that they outlive the Validator or Miner together with its volumes.
+//! Every write of that record names the version that it replaces.
 //!
 //! A hold is in force once the workload's status lists its ID, and the pod is gone or has the annotation [`HELD`].
 
@@ -14,6 +14,8 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+use super::conditions::reason;
 
 /// Suffix of the name of the ConfigMap that stores the holds.
 pub const SUFFIX: &str = "holds";
@@ -62,9 +64,12 @@ pub struct Hold {
     /// While waiting for data: the destinations of the copies that have begun, but not finished.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unfinished: BTreeSet<String>,
-    /// While waiting for data: whether any copy has finished.
+    /// While waiting for data: whether any copy has finished. While restoring: whether all volumes are written.
     #[serde(default)]
     pub has_data: bool,
+    /// While waiting for data: whether `adopt` brings the data, so that the old process may still be running.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_migration: bool,
 }
 
 /// The record in a workload's ConfigMap. Once created, it is only deleted with the workload's volumes.
@@ -89,14 +94,23 @@ pub struct HoldStatus {
     pub id: String,
     /// Who took the hold.
     pub owner: String,
-    /// When the hold was taken.
+    /// When the operator first saw the hold.
     pub since: Time,
 }
 
 impl Hold {
     /// Creates a hold.
     pub fn new(reason: HoldReason, id: String, owner: String, since: Timestamp) -> Self {
-        Self { reason, id, owner, since, renewals: 0, unfinished: BTreeSet::new(), has_data: false }
+        Self {
+            reason,
+            id,
+            owner,
+            since,
+            renewals: 0,
+            unfinished: BTreeSet::new(),
+            has_data: false,
+            is_migration: false,
+        }
     }
 
     /// Returns the hold as the status lists it.
@@ -106,6 +120,18 @@ impl Hold {
 }
 
 impl HoldReason {
+    /// Returns the reason as conditions and the annotation [`HELD`] show it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Restoring => reason::RESTORING,
+            Self::MigrationReverted => reason::MIGRATION_REVERTED,
+            Self::RestoreUnconfirmed => reason::RESTORE_UNCONFIRMED,
+            Self::BackingUp => reason::BACKING_UP,
+            Self::WaitingForData => reason::WAITING_FOR_DATA,
+            Self::RestoringStore => reason::RESTORING_STORE,
+        }
+    }
+
     /// Returns whether the workload keeps a placeholder pod under this hold, instead of having no pod.
     pub fn has_placeholder(self) -> bool {
         matches!(self, Self::WaitingForData | Self::RestoringStore)
@@ -115,8 +141,12 @@ impl HoldReason {
     pub fn describe(self) -> &'static str {
         match self {
             Self::Restoring => "is being restored, or its restore was interrupted",
-            Self::MigrationReverted => "had its migration reverted, so the old process may be running with the same hotkey",
-            Self::RestoreUnconfirmed => "was restored from a backup, so the old server may be running with the same hotkey",
+            Self::MigrationReverted => {
+                "had its migration reverted, so the old process may be running with the same hotkey"
+            }
+            Self::RestoreUnconfirmed => {
+                "was restored from a backup, so the old server may be running with the same hotkey"
+            }
             Self::BackingUp => "is stopped for a backup",
             Self::WaitingForData => "is waiting for its data",
             Self::RestoringStore => "is waiting until its store is restored",

@@ -14,6 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::conditions::{self as c, reason};
+use super::hold::{HoldReason, HoldStatus};
 use super::week::FallCause;
 use super::{NeuronStatus, Phase, WorkloadStatus};
 
@@ -21,6 +22,8 @@ use super::{NeuronStatus, Phase, WorkloadStatus};
 pub const BLOCK_SECONDS: u64 = 12;
 /// How long a pod may take to start before it counts as failed. Subnet images are gigabytes in size.
 pub const START: SignedDuration = SignedDuration::from_mins(15);
+/// How long a restore may hold a workload before it counts as interrupted.
+const RESTORE_MAX: SignedDuration = SignedDuration::from_mins(15);
 
 /// The sidecar has paused or stopped, because another process signs with its hotkey.
 pub const FOREIGN_SIGNER: &str = "ForeignSigner";
@@ -72,7 +75,7 @@ pub enum Health {
     Failing,
     /// The node works, but somebody should look at it.
     Warning,
-    /// The owner has suspended the node.
+    /// The owner has suspended the node, or a backup, restore or migration holds it.
     Suspended,
     /// The node works.
     Ok,
@@ -143,7 +146,8 @@ impl WorkloadStatus {
 }
 
 /// The reasons for which a change will not reach the pod soon.
-const CHANGE_IS_STUCK: [&str; 7] = [
+const CHANGE_IS_STUCK: [&str; 8] = [
+    reason::HOLDS_UNREADABLE,
     reason::ROLLED_BACK,
     reason::HELD_BACK,
     reason::REJECTED,
@@ -172,8 +176,10 @@ pub fn rank(workload: &WorkloadStatus, is_validator: bool, now: Timestamp) -> Ve
             "the operator has not seen this resource: check that the operator is running",
         )];
     }
-    if let Some(suspended) = with_status(c::SUSPENDED, "True", Suspended) {
-        return vec![suspended];
+    let mut stopped = held(workload, now);
+    stopped.extend(with_status(c::SUSPENDED, "True", Suspended));
+    if !stopped.is_empty() {
+        return stopped;
     }
 
     let sidecar = workload.sidecar.as_ref();
@@ -248,6 +254,33 @@ pub fn rank(workload: &WorkloadStatus, is_validator: bool, now: Timestamp) -> Ve
         if problems.iter().all(|earlier| earlier.reason != problem.reason) {
             problems.push(problem);
         }
+    }
+    problems
+}
+
+/// Returns when a hold starts to count as a failure. Only a restore's does, because it stays after an interruption
+/// that nobody may have noticed.
+pub fn hold_fails_at(hold: &HoldStatus) -> Option<Timestamp> {
+    match hold.reason {
+        HoldReason::Restoring | HoldReason::RestoringStore => hold.since.0.checked_add(RESTORE_MAX).ok(),
+        _ => None,
+    }
+}
+
+/// Reports a workload's holds, followed by what keeps its placeholder pod from being created or scheduled.
+fn held(workload: &WorkloadStatus, now: Timestamp) -> Vec<Problem> {
+    let Some(held) = workload.condition(c::HELD).filter(|held| held.status == "True") else { return Vec::new() };
+    let has_failed = workload.holds.iter().filter_map(hold_fails_at).any(|time| time <= now);
+    let health = if has_failed { Health::Failing } else { Health::Suspended };
+    let mut problems = vec![Problem::new(health, &held.reason, &held.message)];
+
+    let is_suspended = workload.condition(c::SUSPENDED).is_some_and(|suspended| suspended.status == "True");
+    let needs_placeholder = !is_suspended && workload.holds.iter().all(|hold| hold.reason.has_placeholder());
+    if let Some(ready) = workload.condition(c::READY)
+        && needs_placeholder
+        && ready.reason != held.reason
+    {
+        problems.push(Problem::new(Health::Failing, &ready.reason, &ready.message));
     }
     problems
 }
