@@ -28,6 +28,7 @@ use crate::rollout::disruptions::{Disruptions, Rollout};
 use crate::rollout::ended_pods::EndedPods;
 use crate::rollout::endpoints::{EndpointList, Endpoints};
 use crate::telemetry::metrics::Metrics;
+use crate::workload::hold::Renewals;
 
 /// Clients, caches and in-memory state shared by all reconciles.
 pub(crate) struct Context {
@@ -45,6 +46,7 @@ pub(crate) struct Context {
     pub(crate) recorder: Recorder,
     pub(crate) metrics: Metrics,
     pub(crate) ended_pods: EndedPods,
+    pub(crate) renewals: Renewals,
     /// Rate-limits the reconciles of each Network.
     pub(crate) reconcile_throttle: Throttle,
     /// Rate-limits updates of the network file in namespaces without validators.

@@ -11,6 +11,7 @@ pub(crate) mod files;
 pub(crate) mod lease;
 pub(crate) mod mounts;
 pub(crate) mod network_policy;
+pub(crate) mod placeholder;
 pub(crate) mod pod;
 pub(crate) mod ports;
 pub(crate) mod preparation;

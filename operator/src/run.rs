@@ -40,6 +40,7 @@ use crate::rollout::ended_pods::EndedPods;
 use crate::rollout::endpoints::Endpoints;
 use crate::telemetry::admin;
 use crate::telemetry::metrics::{Fleet, Metrics};
+use crate::workload::hold::Renewals;
 use crate::workload::{finalize, reconcile};
 
 /// Read timeout of a request to the API server.
@@ -253,6 +254,7 @@ fn context(args: &Args, clients: Clients, metrics: Metrics) -> Context {
         triggers,
         metrics,
         ended_pods: EndedPods::default(),
+        renewals: Renewals::default(),
         reconcile_throttle: Throttle::default(),
         file_throttle: Throttle::default(),
         dry_runs: DryRuns::default(),

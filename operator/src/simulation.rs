@@ -10,10 +10,12 @@
 //! 2. The operator deletes a working pod only if someone has changed the inputs that the pod was created from.
 //! 3. Some time after the last event, all objects converge to the state that they would have had without any events.
 //!    After that, the operator makes no more writes, even if it restarts.
+//! 4. Once the status lists a hold, the operator creates no pod in which the subnet's code could start.
 
 mod cluster;
 mod endurance;
 mod failover;
+mod holds;
 mod kube_nodes;
 mod miners;
 mod releases;
@@ -145,6 +147,8 @@ struct World {
     metrics: Mutex<Option<Metrics>>,
     /// The inputs that each pod was created from, by pod UID. See `source`.
     made_from: Mutex<BTreeMap<String, Value>>,
+    /// How many holds each workload has had, by its name.
+    holds_taken: Mutex<BTreeMap<String, u32>>,
     last_event: Mutex<Instant>,
     trace: Mutex<Vec<String>>,
 }
@@ -174,6 +178,7 @@ impl World {
             operators: Mutex::default(),
             metrics: Mutex::default(),
             made_from: Mutex::default(),
+            holds_taken: Mutex::default(),
             last_event: Mutex::new(Instant::now()),
             trace: Mutex::default(),
         })
@@ -281,6 +286,7 @@ impl World {
         let creates = (is_pod && parts.method == Method::POST).then(|| serde_json::from_slice::<Value>(&body).unwrap());
         let response = Arc::clone(&self.server).answer(Request::from_parts(parts, Body::from(body))).await;
         if let Some(pod) = creates.filter(|_| response.status().is_success()) {
+            self.check_holds(&pod);
             self.remember_source(&pod);
         }
         if writes {
@@ -321,6 +327,7 @@ impl World {
             workload["metadata"]["deletionTimestamp"],
             network["metadata"]["generation"],
             account["metadata"]["uid"],
+            self.holds_taken.lock().get(name),
             history.unwrap_or_default()["metadata"]["uid"],
             kube_node.is_some_and(|kube_node| kube_node["spec"]["unschedulable"] == true),
             // A new sidecar image gives a failed pod another chance.
@@ -439,6 +446,7 @@ impl World {
         self.apply(SECOND_NETWORK, "Network", &json!({ "netuid": 2, "allowPrivateAddresses": true, "chain": chain }));
         for (name, number, kind) in FLEET {
             self.set_secret(name, number);
+            self.release_holds(name, kind);
             self.apply(&path_of(name, kind), kind, &spec_of(name, "example/node:2"));
         }
         server.delete(&path_of("copy", "Validator"));
@@ -484,12 +492,12 @@ impl World {
     }
 
     /// Triggers one random event.
-    fn happen(&self) {
+    fn happen(self: &Arc<Self>) {
         *self.last_event.lock() = Instant::now();
         let (name, number, kind) = self.events.pick(&FLEET);
         let workload = path_of(name, kind);
         let kube_node = self.events.pick(&KUBE_NODES);
-        match self.events.draw(0..22) {
+        match self.events.draw(0..28) {
             0..4 => {
                 let image = self.events.pick(&["example/node:1", "example/node:3", BROKEN, FORBIDDEN]);
                 self.log(format!("user: image {image} for {name}"));
@@ -571,6 +579,15 @@ impl World {
                 self.log("a new version of the operator");
                 self.kill_operators();
             }
+            21..24 => self.take_hold(name, kind, self.events.pick(&holds::REASONS)),
+            24 => {
+                self.log(format!("user: releases the holds of {name}"));
+                self.release_holds(name, kind);
+            }
+            25 | 26 => {
+                self.log(format!("user: deletes {name} and applies it again"));
+                tokio::spawn(Arc::clone(self).apply_again(workload, kind));
+            }
             _ => {
                 self.log("all operators are killed");
                 self.kill_operators();
@@ -585,8 +602,9 @@ impl World {
     /// Returns everything that users can see, without timestamps and other values that depend on past events.
     fn snapshot(&self) -> BTreeMap<String, Value> {
         // Old Leases remain, because extrinsics from their hotkeys can still reach the chain. Which PVCs exist, and
-        // which of them a workload uses, depends on its previous hotkeys.
-        let hidden = ["/events/", "/leases/", "/persistentvolumeclaims/"];
+        // which of them a workload uses, depends on its previous hotkeys. Records of holds remain too, as does the
+        // history of a deleted workload.
+        let hidden = ["/events/", "/leases/", "/persistentvolumeclaims/", "-holds", "/validator-copy-last-good"];
         let mut names = BTreeMap::new();
         let objects = self.server.select(|path, object| {
             if let Some(uid) = object["metadata"]["uid"].as_str() {
@@ -670,6 +688,8 @@ fn visible(mut object: Value) -> Value {
         // This names the group that the user abandoned.
         spec.remove("group");
     }
+    let mut owners = metadata["ownerReferences"].as_array().cloned().unwrap_or_default();
+    owners.retain(|owner| owner["kind"] != "PersistentVolumeClaim");
     let mut data = object["data"].take();
     if let Some(record) = data.as_object_mut() {
         // These records describe earlier pods.
@@ -692,7 +712,7 @@ fn visible(mut object: Value) -> Value {
     json!({
         "labels": labels,
         "revision": [annotation(labels::SPEC_HASH), annotation(labels::SETTINGS_HASH)],
-        "owners": metadata["ownerReferences"],
+        "owners": owners,
         "finalizers": metadata["finalizers"],
         "deleted": !metadata["deletionTimestamp"].is_null(),
         "conditions": conditions.collect::<Vec<_>>(),

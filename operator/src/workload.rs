@@ -8,6 +8,7 @@ pub(crate) mod apply;
 mod axon_address;
 mod blocked;
 pub(crate) mod finalize;
+pub(crate) mod hold;
 mod last_lines;
 pub(crate) mod observe;
 mod plan;

@@ -30,7 +30,7 @@ use crate::resources::network_policy::ForeignObjects;
 mod facts;
 mod fields;
 
-pub(crate) use facts::Reserved;
+pub(crate) use facts::{Reserved, StoredRecord};
 pub(crate) use fields::{Live, controller};
 
 /// A resource kind that the operator caches.
@@ -209,6 +209,15 @@ impl<K: Cached> Cache<K> {
     /// Stores the response to a write.
     pub(crate) fn put(&self, object: &K) {
         self.insert(object, None);
+    }
+
+    /// Removes an object that is known to be gone, unless the watch has replaced it in the meantime.
+    pub(crate) fn remove_if(&self, namespace: &str, name: &str, is_gone: impl FnOnce(&K::Facts) -> bool) {
+        let key = (namespace.to_owned(), name.to_owned());
+        let mut content = self.content.lock();
+        if content.entries.get(&key).is_some_and(|entry| is_gone(&entry.facts)) {
+            content.entries.remove(&key);
+        }
     }
 
     /// Stores an object unless a newer version is cached. Returns whether the object may contain a change that no

@@ -118,9 +118,11 @@ fn is_bad(condition: &Condition) -> bool {
         c::IMAGE_CURRENT if [reason::UPDATE_PENDING, reason::UPDATING].contains(&&*condition.reason) => false,
         c::SERVING if condition.reason == reason::POD_STARTING => false,
         c::AXON_EXPOSED => condition.reason == reason::PORT_CLOSED,
-        // These need no warning. The user asked for the suspension, the learner or the unexposed axon. `Ready` only
-        // repeats another condition, and refused wallet requests have their own events.
-        c::SUSPENDED | c::READY | c::VOTER | c::AXON_PUBLISHED | c::VOLUME_BOUND | c::WALLET_REQUESTS => false,
+        // These need no warning. The user asked for the suspension, the hold, the learner or the unexposed axon.
+        // `Ready` only repeats another condition, and refused wallet requests have their own events.
+        c::SUSPENDED | c::HELD | c::READY | c::VOTER | c::AXON_PUBLISHED | c::VOLUME_BOUND | c::WALLET_REQUESTS => {
+            false
+        }
         _ => condition.status == "False",
     }
 }

@@ -117,6 +117,18 @@ impl ObjectWriter<'_> {
     /// Deletes a pod with the given grace period. With 0, the API server removes the pod without waiting for the
     /// kubelet.
     pub(crate) async fn delete_pod_with(&self, pod: &Pod, grace_period_seconds: Option<u32>) -> Result<(), Error> {
+        if let Some(terminating) = self.delete_unwatched_pod(pod, grace_period_seconds).await? {
+            self.caches.pods.put(&terminating);
+        }
+        Ok(())
+    }
+
+    /// Deletes a pod without updating the cache. Returns the pod if it is still terminating.
+    pub(crate) async fn delete_unwatched_pod(
+        &self,
+        pod: &Pod,
+        grace_period_seconds: Option<u32>,
+    ) -> Result<Option<Pod>, Error> {
         let namespace = pod.namespace().unwrap_or_default();
         let api: Api<Pod> = Api::namespaced(self.client.clone(), &namespace);
         let name = pod.name_any();
@@ -125,15 +137,11 @@ impl ObjectWriter<'_> {
             grace_period_seconds,
             ..DeleteParams::default()
         };
-        let deleted = api.delete(&name, &params).await;
-        // Without a grace period the pod is gone, and the watch may already have removed it from the cache.
-        let is_terminating = |pod: &&Pod| pod.metadata.deletion_grace_period_seconds != Some(0);
-        if let Some(terminating) =
-            deleted.as_ref().ok().and_then(|response| response.as_ref().left()).filter(is_terminating)
-        {
-            self.caches.pods.put(terminating);
+        match api.delete(&name, &params).await {
+            // Without a grace period the pod is gone, and the watch may already have removed it from the cache.
+            Ok(response) => Ok(response.left().filter(|pod| pod.metadata.deletion_grace_period_seconds != Some(0))),
+            failed => ignore_missing(failed).map(|()| None).during(|| format!("delete Pod {namespace}/{name}")),
         }
-        ignore_missing(deleted).during(|| format!("delete Pod {namespace}/{name}"))
     }
 
     /// Writes `desired` with server-side apply, and returns whether a write was needed. The write is skipped if the

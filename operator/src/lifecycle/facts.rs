@@ -25,6 +25,7 @@ pub(crate) struct Facts<'a> {
     pub(crate) now: Timestamp,
     /// The pod that the spec asks for, without updates. `None` if the spec cannot be applied.
     pub(crate) asked: Option<&'a Pod>,
+    /// The workload's pod. `None` if it is a placeholder, or a hold replaces it with one.
     pub(crate) pod: Option<&'a Pod>,
     /// Whether the running pod may be deleted, because the operator would be able to create a replacement.
     pub(crate) may_replace: bool,

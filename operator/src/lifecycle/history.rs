@@ -250,7 +250,7 @@ impl History {
 
     /// Returns the newest recorded git commit for this repository and ref.
     pub(crate) fn commit_of(&self, source: &SourceSpec) -> Option<Update> {
-        let template = feed::source_template(source);
+        let template = source.template();
         self.updates.iter().cloned().chain(self.working_updates()).find(|update| update.template == template)
     }
 

@@ -359,10 +359,7 @@ fn awaits_first_pod(facts: &Facts<'_>, history: &History, assessment: &Assessmen
     if has_worked || revisions > 1 {
         return false;
     }
-    // A container that is waiting for the store to be restored looks like a failing container.
-    if history.restored_images.is_some() && facts.workload.is_in_first_start {
-        return true;
-    }
+    // This includes a workload that is held, such as while its store is restored.
     let Some(pod) = facts.live() else { return true };
     if pod_health::cannot_pull(pod) || pod_health::is_failing(pod) {
         return false;

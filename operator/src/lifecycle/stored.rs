@@ -84,7 +84,7 @@ fn of_backup(revisions: Revisions) -> History {
     history
 }
 
-/// Returns the ConfigMap that stores the history.
+/// Returns the ConfigMap that stores the history, with the workload as its only owner.
 pub(crate) fn config_map(workload: &Workload, history: &History) -> ConfigMap {
     let mut data = BTreeMap::from([(HISTORY.to_owned(), json!(history).to_string())]);
     if let Some(working) = &history.working {

@@ -5,7 +5,7 @@
 //! 3. The working pod with the newest release, so that a bad edit or a bad sidecar does not block a good release.
 //! 4. The working pod. If the spec is invalid, this is the only candidate.
 
-use crds::v1alpha1::{Change, Outcome};
+use crds::v1alpha1::{Change, Outcome, SourceSpec};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt as _;
@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::facts::Facts;
 use super::history::{Entry, History, Update, Working};
-use crate::model::feed::{Followed, source_template};
+use crate::model::feed::Followed;
 use crate::model::images::{self, Images};
 use crate::model::labels;
 use crate::model::revision::Revision;
@@ -169,7 +169,7 @@ fn applies(entry: &Entry, candidate: &Candidate, asked: &Pod, history: &History)
 /// the others.
 fn in_template(facts: &Facts<'_>, asked: &Pod, mut updates: Vec<Update>) -> Vec<Update> {
     let spec = &facts.workload.spec;
-    let source = spec.source.as_ref().map(source_template);
+    let source = spec.source.as_ref().map(SourceSpec::template);
     updates.retain(|Update { template, .. }| {
         source.as_ref() == Some(template) || (spec.updates.is_some() && users(asked, template).next().is_some())
     });

@@ -1,8 +1,8 @@
 //! Describes the images and git repositories that a workload follows for updates, and the results of checking them. A
 //! git commit is treated like an image digest. This module has no I/O.
 
+use crds::v1alpha1::AdditionalImage;
 use crds::v1alpha1::conditions::reason;
-use crds::v1alpha1::{AdditionalImage, SourceSpec};
 use oci_client::Reference;
 
 pub(crate) use self::versions::{Ranking, Tag, Versions};
@@ -49,7 +49,7 @@ pub(crate) struct Feed {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Followed {
     pub(crate) container: String,
-    /// The container's image in the template, or [`source_template`].
+    /// The container's image in the template, or [`crds::v1alpha1::SourceSpec::template`].
     pub(crate) template: String,
     pub(crate) feed: Result<Feed, String>,
 }
@@ -117,14 +117,8 @@ impl Followed {
         let (host, path) = rest.split_once('/').unwrap_or_default();
         let (registry, repository) = (format!("{scheme}://{host}"), path.trim_end_matches('/').to_owned());
         let feed = selector.map(|selector| Feed { registry, repository, selector, protocol: Protocol::Git });
-        Some(Self { container: labels::FETCH.into(), template: source_template(source), feed })
+        Some(Self { container: labels::FETCH.into(), template: source.template(), feed })
     }
-}
-
-/// Returns the name that stands for `spec.source` in an update: `git+REPOSITORY:REF`. A commit pins this name in the
-/// same way that a digest pins an image of the pod template.
-pub(crate) fn source_template(source: &SourceSpec) -> String {
-    format!("{SOURCE_PREFIX}{}:{}", source.repository, source.git_ref.as_deref().unwrap_or(HEAD))
 }
 
 pub(crate) fn is_source(template: &str) -> bool {

@@ -1,5 +1,6 @@
 //! A common representation of Validators and Miners, so that the rest of the operator can treat both alike.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use crds::v1alpha1::{
     SidecarOverrides, SignerSpec, SourceSpec, StateSpec, StorageSpec, UpdatesSpec, Validator, WalletMode, WalletSpec,
     WatchdogSpec, WorkloadStatus, home,
 };
+use jiff::Timestamp;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{ObjectReference, PodSpec};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -219,6 +221,8 @@ pub(crate) struct Workload {
     pub(crate) key: WorkloadKey,
     pub(crate) uid: String,
     pub(crate) generation: Option<i64>,
+    pub(crate) created: Timestamp,
+    pub(crate) annotations: BTreeMap<String, String>,
     pub(crate) has_finalizer: bool,
     /// Number of the replica that runs the program, from the annotation [`labels::ACTIVE_REPLICA`].
     pub(crate) active_replica: Option<u8>,
@@ -295,6 +299,8 @@ pub(crate) trait WorkloadResource:
             key: self.key(),
             uid: self.uid().unwrap_or_default(),
             generation: self.meta().generation,
+            created: self.creation_timestamp().map(|time| time.0).unwrap_or_default(),
+            annotations: self.annotations().clone(),
             has_finalizer: self.finalizers().iter().any(|finalizer| finalizer == labels::FINALIZER),
             active_replica: self.active_replica(),
             preferred_kube_node: self.annotations().get(labels::PREFERRED_MACHINE).cloned(),

@@ -69,14 +69,15 @@ pub(super) fn observe(network: &Network, ctx: &Context, now: jiff::Timestamp) ->
 }
 
 /// Returns whether it is still unknown if a validator holds its hotkey reservation, and so whether it will be a group
-/// member. Returns false for a validator that is suspended or has an invalid spec, so that the group does not wait for
-/// it.
+/// member. Returns false for a validator that is suspended, is held without a pod or has an invalid spec, so that the
+/// group does not wait for it.
 fn undecided(validator: &Validator) -> bool {
     let conditions = validator.status.as_ref().map_or(&[][..], |status| &status.conditions);
     let status = |type_: &str| conditions.iter().find(|condition| condition.type_ == type_).map(|found| &*found.status);
     let decided = matches!(status(conditions::HOTKEY_RESERVED), Some("True" | "False"))
         || status(conditions::INVALID_SPEC) == Some("True");
-    !decided && !validator.spec.suspend
+    let mut holds = validator.status.iter().flat_map(|status| &status.holds);
+    !decided && !validator.spec.suspend && holds.all(|hold| hold.reason.has_placeholder())
 }
 
 /// Returns the Validators that may be part of the group, sorted by hotkey. A Validator only has to hold its hotkey

@@ -117,7 +117,7 @@ impl Daily {
         let mut parts = Vec::new();
         let health = problems::health(&status.problems);
         if let Some(problem) = status.problems.iter().find(|problem| !problem.is_shared_loss())
-            && health != Health::Suspended
+            && (health != Health::Suspended || !status.holds.is_empty())
         {
             parts.push(format!("reports {}", problem.reason));
         }
@@ -170,5 +170,26 @@ impl Daily {
         lines.extend(self.lines.into_iter().map(|(_, line)| line));
         let record = Record { value: String::new(), cause: None, time: now };
         Some(Message { text: lines.join("\n"), records: vec![(DAILY.into(), Some(record))] })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crds::v1alpha1::hold::{Hold, HoldReason};
+    use crds::v1alpha1::problems::Problem;
+
+    use super::*;
+    use crate::fixtures::key;
+
+    #[test]
+    fn summary_names_a_hold_but_not_a_suspension() {
+        let now = Timestamp::UNIX_EPOCH;
+        let hold = Hold::new(HoldReason::MigrationReverted, "id".into(), "user@host".into(), now);
+        let mut daily = Daily::default();
+        for (reason, holds) in [("Suspended", Vec::new()), ("MigrationReverted", vec![hold.status()])] {
+            let problems = vec![Problem::new(Health::Suspended, reason, "")];
+            daily.add(&key(), &WorkloadStatus { holds, problems, ..WorkloadStatus::default() }, now);
+        }
+        assert_eq!(daily.lines, [(Health::Suspended, "validator default/v1 reports MigrationReverted".to_owned())]);
     }
 }

@@ -9,6 +9,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use crds::redact::Redactor;
 use crds::v1alpha1::conditions::reason;
+use crds::v1alpha1::hold::HoldReason;
 use crds::v1alpha1::problems::{self, Health, Problem};
 use crds::v1alpha1::week::{EarningsFall, Week};
 use crds::v1alpha1::{Outcome, Phase, RevisionStatus, WorkloadStatus};
@@ -30,6 +31,8 @@ const REPEAT: SignedDuration = SignedDuration::from_hours(4);
 const REPEAT_TO_JOIN: SignedDuration = SignedDuration::from_hours(3);
 /// Updates and rollbacks older than this are not reported, for example when notifications are first enabled.
 const RESULT_MAX: SignedDuration = SignedDuration::from_hours(1);
+/// How long a hold may last without a notification. Routine backups, restores and migrations end sooner.
+const HOLD_MAX: SignedDuration = SignedDuration::from_hours(1);
 /// Maximum number of additional workloads that a paragraph lists by name.
 const NAMES_MAX: usize = 5;
 /// Maximum length in characters of the text about one problem or change, which leaves room for others in the same
@@ -72,6 +75,10 @@ pub(super) fn topics(key: &WorkloadKey, status: &WorkloadStatus, now: Timestamp)
         match (problem.health, &*problem.reason) {
             // Reported as the result of the change instead.
             (_, reason::ROLLED_BACK | reason::UPDATE_FAILED) => {}
+            (Health::Suspended, reason) if reason != reason::SUSPENDED && is_held_for_long(status, now) => {
+                is_unsettled = true;
+                pending.push(problem.clone());
+            }
             (Health::Suspended, _)
             | (Health::Warning, reason::POD_STARTING | reason::REPLACING | reason::INSTALLING) => {
                 (is_starting, is_unsettled) = (true, true);
@@ -95,6 +102,12 @@ pub(super) fn topics(key: &WorkloadKey, status: &WorkloadStatus, now: Timestamp)
         open.push(problems::EARNINGS_FELL.into());
     }
     Topics { key: key.clone(), workload: name(key), problems: pending, open, is_unsettled, change: change(status, now) }
+}
+
+/// Returns whether a hold may have been forgotten. After a reverted migration, the old process is doing the work.
+fn is_held_for_long(status: &WorkloadStatus, now: Timestamp) -> bool {
+    let is_reverted = status.holds.iter().any(|hold| hold.reason == HoldReason::MigrationReverted);
+    !is_reverted && status.holds.iter().any(|hold| now.duration_since(hold.since.0) >= HOLD_MAX)
 }
 
 /// Returns whether a miner without emission has only missed a few epochs, as many miners occasionally do.

@@ -326,6 +326,14 @@ fn add_axon_port(workload: &Workload, spec: &mut PodSpec) {
     }
 }
 
+/// Returns the name of each ConfigMap that a pod mounts as a volume or has in an `envFrom`.
+pub(crate) fn config_map_names(spec: &PodSpec) -> impl Iterator<Item = &str> {
+    let volumes = spec.volumes.iter().flatten().filter_map(|volume| Some(&*volume.config_map.as_ref()?.name));
+    let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
+    let sources = containers.flat_map(|container| container.env_from.iter().flatten());
+    volumes.chain(sources.filter_map(|source| Some(&*source.config_map_ref.as_ref()?.name)))
+}
+
 /// Returns the network file version from a pod's annotation.
 pub(crate) fn config_version_of(pod: &Pod) -> Option<&str> {
     pod.annotations().get(labels::CONFIG_VERSION).map(String::as_str)

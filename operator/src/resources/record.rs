@@ -34,6 +34,17 @@ impl Record {
     }
 }
 
+/// Returns whether a ConfigMap with this name stores a history or holds.
+pub(crate) fn is_record(name: &str) -> bool {
+    name.ends_with(crds::v1alpha1::hold::SUFFIX) || Record::ALL.iter().any(|record| name.ends_with(record.suffix()))
+}
+
+/// Returns whether this is the name of a ConfigMap from [`super::variables`] or [`super::source`].
+pub(crate) fn is_for_pods(name: &str) -> bool {
+    let without_hash = name.rsplit_once('-').map_or(name, |(start, _)| start);
+    name.ends_with("-chain") || without_hash.ends_with("-wallet") || without_hash.ends_with("-installer")
+}
+
 pub(crate) fn config_map(workload: &Workload, data: Data) -> ConfigMap {
     let metadata = owned_meta(workload, Record::LastGood.name(&workload.key));
     ConfigMap { metadata, data: Some(data), ..ConfigMap::default() }

@@ -64,7 +64,7 @@ impl Policy {
 pub(crate) enum DisruptionReason {
     /// The workload is being deleted.
     Delete,
-    /// `spec.suspend` is true.
+    /// `spec.suspend` is true, or a hold allows no pod.
     Suspend,
     /// The sidecar cannot sign until the pod is replaced.
     Repair,

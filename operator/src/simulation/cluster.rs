@@ -166,12 +166,14 @@ impl Cluster {
             return;
         }
         let owners = server.select(|path, object| {
-            path.starts_with("/apis/mycelium.network/").then(|| object["metadata"]["uid"].clone())
+            let can_own = path.starts_with("/apis/mycelium.network/") || path.contains("/persistentvolumeclaims/");
+            can_own.then(|| object["metadata"]["uid"].clone())
         });
         let garbage = server.select(|path, object| {
-            let owner = &object["metadata"]["ownerReferences"][0]["uid"];
-            let is_garbage =
-                !owner.is_null() && !owners.contains(owner) && object["metadata"]["deletionTimestamp"].is_null();
+            let references = object["metadata"]["ownerReferences"].as_array()?;
+            let is_garbage = !references.is_empty()
+                && references.iter().all(|owner| !owners.contains(&owner["uid"]))
+                && object["metadata"]["deletionTimestamp"].is_null();
             is_garbage.then(|| path.to_owned())
         });
         for path in garbage {
@@ -532,6 +534,10 @@ fn commit(pod: &Value) -> Option<&Value> {
 
 /// Starts the model of a pod's sidecar. Returns `None` if an object that the pod needs is missing.
 fn sidecar(server: &ApiServer, pod: &Value) -> Option<Sidecar> {
+    // The sidecar that runs while a store is restored is not modelled.
+    if pod["metadata"]["annotations"][crds::v1alpha1::hold::HELD].is_string() {
+        return None;
+    }
     let labels = &pod["metadata"]["labels"];
     let volumes = pod["spec"]["volumes"].as_array()?;
     let volume = |name: &str| volumes.iter().find(|volume| volume["name"] == name).unwrap();

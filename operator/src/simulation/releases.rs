@@ -3,6 +3,9 @@
 
 use std::collections::BTreeSet;
 
+use crds::v1alpha1::Outcome;
+use crds::v1alpha1::hold::HoldReason;
+
 use super::*;
 use crate::model::feed::{FeedProblem, Release};
 
@@ -138,6 +141,50 @@ fn an_edit_without_weights_is_rolled_back_although_the_operator_restarts() {
         fleet.until(2, "the rollback", || reason_of(&fleet.status("v1"), "UpToDate") == "RolledBack").await;
         fleet.pass(2).await;
         assert_eq!(fleet.missed(), [1, 0]);
+    });
+}
+
+#[test]
+fn release_that_was_rolled_back_is_not_installed_again_after_delete_and_apply() {
+    play(async |world| {
+        let release = |tag: &str, digit: &str| {
+            let digest = format!("sha256:{}", digit.repeat(64));
+            world.registry.lock().0 = Some(Ok(Release { tag: tag.into(), digest, skipped: None }));
+        };
+        release("good", "1");
+        let updates = |spec: &mut Value| {
+            spec["updates"] = json!({ "intervalSeconds": 60 });
+            spec["watchdog"] = json!({ "retries": false });
+        };
+        let fleet = Fleet::start(Arc::clone(&world), updates).await;
+        fleet.pass(3).await;
+        release("broken", "2");
+        let has_failed = || reason_of(&fleet.status("v1"), "ImageCurrent") == "UpdateFailed";
+        fleet.until(4, "the rollback", has_failed).await;
+        fleet.pass(2).await;
+        let before = fleet.status("v1");
+
+        Arc::clone(&world).apply_again(path_of("v1", "Validator"), "Validator").await;
+        fleet.pass(2).await;
+        assert!(has_failed() && fleet.pod("v1").to_string().contains("weights:good@"));
+        for field in ["revision", "history"] {
+            assert_eq!(fleet.status("v1")[field], before[field]);
+        }
+    });
+}
+
+#[test]
+fn hold_that_outlasts_every_deadline_fails_no_trial() {
+    play(async |world| {
+        let fleet = Fleet::start(Arc::clone(&world), |_| {}).await;
+        fleet.set_image(&format!("{WORKING}:2"));
+        fleet.until(1, "the trial", || fleet.status("v1")["history"][1].is_object()).await;
+        world.take_hold("v1", "Validator", HoldReason::RestoringStore);
+        fleet.pass(6).await;
+        assert_eq!(fleet.status("v1")["history"][1]["result"], json!(Outcome::Trial));
+        world.release_holds("v1", "Validator");
+        fleet.until(3, "the proof", || fleet.status("v1")["history"][1]["result"] == json!(Outcome::Proven)).await;
+        assert!(fleet.status("v1")["history"][1]["cause"].is_null());
     });
 }
 

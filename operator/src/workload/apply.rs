@@ -1,5 +1,7 @@
 //! Applies a plan, and writes the status.
 
+mod records;
+
 use std::fmt::Debug;
 use std::time::Duration;
 
@@ -60,10 +62,11 @@ pub(crate) struct Outcome {
 
 /// Applies the steps of a plan.
 ///
-/// 1. Label the PVC of an earlier hotkey, if the plan asks for that, and write the network policies.
-/// 2. Drop the steps that need a port which is in use.
-/// 3. Write the objects that the pod depends on, concurrently, and then the `RoleBinding`.
-/// 4. Apply the remaining steps one by one, in the order of the plan.
+/// 1. Update the records. Stop if one has changed, or if the pod is about to be created and its holds are outdated.
+/// 2. Label the PVC of an earlier hotkey, if the plan asks for that, and write the network policies.
+/// 3. Drop the steps that need a port which is in use.
+/// 4. Write the objects that the pod depends on, concurrently, and then the `RoleBinding`.
+/// 5. Apply the remaining steps one by one, in the order of the plan.
 ///
 /// If the API server rejects a step, the remaining steps still run. For example, a volume that cannot be expanded must
 /// not leave the workload without a pod.
@@ -73,7 +76,7 @@ pub(crate) async fn apply(
     observed: &Observed,
     plan: Plan,
 ) -> Result<Outcome, Error> {
-    let Plan { label_claim, policies, steps, lifecycle, waits_for_kube_node, requeue_after } = plan;
+    let Plan { records, label_claim, policies, steps, lifecycle, waits_for_kube_node, requeue_after } = plan;
     let rejected = observed.config_problem.clone();
     let behind = lifecycle.behind.clone();
     let mut outcome = Outcome { rejected, behind, waits_for_kube_node, requeue_after, lifecycle, ..Outcome::default() };
@@ -83,6 +86,14 @@ pub(crate) async fn apply(
              upgrade the operator, or remove that key",
             Record::LastGood.name(&workload.key)
         ));
+    }
+
+    let creates_pod = observed.pod.is_none() && steps.iter().any(|step| matches!(step, Step::CreatePod(_)));
+    if Box::pin(records::apply(ctx, workload, observed, records, &mut outcome)).await?
+        || (creates_pod && records::have_holds_changed(ctx, workload, observed).await?)
+    {
+        // Set `waits`, so that a pending disruption request is not withdrawn before the next reconcile.
+        return Ok(Outcome { requeue_now: true, waits: true, ..outcome });
     }
 
     if let Some((claim, hotkey)) = &label_claim {
@@ -151,7 +162,8 @@ async fn apply_in_order(
         match step {
             Step::Fallback(pod) => next_fallback = Some(pod),
             Step::Record(transition) => {
-                let config_map = stored::config_map(workload, &transition.history);
+                let mut config_map = stored::config_map(workload, &transition.history);
+                config_map.metadata.owner_references = Some(observed.records.owners(workload));
                 let result = ctx.writer().apply_if_needed(&workload.key.namespace, config_map).await;
                 let is_written = unless_refused(result, outcome)? == Some(true);
                 if is_written {
@@ -440,7 +452,8 @@ async fn disrupt(
 fn explain_deletion(workload: &Workload, cause: DisruptionReason) -> &'static str {
     match cause {
         DisruptionReason::Replica => "switching over to another replica's volumes",
-        DisruptionReason::Suspend => "the resource is suspended",
+        DisruptionReason::Suspend if workload.spec.suspend => "the resource is suspended",
+        DisruptionReason::Suspend => "the resource is held",
         DisruptionReason::Delete => "the resource is being deleted",
         DisruptionReason::Repair => {
             "the sidecar cannot sign, because its token, its hotkey or its Lease is out of date"

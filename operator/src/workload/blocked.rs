@@ -18,8 +18,10 @@ pub(crate) enum BlockedReason {
     Taken(ReservationHolder),
     /// The spec has a new hotkey that is not registered, while the old one is.
     Unregistered(HotkeyChange),
-    /// `spec.suspend` is set.
+    /// `spec.suspend` is set, or a hold allows no pod.
     Suspended,
+    /// The record of the holds cannot be read. The value is the message.
+    HoldsUnreadable(String),
     /// `spec.paused` is set.
     Paused,
 }
@@ -43,14 +45,25 @@ pub(crate) fn blocked_reason(workload: &Workload, observed: &Observed) -> Option
         let (reason, message) = problem.explain(&workload.key.namespace);
         return Some(BlockedReason::Invalid { reason, message });
     }
+    if let Some(message) = &observed.holds.unreadable
+        && !workload.spec.paused
+        && !workload.spec.suspend
+    {
+        return Some(BlockedReason::HoldsUnreadable(message.clone()));
+    }
     match &observed.reservation {
         Reservation::Unknown => Some(BlockedReason::WaitingForChain),
         _ if workload.spec.paused => Some(BlockedReason::Paused),
         // Checked before `Taken`, so that two workloads can swap hotkeys: a suspended workload releases its old one.
-        _ if workload.spec.suspend => Some(BlockedReason::Suspended),
+        _ if is_stopped(workload, observed) => Some(BlockedReason::Suspended),
         Reservation::Taken(holder) => Some(BlockedReason::Taken(holder.clone())),
         Reservation::Free | Reservation::Abandoned { .. } | Reservation::Held => {
             observed.hotkey_change.map(BlockedReason::Unregistered)
         }
     }
+}
+
+/// Returns whether the workload must have no pod, because it is suspended or held.
+pub(crate) fn is_stopped(workload: &Workload, observed: &Observed) -> bool {
+    workload.spec.suspend || observed.holds.forbid_pod()
 }

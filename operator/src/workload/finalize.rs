@@ -87,6 +87,7 @@ pub(crate) async fn finalize<N: StoredWorkload>(
     ctx.hotkeys.forget(&key);
     ctx.leases.forget(&key);
     ctx.ended_pods.forget(&key);
+    ctx.renewals.forget(&key);
 
     if let Ok(workload) = &workload.0
         && workload.workload_spec().storage.retention == StorageRetention::Retain

@@ -27,12 +27,14 @@ use crate::resources::network_policy::ForeignObjects;
 use crate::resources::ports::SidecarPorts;
 use crate::resources::{service, settings};
 use crate::workload::axon_address;
+use crate::workload::hold::HoldState;
 
 mod hotkey_change;
 mod key_files;
 mod lifecycle;
 mod placement;
 mod previous_pod;
+mod records;
 mod reservations;
 mod updates;
 mod volumes;
@@ -41,6 +43,7 @@ pub(crate) use hotkey_change::HotkeyChange;
 #[cfg(test)]
 pub(crate) use key_files::FileCause;
 pub(crate) use key_files::FileProblem;
+pub(crate) use records::{Found, Records};
 pub(crate) use reservations::{Reservation, is_gone};
 
 /// The observed state from which a plan is computed.
@@ -86,6 +89,8 @@ pub(crate) struct Observed {
     /// The axon address for the sidecar to publish, or why there is none yet. `None` if publishing is disabled.
     pub(crate) axon: Option<Result<SocketAddr, String>>,
     pub(crate) history: History,
+    pub(crate) holds: HoldState,
+    pub(crate) records: Records,
     /// The key of a stored history that cannot be read, and must not be overwritten.
     pub(crate) unreadable_history: Option<String>,
     /// The download pod, which pulls the next images in advance.
@@ -150,7 +155,7 @@ pub(super) fn neuron<'a>(workload: &Workload, observed: &'a Observed) -> Option<
 /// 3. Finds the reservations of earlier hotkeys, the volumes and the replicas.
 /// 4. Determines the axon address to publish.
 /// 5. Finds out who has reserved the hotkey.
-/// 6. Adds the remaining cached state, the history of revisions, and the newest releases.
+/// 6. Adds the remaining cached state, the history of revisions, the holds, and the newest releases.
 pub(crate) async fn observe(ctx: &Context, workload: &Workload) -> Result<Observed, Error> {
     let namespace = &workload.key.namespace;
     let name = workload.key.object_name();
@@ -216,7 +221,7 @@ pub(crate) async fn observe(ctx: &Context, workload: &Workload) -> Result<Observ
         reservation = reservations::reservation_of(ctx, workload, network, FoundHotkey { hotkey, has_secret }).await?;
     }
 
-    let observed = Observed {
+    let mut observed = Observed {
         foreign: ctx.caches.foreign_objects(namespace),
         imported_claim,
         unlabelled_claim: volumes::unlabelled_claim(ctx, workload, wanted.as_ref()),
@@ -248,7 +253,8 @@ pub(crate) async fn observe(ctx: &Context, workload: &Workload) -> Result<Observ
         network,
         ..Observed::default()
     };
-    let observed = lifecycle::complete(ctx, workload, observed);
+    lifecycle::complete(ctx, workload, &mut observed).await?;
+    records::complete(ctx, workload, &mut observed).await?;
     Ok(updates::complete(ctx, workload, observed))
 }
 

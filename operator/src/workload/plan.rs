@@ -9,6 +9,7 @@
 use std::time::Duration;
 
 use crds::v1alpha1::conditions::reason;
+use crds::v1alpha1::hold::HoldReason;
 use crds::v1alpha1::{Network, Phase};
 use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
@@ -18,7 +19,7 @@ use crate::lifecycle::{self, Action, Facts, Report};
 use crate::model::workload::Workload;
 use crate::resources::pod::{DefaultImage, PodContext, config_version_of, pod};
 use crate::rollout::decide::DisruptionReason;
-use crate::workload::blocked::{BlockedReason, blocked_reason};
+use crate::workload::blocked::{BlockedReason, blocked_reason, is_stopped};
 use crate::workload::observe::{Observed, Reservation, proves_hotkey};
 use crate::workload::signing_lease::SigningLease;
 use crate::workload::step::{DisruptionMethod, Step};
@@ -29,13 +30,19 @@ mod failover;
 mod imported;
 mod objects;
 mod owners;
+mod placeholders;
 mod pods;
 mod policies;
+mod records;
 mod standbys;
+
+pub(crate) use records::RecordStep;
 
 /// The actions that one reconcile takes for a workload.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Plan {
+    /// Changes to the holds and to the owners of the records. If one is made, the rest of the plan is dropped.
+    pub(crate) records: Vec<RecordStep>,
     /// A PVC and the hotkey to label it with, before any step runs. The status is about to name a different hotkey,
     /// after which nothing else would record which hotkey the volume belongs to.
     pub(crate) label_claim: Option<(String, Hotkey)>,
@@ -53,28 +60,33 @@ pub(crate) struct Plan {
 
 /// Computes the plan that brings a workload closer to its spec.
 ///
-/// 1. While the Network, its chain or the hotkey is unknown, do nothing except stop a suspended workload.
+/// 1. While the Network, its chain or the hotkey is unknown, do nothing except stop a suspended or held workload.
 /// 2. If the spec cannot be applied, because it is invalid or suspended for example, continue in [`plan_blocked`].
 /// 3. Reserve the hotkey, so that no other workload runs it on this subnet.
 /// 4. Plan the objects that the pods depend on.
 /// 5. Build the pod that the spec asks for, and plan the active pod and the standbys in [`plan_pods`].
 /// 6. Make the hotkey's reservation a second owner of a validator's pods and Services.
 /// 7. Plan each pod's network policy, and keep unsupported sidecars out of new pods.
+/// 8. Plan the upkeep of the holds and the history.
 pub(crate) fn plan(workload: &Workload, observed: &Observed, default_image: &DefaultImage, now: Timestamp) -> Plan {
     let mut plan = policies::add(plan_steps(workload, observed, default_image, now), workload, observed);
     plan.steps.splice(0..0, imported::steps(workload, observed));
     unsupported::replace_sidecars(&mut plan.steps, &workload.status.unsupported_sidecars, default_image);
-    Plan { label_claim: observed.unlabelled_claim.clone(), ..plan }
+    records::keep_owners(&mut plan.steps, workload, observed);
+    Plan { label_claim: observed.unlabelled_claim.clone(), records: records::steps(workload, observed), ..plan }
 }
 
-/// Computes everything in the plan except [`Plan::label_claim`], [`Plan::policies`] and the objects of an imported
-/// manifest.
+/// Computes everything in the plan except [`Plan::records`], [`Plan::label_claim`], [`Plan::policies`] and the objects
+/// of an imported manifest.
 fn plan_steps(workload: &Workload, observed: &Observed, default_image: &DefaultImage, now: Timestamp) -> Plan {
     let facts = active::facts(workload, observed, now);
     let blocked = blocked_reason(workload, observed);
+    if let Some(steps) = placeholders::remove_outdated(workload, observed) {
+        return plan_only(steps, &facts, observed);
+    }
     // A user must be able to stop a pod even without a valid spec, for example after deleting a leaked hotkey.
     let is_unusable = matches!(blocked, Some(BlockedReason::Invalid { .. } | BlockedReason::WaitingForChain));
-    if workload.spec.suspend && !workload.spec.paused && is_unusable {
+    if is_stopped(workload, observed) && !workload.spec.paused && is_unusable {
         return plan_only(remove_pods(observed), &facts, observed);
     }
     let Some(network) = observed.network.as_deref() else { return plan_only(Vec::new(), &facts, observed) };
@@ -147,7 +159,7 @@ fn plan_blocked(
 
 /// Returns whether the last working pod may run while the spec is invalid.
 fn may_restore(workload: &Workload, observed: &Observed) -> bool {
-    let is_wanted = !workload.spec.suspend && !workload.spec.paused;
+    let is_wanted = !is_stopped(workload, observed) && !workload.spec.paused && observed.holds.unreadable.is_none();
     is_wanted && observed.reservation == Reservation::Held && observed.history.working.is_some()
 }
 
@@ -178,7 +190,7 @@ fn remove_pods(observed: &Observed) -> Vec<Step> {
 ///
 /// 1. Plan a failover, in case the active pod's Kubernetes node is unavailable.
 /// 2. Ask the lifecycle which pod should run, and store the history that it returns.
-/// 3. Create, patch or replace the active pod, unless the failover holds it.
+/// 3. Create, patch or replace the active pod or its placeholder, unless the failover is moving it.
 /// 4. Delete the standby pod of a replica that has become active.
 /// 5. Bring the other standbys in line with the active pod, if the spec is valid.
 fn plan_pods(mut steps: Vec<Step>, facts: &Facts<'_>, observed: &Observed, lease: &SigningLease<'_>) -> Plan {
@@ -191,13 +203,22 @@ fn plan_pods(mut steps: Vec<Step>, facts: &Facts<'_>, observed: &Observed, lease
 
     steps.extend(failover.steps);
     steps.extend(active::bookkeeping(observed, &decision));
+    let placeholder = observed.holds.placeholder();
     if !failover.holds_pod {
-        steps.extend(active::steps(&facts, observed, lease, &decision));
+        steps.extend(match placeholder {
+            Some(reason) => placeholders::steps(workload, observed, lease, &decision, reason),
+            None => active::steps(&facts, observed, lease, &decision),
+        });
     }
 
     steps.extend(standbys::promote(observed));
     let is_spec_valid = facts.asked.is_some();
-    if is_spec_valid && let Some(target) = &decision.target {
+    // A standby would open the ports that the process which is being migrated still uses.
+    let has_standbys = placeholder != Some(HoldReason::WaitingForData);
+    if is_spec_valid
+        && has_standbys
+        && let Some(target) = &decision.target
+    {
         let has_worked = matches!(decision.report.phase, Some(Phase::Working | Phase::Starting));
         let is_settled = has_worked && matches!(decision.action, Action::Keep);
         let wanted = active::complete(target, observed, lease);
@@ -210,8 +231,7 @@ fn plan_pods(mut steps: Vec<Step>, facts: &Facts<'_>, observed: &Observed, lease
         lifecycle: Box::new(decision.report),
         waits_for_kube_node: failover.waits,
         requeue_after: delays.into_iter().flatten().min(),
-        label_claim: None,
-        policies: Vec::new(),
+        ..Plan::default()
     }
 }
 

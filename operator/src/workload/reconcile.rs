@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use crds::v1alpha1::hold::HoldReason;
 use crds::v1alpha1::{WorkloadStatus, conditions};
 use jiff::Timestamp;
 use kube::Resource as _;
@@ -106,13 +107,14 @@ async fn reconcile_workload<N: StoredWorkload>(workload: &Workload, ctx: &Contex
         // Read the Secret again in the next reconcile, in case the user has corrected it.
         ctx.hotkeys.forget(&workload.key);
     }
-    Ok(requeue_delay(ctx, blocked.as_ref(), &outcome, &status, now))
+    Ok(requeue_delay(ctx, &observed, blocked.as_ref(), &outcome, &status, now))
 }
 
 /// Returns the delay until the workload's next reconcile: the shortest of the delays that its plan and status ask for,
 /// but at most about `RESYNC`.
 fn requeue_delay(
     ctx: &Context,
+    observed: &Observed,
     blocked: Option<&BlockedReason>,
     outcome: &Outcome,
     status: &WorkloadStatus,
@@ -129,8 +131,11 @@ fn requeue_delay(
     );
     let is_refused = outcome.rejected.is_some() || outcome.port_in_use.is_some();
 
+    // A user can end the wait that only the manifest asks for by creating its gate, which is not watched either.
+    let waits_for_gate = observed.holds.get(HoldReason::WaitingForData).is_some_and(|hold| hold.id.is_empty());
+
     let mut delays = Vec::new();
-    if waits_for_unwatched || is_refused {
+    if waits_for_unwatched || waits_for_gate || is_refused {
         delays.push(backoff(status, now));
     }
     if outcome.waits {
@@ -138,6 +143,8 @@ fn requeue_delay(
     }
     delays.extend(status::wallet::recheck(status));
     delays.extend(status::checkpoint::recheck(status));
+    delays.extend(status::holds::recheck(status, now));
+    delays.extend(observed.holds.backup_expires_in.filter(|delay| !delay.is_zero()));
     delays.extend(outcome.requeue_after);
 
     let resync = RESYNC.mul_f64(rand::random_range(1.0 - RESYNC_JITTER..=1.0 + RESYNC_JITTER));
@@ -158,9 +165,10 @@ fn rollout_report(workload: &Workload, observed: &Observed) -> Report {
     let serves =
         if workload.key.kind == Kind::Miner { status::serving::serves(workload, observed) } else { Some(true) };
     let ready_pod = observed.pod.as_ref().filter(|pod| pod_health::is_ready(pod) && serves == Some(true));
+    let waits_for_data = observed.holds.placeholder() == Some(HoldReason::WaitingForData);
     let pod = if ready_pod.is_some() {
         PodState::Ready
-    } else if observed.pod.is_none() && blocked_reason(workload, observed).is_some() {
+    } else if waits_for_data || (observed.pod.is_none() && blocked_reason(workload, observed).is_some()) {
         PodState::Unwanted
     } else {
         PodState::Down

@@ -25,6 +25,7 @@ use crate::workload::unsupported;
 
 mod axon;
 pub(crate) mod checkpoint;
+pub(crate) mod holds;
 pub(crate) mod losses;
 mod ready;
 mod replicas;
@@ -59,6 +60,7 @@ pub(crate) fn workload_status(
         revision: lifecycle.revision,
         history: lifecycle.history.clone(),
         problems: Vec::new(),
+        holds: holds::status(workload, observed, now),
         conditions: conditions(&workload.status.conditions, verdicts, workload.generation, now),
         hotkey: hotkey(workload, observed).map(|hotkey| hotkey.to_string()),
         netuid: observed.network.as_ref().map(|network| network.spec.netuid),
@@ -176,7 +178,8 @@ fn verdicts(
     let mut verdicts = vec![
         (c::INVALID_SPEC, invalid_spec(blocked.as_ref())),
         (c::HOTKEY_RESERVED, hotkey_reserved(workload, blocked.as_ref(), observed)),
-        (c::SUSPENDED, suspended(workload)),
+        (c::SUSPENDED, holds::suspended(workload)),
+        (c::HELD, holds::held(workload, observed)),
         (c::CHAIN_SYNCED, chain_synced(observed)),
         (c::REGISTERED, registered(workload, observed, neuron)),
     ];
@@ -320,20 +323,6 @@ fn funds_exposed(workload: &Workload, observed: &Observed) -> Option<Verdict> {
         return Some(Verdict { reason: reason::FUNDS_EXPOSED.into(), ..Verdict::yes(warning) });
     }
     workload.status.condition(c::FUNDS_EXPOSED).map(Verdict::on_record)
-}
-
-fn suspended(workload: &Workload) -> Verdict {
-    if workload.spec.suspend {
-        Verdict {
-            status: "True",
-            reason: reason::SUSPENDED.into(),
-            message:
-                "the resource is suspended: `kubectl mycelium start` resumes it, as does setting spec.suspend to false"
-                    .into(),
-        }
-    } else {
-        Verdict::no(reason::AS_EXPECTED, "the resource is not suspended")
-    }
 }
 
 fn chain_synced(observed: &Observed) -> Verdict {
@@ -544,6 +533,7 @@ fn up_to_date(observed: &Observed, outcome: &Outcome, blocked: Option<&BlockedRe
         Some(BlockedReason::WaitingForChain) => {
             return Verdict::unknown("the operator is waiting for the chain: see the condition ChainSynced");
         }
+        Some(BlockedReason::HoldsUnreadable(message)) => return Verdict::no(reason::HOLDS_UNREADABLE, message.clone()),
         Some(BlockedReason::Suspended) | None => {}
     }
 
@@ -556,7 +546,8 @@ fn up_to_date(observed: &Observed, outcome: &Outcome, blocked: Option<&BlockedRe
 
     let Some(pod) = &observed.pod else {
         if matches!(blocked, Some(BlockedReason::Suspended)) {
-            return Verdict::yes("the resource is suspended and has no pod");
+            let state = if observed.holds.forbid_pod() { "held" } else { "suspended" };
+            return Verdict::yes(format!("the resource is {state} and has no pod"));
         }
         return match &outcome.behind {
             Some((reason::SOURCE_UNRESOLVED, message)) => Verdict::no(reason::SOURCE_UNRESOLVED, message.clone()),

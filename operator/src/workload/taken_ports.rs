@@ -8,7 +8,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use crds::v1alpha1::annotations::FIRST_START_VOLUME;
+use crds::v1alpha1::hold::HoldReason;
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::{ContainerPort, Pod, Service};
 use tokio::net::TcpStream;
@@ -16,6 +16,7 @@ use tokio::time::timeout;
 
 use crate::cluster::caches::Caches;
 use crate::model::kube_node::{self, KubeNode};
+use crate::resources::placeholder;
 use crate::workload::observe::Observed;
 
 /// Connection timeout, which can be short because the Kubernetes nodes are nearby. If a firewall drops the packets, the
@@ -40,11 +41,10 @@ pub(super) async fn of_pod(caches: &Caches, observed: &Observed, pod: &Pod) -> O
     let working = observed.history.working.iter().map(|working| &*working.pod);
     let earlier: Vec<&Pod> = observed.pod.iter().chain(working).collect();
 
-    // A pod that waits for its data does not open ports until `kubectl mycelium start`, which checks them itself. Until
-    // then, the process that is being migrated still uses them.
-    let waits_for_data = spec.volumes.iter().flatten().any(|volume| volume.name == FIRST_START_VOLUME);
+    // A pod that waits for its data opens no ports. The process that is being migrated still uses them.
+    let waits_for_data = placeholder::is_for(pod, HoldReason::WaitingForData);
     // With `hostNetwork`, a conflict gives the user's code the usual "address in use" error.
-    if spec.host_network == Some(true) || (waits_for_data && earlier.is_empty()) {
+    if spec.host_network == Some(true) || waits_for_data {
         return None;
     }
 

@@ -12,6 +12,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource, ResourceExt as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -20,7 +21,7 @@ use super::{Cache, Cached, Caches};
 use crate::model::kube_node::KubeNode;
 use crate::model::labels;
 use crate::resources::mounts::DATA_VOLUME;
-use crate::resources::record::{Data, Record};
+use crate::resources::record::{self, Data};
 use crate::resources::service;
 use crate::resources::sidecar::STATE_VOLUME;
 use crate::resources::wallet::{HOOK_VOLUME, WALLET_VOLUME};
@@ -109,11 +110,12 @@ impl Cached for Node {
     }
 }
 
-/// A ConfigMap that stores part of a workload's history.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A ConfigMap that lasts as long as a workload's volumes.
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) struct StoredRecord {
-    /// UID of the owning workload. A restored ConfigMap has no owner.
-    pub(crate) owner: Option<String>,
+    pub(crate) version: String,
+    pub(crate) owners: Vec<OwnerReference>,
+    /// Empty unless the ConfigMap stores a history or holds.
     pub(crate) data: Arc<Data>,
 }
 
@@ -121,9 +123,16 @@ impl Cached for ConfigMap {
     type Facts = Option<StoredRecord>;
 
     fn facts(&self) -> Self::Facts {
-        Record::ALL.iter().find(|record| self.name_any().ends_with(record.suffix()))?;
-        let owner = self.owner_references().first().map(|owner| owner.uid.clone());
-        Some(StoredRecord { owner, data: Arc::new(self.data.clone().unwrap_or_default()) })
+        let name = self.name_any();
+        let data = if record::is_record(&name) {
+            self.data.clone().unwrap_or_default()
+        } else if record::is_for_pods(&name) {
+            Data::new()
+        } else {
+            return None;
+        };
+        let version = self.resource_version().unwrap_or_default();
+        Some(StoredRecord { version, owners: self.owner_references().to_vec(), data: Arc::new(data) })
     }
 
     fn cache(caches: &Caches) -> &Cache<Self> {

@@ -1,10 +1,11 @@
 use clap::Parser as _;
+use crds::v1alpha1::hold::Hold;
 use serde_json::json;
 
 use super::*;
 use crate::args::Args;
 use crate::fixtures::api_server::ApiServer;
-use crate::fixtures::key;
+use crate::fixtures::{condition, key};
 use crate::notify::{Notifier, sent};
 
 const SENT_V1: &str = include_str!("../../../../e2e/compatibility/b397633/sent.v1.json");
@@ -163,4 +164,28 @@ fn message_has_no_output_and_no_secret_of_the_spec() {
     let [_, message] = [start, start + WAIT].map(|now| pending.next(&topics, now, |_| Some(resource.clone())));
     let text = message.unwrap().text;
     assert!(text.ends_with("[hidden] at https://host: container `main`: CrashLoopBackOff: [hidden]"), "{text}");
+}
+
+/// Returns the status of a validator that has been held since second 0.
+fn held(reason: HoldReason, second: i64) -> WorkloadStatus {
+    let hold = Hold::new(reason, "id".into(), "user@host".into(), Timestamp::UNIX_EPOCH);
+    let conditions = vec![condition("Ready", "False", reason.name()), condition("Held", "True", reason.name())];
+    let status = WorkloadStatus { holds: vec![hold.status()], conditions, ..WorkloadStatus::default() };
+    WorkloadStatus { problems: problems::rank(&status, true, Timestamp::from_second(second).unwrap()), ..status }
+}
+
+#[test]
+fn hold_is_news_once_after_an_hour_or_when_it_fails() {
+    for (reason, minutes) in [
+        (HoldReason::BackingUp, &[63][..]),
+        (HoldReason::WaitingForData, &[63]),
+        (HoldReason::RestoreUnconfirmed, &[63]),
+        (HoldReason::Restoring, &[18]),
+        (HoldReason::RestoringStore, &[18]),
+        (HoldReason::MigrationReverted, &[]),
+    ] {
+        let messages =
+            play(&mut PendingNotifications::new(Sent::new()), 1, 0..10_000, |_, second| held(reason, second));
+        assert_eq!(messages.iter().map(|(second, _)| second / 60).collect::<Vec<_>>(), minutes, "{reason:?}");
+    }
 }

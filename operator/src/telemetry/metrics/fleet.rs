@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
+use crds::v1alpha1::problems::Health;
 use crds::v1alpha1::{Network, WorkloadStatus, conditions as c};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt as _;
@@ -91,8 +92,15 @@ impl WorkloadFacts<'_> {
         Some(flag(condition.status == "False"))
     }
 
+    /// Returns `None` while the workload is stopped on purpose, so that no alert fires. That ends when a hold counts as
+    /// a failure.
     fn unless_suspended(&self, is_set: bool) -> Option<f64> {
-        (!is_true(&self.status.conditions, c::SUSPENDED)).then(|| flag(is_set))
+        let is_stopped = if is_true(&self.status.conditions, c::HELD) {
+            self.status.problems.first().is_none_or(|hold| hold.health != Health::Failing)
+        } else {
+            is_true(&self.status.conditions, c::SUSPENDED)
+        };
+        if is_stopped { None } else { Some(flag(is_set)) }
     }
 }
 
@@ -104,12 +112,12 @@ type NetworkGauge = (&'static str, &'static str, fn(&Network, &ChainState) -> Op
 const OF_WORKLOADS: [WorkloadGauge; 23] = [
     (
         "ready",
-        "1 if the condition Ready is true, otherwise 0. Absent while the validator or miner is suspended",
+        "1 if the condition Ready is true, otherwise 0. Absent while the validator or miner is suspended or held, unless a restore is overdue",
         |workload| workload.unless_suspended(is_true(&workload.status.conditions, c::READY)),
     ),
     (
         "signing",
-        "1 if the sidecar signs with the hotkey, otherwise 0. Absent while the validator or miner is suspended",
+        "1 if the sidecar signs with the hotkey, otherwise 0. Absent while the validator or miner is suspended or held, unless a restore is overdue",
         |workload| workload.unless_suspended(is_true(&workload.status.conditions, c::SIGNING)),
     ),
     ("leader", "1 if the validator leads its group, otherwise 0", |workload| {
@@ -189,7 +197,7 @@ const OF_WORKLOADS: [WorkloadGauge; 23] = [
     ),
     (
         "axon_reachable",
-        "1 if the operator can connect to the published axon, otherwise 0. Absent without an axon and while the validator or miner is suspended",
+        "1 if the operator can connect to the published axon, otherwise 0. Absent without an axon and while the validator or miner is suspended or held, unless a restore is overdue",
         |workload| workload.unless_suspended(workload.axon_reachable?),
     ),
     ("axon_gate", "1 if the miner has an axon gate. Absent otherwise", |workload| workload.has_gate.then_some(1.0)),
@@ -460,6 +468,25 @@ mod tests {
             ]
         );
         assert_eq!(series(Vec::new()), Vec::<String>::new());
+    }
+
+    #[test]
+    fn held_validator_can_only_cause_an_alert_once_its_hold_is_a_failure() {
+        for (health, is_measured) in [("suspended", false), ("failing", true)] {
+            let conditions = [condition(c::READY, "False", "Restoring"), condition(c::HELD, "True", "Restoring")];
+            let problem = json!({ "reason": "Restoring", "message": "", "health": health });
+            let validator = json!({
+                "apiVersion": "mycelium.network/v1alpha1",
+                "kind": "Validator",
+                "metadata": { "name": "v1", "namespace": "default" },
+                "spec": { "template": { "spec": { "containers": [] } } },
+                "status": { "conditions": conditions, "problems": [problem] },
+            });
+            let series = series(vec![serde_json::from_value(validator).unwrap()]);
+            for line in ["mycelium_node_ready 0.0", "mycelium_node_signing 0.0"] {
+                assert_eq!(series.iter().any(|found| found == line), is_measured, "{series:?}");
+            }
+        }
     }
 
     #[test]

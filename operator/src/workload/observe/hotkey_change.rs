@@ -22,7 +22,7 @@ pub(crate) struct HotkeyChange {
 
 /// Returns the change to the hotkey `new`, if it has to wait.
 ///
-/// 1. Only wait if the workload has reserved another hotkey, is meant to run, and has not begun the change.
+/// 1. Only wait if the workload has reserved another hotkey, is not suspended, and has not begun the change.
 /// 2. Only wait while the old hotkey is registered and the new one is not.
 /// 3. Only wait while a pod has the old hotkey, or can be recreated with it.
 pub(super) async fn waiting(
@@ -46,7 +46,7 @@ pub(super) async fn waiting(
     }
 
     let (claim_name, _) = volumes::claim_of(ctx, workload, &old);
-    let can_restart = match lifecycle::history(ctx, workload, &claim_name).history.working {
+    let can_restart = match lifecycle::history(ctx, workload, &claim_name).await?.history.working {
         Some(working) => key_files::would_load(ctx, workload, &working.pod, old).await?,
         None => false,
     };

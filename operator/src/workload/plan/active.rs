@@ -15,7 +15,7 @@ use crate::model::revision::Revision;
 use crate::model::workload::Workload;
 use crate::model::{labels, pod_health, replicas};
 use crate::resources::sidecar::TOKEN_LIFETIME;
-use crate::resources::{lease, service_account, standby};
+use crate::resources::{lease, placeholder, service_account, standby};
 use crate::rollout::decide::DisruptionReason;
 use crate::workload::observe::{Observed, neuron};
 use crate::workload::signing_lease::SigningLease;
@@ -25,11 +25,12 @@ use crate::workload::step::{Disruption, DisruptionMethod, Step};
 /// `asked`, `may_replace` and `repair` to allow that.
 pub(super) fn facts<'a>(workload: &'a Workload, observed: &'a Observed, now: Timestamp) -> Facts<'a> {
     let scheduled_on = observed.pod.as_ref().and_then(|pod| observed.placement.kube_node_of(pod));
+    let is_held = observed.holds.placeholder().is_some();
     Facts {
         workload,
         now,
         asked: None,
-        pod: observed.pod.as_ref(),
+        pod: observed.pod.as_ref().filter(|pod| !is_held && !placeholder::is_placeholder(pod)),
         may_replace: false,
         repair: None,
         is_lost: false,
@@ -152,17 +153,7 @@ pub(super) fn steps(
         |pod: &Pod| Box::new(standby::assign(complete(pod, observed, lease), workload, &placement.active));
 
     if let Action::Create { pod, fallback } = &decision.action {
-        // Wait for the Network's config file, because a pod that is created before it has to wait for the kubelet to
-        // retry the mount. Also wait until a promoted standby's pod is gone.
-        if observed.config_version.is_none() || placement.active.standby.is_some() {
-            return Vec::new();
-        }
-        let mut steps = Vec::new();
-        if let Some(fallback) = fallback.as_deref() {
-            steps.push(Step::Fallback(for_active_replica(fallback)));
-        }
-        steps.push(Step::CreatePod(for_active_replica(pod)));
-        return steps;
+        return create(observed, for_active_replica(pod), fallback.as_deref().map(for_active_replica));
     }
 
     let Some(live) = facts.pod else { return Vec::new() };
@@ -220,8 +211,20 @@ pub(super) fn steps(
     steps
 }
 
+/// Returns the steps that create `pod`, or `fallback` if the API server rejects `pod`.
+pub(super) fn create(observed: &Observed, pod: Box<Pod>, fallback: Option<Box<Pod>>) -> Vec<Step> {
+    // Wait for the Network's config file, because a pod that is created before it has to wait for the kubelet to retry
+    // the mount. Also wait until a promoted standby's pod is gone.
+    if observed.config_version.is_none() || observed.placement.active.standby.is_some() {
+        return Vec::new();
+    }
+    let mut steps = Vec::from_iter(fallback.map(Step::Fallback));
+    steps.push(Step::CreatePod(pod));
+    steps
+}
+
 /// Returns the step that deletes a pod whose containers will not restart, or `None` if its kubelet is deleting it.
-fn remove_ended(observed: &Observed, live: &Pod) -> Option<Step> {
+pub(super) fn remove_ended(observed: &Observed, live: &Pod) -> Option<Step> {
     const WHY: &str = "the pod has ended";
     // Force the deletion if the Kubernetes node is down, because its kubelet would never confirm it.
     let is_down = observed.placement.kube_node_of(live).is_some_and(KubeNode::is_down);

@@ -26,7 +26,7 @@ use crate::model::kube_node::{self, KubeNode};
 use crate::model::replicas::{self, LeaseState, Placement, Reach, Replica, Volume};
 use crate::model::workload::{Kind, Workload};
 use crate::model::{labels, pod_health};
-use crate::resources::{claim, standby, wallet};
+use crate::resources::{claim, placeholder, standby, wallet};
 use crate::workload::observe::Observed;
 use crate::workload::step::Step;
 
@@ -142,6 +142,7 @@ fn plan_pod(workload: &Workload, observed: &Observed, are_claims_current: bool, 
 ///    with the new PVC.
 pub(super) fn record_volumes(replica: &Replica, pod: Option<&Pod>, now: Timestamp) -> Vec<Step> {
     let mounted_on = match pod {
+        Some(pod) if placeholder::is_placeholder(pod) => None,
         Some(pod) if pod_health::has_started(pod) && standby::is_assigned(pod, replica) => kube_node::name_of(pod),
         _ => None,
     };

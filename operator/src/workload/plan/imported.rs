@@ -1,19 +1,21 @@
 //! Plans the two objects that a manifest from `kubectl mycelium import` uses, but does not contain. Pure.
 //!
 //! - The PVC for the imported volumes. If it were in the manifest, `kubectl delete -f` would delete its data.
-//! - The ConfigMap that the pod waits for until its data is copied. `kubectl mycelium start` creates it for the first
-//!   start. `import` cannot know that a workload has already run, so the operator creates it in that case.
+//! - The gate: a ConfigMap that the template refers to, so that the pod waits for its data under every operator version.
+//!   It is created once the workload no longer waits.
 
 use crds::v1alpha1::files::imported_claim;
 use crds::v1alpha1::first_start::gate;
+use crds::v1alpha1::hold::HoldReason;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt as _;
 use serde_json::{Map, json};
 
 use crate::model::workload::Workload;
-use crate::model::{labels, pod_health, quantity, replicas};
-use crate::resources::{claim, owned_meta};
+use crate::model::{labels, quantity};
+use crate::resources::{claim, owned_meta, placeholder};
+use crate::workload::hold::refers_to_gate;
 use crate::workload::observe::Observed;
 use crate::workload::step::Step;
 
@@ -45,8 +47,7 @@ pub(super) fn steps(workload: &Workload, observed: &Observed) -> Vec<Step> {
         steps.push(Step::Claim(Box::new(new)));
     }
 
-    // During a migration or a restore, the plugin decides when the pod starts.
-    if !workload.is_in_first_start && waits_for_gate(workload) && has_run(workload, observed) {
+    if needs_gate(workload, observed) && may_open_gate(observed) {
         let metadata = owned_meta(workload, gate(&workload.key.object_name()));
         steps.push(Step::Variables(Box::new(ConfigMap { metadata, ..ConfigMap::default() })));
     }
@@ -100,23 +101,18 @@ fn expand(workload: &Workload, live: &PersistentVolumeClaim) -> Option<Step> {
     Some(Step::PatchClaim(live.name_any(), json!({ "spec": { "resources": { "requests": { "storage": wanted } } } })))
 }
 
-fn waits_for_gate(workload: &Workload) -> bool {
-    let name = gate(&workload.key.object_name());
-    let volumes = workload.spec.template.spec.read().volumes.unwrap_or_default();
-    volumes.iter().filter_map(|volume| volume.config_map.as_ref()).any(|source| source.name == name)
+/// Returns whether the template refers to the gate, or a pod does that a rollback may bring back.
+fn needs_gate(workload: &Workload, observed: &Observed) -> bool {
+    let stored = observed.history.working.iter().chain(&observed.history.previous);
+    let mut specs = stored.filter_map(|working| working.pod.spec.as_ref());
+    refers_to_gate(workload, &workload.spec.template.spec.read()) || specs.any(|spec| refers_to_gate(workload, spec))
 }
 
-/// Returns whether a pod has run with the workload's data. The PVC still shows this after the workload was deleted and
-/// applied again.
-fn has_run(workload: &Workload, observed: &Observed) -> bool {
-    if observed.history.working.is_some() || observed.pod.as_ref().is_some_and(pod_health::program_has_run) {
-        return true;
-    }
-    // A pod on the host's network has its IP address while it still waits, so its PVCs are marked as mounted too early.
-    if workload.spec.template.spec.read().host_network == Some(true) {
+fn may_open_gate(observed: &Observed) -> bool {
+    let holds = &observed.holds;
+    if holds.unreadable.is_some() || holds.get(HoldReason::WaitingForData).is_some() {
         return false;
     }
-    let active = &observed.placement.active;
-    let volume = active.program.as_ref().unwrap_or(&active.sidecar);
-    volume.claim.as_ref().is_some_and(|claim| !replicas::is_unused(claim))
+    // Until a held pod is gone, the gate may be all that keeps it from starting.
+    holds.holds.is_empty() || observed.pod.as_ref().is_none_or(placeholder::is_placeholder)
 }

@@ -197,5 +197,5 @@ fn have_surplus_members_left(workload: &Workload, observed: &Observed) -> bool {
 /// Returns the steps that delete all standby pods.
 pub(super) fn remove_all(placement: &Placement) -> impl Iterator<Item = Step> {
     let pods = placement.replicas().filter_map(|replica| replica.standby.as_ref()).chain(&placement.surplus_pods);
-    pods.filter_map(|pod| remove(placement, pod, "the resource is suspended"))
+    pods.filter_map(|pod| remove(placement, pod, "the resource is suspended or held"))
 }

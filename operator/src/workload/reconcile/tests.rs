@@ -30,9 +30,12 @@ use crate::resources::pod::DefaultImage;
 use crate::rollout::disruptions::Disruptions;
 use crate::rollout::ended_pods::EndedPods;
 use crate::telemetry::metrics::Metrics;
+use crate::workload::hold::Renewals;
 
+mod holds;
 mod imported;
 mod ports;
+mod reapplied;
 mod registration;
 mod released;
 mod subnets;
@@ -72,6 +75,7 @@ impl World {
             caches: Arc::default(),
             hotkeys: Hotkeys::default(),
             ended_pods: EndedPods::default(),
+            renewals: Renewals::default(),
             reconcile_throttle: Throttle::default(),
             file_throttle: Throttle::default(),
             triggers: Arc::new(Triggers::default()),
@@ -924,7 +928,11 @@ async fn a_restored_history_counts_and_that_of_an_earlier_workload_does_not() {
         let history = &mut record["data"]["history.v2.json"];
         *history = json!(history.as_str().unwrap().replace(r#""number":1"#, r#""number":7"#));
         match owner {
-            Some(uid) => record["metadata"]["ownerReferences"][0]["uid"] = json!(uid),
+            Some(uid) => {
+                for owner in record["metadata"]["ownerReferences"].as_array_mut().unwrap() {
+                    owner["uid"] = json!(uid);
+                }
+            }
             None => record["metadata"]["ownerReferences"] = json!([]),
         }
         world.server.put(path, record);

@@ -14,6 +14,7 @@ use k8s_openapi::api::core::v1::Pod;
 use super::Verdict;
 use crate::model::pod_health;
 use crate::model::workload::{Kind, Workload};
+use crate::resources::placeholder;
 use crate::workload::observe::Observed;
 
 /// How long a workload may be unable to sign before it is no longer ready. The causes usually resolve themselves, such
@@ -28,7 +29,7 @@ const NEEDED: [&str; 6] =
 ///
 /// 1. The spec is invalid, and the pod is not ready.
 /// 2. There is no pod, and the operator cannot create one.
-/// 3. The workload is suspended.
+/// 3. The workload is held or suspended.
 /// 4. One of the conditions in [`NEEDED`] is not met.
 /// 5. The pod is being replaced.
 /// 6. The pod is not ready.
@@ -51,17 +52,26 @@ pub(super) fn ready(
     {
         return not_ready_because(invalid);
     }
-    if observed.pod.is_none()
+    let cannot_create = [reason::REJECTED, reason::PORT_IN_USE, reason::SOURCE_UNRESOLVED, reason::HOLDS_UNREADABLE];
+    if observed.pod.as_ref().is_none_or(placeholder::is_placeholder)
         && let Some(up_to_date) = by_type.get(c::UP_TO_DATE)
-        && [reason::REJECTED, reason::PORT_IN_USE, reason::SOURCE_UNRESOLVED].contains(&&*up_to_date.reason)
+        && cannot_create.contains(&&*up_to_date.reason)
     {
         return not_ready_because(up_to_date);
     }
-    if workload.spec.suspend {
-        return Verdict::no(
-            reason::SUSPENDED,
-            "the resource is suspended: `kubectl mycelium start` resumes it, as does setting spec.suspend to false",
-        );
+    // A migration or a restore cannot continue without its placeholder.
+    if observed.holds.placeholder().is_some() && !workload.spec.suspend {
+        if let Some(taken) = by_type.get(c::HOTKEY_RESERVED).filter(|reserved| reserved.status == "False") {
+            return not_ready_because(taken);
+        }
+        if pod.reason == reason::POD_UNSCHEDULABLE {
+            return pod;
+        }
+    }
+    for type_ in [c::HELD, c::SUSPENDED] {
+        if let Some(stopped) = by_type.get(type_).filter(|stopped| stopped.holds()) {
+            return not_ready_because(stopped);
+        }
     }
 
     let needed = if observed.chain.is_unreadable() { &[c::HOTKEY_RESERVED][..] } else { &NEEDED };

@@ -78,7 +78,7 @@ async fn only_a_validator_that_has_never_run_waits_for_its_data() {
             claim["metadata"]["annotations"][labels::MACHINE] = json!("server");
             world.server.put(STATE_CLAIM, claim);
         }
-        world.reconcile(&world.stored()).await;
+        world.settle().await;
         assert_eq!(world.server.get(GATE).is_some(), starts, "has run: {has_run}, is migrating: {is_migrating}");
     }
 }

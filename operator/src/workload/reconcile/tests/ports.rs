@@ -98,7 +98,7 @@ async fn edit_with_a_taken_port_leaves_the_running_pod() {
 
 #[tokio::test]
 async fn pod_that_opens_nothing_on_that_kube_node_does_not_wait() {
-    let gate = json!([{ "name": "first-start", "configMap": { "name": "gate" } }]);
+    let gate = json!([{ "name": "first-start", "configMap": { "name": "validator-v1-state-restored" } }]);
     for (field, value) in [("volumes", gate), ("nodeSelector", json!({ "gpu": "yes" })), ("hostNetwork", json!(true))] {
         let (world, port) = (World::on_this_kube_node(&json!({})), Port::new());
         let _other = port.listen().await;

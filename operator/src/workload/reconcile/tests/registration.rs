@@ -173,3 +173,17 @@ async fn a_miner_waits_too() {
     world.register(&[2]).await;
     assert_eq!(settle(&world).await, "next");
 }
+
+#[tokio::test]
+async fn hold_does_not_end_the_wait() {
+    let world = World::with_registered_validator().await;
+    world.ask_for(2);
+    world.settle().await;
+    world.take(HoldReason::BackingUp);
+    world.settle().await;
+    assert!(world.server.get(POD).is_none());
+    world.release(HoldReason::BackingUp);
+    world.settle().await;
+    world.assert_runs(1);
+    assert_eq!(world.condition("UpToDate").1, WAITING);
+}

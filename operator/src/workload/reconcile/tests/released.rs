@@ -1,5 +1,7 @@
 //! Tests that the operator takes over the objects that earlier releases have left in a cluster.
 
+use crds::v1alpha1::hold::HELD;
+
 use super::*;
 
 const FIRST: &str = "/apis/mycelium.network/v1alpha1/namespaces/default/validators/first";
@@ -84,4 +86,72 @@ async fn a_recorded_pod_returns_with_its_code_but_never_with_an_unsupported_side
         let sidecar = if is_too_old { &json!(NEW_SIDECAR) } else { &before["initContainers"][0]["image"] };
         assert_eq!(after["initContainers"][0]["image"], *sidecar);
     }
+}
+
+/// Returns a cluster in which the plugin of 187c083b has left the Validator in the state with this name.
+fn left_in(state: &str) -> World {
+    let path = format!("{}/../e2e/compatibility/187c083b/holds/{state}.json", env!("CARGO_MANIFEST_DIR"));
+    World::of_sample(&std::fs::read_to_string(path).unwrap())
+}
+
+#[tokio::test]
+async fn validator_that_a_release_kept_from_running_does_not_start() {
+    for (state, hold) in [
+        ("waiting", Some(HoldReason::WaitingForData)),
+        ("copy-interrupted", Some(HoldReason::WaitingForData)),
+        ("copied", Some(HoldReason::WaitingForData)),
+        ("backup-power-failure", None),
+        ("restore-state-killed", None),
+        ("restore-unconfirmed", Some(HoldReason::RestoreUnconfirmed)),
+        ("restore-store-killed", Some(HoldReason::RestoringStore)),
+        ("reverted", Some(HoldReason::MigrationReverted)),
+    ] {
+        let world = left_in(state);
+        let gate = || world.server.get("/api/v1/namespaces/default/configmaps/validator-first-state-restored");
+        let had_gate = gate().is_some();
+        // The finalizer keeps the pod terminating.
+        if let Some(mut pod) = world.server.get(FIRST_POD) {
+            pod["metadata"]["finalizers"] = json!(["test"]);
+            world.server.put(FIRST_POD, pod);
+        }
+        world.settle_at(FIRST).await;
+        // The kubelet confirms the deletion of a pod that was waiting behind the gate.
+        if let Some(pod) = world.server.get(FIRST_POD) {
+            assert!(pod["metadata"]["deletionTimestamp"].is_string(), "{state}");
+            assert_eq!(gate().is_some(), had_gate, "{state}");
+            world.server.remove(FIRST_POD);
+        }
+        world.settle_at(FIRST).await;
+
+        let status: WorkloadStatus = serde_json::from_value(world.server.get(FIRST).unwrap()["status"].take()).unwrap();
+        assert_eq!(status.holds.iter().map(|hold| hold.reason).collect::<Vec<_>>(), Vec::from_iter(hold), "{state}");
+        let held = world.server.get(FIRST_POD).map(|pod| pod["metadata"]["annotations"][HELD].clone());
+        assert_eq!(held, hold.filter(|hold| hold.has_placeholder()).map(|hold| json!(hold)), "{state}");
+    }
+}
+
+#[tokio::test]
+async fn copies_of_a_release_are_remembered() {
+    for (state, unfinished, has_data) in [("copy-interrupted", &["/scores"][..], false), ("copied", &[], true)] {
+        let world = left_in(state);
+        world.settle_at(FIRST).await;
+        let record =
+            holds::read(&world.server.get("/api/v1/namespaces/default/configmaps/validator-first-holds").unwrap());
+        assert_eq!(Vec::from_iter(&record.holds[0].unfinished), unfinished);
+        assert_eq!((record.holds[0].has_data, record.has_arrived), (has_data, false));
+    }
+}
+
+#[tokio::test]
+async fn imported_validator_that_a_release_started_keeps_its_pod_and_its_history_gains_an_owner() {
+    let world = left_in("started");
+    let pods = world.uids("/pods/");
+    world.settle_at(FIRST).await;
+    assert_eq!(world.uids("/pods/"), pods);
+    assert!(world.server.get(FIRST_POD).unwrap()["metadata"]["deletionTimestamp"].is_null());
+    let config_map =
+        |suffix| world.server.get(&format!("/api/v1/namespaces/default/configmaps/validator-first-{suffix}"));
+    let record = holds::read(&config_map("holds").unwrap());
+    assert!(record.has_arrived && record.holds.is_empty());
+    assert_eq!(config_map("last-good").unwrap()["metadata"]["ownerReferences"][1]["name"], "data-validator-first");
 }
